@@ -21,8 +21,8 @@ import pytest
 
 from tests.waiting import DEADLINE_S
 from zkstore import installation, quick
-from zkstore.cli import status
 from zkstore.cli.main import main
+from zkstore.cli.status import program as status
 from zkstore.testing import environment
 
 ROOT = Path(__file__).parents[1]

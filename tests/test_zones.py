@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from zkstore.net import listeners
-from zkstore.net.peers.dials import socket_addresses
+from zkstore.net.peers.dialler import socket_addresses
 from zkstore.zones import with_numeric_zone
 
 ZONED = [f"{address}%{name}" for address in ("::1", "fe80::1", "ff02::1") for _, name in socket.if_nameindex()[:2]]

@@ -18,9 +18,9 @@ from tests.waiting import DEADLINE_S
 from zkstore.admin.commands.table import COMMANDS
 from zkstore.client.client import Client
 from zkstore.errors import HistoryError, InvalidAclError, NoAuthError, NoNodeError, ZkStoreError
-from zkstore.model.downgrade_order import DOWNGRADE
-from zkstore.model.forget_orders import FORGOTTEN, SUPER_ACL
-from zkstore.takeover import succession_call
+from zkstore.model.downgrade_request import DOWNGRADE
+from zkstore.model.forget_requests import FORGOTTEN, SUPER_ACL
+from zkstore.takeover import rpc
 
 Attempt = Callable[[Caller], Iterable[bool]]
 """Tries a thing in each way that there is, and tells of each whether the server allowed it."""
@@ -31,7 +31,7 @@ METRICS: Final = "metrics"
 
 
 class Case(NamedTuple):
-    """`may` can always do it, `if_open` only while `/` has the open ACL. Only servers with `needs` are asked."""
+    """`may` can always do it, `if_open` only while `tests/access/` has the open ACL. Only servers with `needs` are asked."""
 
     port: str
     what: str
@@ -90,7 +90,7 @@ def _takeover(caller: Caller) -> Iterable[bool]:
     """No server understands this order; it says so only to a caller who may give orders."""
     order = {"verb": "dance", "auth": [["digest", each] for each in caller.passwords]}
     order |= {"tokens": [caller.target.token]} if caller.who == "owner" else {}
-    yield "is no order" in trio.run(succession_call.call, "127.0.0.1", caller.port, order)["reason"]
+    yield "is no order" in trio.run(rpc.call, "127.0.0.1", caller.port, order)["reason"]
 
 
 # --- over HTTP ------------------------------------------------------------------------------------

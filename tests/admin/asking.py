@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl
 import trio
 
 from zkstore.admin.commands.routes import routes
-from zkstore.admin.http_answers import Source
+from zkstore.admin.http_routes import Source
 from zkstore.net.http.messages import HttpError, Request
 from zkstore.net.http.routes import Routes
 from zkstore.net.locality import Locality, names_a_proxy

@@ -14,11 +14,12 @@ from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
 from zkstore.model.paths import CONFIG
 from zkstore.model.tree import Tree
-from zkstore.net.traffic import Traffic
+from zkstore.net.clients.traffic import Traffic
 from zkstore.replica.replica import Replica
-from zkstore.replica.server_alone import standalone_member
 from zkstore.replica.settings import ReplicaSettings
-from zkstore.server.figures import (
+from zkstore.replica.standalone import standalone_member
+from zkstore.server.member.role_metrics import RoleMetrics
+from zkstore.server.stats import (
     TRACE_MASK,
     ConnectionStats,
     DirectorySizes,
@@ -31,7 +32,6 @@ from zkstore.server.figures import (
     SessionStats,
     WatchTotals,
 )
-from zkstore.server.member.role_metrics import RoleMetrics
 from zkstore.storage.store import HistoryExtent
 from zkstore.summary import Summary
 from zkstore.zab import membership

@@ -16,12 +16,9 @@ from tests.admin.recorded_server import (
     MemberOfThree,
     RecordedServer,
 )
-from zkstore.admin import java_text
+from zkstore.admin import java_format
 from zkstore.admin.four_letter_words import WORDS, FourLetterWords
-from zkstore.server.figures import (
-    ExpiryBucket,
-    LearnerStats,
-)
+from zkstore.server.stats import ExpiryBucket, LearnerStats
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
 from zkstore.zab import membership
@@ -335,7 +332,7 @@ def test_sessions_that_only_one_server_knows_are_dumped_before_the_others() -> N
 
     local = (
         "SessionTracker dump:\nLocal Session Sets (1)/(1):\n"
-        f"1 expire at {java_text.date(EXPIRY_MS)}:\n\t0x2000000000000001\n"
+        f"1 expire at {java_format.date(EXPIRY_MS)}:\n\t0x2000000000000001\n"
     )
     assert ask(b"dump", WithLocalSessions(1, "follower")).startswith(f"{local}Global Sessions(2):\n")
     assert ask(b"dump", WithLocalSessions(2, "leader")).startswith(f"{local}Global Session Sets (0)/(0):\n")

@@ -12,7 +12,7 @@ from tests.admin.test_four_letter_words import RecordedServer
 from tests.replica.world import World
 from zkstore.admin.four_letter_words import word_handlers
 from zkstore.configuration.config import Config
-from zkstore.server.figures import ConnectionStats, DirectorySizes
+from zkstore.server.stats import ConnectionStats, DirectorySizes
 
 
 class Broken(RecordedServer):

@@ -9,9 +9,9 @@ from typing import Any, Final, Protocol
 
 from tests.replica.client import Client
 from tests.zab import harness
-from zkstore.apache.arrival import ConvertedSnapshot
+from zkstore.apache.adapter import LeaderAdapter
+from zkstore.apache.converted_snapshot import ConvertedSnapshot
 from zkstore.apache.digest_check import Difference, DigestCheck
-from zkstore.apache.interpreter import LeaderAdapter
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.replica.member import StateMachine

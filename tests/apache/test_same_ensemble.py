@@ -7,7 +7,7 @@ import pytest
 from tests.exchange.held import loaded
 from tools.harness.fake_apache.server import Server, copied
 from zkstore.apache import conversion
-from zkstore.apache.interpreter import ForeignEnsembleError, ReceivedSnapshot
+from zkstore.apache.adapter import ForeignEnsembleError, ReceivedSnapshot
 from zkstore.apache.same_ensemble import check_same_ensemble
 from zkstore.model.tree import Tree
 

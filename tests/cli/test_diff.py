@@ -13,7 +13,8 @@ from kazoo.security import make_acl
 from tests.inspection.directories import EPOCH, Made, make
 from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_S
-from zkstore.cli import backup, diff, restore, undo
+from zkstore.cli import diff, restore, undo
+from zkstore.cli.backup import program as backup
 
 Captured = pytest.CaptureFixture[str]
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.interop.processes import ENVIRONMENT, ServerProcess
 from zkstore.cli import failpoints as command
-from zkstore.cli import serve
+from zkstore.cli.serve import program as serve
 from zkstore.failpoints import FAILPOINTS, VARIABLE
 
 

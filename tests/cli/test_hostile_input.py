@@ -10,9 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from zkstore.cli import import_, serve
-from zkstore.cli.inspect import program as inspect
-from zkstore.cli.shell import program as shell
+from zkstore.cli import import_
+from zkstore.cli.inspect import serve as inspect
+from zkstore.cli.serve import program as serve
+from zkstore.cli.shell import serve as shell
 from zkstore.configuration.tidying import tidied
 from zkstore.exchange import jsonlines_reader
 from zkstore.model.record import stat_of

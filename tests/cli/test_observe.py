@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.server.member.test_observed import Voter, voter  # noqa: F401
-from zkstore.cli import observe, serve
+from tests.server.cluster.test_apache_peers import Voter, voter  # noqa: F401
+from zkstore.cli import observe
+from zkstore.cli.serve import program as serve
 from zkstore.client import connect
 from zkstore.configuration.config import Config, load
 from zkstore.testing.ports import free_ports
@@ -178,7 +179,7 @@ def started(monkeypatch: pytest.MonkeyPatch) -> list[Config]:
         return 0
 
     monkeypatch.setattr(serve, "run", run)
-    monkeypatch.setattr("zkstore.server.logs.configure", lambda *_: None)
+    monkeypatch.setattr("zkstore.server.runtime.logs.configure", lambda *_: None)
     return configs
 
 

@@ -17,7 +17,7 @@ import trio
 from tests.waiting import wait_until
 from zkstore.cli.takeover import old_machines
 from zkstore.cli.takeover.old_machines import OldServer
-from zkstore.cli.takeover.shell_lines import ProcessLocator, control_script, restart_instructions
+from zkstore.cli.takeover.remote_script import ProcessLocator, control_script, restart_instructions
 
 pytestmark = pytest.mark.thorough
 

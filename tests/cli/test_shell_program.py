@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from zkstore.cli.shell import conversation, program
+from zkstore.cli.shell import program, repl
 from zkstore.cli.shell.commands import COMMANDS, is_one_shot
 from zkstore.cli.shell.shell import Settings
 from zkstore.client.session import one_shot
@@ -61,7 +61,7 @@ def test_both_ways_say_the_same(
     asked = settings(f"{server.address}/", as_json=as_json, auth=(("digest", b"ann:secret"),))
     status = program._run_blocking(asked, command.split())
     said = capfd.readouterr()
-    assert (status, said) == (conversation.run(asked, command.split()), capfd.readouterr())
+    assert (status, said) == (repl.run(asked, command.split()), capfd.readouterr())
     assert said != ("", "")
 
 
@@ -85,7 +85,7 @@ def test_a_refused_identity_is_told_like_any_error(server: Server, capfd: pytest
     asked = settings(server.address, auth=(("nonsense", b"x"),))
     status = program._run_blocking(asked, ["get", "/app"])
     said = capfd.readouterr()
-    assert (status, said) == (conversation.run(asked, ["get", "/app"]), capfd.readouterr())
+    assert (status, said) == (repl.run(asked, ["get", "/app"]), capfd.readouterr())
     assert status == 1
 
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from zkstore.cli.shell import conversation, program
+from zkstore.cli.shell import program, repl
 from zkstore.cli.shell.shell import Settings
 from zkstore.client import Acl, connect_blocking
 from zkstore.testing.servers import Server
@@ -94,7 +94,7 @@ def test_a_shell_that_was_suspended_does_not_warn_of_its_event_loop(monkeypatch:
         levels.append(logger.level)
         return 0
 
-    monkeypatch.setattr(conversation, "_dispatch", converse)
+    monkeypatch.setattr(repl, "_dispatch", converse)
     before = logger.level
-    conversation.run(Settings(servers="", timeout_ms=1, read_only=False, wait=False, as_json=False), ["help"])
+    repl.run(Settings(servers="", timeout_ms=1, read_only=False, wait=False, as_json=False), ["help"])
     assert (levels, logger.level) == ([logging.ERROR], before)

@@ -6,7 +6,7 @@ import pytest
 
 from zkstore.cli.shell import program
 from zkstore.cli.shell.commands import COMMANDS
-from zkstore.cli.shell.reference import PAGES, overview, wants_help
+from zkstore.cli.shell.help_pages import PAGES, overview, wants_help
 from zkstore.cli.shell.syntax import CommandLine, UsageError, check_path, parse_acl, split
 from zkstore.model.acl import Acl
 

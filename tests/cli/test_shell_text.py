@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from zkstore.cli.shell import text
+from zkstore.cli.shell import formatting
 from zkstore.client import EventType, SessionState, WatchEvent
 from zkstore.errors import (
     BadArgumentsError,
@@ -38,7 +38,7 @@ def utc(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 def test_a_stat_is_eleven_lines() -> None:
-    assert text.stat_block(STAT).splitlines() == [
+    assert formatting.stat_block(STAT).splitlines() == [
         "cZxid = 0x2",
         "ctime = Tue Mar 26 16:50:58 UTC 2019",
         "mZxid = 0x10",
@@ -55,22 +55,22 @@ def test_a_stat_is_eleven_lines() -> None:
 
 def test_an_acl_is_two_lines_an_entry() -> None:
     acl = (Acl(31, "world", "anyone"), Acl(9, "digest", "u:x"))
-    assert text.acl_lines(acl) == "'world,'anyone\n: cdrwa\n'digest,'u:x\n: dr"
+    assert formatting.acl_lines(acl) == "'world,'anyone\n: cdrwa\n'digest,'u:x\n: dr"
 
 
 def test_null_data_is_the_word_null_and_empty_data_is_nothing() -> None:
-    assert text.data_text(None) == "null"
-    assert text.data_text(b"") == ""
+    assert formatting.data_text(None) == "null"
+    assert formatting.data_text(b"") == ""
 
 
 def test_data_that_is_no_text_becomes_base64_for_programs() -> None:
-    assert text.data_value("ä".encode()) == {"data": "ä"}
-    assert text.data_value(b"\xff") == {"data_base64": "/w=="}
-    assert text.data_value(None) == {"data": None}
+    assert formatting.data_value("ä".encode()) == {"data": "ä"}
+    assert formatting.data_value(b"\xff") == {"data_base64": "/w=="}
+    assert formatting.data_value(None) == {"data": None}
 
 
 def test_a_hex_table_shows_bytes_and_characters() -> None:
-    assert text.hex_table(b"0123456789abcdef\x00z").splitlines() == [
+    assert formatting.hex_table(b"0123456789abcdef\x00z").splitlines() == [
         "         +-------------------------------------------------+",
         "         |  0  1  2  3  4  5  6  7  8  9  a  b  c  d  e  f |",
         "+--------+-------------------------------------------------+----------------+",
@@ -78,23 +78,23 @@ def test_a_hex_table_shows_bytes_and_characters() -> None:
         "|00000010| 00 7a                                           |.z              |",
         "+--------+-------------------------------------------------+----------------+",
     ]
-    assert text.hex_table(b"") == ""
+    assert formatting.hex_table(b"") == ""
 
 
 def test_an_event_stands_below_its_heading() -> None:
-    assert text.event_text(WatchEvent(EventType.NODE_DATA_CHANGED, "/a", 12)) == (
+    assert formatting.event_text(WatchEvent(EventType.NODE_DATA_CHANGED, "/a", 12)) == (
         "\nWATCHER::\n\nWatchedEvent state:SyncConnected type:NodeDataChanged path:/a zxid: 12"
     )
-    assert text.state_text(SessionState.SUSPENDED) == (
+    assert formatting.state_text(SessionState.SUSPENDED) == (
         "\nWATCHER::\n\nWatchedEvent state:Disconnected type:None path:null zxid: -1"
     )
-    assert text.state_text(SessionState.CONNECTING) == ""
+    assert formatting.state_text(SessionState.CONNECTING) == ""
 
 
 @pytest.mark.parametrize("event_type", EventType)
 def test_every_event_has_zkcli_s_name(event_type: EventType) -> None:
     name = event_type.name.replace("_", "").lower()
-    assert str(text.event_value(WatchEvent(event_type, "/a", 1))["type"]).lower() == name
+    assert str(formatting.event_value(WatchEvent(event_type, "/a", 1))["type"]).lower() == name
 
 
 @pytest.mark.parametrize(
@@ -119,12 +119,12 @@ def test_every_event_has_zkcli_s_name(event_type: EventType) -> None:
     ],
 )
 def test_errors_have_zkcli_s_words(error: ZkStoreError, line: str) -> None:
-    assert text.error_line(error) == line
+    assert formatting.error_line(error) == line
 
 
 def test_a_tree_is_drawn_with_its_branches() -> None:
-    tree: text.DrawnTree = {"a": {"b": {}, "c": {"d": {}}}, "e": {}}
-    assert list(text.tree_lines("/", tree)) == [
+    tree: formatting.DrawnTree = {"a": {"b": {}, "c": {"d": {}}}, "e": {}}
+    assert list(formatting.tree_lines("/", tree)) == [
         "/",
         "├── a",
         "│   ├── b",

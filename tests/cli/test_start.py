@@ -11,7 +11,7 @@ import pytest
 from zkstore.testing.servers import Server
 
 NEEDED_LATER = {
-    "TLS": "zkstore.net.certificates",
+    "TLS": "zkstore.net.tls.certificates",
     "TLS's key stores": "cryptography",
     "users who log in by SASL": "zkstore.server.access.sasl_users",
     "a person at a terminal": "prompt_toolkit",
@@ -21,7 +21,7 @@ NEEDED_LATER = {
     "HTTP": "h11",
     "the page": "zkstore.page",
     "reading the past": "zkstore.inspection",
-    "other servers": "zkstore.server.member.neighbours",
+    "other servers": "zkstore.server.cluster.ensemble_peers",
     "the audit log": "zkstore.server.audit",
     "a configuration in TOML": "tomllib",
     "another event loop": "asyncio",
@@ -33,7 +33,7 @@ OF_SERVERS = ("lmdb", "zkstore.storage", "zkstore.replica", "zkstore.configurati
 
 SERVE = """
 import os, sys
-from zkstore.cli import main, serve
+from zkstore.cli import main; from zkstore.cli.serve import program as serve
 
 def list_modules(_):
     print(*sys.modules, flush=True)

@@ -6,7 +6,7 @@ import pytest
 
 from zkstore.cli.takeover import plan
 from zkstore.cli.takeover.plan import NewServer
-from zkstore.client.hosts import Address
+from zkstore.client.connect_string import Address
 from zkstore.errors import ZkStoreError
 
 _SERVERS = b"server.1=a:2888:3888:participant\nserver.2=b:2888:3888:participant\nserver.3=c:2888:3888:observer\n"

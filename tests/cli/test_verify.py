@@ -11,7 +11,7 @@ import pytest
 from tests.storage.histories import History, create
 from zkstore.cli import verify
 from zkstore.errors import DirectoryUnusableError
-from zkstore.exchange import backup
+from zkstore.exchange import backup_writer
 from zkstore.inspection.source import open_source
 from zkstore.storage.store import Store
 
@@ -76,7 +76,7 @@ def test_a_backup_is_checked_and_saved_from_like_a_directory(
 ) -> None:
     path = tmp_path / "all.zkb"
     with open_source(directory) as source, path.open("wb") as file:
-        backup.write(source, file, with_history=True)
+        backup_writer.write(source, file, with_history=True)
     assert verify.main([str(path)]) == 0
     assert capsys.readouterr().out.startswith("all is well: 1 segments with 2 txns, 2 checkpoints")
     content = bytearray(path.read_bytes())

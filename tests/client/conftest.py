@@ -13,7 +13,7 @@ import trio.testing
 
 import zkstore.client
 from tests.waiting import DEADLINE_S
-from zkstore.client.hosts import Address
+from zkstore.client.connect_string import Address
 from zkstore.wire import jute
 from zkstore.wire.jute import Reader
 from zkstore.wire.opcodes import XID_NOTIFICATION, Opcode

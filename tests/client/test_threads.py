@@ -31,7 +31,7 @@ from zkstore.client import (
     connect_blocking,
 )
 from zkstore.client.threads import feeds, objects
-from zkstore.client.threads.twins import BlockingWrapper
+from zkstore.client.threads.wrappers import BlockingWrapper
 from zkstore.errors import (
     ConfigError,
     ConnectionLossError,

@@ -8,9 +8,9 @@ import pytest
 from zkstore.configuration.config import Config, load
 from zkstore.configuration.ensemble_config import EnsembleConfig, find_server_id
 from zkstore.errors import ConfigError
-from zkstore.net.certificates import PEER_SETTING_NAMES
 from zkstore.net.listeners import Encryption
-from zkstore.net.peers.proof import EnsembleSecret
+from zkstore.net.peers.authentication import EnsembleSecret
+from zkstore.net.tls.certificates import PEER_SETTING_NAMES
 from zkstore.server.access import authentication
 from zkstore.server.service import replica_settings
 from zkstore.zab import membership

@@ -19,7 +19,7 @@ from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.record import stat_of
 from zkstore.model.stat import Stat, children_created
 from zkstore.model.tree import SessionRecord, Tree
-from zkstore.storage.facts import Epochs
+from zkstore.storage.log_metadata import Epochs
 
 LONG = st.integers(-(1 << 63), (1 << 63) - 1)
 INT = st.integers(-(1 << 31), (1 << 31) - 1)

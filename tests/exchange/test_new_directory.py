@@ -13,7 +13,7 @@ from zkstore.model.acl import Acl
 from zkstore.model.paths import CONFIG
 from zkstore.model.stat import Stat
 from zkstore.model.tree import SessionRecord, Tree
-from zkstore.storage.facts import Epochs
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.store import Store
 

@@ -14,7 +14,7 @@ from zkstore.apache.conversion import password_of
 from zkstore.exchange.apache import importing
 from zkstore.model.paths import CONFIG
 from zkstore.model.tree import Tree
-from zkstore.storage.facts import Epochs
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
 
 SAMPLES = Path(__file__).parents[2] / "data" / "samples" / "apache-3.8.0"

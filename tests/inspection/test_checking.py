@@ -9,7 +9,7 @@ import pytest
 
 from tests.inspection.directories import Made, make
 from tests.storage.histories import History, create, flip, flip_in_file, rewrite_segment
-from zkstore.exchange import backup
+from zkstore.exchange import backup_writer
 from zkstore.inspection.checking import CheckResult, check
 from zkstore.inspection.source import open_source
 from zkstore.model import record as records_
@@ -103,7 +103,7 @@ def test_a_backup_whose_log_does_not_lead_to_its_tree_is_found(tmp_path: Path) -
         for segments, path in ((one.segments, tmp_path / "sound.zkb"), (other.segments, tmp_path / "mixed.zkb")):
             one.segments = segments  # type: ignore[method-assign]
             with path.open("wb") as file:
-                backup.write(one, file, with_history=True)
+                backup_writer.write(one, file, with_history=True)
     found = checked(tmp_path / "sound.zkb")
     assert (found.findings, found.segments, found.images) == ([], 2, 2)
     assert f"the log arrives at {histories[0].tree.zxid:#x} with digest" in only(tmp_path / "mixed.zkb")

@@ -10,9 +10,9 @@ import pytest
 from tests.inspection.directories import Made, make
 from tests.storage.histories import flip, rewrite_segment
 from zkstore.inspection import roll_forward as roll_forward_
-from zkstore.inspection.images import EmptyImage
-from zkstore.inspection.logs import StoredLog
 from zkstore.inspection.roll_forward import roll_forward
+from zkstore.inspection.stored_image import EmptyImage
+from zkstore.inspection.stored_log import StoredLog
 
 
 @pytest.fixture

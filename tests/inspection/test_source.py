@@ -16,15 +16,15 @@ import pytest
 from tests.inspection.directories import EPOCH, OTHER_SESSION, START_MS, Made, make
 from tests.storage.histories import History, create, rewrite_segment
 from zkstore.cli.main import main
-from zkstore.cli.shell.text import java_date
+from zkstore.cli.shell.formatting import java_date
 from zkstore.errors import FormatTooNewError, StorageError
-from zkstore.inspection import backup_format, directory_facts
-from zkstore.inspection.facts import ZxidRange
+from zkstore.inspection import backup_format, directory_info
 from zkstore.inspection.source import open_source
+from zkstore.inspection.source_info import ZxidRange
 from zkstore.storage import checked_json
-from zkstore.storage.facts import Epochs
-from zkstore.storage.image import ImageMark
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
+from zkstore.storage.tree_image import ImageMark
 from zkstore.wire import segment as segments_
 
 
@@ -157,7 +157,7 @@ def test_what_another_user_keeps_to_himself_is_one_sentence(made: Made, monkeypa
     def refuse(path: Path, log_directory: Path | None) -> None:
         raise PermissionError(errno.EACCES, "Permission denied", str(path / "log" / "data.mdb"))
 
-    monkeypatch.setattr(directory_facts, "open_directory", refuse)
+    monkeypatch.setattr(directory_info, "open_directory", refuse)
     with pytest.raises(
         StorageError, match=r"log/data\.mdb: cannot be read: Permission denied\. Run this as the server's user"
     ):

@@ -10,9 +10,9 @@ from random import Random
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
 
-from zkstore.admin import http_answers
+from zkstore.admin import http_routes
 from zkstore.limits import FRAME_BYTES_MAX
-from zkstore.page import opening
+from zkstore.page import factory
 from zkstore.server.service import Service
 
 DEEP_PATH: Final = "/deep" + "/a" * 1_500
@@ -89,8 +89,8 @@ class FuzzedRequest(NamedTuple):
 
 def routes_of(service: Service) -> list[tuple[str, str]]:
     """Method and path of all routes that a server has, so that a new one is tried without a word here."""
-    routes = [*(each for source in http_answers.SOURCES for each in source(service.view))]
-    return sorted({(route.method, route.path) for route in [*routes, *opening.for_server(service).routes]})
+    routes = [*(each for source in http_routes.SOURCES for each in source(service.view))]
+    return sorted({(route.method, route.path) for route in [*routes, *factory.for_server(service).routes]})
 
 
 def request_for(random: Random, method: str, path: str) -> FuzzedRequest:

@@ -22,10 +22,10 @@ from zkstore.testing import environment
 ENVIRONMENT: Final = environment.for_servers()
 
 _LOADED_LATER: Final = (
-    "zkstore.admin.http_answers",
-    "zkstore.net.certificates",
+    "zkstore.admin.http_routes",
+    "zkstore.net.tls.certificates",
     "zkstore.server.history.service",
-    "zkstore.server.member.neighbours",
+    "zkstore.server.cluster.ensemble_peers",
     "zkstore.server.metrics.reading",
 )
 """Many servers import these after their start. The tests of the manual start servers that do so themselves."""

@@ -14,7 +14,7 @@ from tests.interop.conftest import StartServer
 from tests.interop.processes import ServerProcess, run_zkstore
 from tests.interop.test_ensemble import Ensemble
 from tools.harness.raw_client import RawClient, create, get_data
-from zkstore.storage.facts import Epochs
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
 
 pytestmark = pytest.mark.interop

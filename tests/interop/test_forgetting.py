@@ -15,9 +15,9 @@ from tests.storage.test_forgetting import findings, holding
 from tests.waiting import wait_until
 from zkstore.cli.main import main
 from zkstore.client import Client, connect
-from zkstore.model import forget_orders
+from zkstore.model import forget_requests
 from zkstore.model.acl import digest_id
-from zkstore.model.forget_orders import FORGOTTEN, ForgetReport
+from zkstore.model.forget_requests import FORGOTTEN, ForgetReport
 from zkstore.testing.servers import Ensemble
 
 pytestmark = pytest.mark.heavy
@@ -62,7 +62,7 @@ async def reports(client: Client) -> list[ForgetReport]:
     (name,) = await client.children(FORGOTTEN.decode())
     order = f"{FORGOTTEN.decode()}/{name}"
     servers = await client.children(order)
-    return [forget_orders.decode_report((await client.get(f"{order}/{server}"))[0]) for server in servers]
+    return [forget_requests.decode_report((await client.get(f"{order}/{server}"))[0]) for server in servers]
 
 
 def forget(address: str, *more: str) -> int:

@@ -24,7 +24,7 @@ from tests.waiting import DEADLINE_S, until, wait_until
 from tools.harness.raw_client import RawClient, create, get_data, request
 from zkstore.client import Client, WatchEvent
 from zkstore.client import connect as connect_to
-from zkstore.client.resuming import ResumableWatch
+from zkstore.client.resumable_watch import ResumableWatch
 from zkstore.errors import HistoryError, NoAuthError, NoNodeError, UnimplementedError
 from zkstore.inspection.source import open_source
 from zkstore.model.acl import digest_id

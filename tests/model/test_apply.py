@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from zkstore.model import apply
 from zkstore.model.acl import OPEN_ACL, Acl
-from zkstore.model.late_counts import LONG_BYTES
+from zkstore.model.deferred_counts import LONG_BYTES
 from zkstore.model.paths import CONFIG
 from zkstore.model.record import CONTAINER_OWNER, data_of, extras_of, make, stat_bytes_of, ttl_owner
 from zkstore.model.stat import Stat

@@ -15,10 +15,10 @@ from trio.testing import MockClock
 from tests.net.peers.ensemble import Ensemble, Server, ensemble_of
 from tools.harness.raw_client import Reply, create, greeting
 from zkstore.model.tree import Tree
-from zkstore.net.certificates import Certificates
-from zkstore.net.client_port import ClientPort
-from zkstore.net.connection import PortSettings
+from zkstore.net.clients.client_port import ClientPort
+from zkstore.net.clients.client_socket import PortSettings
 from zkstore.net.listeners import Encryption, Listener, listen
+from zkstore.net.tls.certificates import Certificates
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 

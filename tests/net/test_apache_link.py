@@ -16,13 +16,13 @@ from tests.apache.observation import Observation
 from tests.authority import Authority
 from tools.harness.fake_apache.ensemble import Ensemble
 from tools.harness.fake_apache.leader import Leader
-from zkstore.apache.interpreter import LeaderAdapter
-from zkstore.apache.quorum_login import QuorumAuth
+from zkstore.apache.adapter import LeaderAdapter
+from zkstore.apache.quorum_auth import QuorumAuth
 from zkstore.configuration.config import load
 from zkstore.net import apache_link
 from zkstore.net.apache_link import ApacheLink, NoLeaderError, QuorumCredentials, find_leader
-from zkstore.net.certificates import Certificates, TlsSettings
 from zkstore.net.peers.frames import HelloReply, encode_hello_reply
+from zkstore.net.tls.certificates import Certificates, TlsSettings
 from zkstore.wire.versions import FIRST
 from zkstore.zab.membership import Member, PeerAddress
 

@@ -14,9 +14,9 @@ import pytest
 from tests.authority import ORGANIZATION, Authority
 from tests.net.conftest import Caller, World
 from tools.harness.raw_client import create, get_data, greeting, request, set_data
-from zkstore.net.certificates import Certificates, TlsSettings
-from zkstore.net.connection import PortSettings
+from zkstore.net.clients.client_socket import PortSettings
 from zkstore.net.listeners import ClientAuth, Encryption
+from zkstore.net.tls.certificates import Certificates, TlsSettings
 from zkstore.wire.opcodes import XID_NOTIFICATION, Opcode
 
 pytestmark = pytest.mark.request_path

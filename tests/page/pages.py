@@ -18,7 +18,7 @@ from zkstore.configuration.config import Config
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Routes
 from zkstore.net.locality import Locality
-from zkstore.page import opening
+from zkstore.page import factory
 from zkstore.server.service import open_service
 from zkstore.server.view import ServerView
 
@@ -28,7 +28,7 @@ OWNER = {"scheme": "owner"}
 class Browser:
     """A caller that keeps its cookie."""
 
-    def __init__(self, opened: opening.WebUi, address: str = "127.0.0.1") -> None:
+    def __init__(self, opened: factory.WebUi, address: str = "127.0.0.1") -> None:
         self._routes = Routes(opened.routes)
         self._address = address
         self.cookie = ""
@@ -83,7 +83,7 @@ class Live:
     """A running server, its page, and a client of its own."""
 
     def __init__(
-        self, opened: opening.WebUi, client: Client, port: int, view: ServerView, stop: Callable[[], None]
+        self, opened: factory.WebUi, client: Client, port: int, view: ServerView, stop: Callable[[], None]
     ) -> None:
         self.opened = opened
         self.view = view
@@ -102,7 +102,7 @@ async def live_page(directory: Path, **settings: Any) -> AsyncIterator[Live]:
     config = Config(data_dir=directory, client_port=0, **settings)
     async with open_service(config, partial(word_handlers, config)) as service, trio.open_nursery() as nursery:
         await nursery.start(service.run)
-        opened = opening.for_server(service)
+        opened = factory.for_server(service)
         assert opened.sessions is not None
         await nursery.start(opened.sessions.run)
         port = service.address[1]

@@ -16,7 +16,7 @@ import trio
 import zkstore.page
 from tests import npm
 from zkstore.net.http.messages import Request, Response
-from zkstore.page import web_page
+from zkstore.page import assets
 
 COMPILER = "typescript@5"
 MODULES = Path(zkstore.page.__file__).with_name("web")
@@ -45,7 +45,7 @@ def test_the_page_asks_nobody_else_for_anything() -> None:
 
 
 def test_the_script_has_every_module_once_after_those_that_it_imports() -> None:
-    script = web_page.script("main")
+    script = assets.script("main")
     names = re.findall(r"^const \$(\w+) = \(\(\) => \{$", script, re.MULTILINE)
     assert sorted([*names, "loader", "prelude"]) == sorted(module.stem for module in MODULES.glob("*.js"))
     assert not re.search(r"^(import|export) ", script, re.MULTILINE)
@@ -59,7 +59,7 @@ def _answer(path: str, responses: dict[str, bytes], **headers: str) -> Response:
     async def first_answers(_: Request) -> dict[str, bytes]:
         return responses
 
-    routes = {route.path: route for route in web_page.routes(first_answers)}
+    routes = {route.path: route for route in assets.routes(first_answers)}
     named = {name.replace("_", "-"): text for name, text in headers.items()}
     return trio.run(routes[path].handle, Request("GET", path, {}, named, None, "127.0.0.1"))  # type: ignore[arg-type]
 

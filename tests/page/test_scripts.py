@@ -10,7 +10,7 @@ from playwright.sync_api import Browser, Page, expect
 
 import zkstore.page
 from tests.page.browsers import chromium
-from zkstore.page import web_page
+from zkstore.page import assets
 
 pytestmark = pytest.mark.thorough
 
@@ -44,7 +44,7 @@ def page(browser: Browser) -> Iterator[Page]:
 
 
 def test_what_was_read_of_a_long_list_is_not_taken_for_what_is_there_now(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("child_pages")}{CHILDREN}
+    script = f"""async () => {{{assets.script("child_pages")}{CHILDREN}
       const folder = new $child_pages.ChildPages("/many", "", () => {{}});
       await folder.need(0, names.length);
       names.unshift("first");
@@ -58,7 +58,7 @@ def test_what_was_read_of_a_long_list_is_not_taken_for_what_is_there_now(page: P
 
 
 def test_a_click_counts_though_the_list_is_drawn_anew_meanwhile(page: Page) -> None:
-    script = f"""() => {{{web_page.script("virtual_list")}
+    script = f"""() => {{{assets.script("virtual_list")}
       window.heard = [];
       const row = () => Object.assign(document.createElement("div"), {{
         textContent: "row", onclick: () => heard.push("click"), ondblclick: () => heard.push("dblclick")
@@ -80,7 +80,7 @@ def test_a_click_counts_though_the_list_is_drawn_anew_meanwhile(page: Page) -> N
 
 def test_a_row_stays_under_a_second_press_that_comes_before_the_first_has_been_let_go(page: Page) -> None:
     """A busy browser delivers input before its timers."""
-    script = f"""async () => {{{web_page.script("virtual_list")}
+    script = f"""async () => {{{assets.script("virtual_list")}
       const list = new $virtual_list.VirtualList({{ height: 20, row: () => document.createElement("div") }});
       document.body.append(list.element);
       list.setCount(1);
@@ -97,7 +97,7 @@ def test_a_row_stays_under_a_second_press_that_comes_before_the_first_has_been_l
 
 
 def test_a_zxid_is_shown_with_its_own_time_not_that_of_the_last_mark_before_it(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("timeline")}
+    script = f"""async () => {{{assets.script("timeline")}
       document.body.innerHTML = '<footer id="time"></footer>';
       const begin = new Date(2020, 1, 3, 8).getTime();
       const answers = {{
@@ -115,7 +115,7 @@ def test_a_zxid_is_shown_with_its_own_time_not_that_of_the_last_mark_before_it(p
 
 
 def test_a_znode_that_is_chosen_while_a_moment_loads_stays_chosen(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("tree")}{CHILDREN}
+    script = f"""async () => {{{assets.script("tree")}{CHILDREN}
       const quick = window.fetch;
       const tree = new $tree.Tree(() => {{}});
       await tree.show("/", "");
@@ -132,7 +132,7 @@ def test_a_znode_that_is_chosen_while_a_moment_loads_stays_chosen(page: Page) ->
 
 
 def test_the_end_key_leads_to_the_last_of_many_znodes(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("tree")}{CHILDREN}
+    script = f"""async () => {{{assets.script("tree")}{CHILDREN}
       const tree = new $tree.Tree(() => {{}});
       await tree.show("/n0001", "");
       let address = "";
@@ -145,7 +145,7 @@ def test_the_end_key_leads_to_the_last_of_many_znodes(page: Page) -> None:
 
 
 def test_data_that_changes_while_children_are_counted_is_shown(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("znode")}
+    script = f"""async () => {{{assets.script("znode")}
       const znode = (data, mzxid) => ({{
         path: "/a", data: btoa(data), size: 3, is_whole: true, kind: "persistent", acl: [], may: [],
         stat: {{ czxid: "0x1", mzxid, pzxid: mzxid, version: 0, acl_version: 0, num_children: 0, children_version: 0 }},
@@ -165,7 +165,7 @@ def test_data_that_changes_while_children_are_counted_is_shown(page: Page) -> No
 
 
 def test_an_export_that_the_server_refuses_is_no_download_but_says_why(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("znode")}
+    script = f"""async () => {{{assets.script("znode")}
       document.body.innerHTML = '<div id="notes"></div>';
       const znode = {{ path: "/a", data: "", size: 0, kind: "persistent", is_whole: 1, acl: [], may: [], stat: {{}} }};
       window.fetch = async (url, {{ method }}) =>
@@ -188,7 +188,7 @@ def test_an_export_that_the_server_refuses_is_no_download_but_says_why(page: Pag
 @pytest.mark.parametrize("view", ["changes.ChangesView", "sessions.SessionsView", "servers.ServersView"])
 def test_a_view_that_is_closed_to_a_visitor_goes_on_saying_so(page: Page, view: str) -> None:
     module, _, name = view.partition(".")
-    script = f"""async () => {{{web_page.script(module)}
+    script = f"""async () => {{{assets.script(module)}
       window.fetch = async () => new Response('{{"error": "no"}}', {{ status: 403 }});
       const view = new ${module}.{name}();
       document.body.append(view.element);
@@ -201,7 +201,7 @@ def test_a_view_that_is_closed_to_a_visitor_goes_on_saying_so(page: Page, view: 
 
 
 def test_enter_leads_to_nothing_that_was_found_for_an_earlier_text(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("search")}
+    script = f"""async () => {{{assets.script("search")}
       window.fetch = async (url) => {{
         const path = `/${{new URL(url, "http://localhost").searchParams.get("text")}}`;
         return new Response(JSON.stringify({{ found: [{{ path, part: "" }}], looked_at: 1, is_cut: false }}) + "\\n");
@@ -227,7 +227,7 @@ def test_enter_leads_to_nothing_that_was_found_for_an_earlier_text(page: Page) -
 
 
 def test_enter_does_not_hide_a_search_that_has_found_nothing_yet(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("search")}
+    script = f"""async () => {{{assets.script("search")}
       let answer;
       window.fetch = () => new Promise((done) => (answer = done));
       const search = new $search.Search();
@@ -243,7 +243,7 @@ def test_enter_does_not_hide_a_search_that_has_found_nothing_yet(page: Page) -> 
 
 
 def test_two_clicks_on_older_show_each_txn_once(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("changes")}
+    script = f"""async () => {{{assets.script("changes")}
       const txn = (zxid) => ({{ zxid, time_ms: 1, count: 0, changes: [], session: "" }});
       window.fetch = async (url) => {{
         await new Promise((done) => setTimeout(done, 50));
@@ -263,7 +263,7 @@ def test_two_clicks_on_older_show_each_txn_once(page: Page) -> None:
 
 
 def test_a_day_and_a_month_alone_are_a_moment(page: Page) -> None:
-    script = f"""(texts) => {{{web_page.script("parse_time")}
+    script = f"""(texts) => {{{assets.script("parse_time")}
       const now = new Date(2026, 2, 5, 12).getTime();
       const days = [new Date(2026, 1, 3), new Date(2026, 2, 1)].map((day) => `@${{day.getTime()}}`);
       return texts.map((text) => days.indexOf($parse_time.momentOf(text, now)));
@@ -280,7 +280,7 @@ def test_the_keys_work_at_the_slider_and_lead_to_what_files_have(page: Page) -> 
         {{ status: url.includes("about") ? 200 : 404 }},
       );
       location.hash = "#/changes/a?at=0x1";
-      {web_page.script("main")}
+      {assets.script("main")}
       const wait = () => new Promise((done) => setTimeout(done, 200));
       await wait();
       const slider = Object.assign(document.createElement("input"), {{ type: "range" }});
@@ -297,7 +297,7 @@ def test_the_keys_work_at_the_slider_and_lead_to_what_files_have(page: Page) -> 
 
 
 def test_the_last_hour_is_the_one_before_the_click(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("changes")}
+    script = f"""async () => {{{assets.script("changes")}
       let asked = "";
       window.fetch = async (url) => {{
         asked = new URL(url, "http://localhost").searchParams.get("at");
@@ -315,7 +315,7 @@ def test_the_last_hour_is_the_one_before_the_click(page: Page) -> None:
 
 
 def test_a_file_too_long_to_be_imported_is_not_sent_but_told_of(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("writes")}
+    script = f"""async () => {{{assets.script("writes")}
       document.body.innerHTML = "";
       let sent = 0;
       window.fetch = async () => (sent++, new Response("{{}}"));
@@ -332,7 +332,7 @@ def test_a_file_too_long_to_be_imported_is_not_sent_but_told_of(page: Page) -> N
 
 
 def test_an_acl_of_an_unknown_scheme_is_shown_as_it_is(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("writes")}
+    script = f"""async () => {{{assets.script("writes")}
       document.body.innerHTML = "";
       const acl = ["world", "kerberos"].map((scheme) => ({{ scheme, id: "anyone", may: ["read"] }}));
       $writes.editAcl({{ path: "/a", acl, stat: {{}} }});
@@ -342,7 +342,7 @@ def test_an_acl_of_an_unknown_scheme_is_shown_as_it_is(page: Page) -> None:
 
 
 def test_the_last_hour_is_the_servers_where_the_browsers_clock_is_wrong(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("changes")}
+    script = f"""async () => {{{assets.script("changes")}
       const asked = [];
       window.fetch = async (url) => {{
         asked.push(new URL(url, "http://localhost").searchParams.get("at"));
@@ -359,7 +359,7 @@ def test_the_last_hour_is_the_servers_where_the_browsers_clock_is_wrong(page: Pa
 
 
 def test_a_deletion_says_who_can_bring_it_back(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("writes")}
+    script = f"""async () => {{{assets.script("writes")}
       window.fetch = async () => new Response(JSON.stringify({{ count: 1 }}));
       const said = [];
       for (const is_super of [true, false]) {{
@@ -374,7 +374,7 @@ def test_a_deletion_says_who_can_bring_it_back(page: Page) -> None:
 
 
 def test_an_undo_says_all_at_once_only_where_it_is(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("writes")}
+    script = f"""async () => {{{assets.script("writes")}
       const said = [];
       for (const is_at_once of [true, false]) {{
         document.body.innerHTML = "";
@@ -388,7 +388,7 @@ def test_an_undo_says_all_at_once_only_where_it_is(page: Page) -> None:
 
 
 def test_data_that_differs_is_never_said_not_to(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("versions")}
+    script = f"""async () => {{{assets.script("versions")}
       const text = (value) => new TextEncoder().encode(value);
       const gzip = async (value) => new Uint8Array(
         await new Response(new Blob([value]).stream().pipeThrough(new CompressionStream("gzip"))).arrayBuffer());
@@ -426,7 +426,7 @@ def test_data_that_differs_is_never_said_not_to(page: Page) -> None:
 
 
 def test_the_keys_lead_through_what_was_found_and_back(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("search")}
+    script = f"""async () => {{{assets.script("search")}
       const piece = {{ found: [{{ path: "/a" }}, {{ path: "/b" }}], looked_at: 2, is_cut: false }};
       window.fetch = async () => new Response(JSON.stringify(piece) + "\\n");
       const search = new $search.Search();
@@ -446,14 +446,14 @@ def test_the_keys_lead_through_what_was_found_and_back(page: Page) -> None:
 
 def test_yaml_may_have_keys_of_any_script(page: Page) -> None:
     texts = ["имя: 1\nразмер: 2\n", "имя: 1\nимя: 2\n", "run: | # all\n  a: 1\n  a: 2\n", "---\na: 1\n"]
-    script = f"""(texts) => {{{web_page.script("formats")}
+    script = f"""(texts) => {{{assets.script("formats")}
       return texts.map((text) => $formats.recognise(new TextEncoder().encode(text)));
     }}"""
     assert page.evaluate(script, texts) == ["yaml", "text", "yaml", "yaml"]
 
 
 def test_history_shows_which_entries_of_an_acl_came_and_went(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("versions")}
+    script = f"""async () => {{{assets.script("versions")}
       const world = {{ scheme: "world", id: "anyone", may: ["read"] }};
       const one = {{ scheme: "ip", id: "10.0.0.1", may: ["read", "write"] }};
       const both = {{ czxid: "0x1", zxid: "0x1", data: "", session: "", is_whole: true }};
@@ -467,7 +467,7 @@ def test_history_shows_which_entries_of_an_acl_came_and_went(page: Page) -> None
 
 
 def test_what_is_saved_in_the_past_is_of_then(page: Page) -> None:
-    script = f"""() => {{{web_page.script("znode")}
+    script = f"""() => {{{assets.script("znode")}
       $about.about.may_write = true;
       const znode = {{ path: "/a", may: ["read", "write", "create", "delete", "admin"] }};
       const place = {{ view: "tree", path: "/a", tab: "", at: "0x5" }};
@@ -484,7 +484,7 @@ def test_what_is_saved_in_the_past_is_of_then(page: Page) -> None:
 
 
 def test_a_path_is_copied_where_the_browser_has_no_clipboard_for_the_page(page: Page) -> None:
-    script = f"""() => {{{web_page.script("znode")}
+    script = f"""() => {{{assets.script("znode")}
       Object.defineProperty(navigator, "clipboard", {{ value: undefined }});
       const place = {{ view: "tree", path: "/a/ж", tab: "", at: "" }};
       const actions = new $znode.ZnodePane().actions(place, {{ path: "/a/ж", may: [] }});
@@ -500,7 +500,7 @@ def test_a_path_is_copied_where_the_browser_has_no_clipboard_for_the_page(page: 
 
 
 def test_another_view_takes_no_tab_of_a_znode_along(page: Page) -> None:
-    script = f"""() => {{{web_page.script("router")}
+    script = f"""() => {{{assets.script("router")}
       location.hash = "#/tree/a?at=0x1&tab=history";
       const changes = [{{ view: "sessions" }}, {{ at: "0x2" }}, {{ path: "/b" }}, {{ view: "gone", tab: "x" }}];
       return changes.map($router.link);
@@ -514,7 +514,7 @@ def test_another_view_takes_no_tab_of_a_znode_along(page: Page) -> None:
 
 
 def test_what_a_session_owns_is_shown_as_it_is_now(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("sessions")}
+    script = f"""async () => {{{assets.script("sessions")}
       const session = {{ session: "0x1", names: [], latency_ms: 1, ephemerals: ["/a"], ephemerals_count: 1 }};
       window.fetch = async () => new Response(JSON.stringify({{ sessions: [session], total: 1 }}));
       location.hash = "#/sessions?at=0x1";
@@ -526,7 +526,7 @@ def test_what_a_session_owns_is_shown_as_it_is_now(page: Page) -> None:
 
 
 def test_what_is_shown_for_long_says_how_long_ago_it_was(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("changes")}
+    script = f"""async () => {{{assets.script("changes")}
       Date.now = () => 10_000_000;
       const txn = {{ zxid: "0x1", time_ms: 10_000_000, count: 0, changes: [], session: "" }};
       window.fetch = async () => new Response(JSON.stringify({{ txns: [txn], until: "0x1", is_all: true }}));
@@ -543,7 +543,7 @@ def test_what_is_shown_for_long_says_how_long_ago_it_was(page: Page) -> None:
 
 
 def test_the_focus_stays_on_its_row_when_a_long_list_scrolls(page: Page) -> None:
-    script = f"""() => {{{web_page.script("virtual_list")}
+    script = f"""() => {{{assets.script("virtual_list")}
       const row = (index) => Object.assign(document.createElement("a"), {{ href: "#", textContent: index }});
       const list = new $virtual_list.VirtualList({{ height: 30, row }});
       document.body.replaceChildren(list.element);
@@ -557,7 +557,7 @@ def test_the_focus_stays_on_its_row_when_a_long_list_scrolls(page: Page) -> None
 
 
 def test_changes_appear_in_the_list_that_is_shown_also_where_an_earlier_one_came_later(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("changes")}
+    script = f"""async () => {{{assets.script("changes")}
       const asked = [];
       window.fetch = async (url) => {{
         const path = new URL(url, "http://localhost").searchParams.get("path");
@@ -576,7 +576,7 @@ def test_changes_appear_in_the_list_that_is_shown_also_where_an_earlier_one_came
 
 def test_a_long_user_name_stays_in_its_card_on_a_phone(page: Page) -> None:
     dress(page, width=360)
-    script = f"""async () => {{{web_page.script("sessions")}
+    script = f"""async () => {{{assets.script("sessions")}
       const session = {{ session: "0x1", names: ["x509:" + "N".repeat(90)], latency_ms: 1 }};
       window.fetch = async () => new Response(JSON.stringify({{ sessions: [session], total: 1 }}));
       const view = new $sessions.SessionsView();
@@ -590,7 +590,7 @@ def test_a_long_user_name_stays_in_its_card_on_a_phone(page: Page) -> None:
 
 def test_a_long_name_in_the_tree_ends_within_its_row(page: Page) -> None:
     dress(page, width=360)
-    script = f"""() => {{{web_page.script("tree")}
+    script = f"""() => {{{assets.script("tree")}
       window.fetch = () => new Promise(() => {{}});
       const row = new $tree.Tree(() => {{}}).line("/a", "long".repeat(50), {{ num_children: 1 }}, 1, false);
       document.body.replaceChildren(row);
@@ -600,7 +600,7 @@ def test_a_long_name_in_the_tree_ends_within_its_row(page: Page) -> None:
 
 
 def test_a_tree_that_is_only_in_the_log_is_not_said_to_take_no_disk(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("servers")}
+    script = f"""async () => {{{assets.script("servers")}
       const found = {{ figures: {{}}, members: [], data_bytes: 0, log_bytes: 2048 }};
       window.fetch = async () => new Response(JSON.stringify(found));
       const view = new $servers.ServersView();
@@ -611,7 +611,7 @@ def test_a_tree_that_is_only_in_the_log_is_not_said_to_take_no_disk(page: Page) 
 
 
 def test_the_graphs_of_an_idle_server_are_read_aloud_as_0(page: Page) -> None:
-    script = f"""() => {{{web_page.script("servers")}
+    script = f"""() => {{{assets.script("servers")}
       const view = new $servers.ServersView();
       view.samples = [{{ requests: 0, latency: 0, outstanding: 0, connections: 0 }}];
       view.draw();
@@ -623,7 +623,7 @@ def test_the_graphs_of_an_idle_server_are_read_aloud_as_0(page: Page) -> None:
 
 def test_the_table_of_servers_keeps_its_scroll_position(page: Page) -> None:
     dress(page, width=360)
-    script = f"""async () => {{{web_page.script("servers")}
+    script = f"""async () => {{{assets.script("servers")}
       const member = {{ id: "1", role: "leader", lag: 0, is_in_step: true, line: "server.1=host-of-itself:2888:3888" }};
       window.fetch = async () => new Response(JSON.stringify({{ figures: {{}}, members: [member] }}));
       const view = new $servers.ServersView();

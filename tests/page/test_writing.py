@@ -17,7 +17,7 @@ from zkstore.model.acl import SUPER
 from zkstore.net.http import memory
 from zkstore.net.http.messages import HttpError
 from zkstore.page import undo_review, writing
-from zkstore.past.asker import HistoryAccess
+from zkstore.past.access import HistoryAccess
 from zkstore.past.undo import LiveUndo
 
 pytestmark = [pytest.mark.trio, pytest.mark.thorough]

@@ -10,7 +10,7 @@ from zkstore.model.acl import ADMIN, CREATE, READ, WRITE, Acl, ip_identity
 from zkstore.model.txns import RECONFIG, ReconfigTxn
 from zkstore.model.watches import EventType
 from zkstore.past import walk
-from zkstore.past.asker import HistoryAccess
+from zkstore.past.access import HistoryAccess
 from zkstore.wire.opcodes import AddWatchMode
 from zkstore.wire.segment import encode
 

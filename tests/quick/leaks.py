@@ -14,7 +14,7 @@ from tests.quick.play import Play
 from zkstore import quick
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.paths import ROOT
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import UNKNOWN_TXN
 

@@ -17,7 +17,7 @@ from zkstore.model import apply, record
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CreateTxn
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.replica import Replica
 from zkstore.replica.role import NoPeers

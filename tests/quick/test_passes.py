@@ -19,7 +19,7 @@ from tests.quick import leaks
 from tests.quick.play import Frames, Play
 from tests.trials import trials
 from zkstore.model.tree import sum_up
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import UNKNOWN_TXN
 

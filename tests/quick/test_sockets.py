@@ -15,7 +15,7 @@ from tests.net.conftest import World
 from tests.trials import trials
 from tools.harness.raw_client import create, get_data, greeting, set_data
 from zkstore import limits, quick
-from zkstore.net.connection import ClientSocket, PortSettings
+from zkstore.net.clients.client_socket import ClientSocket, PortSettings
 
 if TYPE_CHECKING:
     from zkstore.quick._passes import Passes

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.stat import Stat
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.waiting import ConnectionState
 from zkstore.wire import jute
 from zkstore.wire.jute import AclList, Reader

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from zkstore.model.tree import Tree
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings

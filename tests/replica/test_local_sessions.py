@@ -8,7 +8,7 @@ from tests.replica.client import Client
 from tests.replica.ensemble import Ensemble, Host
 from tests.replica.world import World
 from zkstore.errors import BadArgumentsError, EphemeralOnLocalSessionError, NoNodeError, PeerMessageError
-from zkstore.replica.clients.connecting import expire_local
+from zkstore.replica.clients.sessions import expire_local
 from zkstore.replica.connection_throttle import TokenBucket
 from zkstore.wire.messages import FORWARD_LOCAL, Forward
 from zkstore.wire.opcodes import Opcode

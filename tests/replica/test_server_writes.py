@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
-from zkstore.model.forget_orders import SUPER_ACL
+from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.replica import server_writes
 from zkstore.replica.replica import Replica
 from zkstore.wire.opcodes import Opcode

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from zkstore.cli import serve
+from zkstore.cli.serve import program as serve
 from zkstore.configuration.config import Config
 from zkstore.errors import StorageError
 from zkstore.inspection.source import open_source

@@ -16,7 +16,7 @@ from zkstore.cli.main import main as zkstore
 from zkstore.client import Client, connect
 from zkstore.errors import DiskFullError, NoAuthError
 from zkstore.model.acl import digest_id
-from zkstore.model.downgrade_order import DOWNGRADE, ORDER
+from zkstore.model.downgrade_request import DOWNGRADE, ORDER
 from zkstore.storage import directory as directories
 from zkstore.testing.servers import Ensemble, Server
 

@@ -19,10 +19,11 @@ from tools.harness.raw_client import Reply, create, get_data, greeting, request
 from zkstore.configuration.config import Config
 from zkstore.errors import ConfigError, DiskFullError, StorageError
 from zkstore.inspection.source import open_source
-from zkstore.server import memory, service
+from zkstore.server import service
+from zkstore.server.runtime import memory
 from zkstore.server.service import Service, open_service
-from zkstore.storage.facts import Epochs
 from zkstore.storage.log import Log
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import DeleteRequest

@@ -17,19 +17,19 @@ from tools.harness.raw_client import RawClient, create, get_data, greeting
 from zkstore import limits
 from zkstore.configuration.config import Config
 from zkstore.configuration.ensemble_config import EnsembleConfig
-from zkstore.net.client_port import ClientPort
-from zkstore.net.connection import PortSettings
+from zkstore.net.clients.client_port import ClientPort
+from zkstore.net.clients.client_socket import PortSettings
 from zkstore.net.listeners import listen
 from zkstore.replica.replica import Replica
-from zkstore.replica.server_alone import standalone_member
 from zkstore.replica.settings import ReplicaSettings
-from zkstore.server.figures import QuotaStats
+from zkstore.replica.standalone import standalone_member
 from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.server.member.companions import NoPeers
 from zkstore.server.member.host import Host
+from zkstore.server.member.peers import NoPeers
 from zkstore.server.member.role_metrics import RoleMetrics
 from zkstore.server.metrics.metric import GAUGE, Scrape
 from zkstore.server.metrics.reading import for_web_ui, measured
+from zkstore.server.stats import QuotaStats
 from zkstore.server.view import ServerView, quotas_in_use
 from zkstore.storage.store import Store
 from zkstore.summary import Summary

@@ -26,12 +26,12 @@ from zkstore.model.txns import (
     SetDataTxn,
     Txn,
 )
-from zkstore.storage import envelope, recovery, row_pages, snapshots
+from zkstore.storage import envelope, recovery, row_chunks, snapshots
 from zkstore.storage.checkpoint import Checkpoint
-from zkstore.storage.image import ImageMark
 from zkstore.storage.log import Log
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.store import Store
+from zkstore.storage.tree_image import ImageMark
 from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
 
@@ -133,7 +133,7 @@ def rewrite_segment(path: Path, number: int, data: bytes | None) -> None:
     env = lmdb.open(str(path), max_dbs=4)
     with env.begin(write=True, db=env.open_db(b"segments")) as batch:
         rows = list(batch.cursor().iternext(values=False))
-        key = sorted({row[: row_pages.KEY_BYTES] for row in rows})[number]
+        key = sorted({row[: row_chunks.KEY_BYTES] for row in rows})[number]
         for row in rows:
             if row.startswith(key):
                 batch.delete(row)

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import lmdb
 
-from zkstore.storage import row_pages
+from zkstore.storage import row_chunks
 from zkstore.storage.log import Log
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.wire.segment import Segment
@@ -66,7 +66,7 @@ def referenced(log: Path) -> int:
     """How many segments LMDB finds by itself."""
     with lmdb.open(str(log), max_dbs=2, readonly=True, lock=False) as env, env.begin() as view:
         rows = view.cursor(db=env.open_db(b"segments", txn=view, create=False)).iternext()
-        return len(list(row_pages.joined(rows)))
+        return len(list(row_chunks.joined(rows)))
 
 
 def restarted(log: Path) -> list[Segment]:

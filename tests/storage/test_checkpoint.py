@@ -16,7 +16,7 @@ from zkstore.model.record import make
 from zkstore.model.stat import Stat
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.storage.checkpoint import Checkpoint
-from zkstore.storage.image import FORMAT_VERSION, ImageMark
+from zkstore.storage.tree_image import FORMAT_VERSION, ImageMark
 
 STAT = Stat(1, 1, 5, 5, 0, 0, 0, 0, 0, 0, 1)
 

@@ -11,7 +11,7 @@ import pytest
 from tests.storage.histories import History, same, zero_page
 from zkstore.errors import DamageError
 from zkstore.inspection.checking import verify
-from zkstore.storage import probe
+from zkstore.storage import lmdb_probe
 from zkstore.storage.store import Store
 
 # Appends, checkpoints, takes snapshots and purges without end; says what is on disk.
@@ -68,7 +68,7 @@ def test_a_page_that_would_end_the_process_is_found_before_lmdb_sees_it(tmp_path
     zero_page(tmp_path / "tree" / "data.mdb", b"/n150")
 
     with pytest.raises(DamageError, match="LMDB crashed while reading the file"):  # which ends the process that tries
-        probe.check_in_subprocess(tmp_path / "tree")
+        lmdb_probe.check_in_subprocess(tmp_path / "tree")
 
     store = Store.open(tmp_path)
     found = store.recover()

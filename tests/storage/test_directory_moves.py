@@ -16,7 +16,7 @@ import pytest
 from tests.storage.histories import History, same, send
 from tests.waiting import DEADLINE_S
 from zkstore.errors import DamageError
-from zkstore.storage import directory_moves, former_history, quarantine
+from zkstore.storage import directory_moves, history_archive, quarantine
 from zkstore.storage import snapshots as snapshots_
 from zkstore.storage.directory import locate
 from zkstore.storage.store import Store
@@ -137,7 +137,7 @@ def test_damaged_data_is_set_aside_whole_wherever_that_crashes(tmp_path: Path) -
 def test_former_history_is_kept_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     history = built(tmp_path)
     as_image(monkeypatch, tmp_path)
-    kept = former_history.move(locate(tmp_path))
+    kept = history_archive.move(locate(tmp_path))
     assert kept is not None
     assert {path.name for path in tmp_path.iterdir()} == {kept.name, "lock"}
     store = Store.open(kept)

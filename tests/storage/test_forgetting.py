@@ -21,7 +21,7 @@ from zkstore.errors import StorageError
 from zkstore.inspection.checking import check, verify
 from zkstore.inspection.source import open_source
 from zkstore.model import record as records_
-from zkstore.model.forget_orders import ForgetRequest
+from zkstore.model.forget_requests import ForgetRequest
 from zkstore.model.forgetting import ForgetTarget, placeholder
 from zkstore.model.txns import CLOSE_SESSION, MULTI, CloseSessionTxn, MultiTxn, Txn
 from zkstore.storage.checked_json import ShutdownMarker

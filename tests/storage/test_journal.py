@@ -17,7 +17,7 @@ from zkstore.checksum import crc32
 from zkstore.errors import DamageError
 from zkstore.storage import envelope, journal
 from zkstore.storage.journal import JOURNAL_BYTES, SECTOR_BYTES, Journal
-from zkstore.storage.journal_key import Generation
+from zkstore.storage.journal_generation import Generation
 from zkstore.wire.segment import Segment
 
 NOW = Generation(7, False, b"k" * 16)

@@ -17,11 +17,11 @@ from tests.storage.histories import History, create
 from zkstore.errors import DamageError, FormatTooNewError, StorageError
 from zkstore.inspection.checking import verify
 from zkstore.storage import lmdb_version
-from zkstore.storage.env import Environment
-from zkstore.storage.image import TreeCounts
+from zkstore.storage.lmdb_env import Environment
 from zkstore.storage.lmdb_file import structure
 from zkstore.storage.lmdb_file.page_file import PageFile
 from zkstore.storage.store import Store
+from zkstore.storage.tree_image import TreeCounts
 
 _NEWER: dict[str, Any] = {"lib_version": 1}
 
@@ -75,7 +75,7 @@ def write_store(root: Path) -> History:
 
 def test_new_files_are_of_our_format_whatever_the_environment_prefers(tmp_path: Path, newer_engine: None) -> None:
     code = (
-        "import sys; from pathlib import Path; from zkstore.storage.env import Environment;"
+        "import sys; from pathlib import Path; from zkstore.storage.lmdb_env import Environment;"
         "Environment(Path(sys.argv[1]), (b'rows',)).close()"
     )
     environment = os.environ | {"LMDB_DEFAULT_LIB_VERSION": "1"}

@@ -10,7 +10,7 @@ from tests.storage.histories import History, create, flip, rewrite_segment
 from zkstore.errors import DamageError, StorageError
 from zkstore.storage import quarantine
 from zkstore.storage.directory import DataDirectory, locate
-from zkstore.storage.facts import Epochs
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
 from zkstore.wire.messages import ENROLLED, FRESH, LOST
 

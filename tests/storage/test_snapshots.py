@@ -10,14 +10,14 @@ import pytest
 from tests.storage.histories import History, flip, flip_in_file, same
 from zkstore.errors import DamageError, DiskFullError
 from zkstore.model.tree import Tree
-from zkstore.storage import image
 from zkstore.storage import snapshots as snapshots_
+from zkstore.storage import tree_image
 from zkstore.storage.checkpoint import Checkpoint
-from zkstore.storage.env import Environment
-from zkstore.storage.image import ImageMark
+from zkstore.storage.lmdb_env import Environment
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.snapshots import Snapshots
 from zkstore.storage.store import Store
+from zkstore.storage.tree_image import ImageMark
 
 EPOCH = 1 << 32
 
@@ -136,10 +136,10 @@ def test_a_snapshot_can_be_walked_by_several_at_once(store: Store) -> None:
     snap(store, history, 30)
     (snapshot,) = store.snapshots.all()
     env = snapshots_.open_image(snapshot.path)
-    one, other = image.znodes(env), image.znodes(env)
+    one, other = tree_image.znodes(env), tree_image.znodes(env)
     both = list(zip(one, other, strict=True))
     assert dict(znode for znode, _ in both) == dict(znode for _, znode in both) == history.tree.records
-    assert image.sessions(env) == history.tree.sessions
+    assert tree_image.sessions(env) == history.tree.sessions
     env.close()
     store.close()
 
@@ -267,13 +267,13 @@ def test_one_that_is_sent_to_its_end_is_not_closed_under_the_next_one(
     assert first is not None
 
     def read_mark(
-        env: Environment, read_mark: Callable[[Environment], ImageMark | None] = image.read_mark
+        env: Environment, read_mark: Callable[[Environment], ImageMark | None] = tree_image.read_mark
     ) -> ImageMark | None:
         """As another thread does, at the worst moment."""
         first.close()
         return read_mark(env)
 
-    monkeypatch.setattr(image, "read_mark", read_mark)
+    monkeypatch.setattr(tree_image, "read_mark", read_mark)
     second = store.open_outgoing()
     assert second is not None
     assert dict(second.rows()) == history.tree.records

@@ -16,9 +16,9 @@ from zkstore import failpoints
 from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.storage.checkpoint import Checkpoint
-from zkstore.storage.image import ImageMark
-from zkstore.storage.large_files import Urgency
-from zkstore.storage.lmdb_file import way_back
+from zkstore.storage.lmdb_file import undo_record
+from zkstore.storage.paced_io import Urgency
+from zkstore.storage.tree_image import ImageMark
 
 SECTOR_BYTES = 512
 META_BYTES = 2 * 4096
@@ -46,7 +46,7 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> tuple[bytes, bytes, bytes
     with pytest.raises(StorageError):
         write(checkpoint, tree, third(tree))
     failpoints.arm("")
-    note = (path / way_back.NAME).read_bytes()
+    note = (path / undo_record.NAME).read_bytes()
     write(checkpoint, tree, [(path, tree.records.get(path)) for path in {*records, *tree.records}])
     return before, (path / "data.mdb").read_bytes(), note, records
 
@@ -67,11 +67,11 @@ def test_whatever_a_loss_of_power_leaves_of_a_checkpoint_the_one_before_is_whole
             torn[at : at + SECTOR_BYTES] = after[at : at + SECTOR_BYTES]
     path = tmp_path_factory.mktemp("torn")
     (path / "data.mdb").write_bytes(torn)
-    (path / way_back.NAME).write_bytes(note)
+    (path / undo_record.NAME).write_bytes(note)
     checkpoint = Checkpoint(path)
     assert loaded(checkpoint).records == records, "as who only looks finds it"
     checkpoint.roll_back()
-    assert not (path / way_back.NAME).exists()
+    assert not (path / undo_record.NAME).exists()
     assert checkpoint.mark() == ImageMark(2, loaded(checkpoint).digest, 7), "as LMDB finds it"
     tree = loaded(checkpoint)
     write(checkpoint, tree, third(tree))
@@ -94,7 +94,7 @@ def test_a_checkpoint_that_cannot_be_synced_leaves_the_one_before_and_the_next_s
     assert (mark.zxid, loaded(checkpoint).records) == (2, records)
     write(checkpoint, tree, changes)
     assert loaded(checkpoint).records == tree.records
-    assert not (tmp_path / way_back.NAME).exists()
+    assert not (tmp_path / undo_record.NAME).exists()
 
 
 def test_a_server_that_ends_gives_up_a_checkpoint_that_is_not_on_disk(tmp_path: Path) -> None:
@@ -116,10 +116,10 @@ def test_a_way_back_that_is_not_about_the_file_as_it_is_leads_nowhere(tmp_path: 
     with pytest.raises(DiskFullError):
         write(checkpoint, tree, changes := third(tree))
     failpoints.arm("")
-    note = (tmp_path / way_back.NAME).read_bytes()
+    note = (tmp_path / undo_record.NAME).read_bytes()
     write(checkpoint, tree, changes)
     write(checkpoint, tree, changed(tree, {b"/later": record(b"4")}, 4))
-    (tmp_path / way_back.NAME).write_bytes(note)
+    (tmp_path / undo_record.NAME).write_bytes(note)
     checkpoint.roll_back()
     assert loaded(checkpoint).records == tree.records
 

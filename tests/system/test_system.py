@@ -16,7 +16,7 @@ import pytest
 
 from tests.waiting import DEADLINE_S
 from zkstore import system
-from zkstore.cli import call_trouble
+from zkstore.cli.common import connect_errors
 from zkstore.net import local_sockets
 from zkstore.net.acceptor import Acceptor
 from zkstore.net.listeners import listen, listen_again, listen_instead
@@ -130,9 +130,9 @@ def test_a_name_has_one_holder_and_leaves_nothing() -> None:
 
 def test_nobody_is_told_that_nothing_listens_where_that_is_unknown() -> None:
     [port] = free_ports(1)
-    assert bool(call_trouble.no_listener_hint(f"127.0.0.1:{port}")) == local_sockets.is_visible()
+    assert bool(connect_errors.no_listener_hint(f"127.0.0.1:{port}")) == local_sockets.is_visible()
     with socket.create_server(("127.0.0.1", port)):
-        assert call_trouble.no_listener_hint(f"127.0.0.1:{port}") == ""
+        assert connect_errors.no_listener_hint(f"127.0.0.1:{port}") == ""
 
 
 def test_the_process_has_a_start_and_open_files() -> None:

@@ -16,19 +16,19 @@ import pytest
 import trio
 
 from tests.authority import Authority
-from tests.server.member.test_observed import Voter, records
+from tests.server.cluster.test_apache_peers import Voter, records
 from tests.waiting import wait_until
 from tools.harness.fake_apache.ensemble import MEMBERS, Ensemble
-from zkstore.cli import local_servers
+from zkstore.cli.common import local_servers
 from zkstore.cli.takeover import plan
-from zkstore.cli.takeover.course import NewServers
-from zkstore.client.hosts import Address
+from zkstore.cli.takeover.driver import NewServers
+from zkstore.client.connect_string import Address
 from zkstore.errors import ProtocolError
 from zkstore.model.paths import CONFIG
 from zkstore.storage.store import Store
-from zkstore.takeover import founding as foundings
-from zkstore.takeover import participant, succession_call
-from zkstore.takeover.succession import Founding, Place, TakeoverRequest
+from zkstore.takeover import first_segment as foundings
+from zkstore.takeover import participant, rpc
+from zkstore.takeover.participant_state import Founding, Place, TakeoverRequest
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers.server import Server
 from zkstore.wire.segment import Segment
@@ -90,7 +90,7 @@ class Heirs:
     def tell(self, server: Server, verb: str, **fields: Any) -> Mapping[str, Any]:
         """What it reports then."""
         message = {"verb": verb, "name": NAME, "tokens": [server.run(lambda service: service.token)], **fields}
-        return trio.run(partial(succession_call.call, "127.0.0.1", server.port, message, self.tls))
+        return trio.run(partial(rpc.call, "127.0.0.1", server.port, message, self.tls))
 
     def reach(self, stage: str) -> list[Mapping[str, Any]]:
         """All come so far, and say so."""
@@ -203,9 +203,9 @@ def test_an_order_that_makes_no_sense_changes_nothing(heirs: Heirs) -> None:
     token = server.run(lambda service: service.token)
     endless = {"verb": "arm", "name": NAME, "after_zxid": math.inf}
     for fields in ({"verb": "dance"}, {"verb": "prepare"}, {"verb": "prepare", "order": [1]}, {"verb": "ask"}, endless):
-        report = trio.run(partial(succession_call.call, "127.0.0.1", server.port, {**fields, "tokens": [token]}))
+        report = trio.run(partial(rpc.call, "127.0.0.1", server.port, {**fields, "tokens": [token]}))
         assert report["stage"] == "following"
-        assert report["reason"] not in ("", succession_call.NOT_AUTHORISED)
+        assert report["reason"] not in ("", rpc.NOT_AUTHORISED)
     wrong = {"auth": [["digest", 5], [[], {}]]}
     assert not server.run(lambda service: service.cluster.takeover._is_authorised(wrong, "192.0.2.1"))
 
@@ -214,7 +214,7 @@ def test_an_order_from_loopback_needs_the_token_which_the_command_finds(heirs: H
     server, other = heirs.servers[:2]
     for tokens in ([], [""], [other.run(lambda service: service.token)], 5):
         report = heirs.tell(server, "prepare", order=heirs.order, tokens=tokens)
-        assert (report["stage"], report["reason"]) == ("following", succession_call.NOT_AUTHORISED)
+        assert (report["stage"], report["reason"]) == ("following", rpc.NOT_AUTHORISED)
     found = local_servers.tokens_at("127.0.0.1", server.port)
     assert not server.run(lambda service: service.cluster.takeover._is_authorised({"tokens": found}, "192.0.2.1"))
     assert heirs.tell(server, "prepare", order=heirs.order, tokens=found)["stage"] == "prepared"
@@ -223,7 +223,7 @@ def test_an_order_from_loopback_needs_the_token_which_the_command_finds(heirs: H
 def test_what_is_nested_too_deeply_is_no_order() -> None:
     text = b"[" * 60_000
     with pytest.raises(ProtocolError, match="is not a takeover message"):
-        succession_call.decode(len(text).to_bytes(4) + text)
+        rpc.decode(len(text).to_bytes(4) + text)
 
 
 def test_a_plan_finds_out_whether_orders_would_be_taken(heirs: Heirs, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zkstore.zab import own_lines, wildcard_hosts
+from zkstore.zab import local_config, wildcard_hosts
 from zkstore.zab.membership import Membership, parse
 
 WILDCARDS = ("0.0.0.0", "[::]", "[0:0::0]")
@@ -62,15 +62,15 @@ def test_what_others_say_that_makes_no_sense_is_passed_over(said: str) -> None:
 def test_what_was_agreed_on_says_where_a_lost_server_is() -> None:
     agreed = members({1: "zk1", 2: "zk2", 3: "zk3"}, version=1)
     named = members({1: "0.0.0.0", 2: "zk2", 3: "zk3"})
-    assert own_lines.with_own_address(named, 1, agreed).has_same_members(agreed)
+    assert local_config.with_own_address(named, 1, agreed).has_same_members(agreed)
 
     copied = members({1: "0.0.0.0", 2: "staging2", 3: "staging3"})
-    assert own_lines.with_own_address(copied, 1, agreed) == copied, "the data comes from elsewhere"
-    assert own_lines.with_own_address(agreed, 1, members({1: "old", 2: "zk2", 3: "zk3"})) == agreed
+    assert local_config.with_own_address(copied, 1, agreed) == copied, "the data comes from elsewhere"
+    assert local_config.with_own_address(agreed, 1, members({1: "old", 2: "zk2", 3: "zk3"})) == agreed
 
 
 @given(st.dictionaries(st.integers(1, 5), st.one_of(nowhere, somewhere), min_size=1))
 def test_nobody_is_dialled_at_all_interfaces(hosts: dict[int, str]) -> None:
-    found = own_lines.addresses(None, members(hosts, version=1), None)
+    found = local_config.addresses(None, members(hosts, version=1), None)
     assert found.keys() == hosts.keys()
     assert all(bool(found[n]) == (host not in WILDCARDS) for n, host in hosts.items())

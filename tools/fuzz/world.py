@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.replica import Replica
 from zkstore.replica.sasl import SaslSettings
 from zkstore.replica.settings import ReplicaSettings, RequestLimits

@@ -153,8 +153,8 @@ def _tell_status(config: Config) -> int:
     # The start of a server must not wait for these imports.
     import trio
 
-    from zkstore.cli.ensemble_survey import survey
-    from zkstore.client.hosts import Address
+    from zkstore.cli.status.ensemble_survey import survey
+    from zkstore.client.connect_string import Address
 
     speaks_tls = config.client_port is None
     host, port = (
@@ -182,9 +182,9 @@ def _tls_context(config: Config) -> SSLContext | None:
     """
     import ssl
 
-    from zkstore.cli import client_properties as client_properties_
-    from zkstore.cli import tls_options
-    from zkstore.net.certificates import load_context
+    from zkstore.cli.common import client_properties as client_properties_
+    from zkstore.cli.common import tls_options
+    from zkstore.net.tls.certificates import load_context
     from zkstore.server.access.authentication import tls_settings
 
     given = client_properties_.from_variables(os.environ)

@@ -11,7 +11,7 @@ from enum import Enum
 from typing import Any, Final
 
 import zkstore.client
-from zkstore.client.threads.twins import BlockingWrapper
+from zkstore.client.threads.wrappers import BlockingWrapper
 
 _WIDTH_MAX: Final = 100
 _FOR_THE_CLIENT: Final = "For the client:"

@@ -15,13 +15,13 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Final
 
-from zkstore.admin import facts, java_text
+from zkstore.admin import java_format, server_info
 from zkstore.configuration.config import Config
 from zkstore.errors import ProtocolError
 from zkstore.model.escaping import escape_line
 from zkstore.model.integers import hex_text
-from zkstore.replica.conversation import ClientConnection, FourLetterWordHandler
-from zkstore.server.figures import ConnectionStats, EnsembleStats, ExpiryBucket
+from zkstore.replica.connection import ClientConnection, FourLetterWordHandler
+from zkstore.server.stats import ConnectionStats, EnsembleStats, ExpiryBucket
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
 
@@ -55,7 +55,7 @@ class FourLetterWords:
         if word in _ALWAYS_AVAILABLE:
             return _ALWAYS_AVAILABLE[word](self._view).encode()
         if not self._view.is_serving():
-            return f"{facts.NOT_SERVING}\n".encode()
+            return f"{server_info.NOT_SERVING}\n".encode()
         return _WHILE_SERVING[word](self._view).encode("utf-8", "replace")
 
     def _set_trace_mask(self, following: bytes) -> bytes | None:
@@ -101,14 +101,14 @@ def _isro(view: ServerView) -> str:
 
 
 def _envi(_: ServerView) -> str:
-    return "Environment:\n" + "".join(f"{key}={value}\n" for key, value in facts.environment().items())
+    return "Environment:\n" + "".join(f"{key}={value}\n" for key, value in server_info.environment().items())
 
 
 # --- words that need a serving server -------------------------------------------------------------
 
 
 def _conf(view: ServerView) -> str:
-    values, sizes = facts.settings(view), view.directory_sizes()
+    values, sizes = server_info.settings(view), view.directory_sizes()
     has_size = {"dataDir": ("dataDirSize", sizes.data_bytes), "dataLogDir": ("dataLogSize", sizes.log_bytes)}
     lines = []
     for key, value in values.items():
@@ -157,7 +157,7 @@ def _version_lines(view: ServerView) -> str:
 
 def _overview_lines(view: ServerView) -> str:
     stats, ensemble = view.overview(), view.ensemble()
-    average = java_text.double(stats.latency_avg_ms)
+    average = java_format.double(stats.latency_avg_ms)
     return (
         f"Latency min/avg/max: {stats.latency_min_ms}/{average}/{stats.latency_max_ms}\n"
         f"Received: {stats.received}\n"
@@ -179,7 +179,7 @@ def _proposal_sizes(mode: str, ensemble: EnsembleStats | None) -> str:
 
 def _connection(stats: ConnectionStats) -> str:
     """Return the part of a connection's line that `stat` and `cons` share."""
-    address = java_text.socket_address(stats.host, stats.port)
+    address = java_format.socket_address(stats.host, stats.port)
     return f"{address}[{stats.interest:x}](queued={stats.queued},recved={stats.received},sent={stats.sent}"
 
 
@@ -215,7 +215,7 @@ def _dump(view: ServerView) -> str:
     """List sessions by expiry time, ephemerals by session, and connections by expiry time."""
     by_expiry: defaultdict[int, list[str]] = defaultdict(list)
     for stats in view.connections():
-        address = java_text.socket_address(stats.host, stats.port)
+        address = java_format.socket_address(stats.host, stats.port)
         session_id = hex_text(stats.session.session_id if stats.session is not None else 0)
         by_expiry[stats.expires_ms].append(f"\tip: {address} sessionId: {session_id}\n")
     ephemerals = view.ephemerals()
@@ -256,7 +256,7 @@ def _session_lines(buckets: Iterable[ExpiryBucket]) -> list[tuple[int, list[str]
 def _expiry_sets(buckets: list[tuple[int, list[str]]]) -> str:
     """Format "(buckets)/(entries)", followed by each bucket's time and entries."""
     entries = sum(len(lines) for _, lines in buckets)
-    body = "".join(f"{len(lines)} expire at {java_text.date(at)}:\n" + "".join(lines) for at, lines in buckets)
+    body = "".join(f"{len(lines)} expire at {java_format.date(at)}:\n" + "".join(lines) for at, lines in buckets)
     return f"({len(buckets)})/({entries}):\n{body}"
 
 
@@ -268,7 +268,7 @@ def _mntr(view: ServerView) -> str:
     from zkstore.server.metrics.reading import for_mntr  # Imported lazily, to keep startup fast.
 
     return "".join(
-        f"zk_{name}\t{java_text.double(value) if isinstance(value, float) else value}\n"
+        f"zk_{name}\t{java_format.double(value) if isinstance(value, float) else value}\n"
         for name, value in for_mntr(view).items()
     )
 

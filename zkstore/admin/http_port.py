@@ -28,7 +28,7 @@ from zkstore.server.service import Service
 
 logger = logging.getLogger(__name__)
 
-_ROUTES_MODULE: Final = "zkstore.admin.http_answers"
+_ROUTES_MODULE: Final = "zkstore.admin.http_routes"
 _RECOVERY_GRACE_S: Final = 0.5
 """After this long, a waiting caller makes the handlers load, and is told that the server is still recovering."""
 

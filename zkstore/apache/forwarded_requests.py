@@ -21,7 +21,7 @@ from zkstore.model.acl import Identity
 from zkstore.model.integers import hex_text
 from zkstore.model.origins import OriginNote
 from zkstore.model.txns import ErrorTxn
-from zkstore.replica.clients.connecting import CREATE_SESSION_BODY
+from zkstore.replica.clients.sessions import CREATE_SESSION_BODY
 from zkstore.replica.leading.origins import Origins
 from zkstore.replica.role import Claim
 from zkstore.replica.state import ReplicaState

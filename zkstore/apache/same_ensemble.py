@@ -6,7 +6,7 @@ tree's zxid must exist in this tree, with the same czxid and ctime.
 
 from __future__ import annotations
 
-from zkstore.apache.interpreter import ForeignEnsembleError, ReceivedSnapshot
+from zkstore.apache.adapter import ForeignEnsembleError, ReceivedSnapshot
 from zkstore.apache.tree import split
 from zkstore.model.paths import ROOT
 from zkstore.model.tree import Tree

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from struct import Struct
 from typing import Final, Protocol
 
-from zkstore.apache import alike_znodes
+from zkstore.apache import uniform_znodes
 from zkstore.apache.tree import ApacheTree
 from zkstore.apache.txns import acl_of
 from zkstore.errors import ProtocolError
@@ -120,7 +120,7 @@ def _read_znodes(window: ByteWindow, tree: ApacheTree, field_bytes_max: int) -> 
                         if skips:
                             skips -= 1
                         else:
-                            start = alike_znodes.read(data, end, path_bytes, max(length, 0), tree)
+                            start = uniform_znodes.read(data, end, path_bytes, max(length, 0), tree)
                             misses = 0 if start > end else min(misses + 1, _MISSES_MAX)
                             skips = (1 << misses) - 1
                     last_bytes = end - before

@@ -12,20 +12,20 @@ from typing import Any, Final, NamedTuple
 
 import trio
 
-from zkstore.cli import call_trouble, credentials, terminal, tls_flags
+from zkstore.cli.common import connect_errors, credentials, terminal, tls_flags
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.progress import progress_to_stderr
+from zkstore.cli.common.screen import Screen, data_value, path_text, preview
+from zkstore.cli.common.tls_flags import dialler
 from zkstore.cli.inspect.arguments import path_of
-from zkstore.cli.inspect.past import acl_text, acl_value, data_difference
-from zkstore.cli.inspect.screen import Screen, data_value, path_text, preview
-from zkstore.cli.parsing import Parser
-from zkstore.cli.progress import progress_to_stderr
-from zkstore.cli.tls_flags import dialler
+from zkstore.cli.inspect.history import acl_text, acl_value, data_difference
 from zkstore.client.client import connect
 from zkstore.client.restoring import subtrees
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
 from zkstore.inspection import diff
 from zkstore.inspection.diff import Aspect, ZnodeDifference
-from zkstore.inspection.measuring import progress_text
 from zkstore.inspection.source import open_source
+from zkstore.inspection.tree_usage import progress_text
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import ROOT, is_reserved
@@ -149,7 +149,7 @@ def _split(place: str) -> tuple[str, str | None]:
 
 async def _read_live(servers: str, path: bytes, options: argparse.Namespace) -> tuple[list[tuple[bytes, bytes]], bool]:
     """Return a live subtree as sorted (path, record) pairs, and whether the digests in its ACLs are visible."""
-    call_trouble.warn_if_nothing_listens(servers)
+    connect_errors.warn_if_nothing_listens(servers)
     async with connect(servers, auth=options.auth, dial=dialler(options)) as client:
         await client.sync()
         znodes = subtrees.read(client, path.decode(), with_zookeepers=options.all or is_reserved(path))

@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from zkstore.cli import terminal
-from zkstore.cli.parsing import Parser
+from zkstore.cli.common import terminal
+from zkstore.cli.common.parsing import Parser
 from zkstore.configuration import judging, precedence
 from zkstore.errors import ZkStoreError
 from zkstore.model.acl import DIGEST_ALGORITHM, digest_id

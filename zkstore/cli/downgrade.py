@@ -8,16 +8,16 @@ from typing import Final
 
 import trio
 
-from zkstore.cli import call_trouble, credentials, parsing, terminal, tls_flags
-from zkstore.cli.forget import local_user
-from zkstore.cli.forget_remote import make_parent, require_super
-from zkstore.cli.parsing import Parser
-from zkstore.cli.tls_flags import tls_context
+from zkstore.cli.common import connect_errors, credentials, parsing, terminal, tls_flags
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.tls_flags import tls_context
+from zkstore.cli.forget.program import local_user
+from zkstore.cli.forget.remote import make_parent, require_super
 from zkstore.client import Client, connect, dial_tcp, dial_tls
 from zkstore.errors import ClientError, InvalidAclError, NodeExistsError, NoNodeError, ZkStoreError
-from zkstore.model import downgrade_order
-from zkstore.model.downgrade_order import DOWNGRADE, ORDER, DowngradeRequest
-from zkstore.model.forget_orders import SUPER_ACL
+from zkstore.model import downgrade_request
+from zkstore.model.downgrade_request import DOWNGRADE, ORDER, DowngradeRequest
+from zkstore.model.forget_requests import SUPER_ACL
 
 _EPILOG: Final = """\
 This command installs nothing and stops no server. It makes the servers write only what release 0.1.0 can read.
@@ -66,7 +66,7 @@ async def _run(
 ) -> tuple[str, tuple[str, ...]]:
     """Request the downgrade and wait up to `wait_s` for it, or cancel it if `wait_s` is None."""
     dial = dial_tcp if tls is None else dial_tls(tls)
-    call_trouble.warn_if_nothing_listens(servers)
+    connect_errors.warn_if_nothing_listens(servers)
     async with connect(servers, auth=list(auth), dial=dial, connect_timeout_ms=_CONNECT_TIMEOUT_MS) as client:
         await require_super(client, "downgrade the ensemble")
         return await _cancel(client) if wait_s is None else await _request(client, wait_s)
@@ -76,7 +76,7 @@ async def _request(client: Client, wait_s: float) -> tuple[str, tuple[str, ...]]
     """Request the downgrade. Return the outcome and any obstacles; if there are obstacles, withdraw the request."""
     try:
         await make_parent(client, DOWNGRADE.decode())
-        await client.create(ORDER.decode(), downgrade_order.encode(DowngradeRequest(local_user())), acl=SUPER_ACL)
+        await client.create(ORDER.decode(), downgrade_request.encode(DowngradeRequest(local_user())), acl=SUPER_ACL)
     except NodeExistsError:
         pass  # This command, or an earlier one that did not wait, has already made the request.
     except InvalidAclError:
@@ -87,7 +87,7 @@ async def _request(client: Client, wait_s: float) -> tuple[str, tuple[str, ...]]
     with trio.move_on_after(wait_s):
         while hindrances != ():
             await trio.sleep(_POLL_INTERVAL_S)
-            hindrances = downgrade_order.decode((await client.get(ORDER.decode()))[0]).hindrances
+            hindrances = downgrade_request.decode((await client.get(ORDER.decode()))[0]).hindrances
     if hindrances == ():
         return "servers can now go back to release 0.1.0, one at a time; --cancel reverses this", ()
     await _cancel(client)

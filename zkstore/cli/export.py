@@ -9,16 +9,16 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from zkstore.cli import terminal
-from zkstore.cli.parsing import Parser
-from zkstore.cli.progress import progress_to_stderr
-from zkstore.cli.terminal import counted
+from zkstore.cli.common import terminal
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.progress import progress_to_stderr
+from zkstore.cli.common.terminal import counted
 from zkstore.errors import StorageError
 from zkstore.exchange import jsonlines
 from zkstore.exchange.apache import snapshot_writer
 from zkstore.exchange.content import TreeContent
 from zkstore.inspection.source import Source, open_source
-from zkstore.storage.facts import Epochs
+from zkstore.storage.log_metadata import Epochs
 
 _EPILOG: Final = """\
 SOURCE is a data directory (its server may be running), a folder below its snapshots/, or a backup.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from zkstore.cli.parsing import Parser
+from zkstore.cli.common.parsing import Parser
 from zkstore.failpoints import FAILPOINTS, VARIABLE
 
 _EPILOG = f"""\

@@ -9,14 +9,14 @@ from pathlib import Path
 from shlex import join
 from typing import Any, Final
 
-from zkstore.cli import terminal
-from zkstore.cli.parsing import Parser, positive
-from zkstore.cli.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
-from zkstore.cli.terminal import counted
+from zkstore.cli.common import terminal
+from zkstore.cli.common.parsing import Parser, positive
+from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
+from zkstore.cli.common.terminal import counted
 from zkstore.configuration import settings, sources
 from zkstore.configuration.setting_values import directory
 from zkstore.errors import ConfigError, StorageError
-from zkstore.exchange import jsonlines_reader, new_directory, packed
+from zkstore.exchange import compressed_files, jsonlines_reader, new_directory
 from zkstore.exchange.apache import importing, layout, snappy, snapshot_reader
 from zkstore.exchange.apache.importing import ImportResult
 from zkstore.exchange.new_directory import NewDirectory
@@ -25,7 +25,7 @@ from zkstore.inspection.backup_file import MAGIC
 from zkstore.model.escaping import quoted
 from zkstore.model.integers import parse_long
 from zkstore.storage.durable_files import reject_dangling_link, to_storage_error
-from zkstore.storage.image import gc_paused
+from zkstore.storage.tree_image import gc_paused
 
 _EPILOG: Final = """\
 SOURCE is one of these, and is never changed:
@@ -247,7 +247,7 @@ def is_configuration(path: Path) -> bool:
     if not path.is_file():
         return False
     try:
-        with packed.opened(path) as content:
+        with compressed_files.opened(path) as content:
             head = content.peek()[:_HEAD_BYTES]
     except OSError as error:
         raise to_storage_error(error, path) from error
@@ -266,7 +266,7 @@ def is_lone_snapshot(path: Path) -> bool:
     """
     if not path.is_file() or not layout.is_lone_snapshot(path):
         return False
-    with packed.opened(path) as content:
+    with compressed_files.opened(path) as content:
         return content.peek().startswith((_SNAPSHOT, snappy.MAGIC))
 
 

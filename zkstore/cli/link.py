@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from zkstore.cli import local_servers, terminal
-from zkstore.cli.parsing import Parser
+from zkstore.cli.common import local_servers, terminal
+from zkstore.cli.common.parsing import Parser
 from zkstore.errors import ZkStoreError
 from zkstore.net import local_sockets
 from zkstore.server.access import owner_token

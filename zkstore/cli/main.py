@@ -9,30 +9,30 @@ from contextlib import nullcontext
 from importlib import import_module
 from typing import Final
 
-from zkstore.cli import terminal
-from zkstore.server.first_process import install_sigterm_handler
+from zkstore.cli.common import terminal
+from zkstore.server.runtime.pid1 import install_sigterm_handler
 from zkstore.version import VERSION
 
 _BY_TASK: Final = {
     "Run servers": {
-        "serve": ("zkstore.cli.serve", "run a server, or a whole ensemble on this machine"),
-        "status": ("zkstore.cli.status", "show which server leads, which lag, and whether their trees agree"),
+        "serve": ("zkstore.cli.serve.program", "run a server, or a whole ensemble on this machine"),
+        "status": ("zkstore.cli.status.program", "show which server leads, which lag, and whether their trees agree"),
         "digest": ("zkstore.cli.digest", "make the digest of a password, for superDigest or an ACL"),
         "downgrade": ("zkstore.cli.downgrade", "prepare an ensemble for going back to an older release"),
     },
     "Read and change data": {
         "shell": ("zkstore.cli.shell", "read and write znodes, with the commands of zkCli.sh"),
-        "lock": ("zkstore.cli.lock", "run a command while holding a lock, as flock does on one machine"),
+        "lock": ("zkstore.cli.lock.program", "run a command while holding a lock, as flock does on one machine"),
         "link": ("zkstore.cli.link", "print the link that opens a server's web UI as its owner"),
     },
     "Look into history": {
         "inspect": ("zkstore.cli.inspect", "look into a data directory, a snapshot or a backup, without a server"),
         "diff": ("zkstore.cli.diff", "compare two trees: points in time, directories, backups or running servers"),
         "undo": ("zkstore.cli.undo", "revert a txn, or the changes to a subtree"),
-        "forget": ("zkstore.cli.forget", "erase a znode's old data from history permanently"),
+        "forget": ("zkstore.cli.forget.program", "erase a znode's old data from history permanently"),
     },
     "Back up and repair": {
-        "backup": ("zkstore.cli.backup", "write a backup file while the server runs"),
+        "backup": ("zkstore.cli.backup.program", "write a backup file while the server runs"),
         "restore": ("zkstore.cli.restore", "restore a tree or a subtree from a backup or from history"),
         "verify": ("zkstore.cli.verify", "check a stopped server's data directory, or a backup"),
     },
@@ -163,7 +163,7 @@ def _suggestion(name: str) -> str:
         return _SUGGESTIONS[name]
     import difflib
 
-    from zkstore.cli.shell.reference import PAGES
+    from zkstore.cli.shell.help_pages import PAGES
 
     return f"`shell {name}`" if name in PAGES else next(iter(difflib.get_close_matches(name, COMMANDS, n=1)), "")
 

@@ -14,7 +14,7 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
-from zkstore.cli import serve
+from zkstore.cli.serve import program as serve
 from zkstore.configuration import server_lines, settings, sources
 from zkstore.configuration.config import Config
 from zkstore.configuration.sources import Given
@@ -24,8 +24,8 @@ from zkstore.model.paths import CONFIG
 from zkstore.model.record import data_of, stat_of
 from zkstore.model.zxid import counter_of
 from zkstore.net.listeners import listen
-from zkstore.server.member.leader_search import STANDALONE_ADVICE
-from zkstore.storage import directory, former_history
+from zkstore.server.cluster.leader_search import STANDALONE_ADVICE
+from zkstore.storage import directory, history_archive
 from zkstore.storage.lock import holder_of
 from zkstore.wire import versions
 from zkstore.zab.membership import WILDCARDS, Member, host_and_port
@@ -115,7 +115,7 @@ def _prepare(config: Config, *, is_new: bool, names_http_port: bool) -> Config:
     if holder := holder_of(place.root):
         raise ZkStoreError(f"{place.root} is in use by {holder}. {_OWN_DIRECTORY}")
     if is_new:
-        if (kept := former_history.move(place)) is not None:
+        if (kept := history_archive.move(place)) is not None:
             logger.warning("this server starts empty; its old data is in %s, where `zkstore inspect` reads it", kept)
     elif _has_zkstore_txns(place, config.data_log_dir):
         raise ZkStoreError(

@@ -10,11 +10,11 @@ from typing import Final
 
 import trio
 
-from zkstore.cli import call_trouble, credentials, terminal, tls_flags
-from zkstore.cli.parsing import Parser
-from zkstore.cli.planned_writes import add_advance_max, print_failure, step_text, step_value
-from zkstore.cli.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
-from zkstore.cli.tls_flags import dialler
+from zkstore.cli.common import connect_errors, credentials, terminal, tls_flags
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.planned_writes import add_advance_max, print_failure, step_text, step_value
+from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
+from zkstore.cli.common.tls_flags import dialler
 from zkstore.client.client import Client, connect
 from zkstore.client.restoring import executor, planner, subtrees
 from zkstore.client.restoring.planner import Plan, StepVerb
@@ -188,7 +188,7 @@ async def _restore_subtree(
         f"{target} is on the server already" if target != "/" else "there are znodes on the server already",
         advice="Restore to another path with --as PATH, or replace it with --overwrite (try --dry-run first)",
     )
-    call_trouble.warn_if_nothing_listens(options.to)
+    connect_errors.warn_if_nothing_listens(options.to)
     async with connect(options.to, auth=options.auth, dial=dialler(options)) as client:
         await client.sync()
         parent = paths.parent_of(target.encode()).decode()

@@ -9,18 +9,18 @@ from typing import Final
 
 import trio
 
-from zkstore.cli import call_trouble, credentials, terminal, tls_flags
+from zkstore.cli.common import connect_errors, credentials, terminal, tls_flags
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.planned_writes import add_advance_max, print_failure, step_text, step_value
+from zkstore.cli.common.progress import progress_to_stderr
+from zkstore.cli.common.terminal import counted
+from zkstore.cli.common.tls_flags import dialler
 from zkstore.cli.inspect.arguments import path_of
-from zkstore.cli.parsing import Parser
-from zkstore.cli.planned_writes import add_advance_max, print_failure, step_text, step_value
-from zkstore.cli.progress import progress_to_stderr
-from zkstore.cli.terminal import counted
-from zkstore.cli.tls_flags import dialler
 from zkstore.client.client import Client, connect
 from zkstore.client.restoring import executor, planner
 from zkstore.client.restoring.planner import Plan, RecordChange
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
-from zkstore.inspection import moments
+from zkstore.inspection import time_parsing
 from zkstore.inspection.source import open_source
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import parent_of
@@ -57,7 +57,7 @@ def main(arguments: list[str]) -> int:
     try:
         with open_source(options.source, log_directory=options.log_directory) as source:
             if options.txn is not None:
-                reverted = undo.of_txn(source, moments.require_zxid(options.txn))
+                reverted = undo.of_txn(source, time_parsing.require_zxid(options.txn))
             else:
                 reverted = undo.since(source, path_of(options.subtree), source.resolve_since(options.since))
             if source.damage:
@@ -79,7 +79,7 @@ def main(arguments: list[str]) -> int:
 
 async def _run_on_server(options: argparse.Namespace, plan: Plan) -> tuple[Plan, list[str]]:
     """Update the plan from the live server, and execute it if --apply is given. Return it with any warnings."""
-    call_trouble.warn_if_nothing_listens(options.to)
+    connect_errors.warn_if_nothing_listens(options.to)
     async with connect(options.to, auth=options.auth, dial=dialler(options)) as client:
         by_path = {each.path: each for each in await executor.verify_unchanged(client, plan.written, _CHANGED_ADVICE)}
         plan = planner.plan(by_path.get(each.path, each) for each in plan.changes)._replace(ephemerals=plan.ephemerals)

@@ -9,10 +9,10 @@ import sys
 from pathlib import Path
 from shlex import quote
 
-from zkstore.cli import terminal
-from zkstore.cli.inspect.screen import path_text
-from zkstore.cli.parsing import Parser
-from zkstore.cli.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
+from zkstore.cli.common import terminal
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
+from zkstore.cli.common.screen import path_text
 from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.exchange.restore import RepairResult, repair
 from zkstore.inspection.checking import CheckResult, verify

@@ -14,7 +14,7 @@ asyncio and trio, and `threads/` wraps the same objects for blocking use. Undo, 
 from typing import TYPE_CHECKING
 
 from zkstore.client.acls import CREATOR_ACL, digest_acl
-from zkstore.client.hosts import Address
+from zkstore.client.connect_string import Address
 from zkstore.client.session.state import SessionState
 from zkstore.client.transaction import Transaction
 from zkstore.client.watch_table import WatchEvent

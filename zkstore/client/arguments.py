@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from enum import Enum
 from typing import Any, Final, TypeVar
 
-from zkstore.client.hosts import Address
+from zkstore.client.connect_string import Address
 from zkstore.errors import BadArgumentsError, ConfigError
 from zkstore.model.acl import OPEN_ACL, Acl
 

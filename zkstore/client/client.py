@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, TypeVarTuple
 
 import anyio
 
-from zkstore.client import arguments, hosts
+from zkstore.client import arguments, connect_string
 from zkstore.client.chroot import Chroot
 from zkstore.client.loops import Mailbox
 from zkstore.client.operations import Operations, ignore_body
@@ -67,7 +67,7 @@ class Client(Operations):
 
     def __init__(
         self,
-        servers: hosts.ConnectString,
+        servers: connect_string.ConnectString,
         session: Session,
         chroot: Chroot,
         connect_timeout_ms: float,
@@ -177,7 +177,7 @@ class Client(Operations):
         return self._session.timeout_ms
 
     @property
-    def server(self) -> hosts.Address | None:
+    def server(self) -> connect_string.Address | None:
         """The server that the client is connected to now."""
         return self._session.server
 
@@ -622,7 +622,7 @@ def connect(
     With `ping_thread`, a thread keeps the session and its locks alive while your code blocks the event loop. A program
     that hangs forever then keeps them, too. Requests take longer, and `dial` runs in that thread.
     """
-    parsed = hosts.parse(arguments.servers_of(servers))
+    parsed = connect_string.parse(arguments.servers_of(servers))
     arguments.check_timeout_ms(timeout_ms)
     if connect_timeout_ms is not None:
         arguments.check_connect_timeout_ms(connect_timeout_ms)

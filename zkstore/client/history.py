@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 import msgpack
 
 from zkstore.client.chroot import Chroot
-from zkstore.client.refusals import error_for
+from zkstore.client.reply_errors import error_for
 from zkstore.client.session.frames import RequestSender
 from zkstore.errors import BadArgumentsError, HistoryError, ProtocolError, SystemFailureError, UnimplementedError
 from zkstore.model.stat import Stat

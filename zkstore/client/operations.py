@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot
-from zkstore.client.deleting import SubtreeDeletion
 from zkstore.client.parents import make_parents
-from zkstore.client.refusals import error_for
+from zkstore.client.recursive_delete import SubtreeDeletion
+from zkstore.client.reply_errors import error_for
 from zkstore.client.session import sasl_login
 from zkstore.client.session.frames import PlannedRequest, RequestSender
 from zkstore.client.transaction import Transaction, create_operation

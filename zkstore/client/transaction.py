@@ -7,7 +7,7 @@ from typing import Final, Self, TypeVar
 
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot
-from zkstore.client.refusals import error_for
+from zkstore.client.reply_errors import error_for
 from zkstore.client.session.frames import RequestSender
 from zkstore.errors import BadArgumentsError, RuntimeInconsistencyError
 from zkstore.model.acl import OPEN_ACL, Acl

@@ -29,7 +29,7 @@ from zkstore.replica.settings import RequestLimits
 from zkstore.zab.membership import WILDCARDS
 
 if TYPE_CHECKING:
-    from zkstore.net.certificates import TlsSettings
+    from zkstore.net.tls.certificates import TlsSettings
 
 _OF_METRICS_HTTPS: Final = frozenset(
     setting.field for setting in settings.SETTINGS if setting.key.startswith("metricsProvider.ssl.")
@@ -45,7 +45,7 @@ class Config:
         data_log_dir: where the log lives; None is in `data_dir`.
         client_port, secure_client_port: 0 picks a free one, None does not listen; the secure one speaks TLS.
         port_unification: TLS at `client_port`, too.
-        tls_*: as `net.certificates.TlsSettings`; read only where TLS is spoken.
+        tls_*: as `net.tls.certificates.TlsSettings`; read only where TLS is spoken.
         listen_backlog: None is the system's default.
         throttle_*, requests_max, request_wait_ms_max: see `ReplicaSettings`; 0 is no limit, freeze None no chance.
         connections_per_address_max, connections_max: 0 is no limit.

@@ -17,8 +17,8 @@ from zkstore.zab.membership import SERVER_ID_MAX, WILDCARDS, Member, Membership
 from zkstore.zab.settings import INIT_LIMIT_TICKS, SYNC_LIMIT_TICKS
 
 if TYPE_CHECKING:
-    from zkstore.net.certificates import TlsSettings
-    from zkstore.net.peers.proof import EnsembleSecret
+    from zkstore.net.peers.authentication import EnsembleSecret
+    from zkstore.net.tls.certificates import TlsSettings
 
 MY_ID_FILE: Final = "myid"
 """In the data directory: a server's own id, and nothing else."""
@@ -158,7 +158,7 @@ def _secret(values: Mapping[str, Any]) -> EnsembleSecret | None:
                 "zkstore.ensembleSecretFile, too, or remove it"
             )
         return None
-    from zkstore.net.peers.proof import EnsembleSecret
+    from zkstore.net.peers.authentication import EnsembleSecret
 
     return EnsembleSecret(secrets, is_optional)
 
@@ -185,7 +185,7 @@ def _read_secrets(path: Path) -> tuple[str, ...]:
 
 def tls_settings(values: Mapping[str, Any]) -> TlsSettings:
     """TLS between servers: both sides show a certificate, and check the other's. Raises ConfigError."""
-    from zkstore.net.certificates import PEER_SETTING_NAMES, TlsSettings
+    from zkstore.net.tls.certificates import PEER_SETTING_NAMES, TlsSettings
 
     for needed, name in (
         ("quorum_tls_certificate_file", PEER_SETTING_NAMES.key_store),

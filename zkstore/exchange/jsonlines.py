@@ -25,13 +25,13 @@ from typing import Any, Final
 
 from zkstore.errors import StorageError
 from zkstore.exchange.atomic_files import atomic_write
+from zkstore.exchange.compressed_files import compressing
 from zkstore.exchange.content import TreeContent, verified_znodes, znode_count
-from zkstore.exchange.packed import compressing
-from zkstore.inspection.measuring import progress_text
+from zkstore.inspection.tree_usage import progress_text
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.integers import hex_text
-from zkstore.storage.facts import Epochs
+from zkstore.storage.log_metadata import Epochs
 
 FORMAT: Final = "zkstore tree"
 FORMAT_VERSION: Final = 2

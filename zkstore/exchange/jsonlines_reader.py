@@ -22,7 +22,7 @@ from zkstore import limits
 from zkstore.apache.conversion import password_of, quota_usage
 from zkstore.checksum import crc32
 from zkstore.errors import DamageError, StorageError
-from zkstore.exchange import packed
+from zkstore.exchange import compressed_files
 from zkstore.exchange.jsonlines import FORMAT, FORMAT_VERSION, PLAIN_VERSION, ZXIDS
 from zkstore.model import paths
 from zkstore.model import record as records_
@@ -35,8 +35,8 @@ from zkstore.model.stat import Stat, children_created, wrap32
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
 from zkstore.storage.directory import check_format_version
 from zkstore.storage.durable_files import to_storage_error
-from zkstore.storage.facts import Epochs
-from zkstore.storage.image import gc_paused
+from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.tree_image import gc_paused
 
 _HEADER_KEYS: Final = frozenset({"format", "version", "zxid", "digest", "epochs"})
 _SESSION_KEYS: Final = frozenset({"session", "timeout_ms", "password"})
@@ -74,7 +74,7 @@ class ParsedTree(NamedTuple):
 def read(file: Path, progress: Callable[[str], None], line_bytes_max: int = LINE_BYTES_MAX) -> ParsedTree:
     """Read a whole file. Raises DamageError, which names the line, FormatTooNewError and StorageError."""
     try:
-        with packed.lines_of(file) as content, gc_paused():
+        with compressed_files.lines_of(file) as content, gc_paused():
             return _LineParser(file, progress).read(content, line_bytes_max)
     except OSError as error:
         raise to_storage_error(error, file) from error
@@ -113,7 +113,7 @@ class _LineParser:
             except _MALFORMED as error:
                 raise self._damage(number, error) from error
             if number % _PROGRESS_LINES == 0:
-                self._progress(packed.read_so_far(content) or f"{number:,} lines read")
+                self._progress(compressed_files.read_so_far(content) or f"{number:,} lines read")
         for path, record in Tree.new().records.items():
             self._records.setdefault(path, record)
         self._count_children()

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from zkstore import limits
 from zkstore.checksum import crc32
 from zkstore.errors import DirectoryUnusableError, StorageError
-from zkstore.inspection.measuring import progress_text
+from zkstore.inspection.tree_usage import progress_text
 from zkstore.model import record as records_
 from zkstore.model.paths import CONFIG
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
@@ -23,9 +23,9 @@ from zkstore.model.zxid import epoch_of
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.directory import IMPORT_TEMP_NAME
 from zkstore.storage.durable_files import make_directory, sync_directory, to_storage_error
-from zkstore.storage.facts import Epochs
-from zkstore.storage.image import ImageMark
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
+from zkstore.storage.tree_image import ImageMark
 
 _ALLOWED_NAMES: Final = frozenset({"lost+found", "myid", IMPORT_TEMP_NAME})
 """The entries that the target may already contain."""

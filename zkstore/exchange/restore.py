@@ -13,11 +13,11 @@ from zkstore.errors import DamageError, StorageError
 from zkstore.exchange import new_directory
 from zkstore.exchange.content import verified_znodes, znode_count
 from zkstore.exchange.new_directory import NewDirectory
-from zkstore.inspection import salvaging
-from zkstore.inspection.salvaging import LostTxns
+from zkstore.inspection import salvage
+from zkstore.inspection.salvage import LostTxns
 from zkstore.inspection.source import Source
 from zkstore.inspection.view import View
-from zkstore.storage.facts import Epochs
+from zkstore.storage.log_metadata import Epochs
 
 
 def restore(
@@ -51,13 +51,13 @@ def repair(source: Source, root: Path, progress: Callable[[str], None] = lambda 
     Raises DirectoryUnusableError, and StorageError if no tree is intact. A failure leaves nothing behind.
     """
     new_directory.require_empty(root)
-    for view in salvaging.views(source):
+    for view in salvage.views(source):
         try:
             landed = _land(source, view, root, progress)
         except DamageError as error:
             progress(f"the tree at {view.zxid:#x} is damaged: {error}")
             continue
-        return RepairResult(landed, salvaging.left_out(source, landed.zxid))
+        return RepairResult(landed, salvage.left_out(source, landed.zxid))
     raise StorageError(
         "no tree in here is intact, neither checkpoint nor snapshot, and the log does not reach back to the beginning",
         where=source.info.path,

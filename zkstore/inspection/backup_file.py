@@ -15,17 +15,17 @@ from typing import BinaryIO, Final
 from zkstore.errors import DamageError, DirectoryUnusableError
 from zkstore.inspection import backup_format
 from zkstore.inspection.backup_format import SEGMENTS, ZNODES, ImageEntry, Index, LogEntry
-from zkstore.inspection.directory_facts import time_ms_at
-from zkstore.inspection.facts import ImageInfo, SourceInfo, ZxidRange
+from zkstore.inspection.directory_info import time_ms_at
 from zkstore.inspection.protocols import SegmentLog
+from zkstore.inspection.source_info import ImageInfo, SourceInfo, ZxidRange
 from zkstore.inspection.view import Opener
 from zkstore.model import zxid as zxids
 from zkstore.model.tree import SessionRecord
-from zkstore.storage.facts import Epochs
-from zkstore.storage.image import ImageMark, TreeCounts
 from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.tree_image import ImageMark, TreeCounts
 from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
 

@@ -19,16 +19,16 @@ from typing import Final, NamedTuple
 
 from zkstore.errors import DamageError, FormatTooNewError, MovedOnError, StorageError
 from zkstore.inspection import backup_file
-from zkstore.inspection.facts import ImageInfo
-from zkstore.inspection.measuring import ProgressCounter, progress_text
 from zkstore.inspection.source import Source, open_source
+from zkstore.inspection.source_info import ImageInfo
 from zkstore.inspection.source_kind import SourceKind, recognise
+from zkstore.inspection.tree_usage import ProgressCounter, progress_text
 from zkstore.inspection.view import View
 from zkstore.model import record as records_
 from zkstore.model.integers import hex_text
 from zkstore.model.paths import ROOT, parent_of, text_of
 from zkstore.storage import directory as directory_
-from zkstore.storage import probe, snapshots
+from zkstore.storage import lmdb_probe, snapshots
 from zkstore.storage.lmdb_file import structure
 from zkstore.storage.lmdb_file.page_file import PageFile
 from zkstore.storage.lock import DirectoryLock
@@ -89,7 +89,7 @@ def verify(
         findings: list[Finding] = []
         for path in (layout.tree, layout.log):
             try:
-                probe.check_in_subprocess(path)
+                lmdb_probe.check_in_subprocess(path)
             except DamageError as error:
                 findings.append(_finding(error, path))
         checked = _check_opened(root, log_directory, progress)

@@ -29,9 +29,9 @@ from zkstore.model.txns import (
     ReconfigTxn,
     Txn,
 )
-from zkstore.storage.image import TreeCounts
 from zkstore.storage.recovery import DIGESTS_KEPT
 from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.tree_image import TreeCounts
 from zkstore.wire import segment as segments_
 
 GUARD: Final[ContextVar[Callable[[], None]]] = ContextVar("guard", default=lambda: None)

@@ -7,11 +7,11 @@ from typing import Protocol
 
 from zkstore.errors import DamageError
 from zkstore.model.tree import SessionRecord
-from zkstore.storage.facts import Epochs
-from zkstore.storage.image import ImageMark, TreeCounts
 from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.tree_image import ImageMark, TreeCounts
 from zkstore.wire.segment import Segment
 
 

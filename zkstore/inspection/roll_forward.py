@@ -16,9 +16,9 @@ from zkstore.errors import DamageError
 from zkstore.inspection.overlay import Overlay
 from zkstore.inspection.protocols import SegmentLog, TreeImage
 from zkstore.model.tree import SessionRecord
-from zkstore.storage.image import ImageMark, TreeCounts
 from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
+from zkstore.storage.tree_image import ImageMark, TreeCounts
 
 STEP_BYTES: Final = 16 << 20
 """The bytes of log in one step. Its txns need about ten times as much memory."""

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from zkstore.errors import StorageError
-from zkstore.inspection.measuring import ProgressCounter
+from zkstore.inspection.tree_usage import ProgressCounter
 from zkstore.inspection.view import View
 from zkstore.model.integers import unpack_int32
 from zkstore.model.paths import name_of

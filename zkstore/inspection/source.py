@@ -17,10 +17,10 @@ from types import TracebackType
 from typing import TYPE_CHECKING
 
 from zkstore.errors import DamageError, StorageError
-from zkstore.inspection import backup_file, directory_facts, moments
-from zkstore.inspection.facts import SourceInfo
+from zkstore.inspection import backup_file, directory_info, time_parsing
 from zkstore.inspection.origins import OriginNotes
 from zkstore.inspection.protocols import SegmentLog
+from zkstore.inspection.source_info import SourceInfo
 from zkstore.inspection.source_kind import SourceKind, recognise
 from zkstore.inspection.view import Opener, View
 from zkstore.model import zxid as zxids
@@ -51,11 +51,11 @@ def open_source(path: Path, *, log_directory: Path | None = None) -> Source:
 def _open(path: Path, log_directory: Path | None) -> Source:
     kind, place = recognise(path, backup_file.MAGIC, log_directory)
     if kind is SourceKind.IMAGE:
-        return Source(*directory_facts.open_image(place))
+        return Source(*directory_info.open_image(place))
     if kind is SourceKind.BACKUP:
         facts, images, log = backup_file.open_backup(place)
         return Source(facts, images, log, (lambda: None) if log is None else log.close)
-    return Source(*directory_facts.open_directory(place, log_directory))
+    return Source(*directory_info.open_directory(place, log_directory))
 
 
 class Source:
@@ -245,11 +245,11 @@ class Source:
 
         Raises StorageError if the text is invalid, or if the time is before the history or in the future.
         """
-        return self._resolve(text, moments.last_ms_of, allows_future=False)
+        return self._resolve(text, time_parsing.last_ms_of, allows_future=False)
 
     def resolve_until(self, text: str) -> int:
         """Like `resolve`, for the end of a range, which may be in the future."""
-        return self._resolve(text, moments.last_ms_of, allows_future=True)
+        return self._resolve(text, time_parsing.last_ms_of, allows_future=True)
 
     def resolve_since(self, text: str) -> int:
         """Like `resolve`, for the start of a range. A time before the very first txn resolves to 0.
@@ -257,7 +257,7 @@ class Source:
         So "the last two hours" of a server that is one hour old means everything.
         """
         return self._resolve(
-            text, moments.time_ms_of, allows_future=False, allows_before_history=self.info.start.zxid == 0
+            text, time_parsing.time_ms_of, allows_future=False, allows_before_history=self.info.start.zxid == 0
         )
 
     def _resolve(
@@ -268,20 +268,20 @@ class Source:
         allows_future: bool,
         allows_before_history: bool = False,
     ) -> int:
-        zxid = moments.zxid_of(text)
+        zxid = time_parsing.zxid_of(text)
         if zxid is not None:
             return zxid
-        now_ms = moments.now_ms()
+        now_ms = time_parsing.now_ms()
         time_ms = time_ms_of(text, now_ms)
         if time_ms > max(now_ms + _CLOCK_SKEW_MS, self.info.last_time_ms or 0) and not allows_future:
-            now = directory_facts.time_text(now_ms)
+            now = directory_info.time_text(now_ms)
             raise StorageError(
-                f"{text!r} is {directory_facts.time_text(time_ms)}, and that is in the future: it is {now}"
+                f"{text!r} is {directory_info.time_text(time_ms)}, and that is in the future: it is {now}"
             )
         zxid_then = self.zxid_at(time_ms)
         if zxid_then is None and not allows_before_history:
             raise StorageError(
-                f"{directory_facts.time_text(time_ms)} is before the start of the history: {self._reach_text()}"
+                f"{directory_info.time_text(time_ms)} is before the start of the history: {self._reach_text()}"
             )
         return zxid_then or 0
 
@@ -317,7 +317,7 @@ class Source:
         """Return when a txn was proposed, by the leader's clock, or None if the log does not have it."""
         if self._log is None or not self.info.start.zxid < zxid <= self.info.end.zxid:
             return None
-        return directory_facts.time_ms_at(self._log, zxid)
+        return directory_info.time_ms_at(self._log, zxid)
 
     @property
     def archive_hint(self) -> str:
@@ -332,7 +332,7 @@ class Source:
 
     def _end_text(self) -> str:
         last = self.info.last_time_ms
-        return zxids.text(self.info.end.zxid) + ("" if last is None else f" ({directory_facts.time_text(last)})")
+        return zxids.text(self.info.end.zxid) + ("" if last is None else f" ({directory_info.time_text(last)})")
 
     def _reach_text(self) -> str:
         if not self.info.reach:
@@ -344,5 +344,5 @@ class Source:
             for reach in self.info.reach
         ]
         first = self.info.first_time_ms
-        since = "" if first is None else f"; the log begins at {directory_facts.time_text(first)}"
+        since = "" if first is None else f"; the log begins at {directory_info.time_text(first)}"
         return f"history covers {' and '.join(places)}{since}{self.archive_hint}"

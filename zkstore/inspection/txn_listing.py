@@ -7,9 +7,9 @@ from typing import Any, Final
 
 import msgpack
 
-from zkstore.inspection.measuring import ProgressCounter
 from zkstore.inspection.origins import OriginNotes
 from zkstore.inspection.source import Source
+from zkstore.inspection.tree_usage import ProgressCounter
 from zkstore.model.paths import CONFIG, ROOT
 from zkstore.model.txns import (
     CLOSE_SESSION,

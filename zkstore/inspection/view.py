@@ -15,14 +15,14 @@ from typing import Final
 
 from zkstore.checksum import crc32
 from zkstore.errors import DamageError, MovedOnError, StorageError
-from zkstore.inspection.images import StoredImage
 from zkstore.inspection.overlay import Overlay
 from zkstore.inspection.protocols import SegmentLog, TreeImage
+from zkstore.inspection.stored_image import StoredImage
 from zkstore.model.paths import ROOT, join
 from zkstore.model.tree import DIGEST_MASK, session_digest
-from zkstore.storage.image import TreeCounts
 from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
+from zkstore.storage.tree_image import TreeCounts
 
 Opener = Callable[[], TreeImage]
 """Opens a tree image. Each call opens it again."""

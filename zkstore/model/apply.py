@@ -16,8 +16,8 @@ from typing import Final
 from zkstore.model import quotas
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.deferred_counts import LONG_BYTES
 from zkstore.model.integers import hex_text, pack_int32
-from zkstore.model.late_counts import LONG_BYTES
 from zkstore.model.paths import CONFIG, ROOT, parent_of
 from zkstore.model.quota_paths import QUOTA_ROOT, is_reserved
 from zkstore.model.record import IMAGE_OVERHEAD

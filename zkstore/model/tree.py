@@ -17,12 +17,12 @@ from typing import Final, NamedTuple, TypeAlias
 
 from zkstore.checksum import crc32
 from zkstore.errors import DamageError
+from zkstore.model import bulk_load as slices_
 from zkstore.model import quota_paths
 from zkstore.model import record as records_
-from zkstore.model import slices as slices_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.capture import Capture
-from zkstore.model.late_counts import DeferredCounts
+from zkstore.model.deferred_counts import DeferredCounts
 from zkstore.model.paths import CONFIG, ROOT
 from zkstore.model.record import IMAGE_OVERHEAD, Extras
 from zkstore.model.sessions import SessionRecord as SessionRecord

@@ -1,6 +1,6 @@
 """Networking: sockets, TLS, and the limits on connections.
 
-    clients/    the client port, a single reactor that serves all clients; start with `client_port`
+    clients/    the client port, a single reactor that serves all clients; start with `clients.client_port`
     peers/      the peer port, which connects the servers of an ensemble
     http/       the HTTP server for the web UI, admin commands and monitoring
     tls/        certificates, key stores, and TLS over memory buffers

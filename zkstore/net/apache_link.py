@@ -14,13 +14,13 @@ from typing import Final, NamedTuple
 import trio
 
 from zkstore.apache import packets
-from zkstore.apache.interpreter import LeaderAdapter
-from zkstore.apache.quorum_login import QuorumAuth
+from zkstore.apache.adapter import LeaderAdapter
+from zkstore.apache.quorum_auth import QuorumAuth
 from zkstore.errors import PeerMessageError, ProtocolError
-from zkstore.net.peers.dials import Dialler, reason
+from zkstore.net.peers.dialler import Dialler, reason
 from zkstore.net.peers.frames import MAGIC
 from zkstore.net.peers.tls import CertificateNames, PeerTls
-from zkstore.net.tls_channel import is_hang_up
+from zkstore.net.tls.channel import is_hang_up
 from zkstore.wire import jute
 from zkstore.zab.membership import Member
 

@@ -17,7 +17,7 @@ from zkstore.model.escaping import quoted
 from zkstore.model.integers import INT32_MAX, INT32_MIN, parse_int, parse_long
 from zkstore.net.http import json_text, memory
 from zkstore.net.http.messages import Request
-from zkstore.page.live import KnownStat
+from zkstore.page.change_stream import KnownStat
 from zkstore.page.values import PERMISSIONS
 
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")

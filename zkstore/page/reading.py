@@ -12,10 +12,10 @@ from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import PROTECTED, join, name_of, parent_of
 from zkstore.page import values
-from zkstore.past.asker import HistoryAccess
+from zkstore.past.access import HistoryAccess
 from zkstore.past.tree_at import TreeAt
 from zkstore.past.trees import TreeHistory
-from zkstore.server import memory
+from zkstore.server.runtime import memory
 
 ROWS_MAX: Final = 1000
 FOUND_MAX: Final = 500

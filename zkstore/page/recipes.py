@@ -7,8 +7,8 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any, Final
 
-from zkstore.client.recipes import shapes
-from zkstore.client.recipes.shapes import Participant
+from zkstore.client.recipes import detection
+from zkstore.client.recipes.detection import Participant
 from zkstore.errors import NoAuthError, NoNodeError
 from zkstore.inspection.origins import OriginNotes
 from zkstore.model import record as records_
@@ -93,7 +93,7 @@ def below(reader: UserView, top: bytes, moment: str, addresses: Mapping[int, str
         is_cut = looked_at >= _SCANNED_MAX
         for path, record in () if is_cut else rows:
             parent = parent_of(path) if path != ROOT else ROOT
-            if path == top or parent in tried or not shapes.may_be_participant(values.text(path), record):
+            if path == top or parent in tried or not detection.may_be_participant(values.text(path), record):
                 continue
             tried.add(parent)
             if not reader.asker.may_discover(tree, parent, reader.trees.current_record, open_parents, top):
@@ -112,7 +112,7 @@ def _recipe_at(
     reader: UserView, tree: TreeAt, path: bytes, rows: int, addresses: Mapping[int, str]
 ) -> dict[str, Any] | None:
     seen = _ReaderView(reader, tree)
-    use = shapes.detect(values.text(path), seen)
+    use = detection.detect(values.text(path), seen)
     if use is None:
         return None
     shown = use.participants[:rows]

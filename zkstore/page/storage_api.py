@@ -15,7 +15,7 @@ from zkstore.model import record as records_
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
 from zkstore.page import parameters, reading, values, writing
-from zkstore.page.page import WebApp, json_handler
+from zkstore.page.app import WebApp, json_handler
 
 _PATH: Final = "/api/v1/storage*"
 _ANY: Final = -1

@@ -38,7 +38,7 @@ from zkstore.model.paths import is_at_or_below, is_reserved, parent_of
 from zkstore.model.record import acl_of
 from zkstore.model.stat import Stat
 from zkstore.net.http import memory
-from zkstore.page.visitors import WebUser
+from zkstore.page.users import WebUser
 from zkstore.past.tree_at import TreeAt
 from zkstore.wire.records import DeleteRequest, SetAclRequest, SetDataRequest
 

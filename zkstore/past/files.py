@@ -18,7 +18,7 @@ from zkstore.inspection.view import View
 from zkstore.wire.segment import Segment
 
 Guard = Callable[[str, str], Callable[..., None]]
-"""The type of `server.memory.guard`, which aborts building a view before it exhausts memory."""
+"""The type of `server.runtime.memory.guard`, which aborts building a view before it exhausts memory."""
 
 _VIEWS_MAX: Final = 4  # Each open view holds files and memory, so only a few are cached.
 _ATTEMPTS: Final = 10  # How often to reopen the files while waiting for a txn to appear in them.

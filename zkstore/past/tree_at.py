@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Protocol
 
 from zkstore.errors import StorageError
-from zkstore.inspection import moments
+from zkstore.inspection import time_parsing
 from zkstore.inspection.source import Source
 from zkstore.storage.lmdb_file.page_file import Rows
 
@@ -42,11 +42,11 @@ class TreeAt(Protocol):
 
 
 def zxid_of(moment: str, end_zxid: int, source: Callable[[], Source]) -> int:
-    """Resolve a point in time (`inspection.moments`) to a zxid, or raise StorageError. Only times need `source`.
+    """Resolve a point in time (`inspection.time_parsing`) to a zxid, or raise StorageError. Only times need `source`.
 
     The result is never after `end_zxid`, because the log of an ensemble member may contain uncommitted txns.
     """
-    zxid = moments.zxid_of(moment)
+    zxid = time_parsing.zxid_of(moment)
     return min(source().resolve(moment), end_zxid) if zxid is None else check_in_history(zxid, end_zxid)
 
 

@@ -18,10 +18,10 @@ from zkstore.model import record as records_
 from zkstore.model.paths import ROOT
 from zkstore.model.tree import Tree
 from zkstore.past.files import Guard, HistoryFiles
-from zkstore.past.quick import KEPT_BYTES_MAX, ChildCreationIndex, PartialTree, ZnodeTracer, base_zxid_for
+from zkstore.past.partial_tree import KEPT_BYTES_MAX, ChildCreationIndex, PartialTree, ZnodeTracer, base_zxid_for
 from zkstore.past.tree_at import TreeAt, zxid_of
-from zkstore.storage.facts import ErasureRecord
 from zkstore.storage.lmdb_file.page_file import Rows
+from zkstore.storage.log_metadata import ErasureRecord
 
 _BATCH_SIZE: Final = 1000  # The number of znodes in a batch. Lists of names are cached above this length.
 _LISTS_MAX: Final = 32  # The number of cached lists of names.

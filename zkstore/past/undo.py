@@ -22,7 +22,7 @@ from zkstore.model.paths import CONFIG, parent_of, text_of
 from zkstore.model.record import acl_of, czxid_of
 from zkstore.model.txns import paths_of
 from zkstore.past import walk
-from zkstore.past.asker import HistoryAccess
+from zkstore.past.access import HistoryAccess
 from zkstore.past.tree_at import TreeAt
 from zkstore.past.trees import TreeHistory
 

@@ -31,7 +31,7 @@ from zkstore.model.txns import (
     paths_of,
 )
 from zkstore.model.watches import EventType
-from zkstore.past.asker import HistoryAccess
+from zkstore.past.access import HistoryAccess
 from zkstore.past.tree_at import RecordOf
 from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment

@@ -1,12 +1,12 @@
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar, type_check_only
 
+_Socket = TypeVar("_Socket")
 _Connection = TypeVar("_Connection")
-_Conversation = TypeVar("_Conversation")
 _Forward = TypeVar("_Forward")
 
 @type_check_only
-class Passes(Protocol):
+class Extension(Protocol):
     """The extension's interface. It cannot name its arguments' types, because they belong to higher packages."""
 
     source_crc: int
@@ -14,15 +14,15 @@ class Passes(Protocol):
     def receive_all(
         self,
         events: Sequence[tuple[int, int]],
-        connections: Mapping[int, object],
+        sockets: Mapping[int, object],
         break_off: Callable[[Any, OSError], None],
         /,
     ) -> tuple[dict[Any, bytes], list[tuple[int, int]]]: ...
     def serve_all(
         self,
         replica: object,
-        arrivals: Iterable[tuple[_Conversation, bytes]],
-        receive: Callable[[_Conversation, bytes], None],
+        arrivals: Iterable[tuple[_Connection, bytes]],
+        receive: Callable[[_Connection, bytes], None],
         /,
     ) -> None: ...
     def take_forwards(
@@ -40,6 +40,4 @@ class Passes(Protocol):
     def sum_up(
         self, touched: Mapping[bytes, bytes | None], records: Mapping[bytes, bytes], dirty: dict[bytes, bytes | None], /
     ) -> int: ...
-    def send_all(
-        self, connections: Iterable[_Conversation], connections: dict[_Conversation, _Connection], /
-    ) -> list[_Connection]: ...
+    def send_all(self, connections: Iterable[_Connection], sockets: dict[_Connection, _Socket], /) -> list[_Socket]: ...

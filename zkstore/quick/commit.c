@@ -29,7 +29,7 @@ static void retire(PyObject *replica, PyObject *path, PyObject *zxid) {
     if (last && (last == py.NEW_ZNODE || number(field(last, 0)) == number(zxid))) PyDict_DelItem(changes, path);
 }
 
-/* Return a znode's record, or NULL if it is long, because long ones may be out of date (`model.late_counts`). */
+/* Return a znode's record, or NULL if it is long, because long ones may be out of date (`model.deferred_counts`). */
 static PyObject *short_record(PyObject *tree, PyObject *path) {
     PyObject *record = find(GET(tree, Tree, records), path);
     return record && stat_at(span(record)) && span(record).size <= number(py.LONG_BYTES) ? record : NULL;

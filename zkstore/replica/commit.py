@@ -32,10 +32,10 @@ from zkstore.model.txns import (
     SetDataTxn,
 )
 from zkstore.model.watches import EventType, Notification
-from zkstore.replica.clients.answers import reply_to_write, serve_deferred
-from zkstore.replica.clients.connecting import admit
 from zkstore.replica.clients.events import may_receive, withhold
-from zkstore.replica.conversation import REPLY, REPLY_BYTES, ClientConnection
+from zkstore.replica.clients.replies import reply_to_write, serve_deferred
+from zkstore.replica.clients.sessions import admit
+from zkstore.replica.connection import REPLY, REPLY_BYTES, ClientConnection
 from zkstore.replica.outstanding import NEW_ZNODE
 from zkstore.replica.proposal import Proposal, Requester
 from zkstore.replica.state import ReplicaState

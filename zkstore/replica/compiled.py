@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from zkstore import limits, quick
 from zkstore.checksum import crc32
-from zkstore.model import late_counts, paths, sessions
+from zkstore.model import deferred_counts, paths, sessions
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.quota_paths import QUOTA_ROOT
 from zkstore.model.tree import Tree
 from zkstore.model.watches import Watches
 from zkstore.replica import learning
-from zkstore.replica.clients import answers, requests
-from zkstore.replica.conversation import ClientConnection
-from zkstore.replica.figures import Stats
+from zkstore.replica.clients import replies, requests
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leading import leader
 from zkstore.replica.leading.origins import Origins
 from zkstore.replica.outstanding import NEW_ZNODE, Outstanding
@@ -20,6 +19,7 @@ from zkstore.replica.proposal import Proposal, RemoteRequester
 from zkstore.replica.role import UNKNOWN_TXN
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
+from zkstore.replica.stats import Stats
 from zkstore.replica.waiting import ConnectionState, Deferred
 from zkstore.wire.messages import FORWARD, Forward
 
@@ -38,7 +38,7 @@ def bind(replica_class: type[ReplicaState]) -> None:
         ReplicaSettings,
         Tree,
     )
-    more = Watches, late_counts.DeferredCounts, leader.LeaderRole, learning.LearnerRole, sessions.SessionTracker
+    more = Watches, deferred_counts.DeferredCounts, leader.LeaderRole, learning.LearnerRole, sessions.SessionTracker
     quick.bind(
         **{each.__name__: each for each in (*classes, *more)},
         Replica=replica_class,
@@ -54,14 +54,14 @@ def bind(replica_class: type[ReplicaState]) -> None:
         FORWARD=FORWARD,
         PERSISTENT_END=leader.PERSISTENT_END,
         SEQUENTIAL_END=leader.SEQUENTIAL_END,
-        LONG_BYTES=late_counts.LONG_BYTES,
+        LONG_BYTES=deferred_counts.LONG_BYTES,
         LARGE_BYTES=requests.LARGE_BYTES,
         BACKPRESSURE_INTERVAL=requests.BACKPRESSURE_INTERVAL,
         SOFT_UNSENT_BYTES=requests.SOFT_UNSENT_BYTES,
         HEAVY_WRITES_BYTES=requests.HEAVY_WRITES_BYTES,
         DEFERRED_BYTES_MAX=limits.DEFERRED_BYTES_MAX,
         FORWARD_BATCH_BYTES=learning.FORWARD_BATCH_BYTES,
-        serve_deferred=answers.serve_deferred,
+        serve_deferred=replies.serve_deferred,
         is_blocked=requests.is_blocked,
         crc32=crc32,
     )

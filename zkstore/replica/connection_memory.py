@@ -17,7 +17,7 @@ from typing import Final, Protocol
 
 from zkstore import limits
 from zkstore.model.watches import Watches
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.mirrors import Mirrors
 
 _UNCOUNTED_BYTES: Final = 4 << 10  # A connection may grow by this much without being measured.

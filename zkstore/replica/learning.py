@@ -24,9 +24,9 @@ from zkstore.errors import InvariantError, PeerMessageError, RequestError, Trunc
 from zkstore.model.acl import Identity
 from zkstore.model.txns import Txn
 from zkstore.replica import local_sessions
-from zkstore.replica.clients import connecting
-from zkstore.replica.clients.answers import reply_to_sync
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.clients import sessions
+from zkstore.replica.clients.replies import reply_to_sync
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import OPERATION_BYTES, Proposal
 from zkstore.replica.role import UNKNOWN_TXN, Claim, OtherServers
 from zkstore.replica.state import ReplicaState
@@ -227,7 +227,7 @@ class LearnerRole:
         """
         replica = self._replica
         if replica.settings.local_sessions_upgrading and local_sessions.creates_ephemeral(opcode, body):
-            creation = connecting.pack_create_session(*replica.local_sessions.remove_for_upgrade(connection))
+            creation = sessions.pack_create_session(*replica.local_sessions.remove_for_upgrade(connection))
             self._forward(connection, connection.session_id, 0, Opcode.CREATE_SESSION, creation)
 
     def sync(self, connection: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
@@ -260,8 +260,8 @@ class LearnerRole:
     def open_session(self, connection: ClientConnection, timeout_ms: int) -> None:
         """Ask the leader to create a session, under an id that this server chooses."""
         connection.state = ConnectionState.CONNECTING
-        body = connecting.pack_create_session(timeout_ms, self._replica.make_password())
-        self._forward(connection, connecting.new_session_id(self._replica), 0, Opcode.CREATE_SESSION, body)
+        body = sessions.pack_create_session(timeout_ms, self._replica.make_password())
+        self._forward(connection, sessions.new_session_id(self._replica), 0, Opcode.CREATE_SESSION, body)
 
     def resume_session(self, connection: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Ask the leader to revalidate the session, and to record this server as its owner."""
@@ -316,9 +316,9 @@ class LearnerRole:
                 return  # The client has disconnected in the meantime.
             if message.timeout_ms > 0:
                 password = request.password or b""
-                connecting.admit(self._replica, connection, request.session_id, message.timeout_ms, password)
+                sessions.admit(self._replica, connection, request.session_id, message.timeout_ms, password)
             else:
-                connecting.refuse(self._replica, connection)
+                sessions.refuse(self._replica, connection)
         else:
             raise PeerMessageError(f"{type(message).__name__} matches no pending request")
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from zkstore.errors import RequestError, TruncatedRecordError
 from zkstore.model.sessions import SessionTracker
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.wire.jute import Reader
 from zkstore.wire.multi import MultiRequest
 from zkstore.wire.opcodes import EPHEMERAL_MODES, PLAIN_CREATES, Opcode

@@ -18,7 +18,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from zkstore.errors import ConfigError, DamageError, FormatTooNewError, InvariantError, PeerMessageError
-from zkstore.model.downgrade_order import ORDER
+from zkstore.model.downgrade_request import ORDER
 from zkstore.model.sessions import first_session_id
 from zkstore.model.tree import Tree
 from zkstore.model.txns import ReconfigTxn
@@ -55,9 +55,9 @@ from zkstore.zab.effects import (
     SetEnsembleVersion,
     Stop,
 )
+from zkstore.zab.local_config import all_addresses_differ
 from zkstore.zab.log_reader import SegmentChain
 from zkstore.zab.membership import Membership
-from zkstore.zab.own_lines import all_addresses_differ
 from zkstore.zab.peer import Peer
 from zkstore.zab.settings import DurableState, PeerSettings
 

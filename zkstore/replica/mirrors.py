@@ -25,7 +25,7 @@ from zkstore.model.paths import CONFIG, ROOT, is_at_or_below
 from zkstore.model.tree import Tree
 from zkstore.model.txns import SET_ACL
 from zkstore.replica import mirror_entries
-from zkstore.replica.conversation import REPLY, REPLY_BYTES, ClientConnection
+from zkstore.replica.connection import REPLY, REPLY_BYTES, ClientConnection
 from zkstore.replica.mirror_entries import HALF_BYTES, POINTER_BYTES, EntryBuilder, Step, SubtreeSnapshot
 from zkstore.replica.proposal import Proposal
 from zkstore.wire import mirror

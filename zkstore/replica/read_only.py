@@ -10,8 +10,8 @@ from __future__ import annotations
 from typing import Final
 
 from zkstore.errors import NotReadOnlyError
-from zkstore.replica.clients.answers import reply_to_write
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.clients.replies import reply_to_write
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import UNKNOWN_TXN, IdleRole
 from zkstore.replica.state import ReplicaState

@@ -26,10 +26,10 @@ from zkstore.model.sessions import SessionTracker
 from zkstore.model.tree import Tree, sum_up
 from zkstore.model.txns import Txn
 from zkstore.replica import compiled
-from zkstore.replica.clients import answers, connecting, newcomers, requests
+from zkstore.replica.clients import pending_connections, replies, requests, sessions
 from zkstore.replica.clients.request_throttle import RequestThrottle
 from zkstore.replica.commit import Committer
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.learning import LearnerRole
@@ -98,7 +98,7 @@ class Replica(ReplicaState):
         # An ensemble's leader notifies its learners before it replies, so that the writer rarely finds them behind.
         self._replies_early = members is None
         self.role = leading = LeaderRole(self, epoch, ensemble, reconfiguration)
-        newcomers.retry_all(self)
+        pending_connections.retry_all(self)
         return leading
 
     def follow(self, ensemble: OtherServers, link: int, epoch: int = 0) -> LearnerRole:
@@ -108,7 +108,7 @@ class Replica(ReplicaState):
         self.epoch_zxid = epoch << 32
         self._replies_early = True
         self.role = learning = LearnerRole(self, ensemble, link)
-        newcomers.retry_all(self)
+        pending_connections.retry_all(self)
         return learning
 
     def go_idle(self, reason: str, *, expects_leader: bool = False) -> None:
@@ -117,7 +117,7 @@ class Replica(ReplicaState):
         Connecting clients are closed too, unless `expects_leader` is set. A server in read-only mode stays in it.
         """
         if not self.role.is_read_only:
-            newcomers.expect_leader(self, expects_leader or self.held_for_switch is not None)
+            pending_connections.expect_leader(self, expects_leader or self.held_for_switch is not None)
             self._become_idle(reason)
 
     def set_switching(self, is_parting: bool) -> None:
@@ -126,13 +126,13 @@ class Replica(ReplicaState):
         Until then, connecting clients wait, for at most one tick after the last call, so that they need not connect
         twice.
         """
-        newcomers.set_switching(self, is_parting)
+        pending_connections.set_switching(self, is_parting)
 
     def _become_idle(self, reason: str) -> None:
         self.role = IdleRole(reason)
         self.epoch_zxid = 0
         self._idle_since_ms = self.now_ms
-        stay = self.pending_connections if newcomers.should_hold(self) else {}
+        stay = self.pending_connections if pending_connections.should_hold(self) else {}
         ended = [each for each in self.connections if each.state != ConnectionState.HANDSHAKE and each not in stay]
         for connection in ended:
             connection.end(None)
@@ -161,10 +161,10 @@ class Replica(ReplicaState):
     def tick(self) -> None:
         """Run the timers that are due at `now_ms`."""
         self.role.tick()
-        newcomers.release_overdue(self)
+        pending_connections.release_overdue(self)
         self.mirrors.tick()
         if self.local_sessions and self.role.is_serving:
-            connecting.expire_local(self)
+            sessions.expire_local(self)
         self.resume_clients()
         if self.settings.read_only_mode and type(self.role) is IdleRole and self._has_tree:
             idle_ms = self.now_ms - self._idle_since_ms
@@ -296,7 +296,7 @@ class Replica(ReplicaState):
                 for number, proposal in enumerate(proposals, segment.first_zxid):
                     syncs.complete_before(number)
                     if isinstance(proposal.connection, ClientConnection):
-                        answers.reply_to_syncs(self, proposal.connection)
+                        replies.reply_to_syncs(self, proposal.connection)
                     opened = mirrors.before_txn(number, proposal.txn) if publishes_each else None
                     if witness is None:
                         commits.commit(proposal, number)

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Set
 from typing import Final, Protocol
 
 from zkstore.model.txns import ERROR, ErrorTxn, Txn
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.waiting import PendingSync
 from zkstore.wire.jute import Reader

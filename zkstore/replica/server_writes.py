@@ -6,7 +6,7 @@ They get no reply. The caller checks the tree later to see whether the write too
 from __future__ import annotations
 
 from zkstore.model.acl import SUPER
-from zkstore.replica.clients.connecting import new_session_id
+from zkstore.replica.clients.sessions import new_session_id
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.learning import LearnerRole
 from zkstore.replica.replica import Replica

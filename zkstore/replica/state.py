@@ -16,10 +16,9 @@ from zkstore.model.sessions import SessionTracker, first_session_id
 from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
 from zkstore.model.watches import Watches
+from zkstore.replica.children_cache import ChildrenCache
+from zkstore.replica.connection import ClientConnection, FourLetterWordHandler
 from zkstore.replica.connection_memory import ConnectionMemory
-from zkstore.replica.conversation import ClientConnection, FourLetterWordHandler
-from zkstore.replica.figures import Stats
-from zkstore.replica.listings import ChildrenCache
 from zkstore.replica.local_sessions import LocalSessions
 from zkstore.replica.long_requests import LongRequests
 from zkstore.replica.mirrors import Mirrors
@@ -27,6 +26,7 @@ from zkstore.replica.outstanding import Outstanding
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import IdleRole, Role
 from zkstore.replica.settings import ReplicaSettings
+from zkstore.replica.stats import Stats
 from zkstore.replica.waiting import HistoryRead, SyncQueue
 from zkstore.wire.records import ConnectRequest
 from zkstore.wire.segment import Segment

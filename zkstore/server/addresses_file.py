@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.configuration.ensemble_config import EnsembleConfig
-from zkstore.server.ports import PortAddress, Ports
+from zkstore.server.client_ports import PortAddress, Ports
 from zkstore.storage.durable_files import owner_only_opener
 
 logger = logging.getLogger(__name__)

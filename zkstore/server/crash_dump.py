@@ -27,8 +27,8 @@ from zkstore.replica.member import StateMachine
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.directory import BROKEN_PREFIX
 from zkstore.storage.durable_files import make_directory, replace_file
-from zkstore.storage.image import ImageMark
 from zkstore.storage.store import Store
+from zkstore.storage.tree_image import ImageMark
 from zkstore.version import VERSION
 
 logger = logging.getLogger(__name__)

@@ -23,8 +23,8 @@ from typing import Final
 import trio
 
 from zkstore.configuration.config import Config
-from zkstore.server import first_process
-from zkstore.server.notify import ServiceManager
+from zkstore.server.runtime import pid1
+from zkstore.server.runtime.systemd import ServiceManager
 from zkstore.server.service import Service, WordsFactory, open_service
 from zkstore.version import VERSION
 
@@ -67,7 +67,7 @@ async def serve(
     def hang_up(number: int, _: object) -> None:
         """Exit on SIGHUP, unless the terminal is still open."""
         if not has_terminal():
-            signal.signal(number, first_process.exit_handler())
+            signal.signal(number, pid1.exit_handler())
             signal.raise_signal(number)
 
     signal.signal(signal.SIGHUP, hang_up)
@@ -81,14 +81,14 @@ async def serve(
             attach(service)
             # The receiver restores this handler when it closes, so a second SIGINT exits at once, however soon it
             # comes.
-            signal.signal(signal.SIGINT, first_process.exit_handler())
+            signal.signal(signal.SIGINT, pid1.exit_handler())
             with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
                 await nursery.start(service.run)
                 async with trio.open_nursery() as waiting:
                     waiting.start_soon(_announce, service, config, announce, manager)
                     waiting.start_soon(manager.ping_watchdog)
-                    if first_process.is_pid1():
-                        waiting.start_soon(first_process.reap)
+                    if pid1.is_pid1():
+                        waiting.start_soon(pid1.reap)
                     async for number in signals:
                         if number == signal.SIGHUP and has_terminal():
                             service.reload()

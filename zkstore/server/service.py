@@ -28,21 +28,22 @@ from zkstore.configuration.config import Config
 from zkstore.configuration.ensemble_config import EnsembleConfig
 from zkstore.errors import ConfigError, DiskFullError, InvariantError
 from zkstore.model import zxid
-from zkstore.net.client_port import ClientPort
-from zkstore.net.connection import PortSettings
-from zkstore.replica.conversation import FourLetterWordHandler
+from zkstore.net.clients.client_port import ClientPort
+from zkstore.net.clients.client_socket import PortSettings
+from zkstore.replica.connection import FourLetterWordHandler
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
-from zkstore.server import addresses_file, crash_dump, descriptors, memory
+from zkstore.server import addresses_file, crash_dump
 from zkstore.server.access import authentication, owner_token
 from zkstore.server.access.authentication import Authentication
-from zkstore.server.company import Cluster, after_takeover
-from zkstore.server.history.catching_up import MirrorCatchUp
+from zkstore.server.client_ports import move_ports, open_ports, with_committed_addresses
+from zkstore.server.cluster.cluster import Cluster, after_takeover
 from zkstore.server.history.forgetting import ForgetWorker
+from zkstore.server.history.mirror_catch_up import MirrorCatchUp
 from zkstore.server.member import boot
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.host import Host
-from zkstore.server.ports import move_ports, open_ports, with_committed_addresses
+from zkstore.server.runtime import descriptors, memory
 from zkstore.server.view import ServerView
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.recovery import Recovered

@@ -20,14 +20,17 @@ from zkstore.model import quotas
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.sessions import SessionTracker
 from zkstore.model.tree import Tree
-from zkstore.net.client_port import ClientPort
-from zkstore.net.connection import ClientSocket
-from zkstore.net.traffic import Traffic
-from zkstore.replica.clients import identification
-from zkstore.replica.conversation import ClientConnection
+from zkstore.net.clients.client_port import ClientPort
+from zkstore.net.clients.client_socket import ClientSocket
+from zkstore.net.clients.traffic import Traffic
+from zkstore.replica.clients import authentication
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.member import StateMachine
 from zkstore.replica.waiting import ConnectionState
-from zkstore.server.figures import (
+from zkstore.server.member.checkpoints import Checkpoints
+from zkstore.server.member.peers import MODES
+from zkstore.server.member.role_metrics import RoleMetrics
+from zkstore.server.stats import (
     TRACE_MASK,
     ConnectionStats,
     DirectorySizes,
@@ -40,9 +43,6 @@ from zkstore.server.figures import (
     SessionStats,
     WatchTotals,
 )
-from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.server.member.companions import MODES
-from zkstore.server.member.role_metrics import RoleMetrics
 from zkstore.storage.store import HistoryExtent, HistoryGauge, Store
 from zkstore.summary import Summary
 from zkstore.wire.opcodes import Opcode
@@ -236,13 +236,13 @@ class ServerView:
         settings = self._replica.settings
         caller = acls.ip_identity(address)
         if scheme == "x509" and certificate is not None:
-            return [caller, *identification.verify_certificate(settings, certificate)]
+            return [caller, *authentication.verify_certificate(settings, certificate)]
         if scheme not in settings.acl_schemes:
             raise AuthFailedError
         if scheme == "sasl":
             user, _, password = credential.decode("utf-8", "replace").partition(":")
-            return [caller, *identification.verify_sasl_password(settings, user, password)]
-        return [caller, *identification.verify_credential(settings, scheme, credential, caller)]
+            return [caller, *authentication.verify_sasl_password(settings, user, password)]
+        return [caller, *authentication.verify_credential(settings, scheme, credential, caller)]
 
     def is_super(self, scheme: str, credential: bytes, address: str) -> bool:
         """Return whether the credential is that of the user super. Raises AuthFailedError."""

@@ -26,13 +26,13 @@ import lmdb
 from zkstore import failpoints
 from zkstore.errors import DamageError, StorageError
 from zkstore.model.tree import SessionRecord, Tree
-from zkstore.storage import directory_moves, image
+from zkstore.storage import directory_moves, tree_image
 from zkstore.storage.durable_files import make_directory, storage_errors, sync_directory, sync_file
-from zkstore.storage.env import MAP_BYTES, Environment, from_lmdb_error, lmdb_error
-from zkstore.storage.image import ImageMark, Progress, TreeCounts
-from zkstore.storage.large_files import Urgency
-from zkstore.storage.lmdb_file import way_back
+from zkstore.storage.lmdb_env import MAP_BYTES, Environment, from_lmdb_error, lmdb_error
+from zkstore.storage.lmdb_file import undo_record
 from zkstore.storage.lmdb_file.page_file import PageFile
+from zkstore.storage.paced_io import Urgency
+from zkstore.storage.tree_image import ImageMark, Progress, TreeCounts
 
 _COMMIT_BYTES: Final = 8 << 20
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
@@ -77,7 +77,7 @@ class Checkpoint:
         if not self.exists():
             return None
         with self._opened() as env:
-            return image.read_mark(env)
+            return tree_image.read_mark(env)
 
     def load(self) -> tuple[Tree, ImageMark] | None:
         """Load the tree and verify its digest, or return None if there is none.
@@ -87,7 +87,7 @@ class Checkpoint:
         if not self.exists():
             return None
         assert self._env is None, "the checkpoint is being written"
-        return image.load(self.path, self.progress)
+        return tree_image.load(self.path, self.progress)
 
     def copy_to(self, file: Path, urgency: Urgency) -> int:
         """Write and sync a compacted copy, and return its CRC-32. Raises the same as `Environment.copy_to`."""
@@ -105,7 +105,7 @@ class Checkpoint:
         self._cost = _BatchMemory(self._leaf_bytes())
 
     def _open(self, path: Path) -> None:
-        env = Environment(path, image.DATABASES, map_bytes=self._map_bytes, syncs_batches=False)
+        env = Environment(path, tree_image.DATABASES, map_bytes=self._map_bytes, syncs_batches=False)
         try:
             self._batch = env.begin()
         except StorageError:
@@ -159,7 +159,7 @@ class Checkpoint:
     def _write(self, znodes: Znodes) -> None:
         def write(env: Environment) -> None:
             failpoints.hit("checkpoint.put", lmdb_error)
-            image.write_znodes(env, self._batch, znodes)
+            tree_image.write_znodes(env, self._batch, znodes)
 
         self._run_step(write)
 
@@ -214,11 +214,11 @@ class Checkpoint:
         def commit(env: Environment) -> None:
             """Write the mark in the last batch, so that it never exists without the znodes."""
             failpoints.hit("checkpoint.finish.before_mark", lmdb_error)
-            image.write_mark(env, self._batch, mark, sessions, counts)
+            tree_image.write_mark(env, self._batch, mark, sessions, counts)
             failpoints.hit("checkpoint.finish.before_commit", lmdb_error)
             if not self._is_copy:
                 with PageFile(self._file) as pages:
-                    way_back.write(self.path, pages.next_undo_record())
+                    undo_record.write(self.path, pages.next_undo_record())
             self._batch.commit()
 
         self._run_step(commit)
@@ -236,14 +236,14 @@ class Checkpoint:
     def roll_back(self) -> None:
         """Roll back the last batch if it may not have reached the disk completely. Raises StorageError."""
         shutil.rmtree(self._copy, ignore_errors=True)
-        if way_back.read(self.path) is not None:
+        if undo_record.read(self.path) is not None:
             try:
                 self._apply_undo()
             except DamageError:
                 return  # `load` reports the damage, and a new checkpoint replaces this file, too.
             with storage_errors(self._file):
                 sync_file(self._file)
-        way_back.remove(self.path)
+        undo_record.remove(self.path)
 
     # --- replacing the checkpoint -----------------------------------------------------------------
 
@@ -321,7 +321,7 @@ class Checkpoint:
             with storage_errors(self._file):
                 (self._copy / self._file.name).rename(self._file)
                 sync_directory(self.path)
-        way_back.remove(self.path)
+        undo_record.remove(self.path)
         failpoints.hit("checkpoint.finish.after_commit")
 
     def _apply_undo(self) -> None:
@@ -334,7 +334,7 @@ class Checkpoint:
     @contextmanager
     def _opened(self) -> Iterator[Environment]:
         assert self._env is None, "the checkpoint is being written"
-        env = Environment(self.path, image.DATABASES, map_bytes=self._map_bytes, read_only=True)
+        env = Environment(self.path, tree_image.DATABASES, map_bytes=self._map_bytes, read_only=True)
         try:
             yield env
         finally:

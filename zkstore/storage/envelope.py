@@ -16,7 +16,7 @@ from struct import Struct
 from typing import Final
 
 from zkstore.checksum import crc32
-from zkstore.storage.journal_key import KEY_BYTES
+from zkstore.storage.journal_generation import KEY_BYTES
 from zkstore.wire.segment import Segment
 
 _FIELDS: Final = Struct(f">{KEY_BYTES}sqII")

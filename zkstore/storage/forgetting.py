@@ -20,21 +20,21 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.errors import DamageError, StorageError
-from zkstore.model import forget_orders
+from zkstore.model import forget_requests
 from zkstore.model import record as records_
 from zkstore.model.apply import apply_segment
-from zkstore.model.forget_orders import FORGOTTEN, SUPER_ACL, ForgetRequest
+from zkstore.model.forget_requests import FORGOTTEN, SUPER_ACL, ForgetRequest
 from zkstore.model.forgetting import SCRATCH_BYTES, ForgetTarget, SupersededVersions
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, DELETE, ERROR, MULTI, Change, CreateTxn, DeleteTxn, ErrorTxn, MultiTxn, Txn
-from zkstore.storage import image, rechaining, snapshots
+from zkstore.storage import rechaining, snapshots, tree_image
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.directory import DataDirectory
 from zkstore.storage.durable_files import storage_errors, sync_directory, sync_file
-from zkstore.storage.facts import ErasureRecord, LastForgetRequest
+from zkstore.storage.lmdb_rewrite import REWRITE_TEMP_NAME, rewrite_image
 from zkstore.storage.log import Log
+from zkstore.storage.log_metadata import ErasureRecord, LastForgetRequest
 from zkstore.storage.rechaining import Rechainer, RewrittenRange
-from zkstore.storage.renewal import REWRITE_TEMP_NAME, rewrite_image
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.store import Store
 from zkstore.wire import segment as segments_
@@ -189,7 +189,7 @@ def _znodes_before_log(store: Store, wanted: ForgetTarget) -> Iterator[tuple[byt
             snapshots.check(snapshot)
             env = snapshots.open_image(snapshot.path)
             try:
-                for path, record in image.znodes(env):
+                for path, record in tree_image.znodes(env):
                     if wanted.covers(path) and records_.stat_of(record).mzxid <= start_zxid:
                         yield path, record
             finally:
@@ -294,10 +294,10 @@ def _write_request(store: Store, tree: Tree, order: ForgetRequest) -> str:
     def create(path: bytes, data: bytes) -> CreateTxn:
         return CreateTxn(CREATE, 0, 0, time_ms, path, data, SUPER_ACL, 0)
 
-    scratch = forget_orders.scratch_of(name)
+    scratch = forget_requests.scratch_of(name)
     changes: list[Change] = [] if FORGOTTEN in tree.records else [create(FORGOTTEN, b"")]
     changes += [
-        create(forget_orders.path_of(name), forget_orders.encode(order.wanted, order.who)),
+        create(forget_requests.path_of(name), forget_requests.encode(order.wanted, order.who)),
         create(scratch, os.urandom(SCRATCH_BYTES)),
         DeleteTxn(DELETE, 0, 0, time_ms, scratch),
     ]

@@ -41,7 +41,7 @@ from zkstore.checksum import crc32
 from zkstore.errors import DamageError
 from zkstore.storage import envelope
 from zkstore.storage.durable_files import replace_file, storage_errors, unreadable
-from zkstore.storage.journal_key import KEY_BYTES, Generation
+from zkstore.storage.journal_generation import KEY_BYTES, Generation
 from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
 

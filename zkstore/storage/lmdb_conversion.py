@@ -15,7 +15,7 @@ from zkstore.errors import FormatTooNewError
 from zkstore.storage import lmdb_version
 from zkstore.storage.directory import DataDirectory
 from zkstore.storage.durable_files import make_directory, replace_file, storage_errors, sync_directory, sync_file
-from zkstore.storage.env import from_lmdb_error
+from zkstore.storage.lmdb_env import from_lmdb_error
 from zkstore.storage.snapshots import Snapshots, file_checksum
 
 _TEMP_NAME: Final = ".converted"

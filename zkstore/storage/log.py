@@ -26,15 +26,15 @@ import msgpack
 from zkstore import failpoints
 from zkstore.errors import DamageError, DiskFullError, StorageError
 from zkstore.model.zxid import epoch_of
-from zkstore.storage import envelope, journal, journal_key, segment_chain
+from zkstore.storage import envelope, journal, journal_generation, segment_chain
 from zkstore.storage.directory import check_format_version
 from zkstore.storage.durable_files import make_directory, storage_errors, to_storage_error
-from zkstore.storage.env import MAP_BYTES, lmdb_error
-from zkstore.storage.facts import Epochs, ErasureRecord, LastForgetRequest
 from zkstore.storage.journal import Journal
-from zkstore.storage.journal_key import GenerationFile
+from zkstore.storage.journal_generation import GenerationFile
+from zkstore.storage.lmdb_env import MAP_BYTES, lmdb_error
+from zkstore.storage.lmdb_rewrite import REWRITE_TEMP_NAME, LogEnvironment, LogRewriter
+from zkstore.storage.log_metadata import Epochs, ErasureRecord, LastForgetRequest
 from zkstore.storage.rechaining import RewrittenRange
-from zkstore.storage.renewal import REWRITE_TEMP_NAME, LogEnvironment, LogRewriter
 from zkstore.storage.segment_chain import ADVICE, SegmentEnd
 from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
 from zkstore.wire.messages import ENROLLED, FRESH
@@ -60,7 +60,7 @@ class Log:
         self.path = path
         if not read_only and not self._file.exists():
             make_directory(path)
-            journal_key.create(path / "generation")
+            journal_generation.create(path / "generation")
         self._generation = GenerationFile(path / "generation", read_only=read_only)
         self._journal: Journal | None = None
         self._journal_lock = RLock()

@@ -17,12 +17,12 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.errors import DamageError, StorageError
-from zkstore.storage import directory_moves, probe
+from zkstore.storage import directory_moves, lmdb_probe
 from zkstore.storage.directory import QUARANTINE_PREFIX, DataDirectory
 from zkstore.storage.durable_files import make_directory, replace_file, sync_directory, to_storage_error
-from zkstore.storage.facts import Epochs, read_log_metadata
 from zkstore.storage.lock import DirectoryLock
 from zkstore.storage.log import Log
+from zkstore.storage.log_metadata import Epochs, read_log_metadata
 from zkstore.wire.messages import LOST
 
 _IN_ROOT: Final = ("format", "clean", "opening", "tree", "tree.incoming", "tree.damaged", "snapshots")
@@ -68,7 +68,7 @@ def finish(aside: QuarantinePaths, log: Log) -> None:
     """
     accepted, ensemble_id = 0, None
     with suppress(StorageError):
-        probe.check_in_subprocess(aside.log / "log")
+        lmdb_probe.check_in_subprocess(aside.log / "log")
         facts = read_log_metadata(aside.log / "log")
         accepted, ensemble_id = facts.epochs.accepted, facts.ensemble_id
     log.set_epochs(Epochs(accepted, 0))

@@ -22,16 +22,16 @@ from zkstore import failpoints
 from zkstore.errors import DamageError, MisplacedError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
-from zkstore.storage import checked_json, probe, snapshots
+from zkstore.storage import checked_json, lmdb_probe, snapshots
 from zkstore.storage import snapshots as snapshots_
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.directory import DataDirectory
 from zkstore.storage.durable_files import make_directory, sync_directory, sync_file, to_storage_error
-from zkstore.storage.image import ImageMark, gc_paused
 from zkstore.storage.log import Log
 from zkstore.storage.segment_chain import ADVICE, SegmentEnd
 from zkstore.storage.snapshots import Snapshot, Snapshots
+from zkstore.storage.tree_image import ImageMark, gc_paused
 from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
 
@@ -88,7 +88,7 @@ def recover(
     """
     try:
         if is_suspect:
-            probe.check_in_subprocess(checkpoint.path)
+            lmdb_probe.check_in_subprocess(checkpoint.path)
         loaded = loaded or checkpoint.load()
         if loaded is not None and loaded[1].zxid < log.start.zxid and not loaded[1].restarts_log:
             raise DamageError(f"it is of {loaded[1].zxid:#x}, before the log begins", where=checkpoint.path)

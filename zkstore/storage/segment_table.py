@@ -15,8 +15,8 @@ import msgpack
 
 from zkstore import failpoints
 from zkstore.errors import DamageError
-from zkstore.storage import envelope, row_pages, segment_chain
-from zkstore.storage.env import Environment, lmdb_error
+from zkstore.storage import envelope, row_chunks, segment_chain
+from zkstore.storage.lmdb_env import Environment, lmdb_error
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
@@ -87,7 +87,7 @@ class SegmentTable:
             cursor = view.cursor(db=self._segments)
             if not self._seek(cursor, after_zxid + 1):
                 return rows
-            for row in row_pages.joined(cursor.iternext()):
+            for row in row_chunks.joined(cursor.iternext()):
                 rows.append(row)
                 size += len(row[1])
                 if len(rows) == _SLICE_SEGMENTS or size >= bytes_max:
@@ -99,7 +99,7 @@ class SegmentTable:
 
         Returns False if the table is empty.
         """
-        wanted = row_pages.key_of(zxid)
+        wanted = row_chunks.key_of(zxid)
         if cursor.set_range(wanted):
             first_key = _row_key(cursor)
             if first_key == wanted or self._decoded(*_row_at(cursor)).prev_zxid < zxid:
@@ -112,10 +112,10 @@ class SegmentTable:
         return bool(cursor.set_range(_row_key(cursor)))
 
     def _decoded(self, key: bytes, stored: bytes) -> Segment:
-        if len(key) != row_pages.KEY_BYTES:
+        if len(key) != row_chunks.KEY_BYTES:
             message = f"a segment is stored under {key!r}, which is not a zxid"
             raise DamageError(message, where=self._path, advice=segment_chain.ADVICE)
-        zxid = row_pages.zxid_of(key)
+        zxid = row_chunks.zxid_of(key)
         try:
             segment = segments_.decode(envelope.unwrap(stored))
         except DamageError as error:
@@ -129,7 +129,7 @@ class SegmentTable:
 
     def put(self, segments: Sequence[Segment], key: bytes) -> None:
         """Append segments, in envelopes with the generation key `key`."""
-        rows = [row for each in segments for row in row_pages.split(each.first_zxid, envelope.wrap(each, key))]
+        rows = [row for each in segments for row in row_chunks.split(each.first_zxid, envelope.wrap(each, key))]
 
         def put_all(batch: Any) -> None:
             """Write all rows in one batch. Zxids only grow, so LMDB can append them."""
@@ -147,7 +147,7 @@ class SegmentTable:
         This stops early once `bytes_max` have been freed. Returns how many segments were purged, and the chain's new
         start, or None if the start is unchanged.
         """
-        last_dropped = row_pages.key_of(zxid + 1)
+        last_dropped = row_chunks.key_of(zxid + 1)
 
         def drop(batch: Any) -> tuple[int, SegmentEnd | None]:
             """Delete the rows and store the new start in the same batch."""
@@ -157,7 +157,7 @@ class SegmentTable:
             has_row = cursor.first()
             while has_row and count < at_most and (bytes_max is None or size < bytes_max):
                 oldest = _row_key(cursor)
-                if not cursor.set_range(row_pages.after(oldest)):
+                if not cursor.set_range(row_chunks.after(oldest)):
                     break
                 # Most rows need not be decoded: if the next segment starts by `zxid` + 1, this one ends by `zxid`.
                 if _row_key(cursor) > last_dropped and self._decoded(*_row_at(cursor)).prev_zxid > zxid:
@@ -165,7 +165,7 @@ class SegmentTable:
                 cursor.set_range(oldest)
                 while _row_key(cursor) == oldest:
                     cursor.delete()  # This also moves the cursor to the next chunk.
-                    size += row_pages.CHUNK_BYTES
+                    size += row_chunks.CHUNK_BYTES
                 count += 1
             if not count:
                 return 0, None
@@ -187,7 +187,7 @@ class SegmentTable:
             """Delete all of them in one batch, however many there are, so that a crash cannot leave a gap."""
             failpoints.hit("log.cut.before_write", lmdb_error)
             cursor = batch.cursor(db=self._segments)
-            has_row = cursor.set_range(row_pages.key_of(end.zxid + 1))
+            has_row = cursor.set_range(row_chunks.key_of(end.zxid + 1))
             while has_row:
                 cursor.delete()
                 has_row = bool(cursor.key())
@@ -213,10 +213,10 @@ class SegmentTable:
 
 def _row_key(cursor: Any) -> bytes:
     """Return the key of the first chunk of the row under the cursor."""
-    return bytes(cursor.key()[: row_pages.KEY_BYTES])
+    return bytes(cursor.key()[: row_chunks.KEY_BYTES])
 
 
 def _row_at(cursor: Any) -> tuple[bytes, bytes]:
     """Return the whole row under the cursor. This moves the cursor."""
     cursor.set_range(_row_key(cursor))
-    return next(row_pages.joined(cursor.iternext()))
+    return next(row_chunks.joined(cursor.iternext()))

@@ -18,7 +18,7 @@ from zkstore import failpoints
 from zkstore.checksum import crc32
 from zkstore.errors import DamageError, StorageError
 from zkstore.model.tree import SessionRecord, Tree
-from zkstore.storage import directory_moves, image
+from zkstore.storage import directory_moves, tree_image
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.durable_files import (
     disk_usage_bytes,
@@ -29,9 +29,9 @@ from zkstore.storage.durable_files import (
     sync_file,
     unreadable,
 )
-from zkstore.storage.env import Environment
-from zkstore.storage.image import ImageMark
-from zkstore.storage.large_files import Urgency
+from zkstore.storage.lmdb_env import Environment
+from zkstore.storage.paced_io import Urgency
+from zkstore.storage.tree_image import ImageMark
 
 logger = logging.getLogger(__name__)
 
@@ -141,7 +141,7 @@ class Snapshots:
             logger.error("%s: the files of an old snapshot cannot be removed; delete this directory yourself", left)
 
 
-def load(snapshot: Snapshot, progress: image.Progress | None = None) -> tuple[Tree, ImageMark]:
+def load(snapshot: Snapshot, progress: tree_image.Progress | None = None) -> tuple[Tree, ImageMark]:
     """Load a snapshot's tree, and verify its checksum, zxid and digest.
 
     Raises FormatTooNewError, DamageError and StorageError.
@@ -152,7 +152,7 @@ def load(snapshot: Snapshot, progress: image.Progress | None = None) -> tuple[Tr
         if isinstance(damage.__cause__, OSError):
             raise unreadable(damage.__cause__, damage) from damage
         raise
-    loaded = image.load(snapshot.path, progress)
+    loaded = tree_image.load(snapshot.path, progress)
     if loaded is None or loaded[1].zxid != snapshot.zxid:
         raise DamageError("the content does not match the name", zxid=snapshot.zxid, where=snapshot.path)
     return loaded
@@ -160,7 +160,7 @@ def load(snapshot: Snapshot, progress: image.Progress | None = None) -> tuple[Tr
 
 def open_image(path: Path) -> Environment:
     """Open a snapshot's environment for reading. The caller closes it. LMDB allows only one open per process."""
-    return Environment(path, image.DATABASES, read_only=True)
+    return Environment(path, tree_image.DATABASES, read_only=True)
 
 
 def check(snapshot: Snapshot) -> None:
@@ -172,9 +172,9 @@ def check(snapshot: Snapshot) -> None:
         actual_crc = file_checksum(file)
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else "its checksum file holds no number"
-        raise image.damage(snapshot.path, snapshot.zxid, f"it cannot be read ({reason})") from error
+        raise tree_image.damage(snapshot.path, snapshot.zxid, f"it cannot be read ({reason})") from error
     if actual_crc != written:
-        raise image.damage(file, snapshot.zxid, f"its checksum is {actual_crc:08x}, expected {written:08x}")
+        raise tree_image.damage(file, snapshot.zxid, f"its checksum is {actual_crc:08x}, expected {written:08x}")
 
 
 def size_bytes(snapshot: Snapshot) -> int:
@@ -208,11 +208,11 @@ class OutgoingSnapshot:
     def __init__(self, shared: _SharedSnapshot, mark: ImageMark) -> None:
         self._shared = shared
         self.mark = mark
-        self.sessions: dict[int, SessionRecord] = image.sessions(shared.env)
+        self.sessions: dict[int, SessionRecord] = tree_image.sessions(shared.env)
 
     def rows(self) -> Iterator[tuple[bytes, bytes]]:
         """Yield all znodes as (path, record). Raises DamageError."""
-        yield from image.znodes(self._shared.env)
+        yield from tree_image.znodes(self._shared.env)
 
     def close(self) -> None:
         """Release the snapshot. No thread may still be reading `rows`."""
@@ -235,9 +235,9 @@ class OutgoingSnapshots:
             shared = self._open[snapshot.zxid] = _SharedSnapshot(open_image(snapshot.path))
         shared.users += 1  # Count this reader before reading, because another sender may release it in another thread.
         try:
-            mark = image.read_mark(shared.env)
+            mark = tree_image.read_mark(shared.env)
             if mark is None or mark.zxid != snapshot.zxid:
-                raise image.damage(snapshot.path, snapshot.zxid, "the content does not match the name")
+                raise tree_image.damage(snapshot.path, snapshot.zxid, "the content does not match the name")
             outgoing = OutgoingSnapshot(shared, mark)
         except StorageError:
             shared.release()

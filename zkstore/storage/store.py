@@ -29,25 +29,25 @@ from zkstore.storage import (
     checked_json,
     directory_moves,
     durable_files,
-    image,
     lmdb_conversion,
+    lmdb_probe,
     lmdb_version,
-    probe,
     recovery,
     retention,
     snapshots,
+    tree_image,
 )
 from zkstore.storage import directory as directory_
 from zkstore.storage import snapshots as snapshots_
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.directory import DataDirectory
-from zkstore.storage.env import MAP_BYTES
-from zkstore.storage.image import ImageMark, TreeCounts
+from zkstore.storage.lmdb_env import MAP_BYTES
 from zkstore.storage.lock import DirectoryLock
 from zkstore.storage.log import Log
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.snapshots import OutgoingSnapshot, OutgoingSnapshots, Snapshot, Snapshots
+from zkstore.storage.tree_image import ImageMark, TreeCounts
 from zkstore.wire import segment as segments_
 from zkstore.wire import versions
 from zkstore.wire.segment import Segment
@@ -139,7 +139,7 @@ class Store:
             failpoints.hit("store.opening_noted")
             lmdb_conversion.convert(directory)
             if is_suspect:
-                probe.check_in_subprocess(directory.log)
+                lmdb_probe.check_in_subprocess(directory.log)
             store_id = directory_.store_id(directory)
             log = _open_own_log(directory, store_id, map_bytes, history_bytes_max)
         except StorageError as error:
@@ -550,6 +550,6 @@ def _drop_overflowed_history(log: Log, snapshots: Snapshots, overflowed_zxid: in
 def _has_overflowed(snapshot: Snapshot) -> bool:
     env = snapshots_.open_image(snapshot.path)
     try:
-        return image.has_overflowed(env)
+        return tree_image.has_overflowed(env)
     finally:
         env.close()

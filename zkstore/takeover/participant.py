@@ -30,20 +30,20 @@ from zkstore.model.paths import CONFIG
 from zkstore.model.tree import DIGEST_MASK
 from zkstore.net import locality
 from zkstore.replica import server_writes
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.member import StateMachine
 from zkstore.storage.store import Store
-from zkstore.takeover import founding as foundings
-from zkstore.takeover import succession_call
-from zkstore.takeover.founding import TakeoverRecord
-from zkstore.takeover.succession import ParticipantState, Place, TakeoverRequest, TakeoverStage, founding_of
-from zkstore.takeover.takeover import TakeoverVerb
+from zkstore.takeover import first_segment as foundings
+from zkstore.takeover import rpc
+from zkstore.takeover.coordinator import TakeoverVerb
+from zkstore.takeover.first_segment import TakeoverRecord
+from zkstore.takeover.participant_state import ParticipantState, Place, TakeoverRequest, TakeoverStage, founding_of
 from zkstore.wire.opcodes import Opcode
 from zkstore.zab.membership import host_and_port
 from zkstore.zones import with_numeric_zone
 
 if TYPE_CHECKING:
-    from zkstore.apache.interpreter import LeaderAdapter
+    from zkstore.apache.adapter import LeaderAdapter
 
 logger = logging.getLogger(__name__)
 
@@ -99,7 +99,7 @@ class TakeoverParticipant:
         self._arm_error = ""
         self._interpreter: LeaderAdapter | None = None
         self._has_sent_barrier = self._is_parting = False
-        self._replica.words[succession_call.WORD] = self._word
+        self._replica.words[rpc.WORD] = self._word
         self.seen: set[Place] = set()
 
     # --- events of the leader's link: see `apache_peers.TakeoverHooks` --------------------------------
@@ -140,15 +140,15 @@ class TakeoverParticipant:
 
     def _word(self, connection: ClientConnection, following: bytes) -> bytes | None:
         """Handle the four-letter word. See `replica.connection.FourLetterWordHandler`. Raises ProtocolError."""
-        message = succession_call.decode(following)
-        return None if message is None else succession_call.encode_report(self._handle(message, connection.peer[0]))
+        message = rpc.decode(following)
+        return None if message is None else rpc.encode_report(self._handle(message, connection.peer[0]))
 
     def _handle(self, message: Mapping[str, Any], address: str) -> Mapping[str, Any]:
         verb = message.get("verb")
-        if verb == succession_call.STATUS:
+        if verb == rpc.STATUS:
             return self.report()
         if not self._is_authorised(message, address):
-            return {**self.report(), "reason": succession_call.NOT_AUTHORISED}
+            return {**self.report(), "reason": rpc.NOT_AUTHORISED}
         try:
             reason = self._execute(TakeoverVerb(verb), message)
         except (ArithmeticError, LookupError, TypeError, ValueError) as error:
@@ -282,7 +282,7 @@ class TakeoverParticipant:
 
     async def _query_peer(self, place: Place) -> None:
         with suppress(OSError, ValueError, ProtocolError, ConfigError), trio.move_on_after(_CALL_TIMEOUT_S):
-            report = await succession_call.call(*place, {"verb": succession_call.STATUS}, self._make_tls())
+            report = await rpc.call(*place, {"verb": rpc.STATUS}, self._make_tls())
             if report.get("stage") == TakeoverStage.SUCCEEDED.value:
                 self.state.succeed(str(report.get("name")))
 

@@ -1,7 +1,7 @@
 """The history request, a zkstore extension of the client protocol that a server must be configured to serve.
 
 Its opcode is far from all of ZooKeeper's. The request is a jute record. The response body is msgpack, and after an
-error it holds a readable message. A server without this feature replies UNIMPLEMENTED. `past.asker` decides what a
+error it holds a readable message. A server without this feature replies UNIMPLEMENTED. `past.access` decides what a
 client may see.
 
     FACTS       a dictionary that describes the available history; see `server.history.reader`

@@ -18,7 +18,7 @@ from zkstore.model.zxid import epoch_of
 from zkstore.wire.messages import ENROLLED, FRESH, LinkMessage
 from zkstore.wire.segment import Segment
 from zkstore.wire.versions import VersionSupport
-from zkstore.zab import enrolment, own_lines
+from zkstore.zab import enrolment, local_config
 from zkstore.zab.effects import (
     Adopt,
     Append,
@@ -332,7 +332,7 @@ class Core:
         before, self.config = self.config, membership
         self.config_changes += 1
         clients_decide = self.settings.reconfig_enabled
-        if self.local_members and own_lines.is_superseded(
+        if self.local_members and local_config.is_superseded(
             self.local_members, before, membership, clients_decide=clients_decide
         ):
             self.local_members = None

@@ -30,16 +30,16 @@ from zkstore.wire.messages import (
 )
 from zkstore.wire.segment import Segment
 from zkstore.wire.versions import VersionSupport
-from zkstore.zab import own_lines
+from zkstore.zab import local_config
 from zkstore.zab.core import Core
 from zkstore.zab.effects import DiskEffect, Effect, Look, RowSlices
 from zkstore.zab.election import FastLeaderElection
-from zkstore.zab.leading.handle import Claims
 from zkstore.zab.leading.leader import Leader
+from zkstore.zab.leading.learner_handler import Claims
 from zkstore.zab.learning.learner import Learner
+from zkstore.zab.local_config import Addresses
 from zkstore.zab.log_reader import SegmentChain
 from zkstore.zab.membership import Member, Membership, PeerAddress
-from zkstore.zab.own_lines import Addresses
 from zkstore.zab.settings import DurableState, PeerSettings
 
 _RETRY_MS: Final = 50
@@ -234,12 +234,12 @@ class Peer:
     @property
     def addresses(self) -> Addresses:
         """The addresses at which this server dials its peers."""
-        return own_lines.addresses(self.local_members, self.config, self.pending_config)
+        return local_config.addresses(self.local_members, self.config, self.pending_config)
 
     @property
     def own_line(self) -> Member | None:
         """The `server.N` line that determines where this server listens, or None if it is not a member."""
-        return own_lines.line_of(self.settings.server_id, self.local_members, self.config)
+        return local_config.line_of(self.settings.server_id, self.local_members, self.config)
 
     @property
     def can_propose(self) -> bool:
@@ -571,7 +571,7 @@ class Peer:
             return  # Old txns may name members that are gone, but the leader that sends them is reachable.
         if wanted is None or not core.config.version or core.has_quorum(set(wanted.by_id)):
             return
-        if not own_lines.all_addresses_differ(wanted, core.config):
+        if not local_config.all_addresses_differ(wanted, core.config):
             is_early = core.now_ms - self._leaderless_since_ms < self.settings.init_ms
             if is_early or core.established_peers & (core.voters - wanted.by_id.keys()):
                 return

@@ -12,7 +12,7 @@ import pytest
 from tests.admin.asking import ask
 from tests.admin.recorded_server import EXPIRY_MS, FIRST, FIRST_CLIENT, SECOND, MemberOfThree, RecordedServer
 from zkstore.admin.commands.table import COMMANDS
-from zkstore.server.figures import ConnectionStats, LastSnapshot, LearnerStats
+from zkstore.server.stats import ConnectionStats, LastSnapshot, LearnerStats
 from zkstore.version import ZOOKEEPER_VERSION
 
 CONNECTION = {

@@ -28,7 +28,7 @@ from zkstore.model.stat import Stat
 from zkstore.model.tree import Tree
 from zkstore.net.http.messages import Request
 from zkstore.server.http_rights import HttpRights
-from zkstore.storage.facts import Epochs
+from zkstore.storage.log_metadata import Epochs
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers.server import Server
 

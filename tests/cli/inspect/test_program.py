@@ -19,7 +19,7 @@ from tests.inspection.test_damage import run
 from tests.storage.histories import History, create
 from zkstore.cli.inspect.program import COMMANDS
 from zkstore.cli.main import main as zkstore
-from zkstore.inspection import moments
+from zkstore.inspection import time_parsing
 from zkstore.storage.store import Store
 
 pytestmark = pytest.mark.thorough
@@ -245,7 +245,7 @@ def test_the_next_page_goes_on_after_a_name_that_begins_with_a_dash(
 
 @pytest.mark.parametrize("option", [["--at", "1s ago"], ["--at=1s ago"]])
 def test_the_next_page_is_of_the_same_moment(made: Made, monkeypatch: pytest.MonkeyPatch, option: list[str]) -> None:
-    monkeypatch.setattr(moments, "now_ms", lambda: 1_790_000_001_234)
+    monkeypatch.setattr(time_parsing, "now_ms", lambda: 1_790_000_001_234)
     arguments = [str(made.root), "ls", "/many", "--limit", "3", *option]
     monkeypatch.setattr(sys, "argv", ["zkstore", "inspect", *arguments])
     code, out, _ = run(arguments)

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zkstore.client.recipes.contenders import blocker_of, in_order, new_prefix
-from zkstore.client.recipes.shapes import holder_count, parse_contenders
+from zkstore.client.recipes.detection import holder_count, parse_contenders
 
 MAX = 2**31 - 1
 

@@ -24,7 +24,7 @@ from zkstore.client.recipes import mirror_sources
 from zkstore.client.watch_table import PathWatch
 from zkstore.errors import MirrorOverflowError, NoAuthError, NoNodeError, RequestError, SessionLostError
 from zkstore.model.acl import ALL, READ
-from zkstore.past import missed
+from zkstore.past import mirror_replay
 from zkstore.replica import mirror_entries, mirrors
 from zkstore.replica.clients import reads
 from zkstore.testing.ports import free_ports
@@ -326,7 +326,9 @@ def test_a_resume_shows_no_past_that_is_not_the_clients(shared: Server, reason: 
 
 @pytest.mark.parametrize("ticket", ["given", "worked out", "worked out, nothing gone"])
 def test_a_ticket_made_from_a_slice_shows_no_more_than_history(ticket: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(missed, "_PIECE_BYTES", 0)  # The first piece shows nothing that is gone, and brings a ticket.
+    monkeypatch.setattr(
+        mirror_replay, "_PIECE_BYTES", 0
+    )  # The first piece shows nothing that is gone, and brings a ticket.
 
     async def main() -> None:
         async with clients(server.address) as (writer, reader, line), reader.mirror("/") as mirror:

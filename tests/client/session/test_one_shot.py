@@ -8,7 +8,7 @@ from typing import Any, cast
 
 import pytest
 
-from zkstore.client.hosts import Address
+from zkstore.client.connect_string import Address
 from zkstore.client.session import one_shot
 from zkstore.client.session.frames import PING, PlannedRequest
 from zkstore.client.session.one_shot import OneShotSession, SocketConnection, finish

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from zkstore.client import Client, SessionState, Watch
-from zkstore.client.hosts import Address
+from zkstore.client.connect_string import Address
 from zkstore.client.session.frames import FrameBuffer
 from zkstore.errors import AuthFailedError, ConnectionLossError, SessionLostError
 from zkstore.limits import FRAME_BYTES_MAX

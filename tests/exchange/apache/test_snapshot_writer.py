@@ -16,7 +16,7 @@ from zkstore.apache.tree import ApacheTree
 from zkstore.errors import DamageError, DirectoryUnusableError
 from zkstore.exchange.apache import layout, snapshot_reader, snapshot_writer
 from zkstore.model.tree import Tree
-from zkstore.storage.facts import Epochs
+from zkstore.storage.log_metadata import Epochs
 
 
 def records_of(tree: ApacheTree) -> dict[bytes, bytes]:

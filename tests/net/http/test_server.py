@@ -16,7 +16,6 @@ import trio
 
 from tests.authority import Authority
 from tests.waiting import DEADLINE_S
-from zkstore.net.certificates import Certificates, TlsSettings
 from zkstore.net.http import events, json_text
 from zkstore.net.http.connection import ConnectionLimits
 from zkstore.net.http.events import ServerSentEvent
@@ -24,6 +23,7 @@ from zkstore.net.http.messages import HTML, Request, Response, Send
 from zkstore.net.http.routes import Route, Routes
 from zkstore.net.http.server import HttpServer
 from zkstore.net.listeners import ClientAuth, Encryption, listen
+from zkstore.net.tls.certificates import Certificates, TlsSettings
 
 pytestmark = pytest.mark.trio
 

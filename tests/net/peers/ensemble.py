@@ -17,7 +17,7 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from zkstore.net.listeners import Encryption, listen
-from zkstore.net.peers.dials import Address
+from zkstore.net.peers.dialler import Address
 from zkstore.net.peers.frames import LINK, FrameReader, Hello, encode_hello, frames_of
 from zkstore.net.peers.links import PeerLinks, PeerLinksSettings
 from zkstore.wire import message_codec, messages

@@ -6,7 +6,7 @@ import pytest
 from trio.testing import MockClock
 
 from tests.net.peers.ensemble import Server, ensemble_of
-from zkstore.net.peers.proof import EnsembleSecret
+from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.zab.membership import parse
 
 pytestmark = pytest.mark.trio

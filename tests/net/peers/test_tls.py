@@ -14,8 +14,8 @@ from tests.authority import Authority
 from tests.net.peers.ensemble import Ensemble, Server, Stranger, commit, ensemble_of, vote, warnings_in
 from zkstore import limits
 from zkstore.errors import ConfigError
-from zkstore.net.certificates import PEER_SETTING_NAMES, Certificates, TlsSettings
 from zkstore.net.listeners import Encryption
+from zkstore.net.tls.certificates import PEER_SETTING_NAMES, Certificates, TlsSettings
 from zkstore.wire.messages import PROPOSE, Propose
 
 pytestmark = pytest.mark.trio

@@ -8,10 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zkstore.errors import ProtocolError
+from zkstore.net.peers.admission import PeerAdmission
+from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.net.peers.frames import LINK, Hello, HelloReply, decode_hello_reply, encode_hello, encode_hello_reply
-from zkstore.net.peers.greeting import PeerAdmission
-from zkstore.net.peers.introduction import IncomingHandshake, OutgoingHandshake
-from zkstore.net.peers.proof import EnsembleSecret
+from zkstore.net.peers.handshake import IncomingHandshake, OutgoingHandshake
 from zkstore.wire.versions import Versions, VersionSupport
 
 SECRET = EnsembleSecret(("a secret that is long enough",))

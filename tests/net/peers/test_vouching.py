@@ -10,10 +10,10 @@ from trio.testing import MockClock
 
 from tests.authority import Authority
 from tests.net.peers.ensemble import Ensemble, Server, ensemble_of, warnings_in
-from zkstore.net.certificates import PEER_SETTING_NAMES, Certificates, TlsSettings
 from zkstore.net.listeners import Encryption
-from zkstore.net.peers.proof import EnsembleSecret
+from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.net.peers.tls import CertificateNames
+from zkstore.net.tls.certificates import PEER_SETTING_NAMES, Certificates, TlsSettings
 
 pytestmark = [pytest.mark.trio, pytest.mark.thorough]
 

@@ -12,7 +12,7 @@ from kazoo.client import KazooClient
 from playwright.sync_api import Browser, expect
 
 from tests.page.browsers import PageServer, open_page, record
-from zkstore.page import web_page
+from zkstore.page import assets
 
 pytestmark = pytest.mark.heavy
 
@@ -133,7 +133,7 @@ def test_moments_are_understood_as_people_write_them_in_their_own_zone(browser: 
     wanted = {text: f"@{round(date.timestamp() * 1000)}" for text, date in dates.items()}
     wanted |= {"now": "", "42": "0x2a", "0x2A": "0x2A", "3 moons": "3 moons", "banana 5": "banana 5", "": ""}
     wanted |= {"14:30": "14:30 is in the future"}
-    script = f"""([texts, now]) => {{{web_page.script("parse_time")}
+    script = f"""([texts, now]) => {{{assets.script("parse_time")}
       const read = (text) => {{
         try {{ return $parse_time.momentOf(text, now); }} catch (error) {{ return error.message; }}
       }};

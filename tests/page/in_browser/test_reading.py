@@ -10,7 +10,7 @@ from kazoo.security import make_acl
 from playwright.sync_api import Browser, expect
 
 from tests.page.browsers import PageServer, open_page
-from zkstore.page import web_page
+from zkstore.page import assets
 
 pytestmark = pytest.mark.heavy
 
@@ -91,7 +91,7 @@ def test_a_hundred_thousand_children_stay_quick(browser: Browser, server: PageSe
 
 def test_formats_are_recognised_and_shown_without_loss(browser: Browser) -> None:
     shown = browser.new_page().evaluate(
-        f"""async (texts) => {{{web_page.script("formats")}
+        f"""async (texts) => {{{assets.script("formats")}
           const {{ recognise, show }} = $formats;"""
         """
           const made = texts.map((text) => new TextEncoder().encode(text));
@@ -119,7 +119,7 @@ def test_formats_are_recognised_and_shown_without_loss(browser: Browser) -> None
 def test_a_difference_holds_both_texts(browser: Browser) -> None:
     assert (
         browser.new_page().evaluate(
-            f"""async () => {{{web_page.script("diff")}
+            f"""async () => {{{assets.script("diff")}
           const {{ compare }} = $diff;"""
             """
           let seed = 7;

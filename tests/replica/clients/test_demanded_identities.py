@@ -7,7 +7,7 @@ import pytest
 from tests.replica.client import Client
 from tests.replica.world import World
 from zkstore.model.acl import Identity
-from zkstore.replica.clients.identification import add_identities
+from zkstore.replica.clients.authentication import add_identities
 from zkstore.wire import jute
 from zkstore.wire.opcodes import XID_AUTH, XID_PING, Opcode
 from zkstore.wire.records import AuthPacket, PathWatchRequest

@@ -8,9 +8,9 @@ from tests.replica.ensemble import Ensemble
 from tests.replica.leading.test_ensemble_version import NEW, OLD, restart, versions_of
 from tests.zab import harness
 from zkstore import limits
-from zkstore.model import downgrade_order
-from zkstore.model.downgrade_order import DOWNGRADE, ORDER, DowngradeRequest
-from zkstore.model.forget_orders import SUPER_ACL
+from zkstore.model import downgrade_request
+from zkstore.model.downgrade_request import DOWNGRADE, ORDER, DowngradeRequest
+from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.replica import server_writes
 from zkstore.replica.leading.downgrade import WITHDRAW_DOWNGRADE
 from zkstore.wire.opcodes import Opcode
@@ -29,14 +29,14 @@ def ensemble() -> Ensemble:
         restart(made, server_id, NEW)
     made.pass_time(2 * limits.VERSION_SWITCH_DELAY_MS)
     assert versions_of(made) == {6}
-    for path, data in ((DOWNGRADE, b""), (ORDER, downgrade_order.encode(DowngradeRequest("alice")))):
+    for path, data in ((DOWNGRADE, b""), (ORDER, downgrade_request.encode(DowngradeRequest("alice")))):
         request = CreateRequest(path, data, SUPER_ACL, 0)
         server_writes.write(made.leader().replica, Opcode.CREATE, request.encode())
     return made
 
 
 def order_in(ensemble: Ensemble) -> DowngradeRequest | None:
-    return downgrade_order.find(ensemble.leader().tree)
+    return downgrade_request.find(ensemble.leader().tree)
 
 
 def test_it_lasts_until_one_server_of_this_release_is_left(ensemble: Ensemble) -> None:

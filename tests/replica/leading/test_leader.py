@@ -11,7 +11,7 @@ from tests.replica.world import World
 from zkstore.errors import PeerMessageError
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import Identity
-from zkstore.replica.clients import connecting
+from zkstore.replica.clients import sessions
 from zkstore.replica.leading import leader as leading_
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.wire import segment
@@ -77,7 +77,7 @@ class Leader(World):
 
     def session(self, session_id: int = 0x200) -> int:
         """A session that was opened at server 2."""
-        body = connecting.pack_create_session(SESSION_TIMEOUT_MS, b"p" * 16)
+        body = sessions.pack_create_session(SESSION_TIMEOUT_MS, b"p" * 16)
         self.forward(1, session_id, Opcode.CREATE_SESSION, body)
         self.run_disk()
         return session_id
@@ -158,7 +158,7 @@ def test_a_forwarded_request_has_the_rights_of_its_client(leader: Leader) -> Non
 
 def test_a_session_with_an_id_that_is_taken_is_not_opened(leader: Leader) -> None:
     session = leader.session()
-    leader.forward(2, session, Opcode.CREATE_SESSION, connecting.pack_create_session(4_000, b"q" * 16))
+    leader.forward(2, session, Opcode.CREATE_SESSION, sessions.pack_create_session(4_000, b"q" * 16))
     leader.seal()
     assert leader.leading.claims == {LINK: ((0, 2, -1, b""),)}
     leader.run_disk()

@@ -12,8 +12,8 @@ from zkstore.model.txns import RECONFIG, ReconfigTxn
 from zkstore.replica.leading.reconfig import members_in
 from zkstore.replica.replica import Replica
 from zkstore.replica.role import NO_PEERS
-from zkstore.replica.server_alone import StandaloneHistory, standalone_member
 from zkstore.replica.settings import ReplicaSettings
+from zkstore.replica.standalone import StandaloneHistory, standalone_member
 from zkstore.wire.messages import SYNCED, Synced
 from zkstore.zab.effects import Adopt, Append, Effect, Lead, LogLine, Look, Promise, SetEnsembleId
 

@@ -11,7 +11,7 @@ from tests.replica.ensemble import Ensemble, Host
 from zkstore import limits
 from zkstore.errors import IdentityLimitError
 from zkstore.model.acl import OPEN_ACL, Identity
-from zkstore.replica.clients.identification import add_identities
+from zkstore.replica.clients.authentication import add_identities
 from zkstore.replica.clients.requests import BACKPRESSURE_INTERVAL
 from zkstore.wire import jute, message_codec
 from zkstore.wire.messages import Forward, Forwards, Revalidate

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from zkstore.configuration.ensemble_config import EnsembleConfig
-from zkstore.net.certificates import TlsSettings
 from zkstore.net.listeners import Encryption, listen
-from zkstore.net.peers.proof import EnsembleSecret
+from zkstore.net.peers.authentication import EnsembleSecret
+from zkstore.net.tls.certificates import TlsSettings
 from zkstore.server.access import peer_access
 from zkstore.zab import membership
 

@@ -15,7 +15,7 @@ from tests.inspection.directories import EPOCH, LONG, Made, make
 from zkstore.errors import BadArgumentsError, NoAuthError, NoNodeError, SystemFailureError
 from zkstore.model import record as records_
 from zkstore.model.acl import SUPER, Identity
-from zkstore.past.asker import HistoryAccess
+from zkstore.past.access import HistoryAccess
 from zkstore.past.files import HistoryFiles
 from zkstore.server.history.reader import HistoryQuery, HistoryReader
 from zkstore.wire import segment as segments_

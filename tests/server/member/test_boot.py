@@ -13,7 +13,7 @@ import pytest
 from tests.storage.histories import History, create, flip, rewrite_segment
 from zkstore.configuration.config import Config, load
 from zkstore.errors import DamageError, DirectoryInUseError, StorageError
-from zkstore.server import transfer_drafts
+from zkstore.server import transfer_files
 from zkstore.server.member import boot
 from zkstore.storage.lmdb_file import page_file
 from zkstore.storage.store import Store
@@ -117,10 +117,10 @@ def test_one_voter_is_enough_to_bring_an_observer_in_step_that_sets_its_data_asi
 
 def test_a_start_removes_what_a_command_over_http_has_left_unless_another_server_is_at_it(config: Config) -> None:
     others = sorted(config.data_dir.iterdir())
-    half = config.data_dir / transfer_drafts.SNAPSHOT / "version-2"
+    half = config.data_dir / transfer_files.SNAPSHOT / "version-2"
     half.mkdir(parents=True)
     (half / "snapshot.1").touch()
-    (config.data_dir / transfer_drafts.RESTORE).touch()
+    (config.data_dir / transfer_files.RESTORE).touch()
     owner = Store.open(config.data_dir)
     with pytest.raises(DirectoryInUseError):
         boot.open_store(config)

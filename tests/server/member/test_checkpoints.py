@@ -16,8 +16,8 @@ from tests.storage.histories import SESSION, History, create, same, send, set_da
 from zkstore.errors import DamageError, DiskFullError
 from zkstore.model.tree import Tree
 from zkstore.model.txns import MULTI, MultiTxn
-from zkstore.server import memory
 from zkstore.server.member.checkpoints import Checkpoints
+from zkstore.server.runtime import memory
 from zkstore.storage.store import Store
 
 pytestmark = pytest.mark.trio

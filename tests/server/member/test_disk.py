@@ -19,10 +19,10 @@ from zkstore.server.member.disk import Disk, SyncLatency
 from zkstore.server.member.disk_tasks import Probe, Task, TaskReport
 from zkstore.storage import directory as directories
 from zkstore.storage.checkpoint import Checkpoint
-from zkstore.storage.facts import Epochs
-from zkstore.storage.image import ImageMark
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
+from zkstore.storage.tree_image import ImageMark
 from zkstore.wire.segment import Segment
 from zkstore.wire.versions import FIRST
 from zkstore.zab.effects import (

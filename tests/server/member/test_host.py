@@ -15,16 +15,16 @@ from tests.waiting import DEADLINE_S
 from tools.harness.raw_client import Reply, create, greeting
 from zkstore.errors import DiskFullError, StorageError
 from zkstore.model.tree import Tree
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.member import StateMachine
 from zkstore.replica.replica import Replica
-from zkstore.replica.server_alone import standalone_member
 from zkstore.replica.settings import ReplicaSettings
+from zkstore.replica.standalone import standalone_member
 from zkstore.server.member import disk_tasks, host
 from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.server.member.companions import NoPeers
 from zkstore.server.member.disk_tasks import Probe, TaskReport
 from zkstore.server.member.host import Batching, Host
+from zkstore.server.member.peers import NoPeers
 from zkstore.storage.store import Store
 from zkstore.wire.segment import Segment
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.admin.recorded_server import MemberOfThree, RecordedServer
 from tests.replica.ensemble import Ensemble
-from zkstore.replica.figures import Stats
+from zkstore.replica.stats import Stats
 from zkstore.server.member.role_metrics import RoleMetrics
 from zkstore.server.metrics.metric import Scrape
 from zkstore.server.metrics.reading import for_mntr, for_web_ui, measured

@@ -23,7 +23,7 @@ from zkstore.model.txns import (
     MultiTxn,
     Txn,
 )
-from zkstore.past.asker import HistoryAccess
+from zkstore.past.access import HistoryAccess
 from zkstore.server.history.reader import HistoryQuery, HistoryReader
 from zkstore.wire import jute, segment
 from zkstore.wire.history import HISTORY, HistoryRequest, Kind

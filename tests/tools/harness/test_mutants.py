@@ -15,7 +15,7 @@ from zkstore.model.sessions import SessionTracker
 from zkstore.model.tree import Tree
 from zkstore.model.watches import Watches
 from zkstore.replica.clients import reads
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.outstanding import Outstanding
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.segment import Segment

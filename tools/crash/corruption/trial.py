@@ -31,7 +31,7 @@ from zkstore import failpoints
 from zkstore.errors import DamageError, StorageError
 from zkstore.inspection.checking import verify
 from zkstore.model.tree import Tree
-from zkstore.storage import probe
+from zkstore.storage import lmdb_probe
 from zkstore.storage.store import Store
 
 SAME, HEALED, LATER, OLDER, REFUSED = "same", "healed", "later", "older", "refused"
@@ -140,7 +140,7 @@ def _report(writing: int, sample: Sample, damages: list[DirectoryDamage], scratc
     """In the child: try one after the other, and tell the parent."""
     try:
         os.dup2(os.open(os.devnull, os.O_WRONLY), _STDERR)
-        vars(probe)["refuse_fatal"] = lambda path: None  # which would catch, at a price, what must not get there
+        vars(lmdb_probe)["refuse_fatal"] = lambda path: None  # which would catch, at a price, what must not get there
         for damage in damages:
             try:
                 found = _tried(sample, damage, scratch, run)

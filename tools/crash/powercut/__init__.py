@@ -30,7 +30,7 @@ What LMDB itself does not promise, and what zkstore makes of it:
   newest record a cut has torn holds old sectors and new ones; every sector has a checksum, so that this is told from
   damage.
 - A new file's first two pages are not synced by LMDB before it returns; zeros in their place are refused ever after. So
-  a new environment gets its name only when all of it is on disk (`storage.env`).
+  a new environment gets its name only when all of it is on disk (`storage.lmdb_env`).
 - LMDB's meta pages have no checksum. It relies on 512 bytes being written whole or not at all, as disks promise; the
   112 bytes that it writes there lie within one sector. A disk that tears a sector may leave a meta page of nonsense:
   LMDB would refuse the file or read garbage, segments' CRCs and the tree's digest would show it, and the server would
@@ -39,7 +39,7 @@ What LMDB itself does not promise, and what zkstore makes of it:
   found by the CRC of each segment, the chain of segments, the digest of the tree and the checksums of snapshots; the
   checkpoint is then replaced from a snapshot and the log, and a damaged log is named and not used.
 - A page that makes no sense may end the process. The next start looks at the files by a process of its own first
-  (`storage.probe`). None of the images here does that.
+  (`storage.lmdb_probe`). None of the images here does that.
 - A file that is shorter than its last page would end the process, too: its length is compared before it is used.
 
 What the model of the disk leaves out: writes after a failed sync (the storage then writes no more, and tests of the

@@ -26,9 +26,9 @@ from zkstore.errors import DiskFullError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
 from zkstore.storage.checked_json import ShutdownMarker
-from zkstore.storage.facts import Epochs
-from zkstore.storage.image import ImageMark
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
+from zkstore.storage.tree_image import ImageMark
 from zkstore.wire import segment as segments_
 from zkstore.wire.messages import LOST
 

@@ -35,8 +35,8 @@ from zkstore.errors import ZkStoreError
 from zkstore.model import record as records
 from zkstore.model.tree import Tree
 from zkstore.net.peers.links import PeerLinks
-from zkstore.server import logs
 from zkstore.server.process import serve
+from zkstore.server.runtime import logs
 from zkstore.wire.messages import Ack, EpochAck, LinkMessage, NewLeaderAck
 
 _ANSWER: Final = Struct(">iiqi")

@@ -21,7 +21,7 @@ from zkstore.configuration import config as configuration
 from zkstore.configuration.config import Config
 from zkstore.errors import DamageError, StorageError, ZkStoreError
 from zkstore.server.member import boot
-from zkstore.storage import probe, snapshots
+from zkstore.storage import lmdb_probe, snapshots
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
 
@@ -109,12 +109,12 @@ def _look(store: Store, recovered: Recovered) -> FoundState:
 def unprobed() -> Iterator[None]:
     """Starts do without the look by a child process, which takes longer than all the rest. The images that need it
     are looked at by a process of their own."""
-    original = probe.check_in_subprocess
-    probe.check_in_subprocess = lambda path: None
+    original = lmdb_probe.check_in_subprocess
+    lmdb_probe.check_in_subprocess = lambda path: None
     try:
         yield
     finally:
-        probe.check_in_subprocess = original
+        lmdb_probe.check_in_subprocess = original
 
 
 @cache

@@ -1,7 +1,7 @@
 """A second statement of what a server may show of the past. It judges every answer to a request for history.
 
 The tree of today is that of the answer's zxid, the tree of then any before it. A client sees a past znode if it may
-read it then and today, while it lives; the rest is the super user's. Nothing of `past.asker` is used here.
+read it then and today, while it lives; the rest is the super user's. Nothing of `past.access` is used here.
 """
 
 from __future__ import annotations

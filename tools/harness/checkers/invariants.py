@@ -1,6 +1,6 @@
 """What must hold on all servers together, checked by an observer that sees every disk, every message and every role.
 
-`zab.invariant_names` names them. A count stands beside each, because a check that never came to pass proves nothing.
+`zab.invariants` names them. A count stands beside each, because a check that never came to pass proves nothing.
 The observer is told of each step; it knows no world, so that an exhaustive exploration of small configurations can use
 it, too.
 """
@@ -14,7 +14,7 @@ from tools.harness.checkers.verdict import RECIPE_RULES, RULES
 from zkstore.model.zxid import counter_of, epoch_of
 from zkstore.wire.messages import LOOKING, Ack, EpochAck, LinkMessage, NewEpoch, NewLeaderAck, Position, Vote
 from zkstore.wire.segment import Segment
-from zkstore.zab import invariant_names
+from zkstore.zab import invariants
 from zkstore.zab.log_reader import BEGINNING, LogPosition, SegmentChain
 from zkstore.zab.membership import Membership
 
@@ -29,7 +29,7 @@ VERSIONS: Final = {
 """Of servers of different releases; `mixed_versions` looks at them."""
 
 INVARIANTS: Final = {
-    **{name: invariant_names.INVARIANTS[name] for name in _SEEN.split()},
+    **{name: invariants.INVARIANTS[name] for name in _SEEN.split()},
     **VERSIONS,
     "code": "no server breaks down, stops itself or leaves its bounds",
 }

@@ -18,10 +18,10 @@ from tools.sim.recipes.program import ASLEEP, CANCELLATION, CUT_OFF, LOST_ANSWER
 from zkstore.client.operations import Operations
 from zkstore.client.recipes import claim, lock, mirror_sources
 from zkstore.client.recipes.claim import Claim
+from zkstore.client.recipes.detection import parse_contenders
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.mirror_copy import MirrorCopy
 from zkstore.client.recipes.protected import ProtectedZnode, children_or_empty, retry
-from zkstore.client.recipes.shapes import parse_contenders
 from zkstore.client.session.deadline import Deadline
 from zkstore.client.session.session import Session
 from zkstore.errors import ConnectionLossError, NoNodeError

@@ -17,7 +17,7 @@ from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import UNKNOWN_TXN
 from zkstore.wire.messages import ENROLLED, FORWARD, POSITION, Forward, Position, SnapshotEnd, Vote
 from zkstore.wire.opcodes import Opcode
-from zkstore.zab import own_lines
+from zkstore.zab import local_config
 from zkstore.zab.effects import Adopt, Append, DiskEffect, Install, SetEnsembleVersion
 from zkstore.zab.election import FastLeaderElection
 from zkstore.zab.leading import broadcast
@@ -90,7 +90,7 @@ def looks_at_the_old_place(patches: Patches) -> None:
     patches.set(
         Peer,
         "addresses",
-        property(lambda self: own_lines.addresses(None, self.config, self.pending_config)),
+        property(lambda self: local_config.addresses(None, self.config, self.pending_config)),
     )
     patches.set(Peer, "own_line", property(lambda self: self.config.by_id.get(self.settings.server_id)))
 

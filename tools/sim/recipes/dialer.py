@@ -10,7 +10,7 @@ import trio
 
 from tools.sim.recipes.process import SimulatedProcess
 from tools.sim.world.client_network import Doors
-from zkstore.client.hosts import Address
+from zkstore.client.connect_string import Address
 
 _HOST: Final = "server"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from tools.sim.world.client_network import Doors
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.replica import Replica
 from zkstore.replica.waiting import ConnectionState
 

@@ -17,8 +17,8 @@ from tools.sim.world.disk import SimulatedDisk
 from zkstore.errors import DamageError, StorageError
 from zkstore.model.acl import Acl
 from zkstore.model.record import acl_of
-from zkstore.past import missed
-from zkstore.past.asker import HistoryAccess
+from zkstore.past import mirror_replay
+from zkstore.past.access import HistoryAccess
 from zkstore.past.files import HistoryFiles
 from zkstore.replica.mirrors import Gap, Piece
 from zkstore.replica.replica import Replica
@@ -86,7 +86,7 @@ class SimulatedFiles:
         """The first part of what a mirror has missed; None if the log cannot give it."""
         access = HistoryAccess(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
         try:
-            return missed.next_piece(
+            return mirror_replay.next_piece(
                 cast("Files", self), cast("missed.PastAcls", self), gap, access, replica.tree.records.get
             )
         except (StorageError, DamageError):

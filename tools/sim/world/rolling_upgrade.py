@@ -12,10 +12,10 @@ from tools.sim.world.host import SimulatedHost
 from tools.sim.world.member_host import MemberHost
 from tools.sim.world.mixed_versions import BEFORE, LATER, MixedNode
 from tools.sim.world.world import World
-from zkstore.model import downgrade_order
+from zkstore.model import downgrade_request
 from zkstore.model.acl import OPEN_ACL
-from zkstore.model.downgrade_order import DOWNGRADE, ORDER, DowngradeRequest
-from zkstore.model.forget_orders import SUPER_ACL
+from zkstore.model.downgrade_request import DOWNGRADE, ORDER, DowngradeRequest
+from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.model.tree import Tree
 from zkstore.replica import server_writes
 from zkstore.replica.leading.downgrade import WITHDRAW_DOWNGRADE
@@ -55,7 +55,7 @@ class ManualOperator:
             self._soon(self._order)
             return
         tree = leader.host.replica.tree
-        order = downgrade_order.find(tree)
+        order = downgrade_request.find(tree)
         if leader.ability.versions == BEFORE.versions or (order is not None and order.hindrances == ()):
             world.counts["orders done"] += 1
             self._replace_next()
@@ -65,7 +65,9 @@ class ManualOperator:
             if order is None:
                 _write(
                     leader,
-                    _multi(_create(DOWNGRADE, b""), _create(ORDER, downgrade_order.encode(DowngradeRequest("alice")))),
+                    _multi(
+                        _create(DOWNGRADE, b""), _create(ORDER, downgrade_request.encode(DowngradeRequest("alice")))
+                    ),
                 )
             for path in sorted(tree.overflowed) if order is not None and order.hindrances else ():
                 _write(leader, _multi(*_begun_anew(tree, path)))

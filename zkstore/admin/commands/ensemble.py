@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from zkstore.model import zxid as zxids
-from zkstore.server.figures import EnsembleStats, LearnerStats
+from zkstore.server.stats import EnsembleStats, LearnerStats
 from zkstore.server.view import ServerView
 from zkstore.zab.membership import Member, host_and_port
 

@@ -6,12 +6,12 @@ import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final, NamedTuple, TypeAlias
 
-from zkstore.admin import facts, java_text
+from zkstore.admin import java_format, server_info
 from zkstore.admin.commands import ensemble
 from zkstore.net.http.json_text import Entries
-from zkstore.server.figures import ConnectionStats, SessionStats
 from zkstore.server.http_rights import PathFilter
 from zkstore.server.metrics.reading import for_mntr
+from zkstore.server.stats import ConnectionStats, SessionStats
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
 
@@ -55,7 +55,7 @@ class AdminCommand(NamedTuple):
 
 
 def _configuration(view: ServerView, _: CommandCall) -> Fields:
-    values = facts.settings(view)
+    values = server_info.settings(view)
     del values["secureClientPort"]
     return {re.sub("([A-Z])", r"_\1", key).lower(): value for key, value in values.items()}
 
@@ -73,7 +73,7 @@ def _by_port(view: ServerView, tell: Callable[[ConnectionStats], Fields]) -> Fie
 
 def _connection(stats: ConnectionStats) -> Fields:
     return {
-        "remote_socket_address": java_text.socket_address(stats.host, stats.port).removeprefix("/"),
+        "remote_socket_address": java_format.socket_address(stats.host, stats.port).removeprefix("/"),
         "interest_ops": stats.interest,
         "outstanding_requests": stats.queued,
         "packets_received": stats.received,
@@ -122,7 +122,7 @@ def _paths_by_session(sessions: Iterable[tuple[int, Collection[bytes]]], sees: P
 
 
 def _environment(_: ServerView, __: CommandCall) -> Fields:
-    return facts.environment()
+    return server_info.environment()
 
 
 def _hash(view: ServerView, _: CommandCall) -> Fields:
@@ -136,14 +136,14 @@ def _hash(view: ServerView, _: CommandCall) -> Fields:
 def _initial_configuration(view: ServerView, _: CommandCall) -> Fields:
     return {
         "initial_configuration": "".join(
-            f"{key}={value}\n" for key, value in facts.changed_settings(view.config()).items()
+            f"{key}={value}\n" for key, value in server_info.changed_settings(view.config()).items()
         )
     }
 
 
 def _system_properties(view: ServerView, _: CommandCall) -> Fields:
-    settings = {f"zookeeper.{key}": value for key, value in facts.changed_settings(view.config()).items()}
-    return dict(sorted({**facts.environment(), **settings}.items()))
+    settings = {f"zookeeper.{key}": value for key, value in server_info.changed_settings(view.config()).items()}
+    return dict(sorted({**server_info.environment(), **settings}.items()))
 
 
 def _is_read_only(view: ServerView, _: CommandCall) -> Fields:

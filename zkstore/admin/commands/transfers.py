@@ -3,7 +3,7 @@
 `snapshot` returns the whole tree as a file that Apache ZooKeeper can start from, and `restore` accepts such a file.
 `shed_connections` closes connections, so that clients move to other servers.
 
-As in ZooKeeper, the caller must authenticate and needs all permissions on `/`, even on the server's own machine. ACLs
+As in ZooKeeper, the caller must authenticate and needs all permissions on `admin/commands/`, even on the server's own machine. ACLs
 are not inherited, so a caller that is not an admin (see `http_rights`) also needs access to every other znode.
 """
 
@@ -21,8 +21,8 @@ from typing import Final
 
 import trio
 
-from zkstore.admin import facts
-from zkstore.admin.commands.answering import access_denied, command_response
+from zkstore.admin import server_info
+from zkstore.admin.commands.responses import access_denied, command_response
 from zkstore.apache import conversion
 from zkstore.client.client import connect
 from zkstore.client.restoring import executor, planner, subtrees
@@ -47,8 +47,9 @@ from zkstore.net.http import json_text
 from zkstore.net.http.messages import Handler, Request, Response, Send
 from zkstore.net.http.routes import Route
 from zkstore.net.locality import HOW_TO_PROVE
-from zkstore.server import memory, transfer_drafts
+from zkstore.server import transfer_files
 from zkstore.server.http_rights import HttpRights
+from zkstore.server.runtime import memory
 from zkstore.server.view import ServerView
 from zkstore.storage.durable_files import owner_only_opener
 
@@ -89,7 +90,7 @@ Transfer = Callable[[Request, HttpRights], Awaitable[Response]]
 def _guarded(name: str, view: ServerView, transfer: Transfer) -> Handler:
     async def handle(request: Request) -> Response:
         if not view.is_serving():
-            return command_response(name, {}, facts.NOT_SERVING)
+            return command_response(name, {}, server_info.NOT_SERVING)
         rights = HttpRights(view, request)
         has_credentials = not rights.auth_failed and (rights.authenticated or "authorization" in request.headers)
         if not (has_credentials and rights.is_admitted and rights.has_all_rights_on_root):
@@ -142,7 +143,7 @@ class _Snapshots:
         if self._export_lock.locked() or not self._limit.allows():
             return command_response("snapshot", {}, RATE_LIMITED, status=429)
         async with self._export_lock:
-            temp_path = config.data_dir / transfer_drafts.SNAPSHOT
+            temp_path = config.data_dir / transfer_files.SNAPSHOT
             await self._view.checkpoint_for_readers()
             try:
                 made = await _export(config.data_dir, config.data_log_dir, temp_path)
@@ -263,7 +264,7 @@ class RestoreCommand:
         if self._restoring.locked() or not self._limit.allows():
             return command_response("restore", {}, RATE_LIMITED, status=429)
         async with self._restoring:
-            temp_path = config.data_dir / transfer_drafts.RESTORE
+            temp_path = config.data_dir / transfer_files.RESTORE
             try:
                 await _receive(request, temp_path)
                 wanted = await trio.to_thread.run_sync(_read, temp_path)

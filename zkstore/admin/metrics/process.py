@@ -23,7 +23,7 @@ from prometheus_client import CollectorRegistry, GCCollector
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric, SummaryMetricFamily
 
 from zkstore import system
-from zkstore.server import descriptors, memory
+from zkstore.server.runtime import descriptors, memory
 
 
 class GcStats:

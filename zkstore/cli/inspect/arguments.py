@@ -5,10 +5,10 @@ from __future__ import annotations
 import argparse
 from typing import Final
 
-from zkstore.cli.inspect.screen import Screen
+from zkstore.cli.common.screen import Screen
 from zkstore.errors import StorageError
-from zkstore.inspection.measuring import ProgressCounter
 from zkstore.inspection.source import Source
+from zkstore.inspection.tree_usage import ProgressCounter
 from zkstore.inspection.view import View
 from zkstore.model.paths import ROOT, text_of
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import argparse
 from collections.abc import Iterator
 
-from zkstore.cli import parsing
+from zkstore.cli.common import parsing
+from zkstore.cli.common.screen import Screen, data_value, path_text, preview, table, time_text
 from zkstore.cli.inspect.arguments import PATH_HELP, cursor_of, path_of, record_of, view_of
 from zkstore.cli.inspect.program import print_next_page_hint
-from zkstore.cli.inspect.screen import Screen, data_value, path_text, preview, table, time_text
 from zkstore.inspection.source import Source
 from zkstore.inspection.view import View
 from zkstore.model import record as records_

@@ -11,11 +11,11 @@ from importlib import import_module
 from pathlib import Path
 from typing import Final
 
-from zkstore.cli import parsing, terminal
-from zkstore.cli.inspect.screen import Screen
-from zkstore.cli.parsing import Parser
+from zkstore.cli.common import parsing, terminal
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.screen import Screen
 from zkstore.errors import StorageError
-from zkstore.inspection import moments
+from zkstore.inspection import time_parsing
 from zkstore.inspection.source import Source, open_source
 
 COMMANDS: Final = {
@@ -31,8 +31,8 @@ COMMANDS: Final = {
     "du": ("zkstore.cli.inspect.sizes", "the size of each subtree below a znode"),
     "top": ("zkstore.cli.inspect.sizes", "the znodes with the most data, children or changes, or the largest subtrees"),
     "log": ("zkstore.cli.inspect.txn_log", "the txns, decoded"),
-    "history": ("zkstore.cli.inspect.past", "every version of a znode, and what changed"),
-    "blame": ("zkstore.cli.inspect.past", "who last changed a znode, and when"),
+    "history": ("zkstore.cli.inspect.history", "every version of a znode, and what changed"),
+    "blame": ("zkstore.cli.inspect.history", "who last changed a znode, and when"),
     "verify": ("zkstore.cli.inspect.verification", "check everything"),
     "web": ("zkstore.cli.inspect.web", "browse everything on a web page (also --web)"),
 }
@@ -97,7 +97,7 @@ def main(arguments: Sequence[str]) -> int:
     screen = Screen(is_json=options.json)
     try:
         with open_source(Path(arguments[place]), log_directory=options.log_directory) as source:
-            options.asked_ms = moments.now_ms()
+            options.asked_ms = time_parsing.now_ms()
             code: int = module.run(command, source, options, screen)
             screen.finish()
             return _report_damage(command, source, screen) or code
@@ -154,9 +154,9 @@ def _with_absolute_times(words: Sequence[str], asked_ms: int) -> list[str]:
     for word in words:
         name, equals, value = word.partition("=")
         if kept and kept[-1] in _TIME_OPTIONS:
-            kept.append(moments.to_absolute(word, asked_ms))
+            kept.append(time_parsing.to_absolute(word, asked_ms))
         elif equals and name in _TIME_OPTIONS:
-            kept.append(f"{name}={moments.to_absolute(value, asked_ms)}")
+            kept.append(f"{name}={time_parsing.to_absolute(value, asked_ms)}")
         else:
             kept.append(word)
     return kept

@@ -5,9 +5,9 @@ from __future__ import annotations
 import argparse
 from struct import Struct
 
+from zkstore.cli.common.screen import Screen, origin_text, origin_value, path_text, table
 from zkstore.cli.inspect.arguments import read_progress, view_of
 from zkstore.cli.inspect.program import print_next_page_hint
-from zkstore.cli.inspect.screen import Screen, origin_text, origin_value, path_text, table
 from zkstore.errors import StorageError
 from zkstore.inspection.source import Source
 from zkstore.model import record as records_

@@ -5,12 +5,12 @@ from __future__ import annotations
 import argparse
 from typing import Final
 
-from zkstore.cli import parsing
+from zkstore.cli.common import parsing
+from zkstore.cli.common.screen import Screen, bar, path_text, size_text, table
 from zkstore.cli.inspect.arguments import PATH_HELP, path_of, read_progress, record_of, view_of
-from zkstore.cli.inspect.screen import Screen, bar, path_text, size_text, table
-from zkstore.inspection import measuring
-from zkstore.inspection.measuring import Rank
+from zkstore.inspection import tree_usage
 from zkstore.inspection.source import Source
+from zkstore.inspection.tree_usage import Rank
 
 _BAR_WIDTH: Final = 20
 _TOP: Final = 20
@@ -51,10 +51,10 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     progress = read_progress(view, screen, below)
     if name == "top":
         count = _TOP if options.limit is None else options.limit or 1 << 62
-        ranked = measuring.top(view, below, options.by, min(count, 1 << 20), progress)
+        ranked = tree_usage.top(view, below, options.by, min(count, 1 << 20), progress)
         _print_top(ranked, options.by, screen)
         return 0
-    usages = measuring.usage(view, below, max(options.depth, 0), progress)
+    usages = tree_usage.usage(view, below, max(options.depth, 0), progress)
     whole = next(usage for usage in usages if usage.path == below)
     if not options.by_path:
         usages.sort(key=lambda usage: (usage.path != below, -usage.size_bytes, usage.path))

@@ -5,16 +5,16 @@ from __future__ import annotations
 import argparse
 from typing import Any, Final
 
+from zkstore.cli.common.screen import Screen, duration_text, path_text, size_text, table, time_text
+from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import view_of
-from zkstore.cli.inspect.screen import Screen, duration_text, path_text, size_text, table, time_text
-from zkstore.cli.terminal import counted
 from zkstore.errors import StorageError
-from zkstore.inspection.facts import ImageInfo, SourceInfo
 from zkstore.inspection.source import Source
+from zkstore.inspection.source_info import ImageInfo, SourceInfo
 from zkstore.inspection.view import View
 from zkstore.model import zxid as zxids
-from zkstore.storage.facts import ErasureRecord
-from zkstore.storage.image import TreeCounts
+from zkstore.storage.log_metadata import ErasureRecord
+from zkstore.storage.tree_image import TreeCounts
 
 _PACE_SPAN_MS: Final = 60_000
 _REPLAY_TXNS_MAX: Final = 20_000

@@ -6,11 +6,11 @@ import argparse
 from datetime import datetime
 from typing import Any
 
+from zkstore.cli.common.screen import Screen, data_value, origin_text, origin_value, path_text, preview
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.program import print_next_page_hint
-from zkstore.cli.inspect.screen import Screen, data_value, origin_text, origin_value, path_text, preview
 from zkstore.errors import RequestError, StorageError
-from zkstore.inspection import moments, txn_listing
+from zkstore.inspection import time_parsing, txn_listing
 from zkstore.inspection.source import Source
 from zkstore.model import zxid as zxids
 from zkstore.model.escaping import escape_line
@@ -32,7 +32,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     """Print one line per txn, oldest first."""
     after_zxid = 0 if options.since is None else _before(source, options.since)
     if options.after is not None:
-        after_zxid = max(after_zxid, moments.require_zxid(options.after))
+        after_zxid = max(after_zxid, time_parsing.require_zxid(options.after))
     until = options.until if options.until is not None else options.at
     up_to_zxid = source.info.end.zxid if until is None else source.resolve_until(until)
     limit, count, last = screen.limit(options.limit), 0, 0
@@ -64,10 +64,10 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
 
 def _before(source: Source, text: str) -> int:
     """Return the zxid that precedes the first txn selected by `--from`."""
-    zxid = moments.zxid_of(text)
+    zxid = time_parsing.zxid_of(text)
     if zxid is not None:
         return zxid - 1
-    time_ms = moments.time_ms_of(text, moments.now_ms())
+    time_ms = time_parsing.time_ms_of(text, time_parsing.now_ms())
     return source.zxid_at(time_ms - 1) or 0
 
 

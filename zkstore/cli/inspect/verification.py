@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 
-from zkstore.cli.inspect.screen import Screen
+from zkstore.cli.common.screen import Screen
 from zkstore.inspection.checking import check
 from zkstore.inspection.source import Source
 

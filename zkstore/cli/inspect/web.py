@@ -13,13 +13,13 @@ from typing import Final
 
 import trio
 
-from zkstore.cli.inspect.screen import Screen
+from zkstore.cli.common.screen import Screen
 from zkstore.errors import StorageError
 from zkstore.inspection.source import Source
 from zkstore.net.http.routes import Routes
 from zkstore.net.http.server import HttpServer
 from zkstore.net.listeners import listen
-from zkstore.page import opening
+from zkstore.page import factory
 from zkstore.server.access import owner_token
 
 _HOST: Final = "127.0.0.1"
@@ -32,7 +32,7 @@ def add_arguments(parser: argparse.ArgumentParser, _: str) -> None:
 
 def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Serve the web UI until Ctrl-C."""
-    opened = opening.for_files(source.info.path, options.log_directory)
+    opened = factory.for_files(source.info.path, options.log_directory)
     try:
         listeners = listen(_HOST, options.port, None)
     except (OSError, OverflowError) as error:

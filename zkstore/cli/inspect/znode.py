@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import argparse
 
+from zkstore.cli.common.screen import Screen, data_value, hex_lines, path_text, table, time_text
 from zkstore.cli.inspect.arguments import path_of, record_of, view_of
-from zkstore.cli.inspect.screen import Screen, data_value, hex_lines, path_text, table, time_text
 from zkstore.inspection.source import Source
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids

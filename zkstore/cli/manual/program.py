@@ -11,7 +11,7 @@ import sys
 from typing import Final
 
 from zkstore import manual
-from zkstore.cli.parsing import Parser
+from zkstore.cli.common.parsing import Parser
 
 _WIDTH_MAX: Final = 120
 _PAGER: Final = ("less", "-RFX")

@@ -5,12 +5,12 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from zkstore.cli.shell import text
+from zkstore.cli.common.terminal import on_a_line
+from zkstore.cli.shell import formatting
+from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, check_path, data_of, parse_acl
-from zkstore.cli.shell.text import CommandResult
 from zkstore.cli.shell.znodes import subtree
-from zkstore.cli.terminal import on_a_line
 from zkstore.errors import NoAuthError, NoNodeError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
@@ -18,10 +18,10 @@ from zkstore.model.acl import Acl, Identity
 
 async def _get_acl(shell: Shell, line: CommandLine) -> CommandResult:
     acl, stat = await shell.client.get_acl(check_path(line.word(0)))
-    shown = text.acl_lines(acl)
+    shown = formatting.acl_lines(acl)
     if "-s" in line.flags:
-        shown += "\n" + text.stat_block(stat)
-    return CommandResult(shown, {"acl": text.acl_value(acl), "stat": text.stat_value(stat)})
+        shown += "\n" + formatting.stat_block(stat)
+    return CommandResult(shown, {"acl": formatting.acl_value(acl), "stat": formatting.stat_value(stat)})
 
 
 async def _set_acl(shell: Shell, line: CommandLine) -> CommandResult:
@@ -32,7 +32,7 @@ async def _set_acl(shell: Shell, line: CommandLine) -> CommandResult:
                 await shell.client.set_acl(each, acl, version=version)
     # Change the subtree's root last, because its new ACL might forbid listing the subtree.
     stat = await shell.client.set_acl(path, acl, version=version)
-    return CommandResult(text.stat_block(stat) if "-s" in line.flags else None, text.stat_value(stat))
+    return CommandResult(formatting.stat_block(stat) if "-s" in line.flags else None, formatting.stat_value(stat))
 
 
 async def _addauth(shell: Shell, line: CommandLine) -> CommandResult:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, cast
 
-from zkstore.cli.shell import access, membership, quotas, reference, text, watches, znodes
+from zkstore.cli.shell import access, formatting, help_pages, membership, quotas, watches, znodes
+from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import HISTORY_LINES, Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, split
-from zkstore.cli.shell.text import CommandResult
 from zkstore.errors import ClientError, ZkStoreError
 from zkstore.model.escaping import escape_line
 from zkstore.version import VERSION
@@ -48,9 +48,9 @@ async def _quit(shell: Shell, line: CommandLine) -> CommandResult:
 
 async def _help(shell: Shell, line: CommandLine) -> CommandResult:
     if not line.words:
-        return CommandResult(reference.overview(COMMANDS), sorted(COMMANDS))
+        return CommandResult(help_pages.overview(COMMANDS), sorted(COMMANDS))
     command = _find_command(line.word(0))
-    return CommandResult(reference.explanation(command), reference.explanation_value(command))
+    return CommandResult(help_pages.explanation(command), help_pages.explanation_value(command))
 
 
 async def _version(shell: Shell, line: CommandLine) -> CommandResult:
@@ -114,13 +114,13 @@ COMMANDS: Final[dict[str, Command]] = {
 def is_offline(words: list[str]) -> bool:
     """Return whether a command can run without a server. An unknown command can."""
     command = COMMANDS.get(words[0])
-    return command is None or not command.needs_connection or reference.wants_help(words[1:])
+    return command is None or not command.needs_connection or help_pages.wants_help(words[1:])
 
 
 def is_one_shot(words: list[str]) -> bool:
     """Return whether a plain `Shell` can run a command, because it sets no watch and does not manage the session."""
     command = COMMANDS.get(words[0])
-    if command is None or reference.wants_help(words[1:]):
+    if command is None or help_pages.wants_help(words[1:]):
         return True
     try:
         line = command.parse(words[1:])
@@ -144,7 +144,7 @@ def _find_command(name: str) -> Command:
 async def run(shell: Shell, words: list[str]) -> CommandResult:
     """Run one command. Raises UsageError, or any of the client's errors."""
     command = _find_command(words[0])
-    if reference.wants_help(words[1:]):
+    if help_pages.wants_help(words[1:]):
         command, words = COMMANDS["help"], ["help", command.name]
     line = command.parse(words[1:])
     if line.note:
@@ -162,7 +162,7 @@ async def execute(shell: Shell, words: list[str]) -> int:
         shell.print_error(str(error))
         return 2
     except ZkStoreError as error:
-        shell.print_error(text.error_line(error))
+        shell.print_error(formatting.error_line(error))
         return 1
     shell.print_result(result)
     if result.failure:

@@ -23,8 +23,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from zkstore.cli import terminal
-from zkstore.cli.credentials import JAVA_OPTIONS, Identities
+from zkstore.cli.common import terminal
+from zkstore.cli.common.credentials import JAVA_OPTIONS, Identities
 from zkstore.errors import ConfigError
 
 _FILE: Final = "java.security.auth.login.config"

@@ -11,8 +11,8 @@ from typing import Final
 
 import trio
 
-from zkstore.cli import terminal
-from zkstore.cli.shell import text
+from zkstore.cli.common import terminal
+from zkstore.cli.shell import formatting
 from zkstore.cli.shell.shell import Settings, Shell
 from zkstore.client import Client, SessionState, Watch, WatchEvent, connect, dial_tcp, dial_tls
 from zkstore.errors import ClientError
@@ -115,7 +115,7 @@ class LiveShell(Shell):
     async def _report_slow_connect(self, client: Client) -> None:
         await trio.sleep(SLOW_CONNECT_S)
         if client.state is SessionState.CONNECTING:
-            from zkstore.cli.call_trouble import no_listener_hint  # Imported here to keep startup fast.
+            from zkstore.cli.common.connect_errors import no_listener_hint  # Imported here to keep startup fast.
 
             terminal.print_error(f"still trying {self.servers} ({client.failure}){no_listener_hint(self.servers)}")
 
@@ -141,7 +141,7 @@ class LiveShell(Shell):
         async for state in client.states():
             is_waiting = state is SessionState.SUSPENDED and not self.settings.wait
             self._given_up_s = trio.current_time() + client.timeout_ms / 1000 if is_waiting else inf
-            block = text.state_text(state)
+            block = formatting.state_text(state)
             if self.prints_states and self.prints_watches and not self.settings.as_json and block:
                 print(block, flush=True)
 

@@ -6,10 +6,10 @@ import re
 from pathlib import Path
 from typing import Final
 
-from zkstore.cli.shell import text
+from zkstore.cli.shell import formatting
+from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, UsageError
-from zkstore.cli.shell.text import CommandResult
 from zkstore.errors import ConfigError
 
 _RECONFIG_USAGE: Final = (
@@ -25,8 +25,8 @@ async def _config(shell: Shell, line: CommandLine) -> CommandResult:
     config = (data or b"").decode("utf-8", "replace")
     shown = _client_config(config) if "-c" in line.flags else config
     if "-s" in line.flags:
-        shown += "\n" + text.stat_block(stat)
-    return CommandResult(shown, {"config": config, "stat": text.stat_value(stat)})
+        shown += "\n" + formatting.stat_block(stat)
+    return CommandResult(shown, {"config": config, "stat": formatting.stat_value(stat)})
 
 
 def _client_config(config: str) -> str:
@@ -67,8 +67,8 @@ async def _reconfig(shell: Shell, line: CommandLine) -> CommandResult:
     config = (data or b"").decode("utf-8", "replace")
     shown = f"Committed new configuration:\n{config}"
     if "-s" in line.flags:
-        shown += "\n" + text.stat_block(stat)
-    return CommandResult(shown, {"config": config, "stat": text.stat_value(stat)})
+        shown += "\n" + formatting.stat_block(stat)
+    return CommandResult(shown, {"config": config, "stat": formatting.stat_value(stat)})
 
 
 def _version(word: str) -> int:

@@ -5,13 +5,13 @@ from __future__ import annotations
 import argparse
 import os
 
-from zkstore.cli import credentials, parsing, terminal
-from zkstore.cli.parsing import Parser
+from zkstore.cli.common import credentials, parsing, terminal
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.tls_flags import add_arguments, tls_context
 from zkstore.cli.shell import java_login
 from zkstore.cli.shell.commands import execute, is_offline, is_one_shot
 from zkstore.cli.shell.shell import INTERRUPTED, Settings, Shell
-from zkstore.cli.tls_flags import add_arguments, tls_context
-from zkstore.client import hosts
+from zkstore.client import connect_string
 from zkstore.client.chroot import Chroot
 from zkstore.client.operations import Operations
 from zkstore.client.session.one_shot import finish, open_session
@@ -73,9 +73,9 @@ def main(arguments: list[str]) -> int:
 def _run(settings: Settings, command: list[str]) -> int:
     status = _run_blocking(settings, command) if command else None
     if status is None:
-        from zkstore.cli.shell import conversation  # Imports trio, which takes longer than a request does.
+        from zkstore.cli.shell import repl  # Imports trio, which takes longer than a request does.
 
-        status = conversation.run(settings, command)
+        status = repl.run(settings, command)
     return status
 
 
@@ -158,7 +158,7 @@ def _run_blocking(settings: Settings, command: list[str]) -> int | None:
     if settings.tls is not None:
         return None
     try:
-        servers = hosts.parse(settings.servers)
+        servers = connect_string.parse(settings.servers)
     except ConfigError:
         return None
     session = open_session(

@@ -22,12 +22,12 @@ from prompt_toolkit.filters import Condition
 from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 from prompt_toolkit.patch_stdout import patch_stdout
 
+from zkstore.cli.common.terminal import on_a_line, print_error
 from zkstore.cli.shell.commands import COMMANDS
+from zkstore.cli.shell.formatting import state_name
 from zkstore.cli.shell.live_shell import LiveShell
 from zkstore.cli.shell.syntax import quote_left_open, quoted, split, unfinished_word
-from zkstore.cli.shell.text import state_name
 from zkstore.cli.shell.znodes import join
-from zkstore.cli.terminal import on_a_line, print_error
 from zkstore.errors import ZkStoreError
 
 COMPLETION_S_MAX = 1.0

@@ -8,12 +8,12 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from zkstore.cli.shell import text
+from zkstore.cli.common.terminal import on_a_line
+from zkstore.cli.shell import formatting
+from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, check_path
-from zkstore.cli.shell.text import CommandResult
 from zkstore.cli.shell.znodes import subtree
-from zkstore.cli.terminal import on_a_line
 from zkstore.client.operations import Operations
 from zkstore.errors import ClientError, NodeExistsError, NoNodeError, NotEmptyError
 
@@ -71,7 +71,7 @@ async def _listquota(shell: Shell, line: CommandLine) -> CommandResult:
         stats, _ = await shell.client.get(f"{_znode(path)}/{_STATS}")
     except NoNodeError:
         raise ClientError(f"{notice}\nquota for {path} does not exist.") from None
-    quota, used = (on_a_line(text.data_text(data)) for data in (limits, stats))
+    quota, used = (on_a_line(formatting.data_text(data)) for data in (limits, stats))
     shown = f"Output quota for {path} {quota}\nOutput stat for {path} {used}"
     return CommandResult(shown, {"limits": QuotaLimits.parse(limits)._asdict(), "used": _numbers(stats)}, notice)
 

@@ -1,4 +1,4 @@
-"""The shell's `locks` and `services` commands, which search a subtree for the layouts in `client.recipes.shapes`."""
+"""The shell's `locks` and `services` commands, which search a subtree for the layouts in `client.recipes.detection`."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ from collections.abc import Callable, Iterator, Sequence
 from math import isfinite
 from typing import Final
 
-from zkstore.cli.shell import text
-from zkstore.cli.shell.reference import SEARCHED_MAX, SHOWN_MAX
+from zkstore.cli.common.terminal import counted
+from zkstore.cli.shell import formatting
+from zkstore.cli.shell.formatting import CommandResult
+from zkstore.cli.shell.help_pages import SEARCHED_MAX, SHOWN_MAX
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import CommandLine, UsageError, check_path
-from zkstore.cli.shell.text import CommandResult
 from zkstore.cli.shell.znodes import LISTS_AT_ONCE, children_of_each
-from zkstore.cli.terminal import counted
 from zkstore.client.chroot import child_of
 from zkstore.client.operations import Operations
-from zkstore.client.recipes import shapes
-from zkstore.client.recipes.shapes import DetectedRecipe, Participant, VisibleZnodes
-from zkstore.client.refusals import error_for
+from zkstore.client.recipes import detection
+from zkstore.client.recipes.detection import DetectedRecipe, Participant, VisibleZnodes
+from zkstore.client.reply_errors import error_for
 from zkstore.client.session.frames import PlannedRequest
 from zkstore.client.transaction import in_batches
 from zkstore.errors import NoAuthError, NoNodeError
@@ -74,7 +74,7 @@ class _ZnodeCache:
             for path, reply in zip(some, replies, strict=True):
                 if reply.code == 0:
                     response = DataResponse.decode(reply.body)
-                    data = response.data and response.data[: shapes.DATA_BYTES_MAX + 1]
+                    data = response.data and response.data[: detection.DATA_BYTES_MAX + 1]
                     self._znodes[path] = data, response.stat
                 elif reply.code == NoAuthError.code:
                     self._znodes[path] = None
@@ -91,7 +91,7 @@ async def _walk(source: _ZnodeCache, top: str, limit: int) -> bool:
         below: list[str] = []
         for parent in level:
             names = source.listings[parent] or []
-            contenders = {place.znode for place in shapes.parse_contenders(names, of_any_client=True)}
+            contenders = {place.znode for place in detection.parse_contenders(names, of_any_client=True)}
             below += (child_of(parent, name) for name in names if name not in contenders)
         await source.list(below[:left])
         if len(below) > left:
@@ -128,7 +128,7 @@ async def search(shell: Shell, line: CommandLine, what: str) -> CommandResult:
     source.listings[top] = sorted(await shell.client.children(top))
     is_cut = await _walk(source, top, limit)
     closed = list(source.closed)
-    uses = await _recognise(source, shapes.detect_lock if what == "locks" else shapes.detect_service)
+    uses = await _recognise(source, detection.detect_lock if what == "locks" else detection.detect_service)
     notices = [] if uses else [f"No {what} are in use at or below {escape_line(top)}."]
     if is_cut:
         notices.append(f"The search stopped after {counted(limit, 'znode')}. Give a deeper path or a higher --limit.")
@@ -161,7 +161,7 @@ def _cells(each: Participant) -> list[str]:
         return [state, "(no permission)", "-", "-", "-"]
     session = hex_text(stat.ephemeral_owner) if stat.ephemeral_owner else "none"
     last = str(stat.czxid) if each.instance is None else each.details
-    return [state, each.name or "-", session, text.local_time(stat.ctime_ms), last]
+    return [state, each.name or "-", session, formatting.local_time(stat.ctime_ms), last]
 
 
 def _use_value(use: DetectedRecipe) -> dict[str, object]:

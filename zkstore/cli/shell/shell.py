@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from zkstore.cli import terminal
-from zkstore.cli.shell import text
-from zkstore.cli.shell.text import CommandResult
+from zkstore.cli.common import terminal
+from zkstore.cli.shell import formatting
+from zkstore.cli.shell.formatting import CommandResult
 from zkstore.client.operations import Operations
 from zkstore.client.watch_table import WatchEvent
 from zkstore.errors import ClientError
@@ -99,9 +99,9 @@ class Shell:
     def print_event(self, event: WatchEvent) -> None:
         """Print one watch event."""
         if self.settings.as_json:
-            self.print_value(text.event_value(event))
+            self.print_value(formatting.event_value(event))
         else:
-            terminal.print_text(text.event_text(event))
+            terminal.print_text(formatting.event_text(event))
 
     def print_waiting_events(self) -> None:
         """Print the events that have arrived. A single-command shell has none."""

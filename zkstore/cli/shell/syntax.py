@@ -9,7 +9,7 @@ import re
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from zkstore.cli.shell.text import CommandResult
+from zkstore.cli.shell.formatting import CommandResult
 from zkstore.errors import ZkStoreError
 from zkstore.model import paths
 from zkstore.model.acl import Acl

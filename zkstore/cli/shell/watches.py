@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from zkstore.cli.shell import past
+from zkstore.cli.shell import history
+from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, check_path
-from zkstore.cli.shell.text import CommandResult
 from zkstore.model.watches import WatchKind
 from zkstore.wire.opcodes import AddWatchMode
 
@@ -45,8 +45,8 @@ async def _watch(shell: LiveShell, line: CommandLine) -> CommandResult:
     """Print events until interrupted. This uses a separate Watch, so that `printwatches off` does not silence it."""
     mode = AddWatchMode.PERSISTENT_RECURSIVE if "-R" in line.flags else AddWatchMode.PERSISTENT
     path = check_path(line.word(0))
-    if past.FROM in line.values:
-        await past.watch(shell, line, path)
+    if history.FROM in line.values:
+        await history.watch(shell, line, path)
         return CommandResult()
     from zkstore.client import Watch  # Imports trio, which most commands avoid.
 
@@ -91,7 +91,7 @@ COMMANDS = (
         "[-R] path [--from zxid|time]",
         _watch,
         flags=("-R",),
-        value_options=(past.FROM,),
+        value_options=(history.FROM,),
         min_words=1,
         max_words=1,
         needs_live_shell=True,

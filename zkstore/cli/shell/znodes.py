@@ -7,11 +7,11 @@ import binascii
 from contextlib import suppress
 from typing import Final
 
-from zkstore.cli.shell import past, text
+from zkstore.cli.common.terminal import on_a_line
+from zkstore.cli.shell import formatting, history
+from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, check_path, data_of, parse_acl
-from zkstore.cli.shell.text import CommandResult
-from zkstore.cli.terminal import on_a_line
 from zkstore.client.operations import Operations
 from zkstore.client.transaction import in_batches
 from zkstore.client.watch_table import EventReceiver
@@ -53,19 +53,19 @@ async def _create(shell: Shell, line: CommandLine) -> CommandResult:
 
 async def _get(shell: Shell, line: CommandLine) -> CommandResult:
     path = check_path(line.word(0))
-    if past.AT in line.values:
-        data, stat = await past.get(shell, line, path)
+    if history.AT in line.values:
+        data, stat = await history.get(shell, line, path)
     else:
         data, stat = await shell.client.get(path, watch=shell.watch if "-w" in line.flags else None)
     if "-b" in line.flags and data is not None:
         shown = base64.b64encode(data).decode()
     elif "-x" in line.flags and data is not None:
-        shown = text.hex_table(data)
+        shown = formatting.hex_table(data)
     else:
-        shown = text.data_text(data)
+        shown = formatting.data_text(data)
     if "-s" in line.flags:
-        shown += "\n" + text.stat_block(stat)
-    return CommandResult(shown, {"path": path, **text.data_value(data), "stat": text.stat_value(stat)})
+        shown += "\n" + formatting.stat_block(stat)
+    return CommandResult(shown, {"path": path, **formatting.data_value(data), "stat": formatting.stat_value(stat)})
 
 
 async def _set(shell: Shell, line: CommandLine) -> CommandResult:
@@ -77,24 +77,24 @@ async def _set(shell: Shell, line: CommandLine) -> CommandResult:
         except binascii.Error as error:
             raise UsageError(f"the data is not base64: {error}") from None
     stat = await shell.client.set(check_path(line.word(0)), data, version=line.number("-v", -1))
-    return CommandResult(text.stat_block(stat) if "-s" in line.flags else None, text.stat_value(stat))
+    return CommandResult(formatting.stat_block(stat) if "-s" in line.flags else None, formatting.stat_value(stat))
 
 
 async def _stat(shell: Shell, line: CommandLine) -> CommandResult:
     path = check_path(line.word(0))
-    if past.AT in line.values:
-        stat = await past.stat(shell, line, path)
+    if history.AT in line.values:
+        stat = await history.stat(shell, line, path)
     else:
         stat = await shell.client.exists(path, watch=shell.watch if "-w" in line.flags else None)
     if stat is None:
         raise NoNodeError(path)
-    return CommandResult(text.stat_block(stat), text.stat_value(stat))
+    return CommandResult(formatting.stat_block(stat), formatting.stat_value(stat))
 
 
 async def _ls(shell: Shell, line: CommandLine) -> CommandResult:
     path = check_path(line.word(0))
-    if past.AT in line.values:
-        names, stat = await past.children(shell, line, path)
+    if history.AT in line.values:
+        names, stat = await history.children(shell, line, path)
     elif "-R" in line.flags:
         closed: list[str] = []
         paths = await subtree(shell.client, path, watch=shell.watch if "-w" in line.flags else None, closed=closed)
@@ -103,7 +103,9 @@ async def _ls(shell: Shell, line: CommandLine) -> CommandResult:
         names, stat = await shell.client.children_and_stat(path, watch=shell.watch if "-w" in line.flags else None)
     shown = f"[{', '.join(map(on_a_line, names))}]"
     if "-s" in line.flags:
-        return CommandResult(f"{shown}\n{text.stat_block(stat)}", {"children": names, "stat": text.stat_value(stat)})
+        return CommandResult(
+            f"{shown}\n{formatting.stat_block(stat)}", {"children": names, "stat": formatting.stat_value(stat)}
+        )
     return CommandResult(shown, names)
 
 
@@ -148,7 +150,7 @@ async def children_of_each(
 
 
 def _refusals(closed: list[str]) -> str:
-    return "\n".join(text.error_line(NoAuthError(path)) for path in closed)
+    return "\n".join(formatting.error_line(NoAuthError(path)) for path in closed)
 
 
 async def _delete(shell: Shell, line: CommandLine) -> CommandResult:
@@ -174,7 +176,9 @@ async def _deleteall(shell: Shell, line: CommandLine) -> CommandResult:
                     with suppress(NoNodeError):
                         await shell.client.delete(path)
         except RequestError as error:
-            raise ClientError(f"Failed to delete some node(s) in the subtree!\n{text.error_line(error)}") from error
+            raise ClientError(
+                f"Failed to delete some node(s) in the subtree!\n{formatting.error_line(error)}"
+            ) from error
     return CommandResult(value=len(paths))
 
 
@@ -183,17 +187,17 @@ async def _tree(shell: Shell, line: CommandLine) -> CommandResult:
     depth = line.number("--depth", 1 << 30)
     if depth < 0:
         raise UsageError("--depth takes a number from 0 up")
-    root: dict[str, text.DrawnTree] = {}
+    root: dict[str, formatting.DrawnTree] = {}
     closed: list[str] = []
     drawn, level = {path: root}, {path: await shell.client.children(path)}
     while level and depth:
-        below: dict[str, dict[str, text.DrawnTree]] = {}
+        below: dict[str, dict[str, formatting.DrawnTree]] = {}
         for parent, names in level.items():
             for name in names:
                 drawn[parent][name] = below[join(parent, name)] = {}
         depth -= 1
         drawn, level = below, await children_of_each(shell.client, list(below), closed=closed) if depth else {}
-    return CommandResult("\n".join(text.tree_lines(path, root)), {path: root}, failure=_refusals(closed))
+    return CommandResult("\n".join(formatting.tree_lines(path, root)), {path: root}, failure=_refusals(closed))
 
 
 async def _get_ephemerals(shell: Shell, line: CommandLine) -> CommandResult:
@@ -233,7 +237,7 @@ COMMANDS = (
         "[-s] [-w] [-b] [-x] path [--at zxid|time]",
         _get,
         flags=("-s", "-w", "-b", "-x"),
-        value_options=(past.AT,),
+        value_options=(history.AT,),
         min_words=1,
         max_words=1,
         legacy_option="-w",
@@ -254,7 +258,7 @@ COMMANDS = (
         "[-w] path [--at zxid|time]",
         _stat,
         flags=("-w",),
-        value_options=(past.AT,),
+        value_options=(history.AT,),
         min_words=1,
         max_words=1,
         legacy_option="-w",
@@ -264,7 +268,7 @@ COMMANDS = (
         "[-s] [-w] [-R] path [--at zxid|time]",
         _ls,
         flags=("-s", "-w", "-R"),
-        value_options=(past.AT,),
+        value_options=(history.AT,),
         min_words=1,
         max_words=1,
         legacy_option="-w",

@@ -12,8 +12,8 @@ from typing import IO, Final, NamedTuple
 
 import trio
 
-from zkstore.cli.takeover.shell_lines import ProcessLocator, fill_template
-from zkstore.cli.takeover.shell_lines import control_script as shell_line
+from zkstore.cli.takeover.remote_script import ProcessLocator, fill_template
+from zkstore.cli.takeover.remote_script import control_script as shell_line
 from zkstore.errors import ZkStoreError
 
 _BYTES_MAX: Final = 1 << 12

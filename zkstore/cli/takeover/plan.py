@@ -10,14 +10,14 @@ from typing import Any, Final
 
 import trio
 
-from zkstore.cli import call_trouble
+from zkstore.cli.common import connect_errors
 from zkstore.cli.takeover.old_machines import OldServer
 from zkstore.client import connect, dial_tcp, dial_tls
-from zkstore.client.hosts import Address
+from zkstore.client.connect_string import Address
 from zkstore.errors import ConfigError, ProtocolError, ZkStoreError
 from zkstore.model.zxid import epoch_of
-from zkstore.takeover import succession_call
-from zkstore.takeover.succession import Place, TakeoverStage
+from zkstore.takeover import rpc
+from zkstore.takeover.participant_state import Place, TakeoverStage
 from zkstore.zab import membership
 from zkstore.zab.membership import host_and_port
 
@@ -51,12 +51,12 @@ async def fetch_reports(addresses: Sequence[Address], tls: ssl.SSLContext | None
     async def ask(address: Address) -> None:
         try:
             with trio.move_on_after(_CALL_TIMEOUT_S):
-                reply = await succession_call.call(*address, {"verb": succession_call.STATUS}, tls)
+                reply = await rpc.call(*address, {"verb": rpc.STATUS}, tls)
                 by_address[address] = NewServer(address, reply)
         except ProtocolError as error:
-            by_address[address] = NewServer(address, {}, f"{error}{call_trouble.tls_hint(tls)}")
+            by_address[address] = NewServer(address, {}, f"{error}{connect_errors.tls_hint(tls)}")
         except (OSError, UnicodeError) as error:  # UnicodeError: an invalid host name.
-            by_address[address] = NewServer(address, {}, call_trouble.describe(error))
+            by_address[address] = NewServer(address, {}, connect_errors.describe(error))
 
     async with trio.open_nursery() as nursery:
         for address in addresses:

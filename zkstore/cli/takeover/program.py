@@ -9,18 +9,18 @@ from typing import Final
 
 import trio
 
-from zkstore.cli import credentials, parsing, terminal, tls_flags
-from zkstore.cli.parsing import Parser
-from zkstore.cli.takeover import old_machines, plan, shell_lines
-from zkstore.cli.takeover.course import MachineAccess, NewServers, TakeoverDriver
+from zkstore.cli.common import credentials, parsing, terminal, tls_flags
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.tls_flags import tls_context
+from zkstore.cli.takeover import old_machines, plan, remote_script
+from zkstore.cli.takeover.driver import MachineAccess, NewServers, TakeoverDriver
 from zkstore.cli.takeover.old_machines import OldServer
 from zkstore.cli.takeover.plan import NewServer
-from zkstore.cli.takeover.shell_lines import ProcessLocator
-from zkstore.cli.tls_flags import tls_context
-from zkstore.client import hosts
+from zkstore.cli.takeover.remote_script import ProcessLocator
+from zkstore.client import connect_string
 from zkstore.errors import ZkStoreError
-from zkstore.takeover.succession import TakeoverStage
-from zkstore.takeover.takeover import Step, TakeoverVerb
+from zkstore.takeover.coordinator import Step, TakeoverVerb
+from zkstore.takeover.participant_state import TakeoverStage
 
 _EPILOG: Final = """\
   plan     check the new servers and, with --run, the old machines; show what start will do. It changes nothing
@@ -73,7 +73,7 @@ def main(arguments: list[str]) -> int:
         parser.error(f"--run {options.run!r} is empty or has an open quote; give a command such as 'ssh {{host}}'")
     try:
         servers = NewServers(
-            hosts.parse(options.servers).addresses,
+            connect_string.parse(options.servers).addresses,
             options.auth,
             tls_context(options),
         )
@@ -150,8 +150,8 @@ async def _plan(options: argparse.Namespace, servers: NewServers) -> int:
     lines += ["", "Afterwards, on each old machine:", ""]
     for each in preflight.old:
         there = place.at(each.host, each.server_id)
-        lines.append(f"{each.host}  disable it:  {shell_lines.disable_instructions(there)}")
-        lines.append(f"{' ' * len(each.host)}  way back:    {shell_lines.restart_instructions(there)}")
+        lines.append(f"{each.host}  disable it:  {remote_script.disable_instructions(there)}")
+        lines.append(f"{' ' * len(each.host)}  way back:    {remote_script.restart_instructions(there)}")
     lines += [
         "",
         "To return to ZooKeeper after step 3, use `zkstore export --format apache` (`zkstore manual migrate`).",
@@ -187,7 +187,7 @@ async def _start(options: argparse.Namespace, servers: NewServers) -> int:
     terminal.print_text(f"the old servers were suspended for {driver.pause_ms} ms until the last one had ended")
     for each in preflight.old:
         there = place.at(each.host, each.server_id)
-        terminal.print_text(f"disable the old server on {each.host}: {shell_lines.disable_instructions(there)}")
+        terminal.print_text(f"disable the old server on {each.host}: {remote_script.disable_instructions(there)}")
     return 0
 
 

@@ -14,9 +14,9 @@ import anyio
 
 from zkstore.client import arguments
 from zkstore.client.chroot import child_of
+from zkstore.client.recipes.base import CommitMarker, RecipeBase, WatchGroup, clean_up, seconds_of
 from zkstore.client.recipes.protected import ProtectedZnode, RecipeClient, in_any_session, retry
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first, steps
-from zkstore.client.recipes.steps import CommitMarker, RecipeBase, WatchGroup, clean_up, seconds_of
 from zkstore.errors import (
     BadVersionError,
     BarrierBrokenError,

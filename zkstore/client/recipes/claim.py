@@ -20,9 +20,9 @@ import anyio
 
 from zkstore.client.chroot import child_of
 from zkstore.client.recipes.contenders import blocker_of, in_order
+from zkstore.client.recipes.detection import ContenderName
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.protected import OneShotWatch, ProtectedZnode, children_or_empty, mark_of, retry
-from zkstore.client.recipes.shapes import ContenderName
 from zkstore.errors import ConfigError, NoNodeError, SessionLostError, ZkStoreError
 from zkstore.model.acl import Acl
 from zkstore.model.watches import EventType

@@ -17,8 +17,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from zkstore.client.chroot import child_of
+from zkstore.client.recipes.detection import ContenderName, Kind, holder_count, parse_contenders
 from zkstore.client.recipes.protected import children_or_empty, retry
-from zkstore.client.recipes.shapes import ContenderName, Kind, holder_count, parse_contenders
 from zkstore.errors import NoNodeError, NotReadOnlyError
 
 if TYPE_CHECKING:

@@ -11,8 +11,8 @@ from weakref import WeakValueDictionary
 
 import anyio
 
+from zkstore.client.recipes.base import CommitMarker, RecipeBase
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
-from zkstore.client.recipes.steps import CommitMarker, RecipeBase
 from zkstore.client.transaction import Transaction
 from zkstore.errors import BadVersionError, ConfigError, ConnectionLossError, NoAuthError, NoNodeError, SessionLostError
 

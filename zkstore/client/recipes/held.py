@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 import anyio
 
+from zkstore.client.recipes.base import seconds_of
 from zkstore.client.recipes.body import new_body
 from zkstore.client.recipes.contenders import Contender, read_contenders
 from zkstore.client.recipes.protected import why_gone
-from zkstore.client.recipes.steps import seconds_of
-from zkstore.client.refusals import error_for
+from zkstore.client.reply_errors import error_for
 from zkstore.client.transaction import Transaction
 from zkstore.errors import ConnectionLossError, LockLostError, NoNodeError, SessionExpiredError, SessionLostError
 from zkstore.model.stat import Stat

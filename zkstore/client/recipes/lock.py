@@ -18,9 +18,9 @@ from zkstore.client import arguments
 from zkstore.client.chroot import Chroot
 from zkstore.client.recipes.claim import Claim
 from zkstore.client.recipes.contenders import Contender, Naming, new_prefix, read_contenders
+from zkstore.client.recipes.detection import Kind
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, why_gone
-from zkstore.client.recipes.shapes import Kind
 from zkstore.errors import ConfigError, ConnectionLossError, LockLostError, LockTimeoutError, SessionLostError
 from zkstore.model.acl import OPEN_ACL, Acl
 

@@ -20,7 +20,7 @@ import msgpack
 from zkstore.client.chroot import Chroot
 from zkstore.client.recipes.mirror_copy import Change, MirrorCopy, Znode, parent_of
 from zkstore.client.recipes.protected import RecipeClient
-from zkstore.client.refusals import error_for
+from zkstore.client.reply_errors import error_for
 from zkstore.client.session.frames import PlannedRequest, Reply
 from zkstore.client.watch_table import PathWatch, WatchEvent
 from zkstore.errors import (

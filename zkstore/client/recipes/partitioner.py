@@ -26,12 +26,12 @@ from anyio.abc import TaskGroup
 
 from zkstore.client import arguments
 from zkstore.client.chroot import child_of
+from zkstore.client.recipes.base import RecipeBase, WatchGroup, clean_up
 from zkstore.client.recipes.body import Body, new_body
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.lock import Election
 from zkstore.client.recipes.protected import ProtectedZnode, RecipeClient, retry, why_gone
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first
-from zkstore.client.recipes.steps import RecipeBase, WatchGroup, clean_up
 from zkstore.errors import BadVersionError, ConfigError, NoNodeError, SessionLostError
 from zkstore.model.acl import OPEN_ACL, Acl
 

@@ -20,13 +20,13 @@ import anyio
 
 from zkstore.client import arguments
 from zkstore.client.chroot import child_of
+from zkstore.client.recipes.base import CommitMarker, WatchGroup, clean_up, delete_if_exists, seconds_of
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.lock import is_loss_error
 from zkstore.client.recipes.protected import RecipeClient, children_or_empty, in_any_session, retry
 from zkstore.client.recipes.queue_layout import DEAD_ITEM, FreeItem, delay_name
 from zkstore.client.recipes.queue_search import ConsumerState, ItemSearch, QueueBase, now_ms
 from zkstore.client.recipes.sequence_numbers import oldest_first
-from zkstore.client.recipes.steps import CommitMarker, WatchGroup, clean_up, delete_if_exists, seconds_of
 from zkstore.client.transaction import Transaction
 from zkstore.errors import (
     BadVersionError,

@@ -22,10 +22,10 @@ import anyio
 
 from zkstore.client import arguments
 from zkstore.client.chroot import child_of
+from zkstore.client.recipes.base import RecipeBase, WatchGroup, delete_if_exists
 from zkstore.client.recipes.protected import RecipeClient, children_or_empty, retry
 from zkstore.client.recipes.queue_layout import Cursor, FreeItem, QueuePaths, item_name, read_delays
-from zkstore.client.recipes.queue_line import Waiter
-from zkstore.client.recipes.steps import RecipeBase, WatchGroup, delete_if_exists
+from zkstore.client.recipes.queue_waiters import Waiter
 from zkstore.client.transaction import Transaction, in_batches
 from zkstore.errors import BadVersionError, NodeExistsError, NoNodeError, RequestError
 from zkstore.model.acl import Acl

@@ -16,7 +16,7 @@ import anyio.lowlevel
 
 from zkstore.client.chroot import Chroot
 from zkstore.client.parents import make_parents
-from zkstore.client.recipes import setting_text
+from zkstore.client.recipes import setting_codec
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
@@ -95,7 +95,7 @@ class LiveSetting(Generic[T]):
         validate: Callable[[T], object] | None,
         acl: tuple[Acl, ...],
     ) -> None:
-        setting_text.check_type(kind)
+        setting_codec.check_type(kind)
         if validate is not None and not callable(validate):
             raise TypeError(f"validate is a function of the value, not {validate!r}")
         self.path = path
@@ -201,7 +201,7 @@ class LiveSetting(Generic[T]):
         return znode.data or b""
 
     def _decode(self, data: bytes) -> T:
-        value: T = setting_text.decode(self._kind, data)
+        value: T = setting_codec.decode(self._kind, data)
         verdict = None if self._validate is None else self._validate(value)
         if verdict is not None and not verdict:
             raise ValueError(f"validate refuses {reprlib.repr(value)}")
@@ -209,7 +209,7 @@ class LiveSetting(Generic[T]):
 
     def _encode(self, value: T, what: str = "the new value") -> bytes:
         try:
-            data = setting_text.encode(self._kind, value)
+            data = setting_codec.encode(self._kind, value)
             self._decode(data)
         except Exception as error:
             raise self._invalid(what, error) from error

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import anyio
 
 from zkstore.client import loops
-from zkstore.client.hosts import Address
+from zkstore.client.connect_string import Address
 from zkstore.client.session.frames import FrameBuffer
 from zkstore.errors import ConnectionLossError, ZkStoreError
 from zkstore.limits import RECEIVE_BYTES
@@ -163,9 +163,9 @@ class ServerConnection:
 
 
 def _reason(error: Exception) -> str:
-    from zkstore.client.session import tls_trouble  # This imports ssl, which most clients never need.
+    from zkstore.client.session import tls_errors  # This imports ssl, which most clients never need.
 
-    return tls_trouble.explain(error) or str(error.__cause__ or error) or type(error).__name__
+    return tls_errors.explain(error) or str(error.__cause__ or error) or type(error).__name__
 
 
 def dial_in_process(adopt: Callable[[socket.socket], None]) -> StreamDialler:

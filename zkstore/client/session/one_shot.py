@@ -16,7 +16,7 @@ from threading import Thread
 from time import monotonic
 from typing import Any, Final, TypeVar
 
-from zkstore.client.hosts import Address
+from zkstore.client.connect_string import Address
 from zkstore.client.session import sasl_login
 from zkstore.client.session.frames import (
     CLOSE_S_MAX,

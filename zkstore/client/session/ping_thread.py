@@ -16,7 +16,7 @@ from typing import Any, Final
 import anyio
 
 from zkstore.client import loops
-from zkstore.client.hosts import Address
+from zkstore.client.connect_string import Address
 from zkstore.client.session.connection import ServerConnection, StreamDialler
 from zkstore.client.session.deadline import MARGIN, NO_SESSION_CODES, PROBE, PROBE_BODY, SessionLifetime, is_committed
 from zkstore.client.session.frames import FrameBuffer

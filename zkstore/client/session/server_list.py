@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 import anyio
 
-from zkstore.client.hosts import Address
+from zkstore.client.connect_string import Address
 from zkstore.client.loops import Latch, Loop, release
 from zkstore.client.session import connection
 from zkstore.client.session.connection import ServerConnection, StreamDialler

@@ -27,7 +27,7 @@ from typing import Any, Final, Protocol
 import anyio
 
 from zkstore.client import loops
-from zkstore.client.hosts import Address
+from zkstore.client.connect_string import Address
 from zkstore.client.loops import Latch, Loop, Mailbox, Task, release
 from zkstore.client.session import connection as connection_
 from zkstore.client.session import sasl_login
@@ -52,7 +52,7 @@ from zkstore.client.session.frames import (
     connection_loss_error,
     shake_hands,
 )
-from zkstore.client.session.outages import OutageLog
+from zkstore.client.session.outage_log import OutageLog
 from zkstore.client.session.server_list import NO_ANSWER, KnownServer, ServerList, find_writable
 from zkstore.client.session.state import SessionState
 from zkstore.client.watch_table import WatchTable

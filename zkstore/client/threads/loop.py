@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 import anyio
 
 from zkstore.client.session.frames import CLOSE_S_MAX
-from zkstore.client.threads import exits, green
+from zkstore.client.threads import exit_hooks, green
 from zkstore.client.threads.private_loop import PrivateLoop
 from zkstore.client.threads.waiting import ThreadLatch, deadline_in, seconds_until
 from zkstore.client.threads.wording import error_for_threads
@@ -154,7 +154,7 @@ class LoopThread:
             raise RuntimeError("this client was opened before; call connect_blocking() again for a new session")
         self._root = OpenBlock(self, manager, keeps_client=False)
         self._loop, self._pid, self.opened_at_s = PrivateLoop(), os.getpid(), monotonic()
-        exits.call_at_exit_of_worker(_close_all, self._pid)
+        exit_hooks.call_at_exit_of_worker(_close_all, self._pid)
         _running.add(self)
         try:
             self._thread = green.start_native_thread(self._run, "zkstore client")
@@ -435,4 +435,4 @@ def _close_all() -> None:
         loop._join(deadline)
 
 
-exits.call_at_exit(_close_all)
+exit_hooks.call_at_exit(_close_all)

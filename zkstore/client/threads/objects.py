@@ -27,8 +27,8 @@ import anyio
 
 from zkstore.client import loops
 from zkstore.client.client import Client, connect
+from zkstore.client.connect_string import Address
 from zkstore.client.history import History
-from zkstore.client.hosts import Address
 from zkstore.client.recipes.barrier import Barrier, DoubleBarrier
 from zkstore.client.recipes.counter import Counter
 from zkstore.client.recipes.groups import Announcement, Group, MemberChange, Members
@@ -47,7 +47,8 @@ from zkstore.client.session.state import SessionState
 from zkstore.client.threads import green
 from zkstore.client.threads.feeds import BlockingIterator, BlockingWatch
 from zkstore.client.threads.loop import LoopThread, OpenBlock, ParentsLockError
-from zkstore.client.threads.twins import (
+from zkstore.client.threads.waiting import ThreadLatch, call_back, check_callback, deadline_in, in_thread, time_limit
+from zkstore.client.threads.wrappers import (
     BlockingWrapper,
     ContextWrapper,
     Forwarded,
@@ -60,7 +61,6 @@ from zkstore.client.threads.twins import (
     iterator_method,
     plain_method,
 )
-from zkstore.client.threads.waiting import ThreadLatch, call_back, check_callback, deadline_in, in_thread, time_limit
 from zkstore.client.transaction import Transaction
 from zkstore.errors import ConnectionLossError, InvalidSettingError, LockLostError, LockTimeoutError, SessionLostError
 from zkstore.model.acl import Acl

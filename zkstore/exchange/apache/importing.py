@@ -11,8 +11,8 @@ from zkstore.exchange.apache import layout, recovery
 from zkstore.exchange.apache.layout import ApacheFiles
 from zkstore.exchange.apache.recovery import Recovery
 from zkstore.exchange.new_directory import NewDirectory, create_data_directory, require_empty
-from zkstore.storage.facts import Epochs
-from zkstore.storage.image import Progress, gc_paused
+from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.tree_image import Progress, gc_paused
 
 
 class ImportResult(NamedTuple):

@@ -21,7 +21,7 @@ from zlib import adler32
 from zkstore.apache import txns
 from zkstore.apache.txns import Header
 from zkstore.errors import DamageError
-from zkstore.exchange import packed
+from zkstore.exchange import compressed_files
 from zkstore.exchange.apache.layout import ApacheFile
 from zkstore.exchange.apache.snapshot_reader import check_version
 from zkstore.exchange.apache.streams import FIELD_BYTES_MAX
@@ -64,7 +64,7 @@ class LogReader:
     def entries(self) -> Iterator[Entry]:
         """Yield all txns. Raises DamageError, which names the offset, and FormatTooNewError."""
         try:
-            with packed.opened(self.file.path) as content:
+            with compressed_files.opened(self.file.path) as content:
                 if self._read_header(content):
                     yield from self._entries(content)
         except OSError as error:

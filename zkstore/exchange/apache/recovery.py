@@ -23,7 +23,7 @@ from zkstore.exchange.apache.layout import ApacheFile, ApacheFiles
 from zkstore.exchange.apache.log_reader import LogReader, LogSequence, log_damage
 from zkstore.exchange.apache.snapshot_reader import LoadedSnapshot, SnapshotDigest
 from zkstore.model.zxid import counter_of, epoch_of
-from zkstore.storage.image import Progress, gc_paused
+from zkstore.storage.tree_image import Progress, gc_paused
 
 _CREATES: Final = (txns.CREATE, txns.CREATE2, txns.CREATE_CONTAINER, txns.CREATE_TTL)
 _PROGRESS_TXNS: Final = 10_000

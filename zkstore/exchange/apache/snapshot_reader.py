@@ -21,10 +21,10 @@ from zkstore.apache.txns import DIGEST_VERSION
 from zkstore.errors import DamageError, FormatTooNewError, ProtocolError
 from zkstore.exchange.apache.layout import ApacheFile
 from zkstore.exchange.apache.streams import FIELD_BYTES_MAX, StreamWindow, pieces
-from zkstore.exchange.packed import read_so_far
+from zkstore.exchange.compressed_files import read_so_far
 from zkstore.model.acl import Acl
 from zkstore.storage.durable_files import to_storage_error
-from zkstore.storage.image import gc_paused
+from zkstore.storage.tree_image import gc_paused
 
 MAGIC: Final = 0x5A4B534E
 FORMAT_VERSION: Final = 2

@@ -20,7 +20,7 @@ from zkstore.exchange.apache.snapshot_reader import FORMAT_VERSION, MAGIC
 from zkstore.exchange.atomic_files import atomic_write
 from zkstore.exchange.content import TreeContent, verified_znodes, znode_count
 from zkstore.exchange.new_directory import require_empty
-from zkstore.inspection.measuring import progress_text
+from zkstore.inspection.tree_usage import progress_text
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import ROOT
@@ -28,7 +28,7 @@ from zkstore.model.stat import children_created
 from zkstore.model.tree import DIGEST_MASK
 from zkstore.model.zxid import epoch_of
 from zkstore.storage.durable_files import make_directory, replace_file, sync_directory, to_storage_error
-from zkstore.storage.facts import Epochs
+from zkstore.storage.log_metadata import Epochs
 from zkstore.wire import jute
 
 _HEADER: Final = Struct(">iiq")

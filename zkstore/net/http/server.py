@@ -14,7 +14,6 @@ from typing import Final
 import trio
 
 from zkstore.net import locality
-from zkstore.net.certificates import Certificates
 from zkstore.net.http import guard, owner_link
 from zkstore.net.http.connection import Caller, ConnectionLimits, HttpConnection
 from zkstore.net.http.memory import Lender
@@ -23,7 +22,8 @@ from zkstore.net.http.routes import Route, Routes
 from zkstore.net.http.slots import Slot, Slots
 from zkstore.net.listeners import Encryption, Listener, unmapped
 from zkstore.net.log_throttle import LogThrottle
-from zkstore.net.tls_channel import TLS_FIRST_BYTE
+from zkstore.net.tls.certificates import Certificates
+from zkstore.net.tls.channel import TLS_FIRST_BYTE
 
 logger = logging.getLogger(__name__)
 

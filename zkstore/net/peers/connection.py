@@ -19,9 +19,9 @@ import trio
 from zkstore import failpoints, limits, system
 from zkstore.errors import ProtocolError
 from zkstore.net.peers.frames import FrameReader, frames_of, urgent_frame
-from zkstore.net.peers.introduction import IncomingHandshake, OutgoingHandshake
+from zkstore.net.peers.handshake import IncomingHandshake, OutgoingHandshake
 from zkstore.net.peers.tls import CertificateNames, PeerTls
-from zkstore.net.tls_channel import TLS_FIRST_BYTE
+from zkstore.net.tls.channel import TLS_FIRST_BYTE
 from zkstore.wire import message_codec
 from zkstore.wire.messages import COMMIT, Commit, LinkMessage, Ping, Pong
 from zkstore.zab.membership import ClientAddress

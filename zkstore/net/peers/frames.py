@@ -25,7 +25,7 @@ import msgpack
 
 from zkstore import limits
 from zkstore.errors import ProtocolError
-from zkstore.net.tls_channel import TLS_FIRST_BYTE
+from zkstore.net.tls.channel import TLS_FIRST_BYTE
 from zkstore.wire.messages import ENSEMBLE_ID_BYTES
 from zkstore.wire.versions import SUPPORTED, Versions
 

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 import trio
 
 from zkstore.net.peers.connection import PeerConnection
-from zkstore.net.peers.dials import Address, Backoff, Connect, Dialled, Dialler
+from zkstore.net.peers.dialler import Address, Backoff, Connect, Dialled, Dialler
 from zkstore.wire import message_codec
 from zkstore.wire.messages import Vote
 from zkstore.zab.wildcard_hosts import is_routable

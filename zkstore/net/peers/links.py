@@ -32,17 +32,17 @@ from zkstore import failpoints, limits, system
 from zkstore.clock import monotonic_ms
 from zkstore.errors import ProtocolError
 from zkstore.net.acceptor import Acceptor
-from zkstore.net.certificates import Certificates
 from zkstore.net.listeners import Encryption, Listener
-from zkstore.net.peers.calls import Connector
+from zkstore.net.peers.admission import PeerAdmission, check_sender
+from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.net.peers.connection import ConnectionStage, PeerConnection, PeerGoneError, tune
-from zkstore.net.peers.dials import Address, Connect, Dialled, connect
+from zkstore.net.peers.connector import Connector
+from zkstore.net.peers.dialler import Address, Connect, Dialled, connect
 from zkstore.net.peers.frames import GOSSIP, LINK
 from zkstore.net.peers.gossip import Gossiper
-from zkstore.net.peers.greeting import PeerAdmission, check_sender
-from zkstore.net.peers.introduction import IncomingHandshake
+from zkstore.net.peers.handshake import IncomingHandshake
 from zkstore.net.peers.log import PeerLog
-from zkstore.net.peers.proof import EnsembleSecret
+from zkstore.net.tls.certificates import Certificates
 from zkstore.wire import message_codec
 from zkstore.wire.messages import LinkMessage, Vote
 from zkstore.wire.versions import DEFAULT_SUPPORT, VersionSupport

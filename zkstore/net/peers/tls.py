@@ -14,7 +14,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any, Final, NamedTuple
 
 from zkstore.errors import ProtocolError
-from zkstore.net.tls_channel import TlsChannel
+from zkstore.net.tls.channel import TlsChannel
 
 _ERROR_MESSAGES: Final = {
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": "the other server shows no certificate (ssl.quorum.keyStore.location there)",

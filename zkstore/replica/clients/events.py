@@ -13,7 +13,7 @@ from typing import Final
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.watches import WATCH_BYTES, EventType, WatchKind
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 from zkstore.wire.responses import event_frame

@@ -7,7 +7,7 @@ it. That includes pings, so `keep_alive` sends unsolicited ping replies in the m
 from __future__ import annotations
 
 from zkstore.model.acl import Identity
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 from zkstore.wire.opcodes import XID_PING

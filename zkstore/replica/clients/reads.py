@@ -30,9 +30,9 @@ from zkstore.model.integers import pack_int32
 from zkstore.model.record import image_end, stat_bytes_of
 from zkstore.model.stat import STAT_BYTES
 from zkstore.model.watches import WATCH_BYTES, EventType
-from zkstore.replica import listings
+from zkstore.replica import children_cache
 from zkstore.replica.clients import events
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.wire import jute
 from zkstore.wire.jute import Reader
@@ -144,7 +144,7 @@ def get_ephemerals(replica: ReplicaState, connection: ClientConnection, body: Re
     prefix = PathRequest.decode(body).path or b""
     owned = replica.tree.ephemerals.get(connection.session_id, ())
     found = owned if prefix.strip() in (b"", b"/") else [path for path in owned if path.startswith(prefix)]
-    return listings.encode(found, 0, partial(_reserve_reply, replica, connection, prefix))
+    return children_cache.encode(found, 0, partial(_reserve_reply, replica, connection, prefix))
 
 
 def who_am_i(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:

@@ -16,9 +16,9 @@ from typing import Final, Generic, TypeVar
 
 from zkstore.errors import ProtocolError
 from zkstore.replica.clients import history_request, requests
-from zkstore.replica.clients.answers import THROTTLED, serve_read
-from zkstore.replica.clients.greeting import LOGIN_OPCODES
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.clients.handshake import LOGIN_OPCODES
+from zkstore.replica.clients.replies import THROTTLED, serve_read
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.settings import RequestLimits
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState, Deferred

@@ -16,12 +16,12 @@ from zkstore import limits
 from zkstore.errors import ProtocolError
 from zkstore.model.integers import unpack_int32
 from zkstore.model.watches import WATCH_BYTES
-from zkstore.replica.clients import early_refusal, greeting, history_request
-from zkstore.replica.clients.answers import THROTTLED, average_write_bytes, defer, serve_read
-from zkstore.replica.clients.greeting import LOGIN_OPCODES, OPCODE_LOW_BYTE_AT, frame_length_error
+from zkstore.replica.clients import eager_acl_check, handshake, history_request
+from zkstore.replica.clients.authentication import authenticate, negotiate_sasl
+from zkstore.replica.clients.handshake import LOGIN_OPCODES, OPCODE_LOW_BYTE_AT, frame_length_error
 from zkstore.replica.clients.history_request import PendingHistoryRead
-from zkstore.replica.clients.identification import authenticate, negotiate_sasl
-from zkstore.replica.conversation import REPLY, ClientConnection
+from zkstore.replica.clients.replies import THROTTLED, average_write_bytes, defer, serve_read
+from zkstore.replica.connection import REPLY, ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState, Deferred
 from zkstore.wire.history import HISTORY
@@ -102,9 +102,9 @@ def receive(replica: ReplicaState, connection: ClientConnection, data: bytes, se
         while connection.state is not _SERVING:
             before = connection.state
             if before is _HANDSHAKE:
-                greeting.receive_handshake(replica, connection, data)
+                handshake.receive_handshake(replica, connection, data)
             elif before is _AUTHENTICATING:
-                greeting.receive_login(replica, connection, data)
+                handshake.receive_login(replica, connection, data)
             elif before is _CONNECTING:
                 connection.inbox = data
             if connection.state is before:
@@ -129,7 +129,7 @@ def serve(replica: ReplicaState, connection: ClientConnection, data: bytes) -> N
         connection.inbox, connection.paused = data, True
         connection.account_memory()
         return
-    if len(data) > OPCODE_LOW_BYTE_AT and data[OPCODE_LOW_BYTE_AT] in LOGIN_OPCODES and greeting.has_only_logins(data):
+    if len(data) > OPCODE_LOW_BYTE_AT and data[OPCODE_LOW_BYTE_AT] in LOGIN_OPCODES and handshake.has_only_logins(data):
         if not role.has_session(connection.session_id):
             return
     elif not role.touch(connection.session_id):
@@ -192,7 +192,7 @@ def serve(replica: ReplicaState, connection: ClientConnection, data: bytes) -> N
         if (
             refuses_early
             and not waiting
-            and early_refusal.reject_if_forbidden(replica, connection, xid, opcode, data, start, stop)
+            and eager_acl_check.reject_if_forbidden(replica, connection, xid, opcode, data, start, stop)
         ):
             continue
         if opcode in _FAST_PATH_WRITES:

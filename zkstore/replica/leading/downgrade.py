@@ -1,4 +1,4 @@
-"""The leader's handling of a downgrade request (`model.downgrade_order`), which lets servers return to 0.1.0.
+"""The leader's handling of a downgrade request (`model.downgrade_request`), which lets servers return to 0.1.0.
 
 For an ensemble, `Reconfiguration.change_version` lowers the format version once nothing prevents it, and keeps it there
 while the request exists. This module does the same for a standalone server, and writes the status into the request's
@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from zkstore.model import downgrade_order
-from zkstore.model.downgrade_order import DOWNGRADE, ORDER
+from zkstore.model import downgrade_request
+from zkstore.model.downgrade_request import DOWNGRADE, ORDER
 from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.state import ReplicaState
 from zkstore.wire.multi import MultiRequest, Op
@@ -45,7 +45,7 @@ class Downgrade:
 
     def tick(self) -> None:
         """Write what blocks the downgrade into the request's znode, if that has changed."""
-        order = downgrade_order.find(self._replica.tree)
+        order = downgrade_request.find(self._replica.tree)
         if order is None:
             self._written = None
             return
@@ -55,5 +55,5 @@ class Downgrade:
         is_done = self._reconfiguration.pending is None and self._reconfiguration.version <= SUPPORTED_BY_0_1.most
         if (hindrances or is_done) and hindrances not in (order.hindrances, self._written):
             self._written = hindrances
-            data = downgrade_order.encode(order._replace(hindrances=hindrances))
+            data = downgrade_request.encode(order._replace(hindrances=hindrances))
             self._write(Opcode.SET_DATA, SetDataRequest(ORDER, data, -1).encode())

@@ -60,9 +60,9 @@ from zkstore.model.txns import (
     parts_of,
 )
 from zkstore.replica import local_sessions
-from zkstore.replica.clients import connecting
-from zkstore.replica.clients.answers import reply_to_sync, reply_to_syncs, reply_to_write
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.clients import sessions
+from zkstore.replica.clients.replies import reply_to_sync, reply_to_syncs, reply_to_write
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leading.downgrade import Downgrade
 from zkstore.replica.leading.memory_limit import MemoryLimit
 from zkstore.replica.leading.origins import Origins
@@ -463,7 +463,7 @@ class LeaderRole:
 
     def propose_own(self, opcode: int, body: bytes) -> None:
         """Propose a write on the server's own behalf, as the super user. Nobody waits for its reply."""
-        session_id = connecting.new_session_id(
+        session_id = sessions.new_session_id(
             self.replica
         )  # No session has this id. It lets the log attribute the write.
         requester = RemoteRequester(0, self.replica.settings.server_id, 0, session_id, (SUPER,), is_local=True)
@@ -711,9 +711,9 @@ class LeaderRole:
 
     def open_session(self, connection: ClientConnection, timeout_ms: int) -> None:
         """Propose a new session for a client of this server."""
-        session_id = connecting.new_session_id(self.replica)
+        session_id = sessions.new_session_id(self.replica)
         if not self._has_room_for(session_id, connection):
-            connection.end(connecting.NO_MEMORY)
+            connection.end(sessions.NO_MEMORY)
             return
         self.log_origin(session_id, connection)
         connection.state = ConnectionState.CONNECTING
@@ -733,9 +733,9 @@ class LeaderRole:
             if connection.state != ConnectionState.CONNECTING:
                 return  # The client has disconnected in the meantime.
             if granted_ms:
-                connecting.admit(replica, connection, session_id, granted_ms, password)
+                sessions.admit(replica, connection, session_id, granted_ms, password)
             else:
-                connecting.refuse(replica, connection)
+                sessions.refuse(replica, connection)
 
         self._revalidate_session(session_id, password, timeout_ms, replica.settings.server_id, tell)
 
@@ -749,7 +749,7 @@ class LeaderRole:
     def _create_remote_session(self, remote: RemoteRequester, body: bytes) -> None:
         """Propose a session for a learner's client, under the id that the learner chose. Raises PeerMessageError."""
         try:
-            timeout_ms, password = connecting.CREATE_SESSION_BODY.unpack(body)
+            timeout_ms, password = sessions.CREATE_SESSION_BODY.unpack(body)
         except StructError as error:
             raise PeerMessageError(f"a createSession of {len(body)} bytes is malformed") from error
         if remote.session_id in self.replica.tree.sessions or remote.session_id in self.opening:

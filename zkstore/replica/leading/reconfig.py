@@ -19,7 +19,7 @@ from zkstore.errors import (
     ReconfigInProgressError,
     UnimplementedError,
 )
-from zkstore.model import downgrade_order
+from zkstore.model import downgrade_request
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import CONFIG
 from zkstore.model.record import data_of
@@ -128,7 +128,7 @@ class Reconfiguration:
         """
         if self.members is None or not self.members.version or self.pending is not None:
             return None
-        is_requested = downgrade_order.ORDER in self._replica.tree.records
+        is_requested = downgrade_request.ORDER in self._replica.tree.records
         version, now_ms = self._ensemble.attainable_version(goes_back=is_requested), self._replica.now_ms
         present = self.members.ensemble_version
         if version == present or (version < present and self._has_overflowed()):
@@ -155,7 +155,7 @@ class Reconfiguration:
         A standalone server has no peers to wait for, so this call switches it to that version.
         """
         if self.members is None:
-            return downgrade_order.ORDER not in self._replica.tree.records and self._ensemble.set_standalone_version(
+            return downgrade_request.ORDER not in self._replica.tree.records and self._ensemble.set_standalone_version(
                 version
             )
         return version <= self.version

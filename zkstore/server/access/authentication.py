@@ -13,7 +13,7 @@ from zkstore.replica.sasl import SaslLogin, SaslSettings
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from zkstore.net.certificates import Certificates, TlsSettings
+    from zkstore.net.tls.certificates import Certificates, TlsSettings
     from zkstore.server.access.sasl_users import SaslUsers
 
 logger = logging.getLogger(__name__)
@@ -91,7 +91,7 @@ def _certificates(config: Config) -> tuple[Certificates | None, Certificates | N
     peers = None if config.ensemble is None else config.ensemble.tls
     if not config.speaks_tls and peers is None:
         return None, None
-    from zkstore.net.certificates import Certificates  # Imported lazily: only TLS needs it.
+    from zkstore.net.tls.certificates import Certificates  # Imported lazily: only TLS needs it.
 
     return (
         Certificates(tls_settings(config)) if config.speaks_tls else None,
@@ -106,7 +106,7 @@ def tls_settings(config: Config) -> TlsSettings:
             "TLS needs ssl.keyStore.location (--tls-certificate-file): name a PEM file with the server's certificate "
             "and its private key, or remove secureClientPort and client.portUnification"
         )
-    from zkstore.net.certificates import TlsSettings
+    from zkstore.net.tls.certificates import TlsSettings
 
     return TlsSettings(
         certificate_file=config.tls_certificate_file,

@@ -14,7 +14,7 @@ from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
 from zkstore.model.paths import CONFIG
 from zkstore.model.txns import CLOSE_SESSION, CREATE, CREATE_OVERFLOWING, DELETE, MULTI, SET_DATA
-from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.wire.jute import Reader
 from zkstore.wire.multi import MultiRequest

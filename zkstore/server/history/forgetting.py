@@ -1,4 +1,4 @@
-"""Executes `forget` requests (`model.forget_orders`) in the background, as soon as they appear in the tree.
+"""Executes `forget` requests (`model.forget_requests`) in the background, as soon as they appear in the tree.
 
 The work runs in a thread, and never at the same time as a checkpoint. The log records the last finished request. So a
 server that stopped halfway repeats the work, and a server that was down does it when it comes back.
@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from zkstore.errors import StorageError
-from zkstore.model import forget_orders
-from zkstore.model.forget_orders import FORGOTTEN, SUPER_ACL, ForgetReport, ForgetRequest
+from zkstore.model import forget_requests
+from zkstore.model.forget_requests import FORGOTTEN, SUPER_ACL, ForgetReport, ForgetRequest
 from zkstore.model.paths import join
 from zkstore.replica import server_writes
 from zkstore.replica.replica import Replica
 from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.storage.facts import LastForgetRequest
+from zkstore.storage.log_metadata import LastForgetRequest
 from zkstore.storage.store import Store
 from zkstore.wire.opcodes import CreateMode, Opcode
 from zkstore.wire.records import CreateRequest
@@ -71,7 +71,7 @@ class ForgetWorker:
 
     async def _execute_next(self) -> None:
         """Execute the oldest pending request. Raises StorageError."""
-        pending = forget_orders.find_requests(self._replica.tree, self._last.zxid)
+        pending = forget_requests.find_requests(self._replica.tree, self._last.zxid)
         # Requests from before the log's start have only unused LMDB pages left to wipe. One pass covers them all.
         old = [order for order in pending if order.zxid <= self._store.log.start.zxid]
         for order in old[-1:] or pending[:1]:
@@ -81,7 +81,7 @@ class ForgetWorker:
             report = ForgetReport(
                 done.versions, done.was_there, tuple(done.still_there), tuple(done.copies), is_alone=self._is_standalone
             )
-            last = LastForgetRequest(order.zxid, order.name, forget_orders.encode_report(report))
+            last = LastForgetRequest(order.zxid, order.name, forget_requests.encode_report(report))
             await trio.to_thread.run_sync(self._store.log.set_last_forget_request, last)
             self._last, self._report_s = last, 0.0
             for invalidate in self.readers:
@@ -113,7 +113,7 @@ class ForgetWorker:
     def _report(self) -> None:
         """Write this server's report on the last request into the tree, retrying until it appears there."""
         records, now_s = self._replica.tree.records, trio.current_time()
-        path = forget_orders.path_of(self._last.name)
+        path = forget_requests.path_of(self._last.name)
         report = join(path, b"%d" % self._replica.settings.server_id)
         if not self._last.name or path not in records or report in records or now_s < self._report_s:
             return

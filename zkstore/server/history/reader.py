@@ -1,7 +1,7 @@
 """Builds the replies to clients' history requests, from a `HistoryStore` and the live tree.
 
 The reader runs in a thread, one request at a time, and consults the live tree while the server keeps changing it. So a
-tightened ACL takes effect from the next row. `past.asker` decides who may see what. Nothing after `end_zxid` is
+tightened ACL takes effect from the next row. `past.access` decides who may see what. Nothing after `end_zxid` is
 returned, because a member's log may contain uncommitted txns.
 """
 
@@ -26,8 +26,8 @@ from zkstore.model import record as records_
 from zkstore.model.paths import ROOT, join
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
 from zkstore.past import tree_at, walk
-from zkstore.past.asker import HistoryAccess
-from zkstore.past.clearances import CopyCheck, FullTree
+from zkstore.past.access import HistoryAccess
+from zkstore.past.copy_check import CopyCheck, FullTree
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import HistoryRead
 from zkstore.wire.history import NEWEST, HistoryRequest, Kind

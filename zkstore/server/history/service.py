@@ -16,8 +16,8 @@ from zkstore.errors import MarshallingError, TruncatedRecordError
 from zkstore.past.files import HistoryFiles
 from zkstore.replica.replica import Replica
 from zkstore.replica.waiting import HistoryRead
-from zkstore.server import memory
 from zkstore.server.history.reader import HistoryQuery, HistoryReader, decode_query
+from zkstore.server.runtime import memory
 
 _CLOSE_WHEN_IDLE_S: Final = 30.0
 _KEEPALIVE_INTERVAL_S: Final = 1.0

@@ -18,22 +18,22 @@ from zkstore.limits import HISTORY_BYTES_MAX
 from zkstore.model import zxid as zxids
 from zkstore.model.tree import Tree
 from zkstore.net.listeners import Listener, listen_again, listen_instead
-from zkstore.replica import server_alone
+from zkstore.replica import standalone
 from zkstore.replica.leading.reconfig import members_in
 from zkstore.replica.member import StateMachine
 from zkstore.replica.replica import Replica
-from zkstore.server import transfer_drafts
-from zkstore.server.member import network_interfaces
+from zkstore.server import transfer_files
+from zkstore.server.runtime import network_interfaces
 from zkstore.storage import directory as directory_
 from zkstore.storage import quarantine
 from zkstore.storage.catch_up_log import CatchUpLog
-from zkstore.storage.facts import Epochs
 from zkstore.storage.log import Log
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
 from zkstore.wire import versions
 from zkstore.wire.versions import VersionSupport
-from zkstore.zab import own_lines
+from zkstore.zab import local_config
 from zkstore.zab.membership import WILDCARDS, ClientAddress, Member, Membership, PeerAddress
 from zkstore.zab.settings import DurableState, PeerSettings
 from zkstore.zones import with_numeric_zone
@@ -54,7 +54,7 @@ def make_member(config: Config, store: Store, recovered: Recovered, replica: Rep
     log = store.log
     ensemble = config.ensemble
     if ensemble is None:
-        member = server_alone.standalone_member(
+        member = standalone.standalone_member(
             replica,
             promised_epoch=log.epochs.accepted,
             adopted_epoch=log.epochs.current,
@@ -75,7 +75,7 @@ def make_member(config: Config, store: Store, recovered: Recovered, replica: Rep
     record_version(store, member)
     if not ensemble.is_apaches:
         _warn_if_lines_differ(
-            own_lines.with_own_address(ensemble.membership, ensemble.server_id, member.members), member
+            local_config.with_own_address(ensemble.membership, ensemble.server_id, member.members), member
         )
     return member
 
@@ -126,11 +126,11 @@ def record_version(store: Store, member: StateMachine, *, is_ending: bool = Fals
 
 
 def _wanted_members(ensemble: EnsembleConfig, tree: Tree, log: Log) -> Membership | None:
-    """Return the members in the server lines, or None if those lines are outdated. See `zab.own_lines`."""
+    """Return the members in the server lines, or None if those lines are outdated. See `zab.local_config`."""
     named, members_crc = ensemble.membership, ensemble.membership.members_crc
     agreed = members_in(tree) if log.ensemble_id else None
     if agreed is not None:
-        named = own_lines.with_own_address(named, ensemble.server_id, agreed)
+        named = local_config.with_own_address(named, ensemble.server_id, agreed)
         if agreed.has_same_members(named):
             log.set_overridden_members_crc(members_crc)
     return None if log.overridden_members_crc == members_crc else named
@@ -209,7 +209,7 @@ def _open_and_recover(config: Config) -> tuple[Store, Recovered]:
         history_bytes_max=_history_budget(config),
         snapshots_kept=config.snapshots_kept,
     )
-    transfer_drafts.remove_leftovers(config.data_dir)
+    transfer_files.remove_leftovers(config.data_dir)
     try:
         return store, _recover(config, store)
     except StorageError:

@@ -19,10 +19,10 @@ from zkstore import failpoints
 from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageError
 from zkstore.limits import SNAPSHOT_EVERY_S
 from zkstore.model.tree import Tree
-from zkstore.server import memory
-from zkstore.storage import former_history
-from zkstore.storage.image import TreeCounts
+from zkstore.server.runtime import memory
+from zkstore.storage import history_archive
 from zkstore.storage.store import Store
+from zkstore.storage.tree_image import TreeCounts
 from zkstore.summary import Summary
 
 logger = logging.getLogger(__name__)
@@ -159,7 +159,7 @@ class Checkpoints:
             await self._await_log(self._tree.zxid)
             await in_thread(log.set_committed_epoch, log.epochs.accepted)
             await in_thread(self._store.snapshot_installed_tree)
-            return await in_thread(former_history.copy, self._store.directory, self._store.history_bytes_max)
+            return await in_thread(history_archive.copy, self._store.directory, self._store.history_bytes_max)
         finally:
             self.lock.release()
             self._throttle_copies()

@@ -16,10 +16,10 @@ from zkstore.replica.leading.reconfig import members_in
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.directory import read_version_state
 from zkstore.storage.durable_files import out_of_memory
-from zkstore.storage.facts import Epochs
-from zkstore.storage.image import ImageMark
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
+from zkstore.storage.tree_image import ImageMark
 from zkstore.zab.effects import (
     Adopt,
     Append,
@@ -40,7 +40,7 @@ class Probe(NamedTuple):
 
 
 class MarkLinesOutdated(NamedTuple):
-    """Records that the server lines with this `Membership.members_crc` are outdated. See `zab.own_lines`."""
+    """Records that the server lines with this `Membership.members_crc` are outdated. See `zab.local_config`."""
 
     members_crc: int
 

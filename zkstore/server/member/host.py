@@ -19,11 +19,11 @@ from zkstore import failpoints
 from zkstore.clock import monotonic_ms
 from zkstore.errors import DiskFullError, InvariantError, StorageError
 from zkstore.replica.member import StateMachine
-from zkstore.server import memory
 from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.server.member.companions import Peers
 from zkstore.server.member.disk import Disk
 from zkstore.server.member.disk_tasks import MarkEpochSettled, MarkLinesOutdated, MetadataTask, Probe, Task, TaskReport
+from zkstore.server.member.peers import Peers
+from zkstore.server.runtime import memory
 from zkstore.storage.store import Store
 from zkstore.zab.effects import (
     Adopt,

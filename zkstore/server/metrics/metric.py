@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import Final, NamedTuple, TypeAlias
 
-from zkstore.server.figures import EnsembleStats, QuotaStats
+from zkstore.server.stats import EnsembleStats, QuotaStats
 from zkstore.server.view import ServerView
 from zkstore.storage.directory import BROKEN_PREFIX
 from zkstore.storage.store import HistoryExtent

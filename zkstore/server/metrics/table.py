@@ -11,9 +11,8 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from zkstore import quick
-from zkstore.model import downgrade_order
+from zkstore.model import downgrade_request
 from zkstore.model.watches import EventType
-from zkstore.server import descriptors
 from zkstore.server.metrics.metric import (
     COUNTER,
     GAUGE,
@@ -26,6 +25,7 @@ from zkstore.server.metrics.metric import (
     empty_summary,
     zero,
 )
+from zkstore.server.runtime import descriptors
 from zkstore.summary import Summary
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.versions import SUPPORTED_BY_0_1
@@ -474,7 +474,7 @@ MNTR_LINES: Final = (
     _line(19, "version_least", lambda server: server.member.peer.settings.ability.versions.least),
     _line(20, "version_most", lambda server: server.member.peer.settings.ability.versions.most),
     _line(21, "version_held", lambda server: int(server.member.peer.settings.ability.holds)),
-    _line(22, "downgrade_ordered", lambda server: int(downgrade_order.ORDER in server.tree.records)),
+    _line(22, "downgrade_ordered", lambda server: int(downgrade_request.ORDER in server.tree.records)),
     _line(23, "can_go_back", _can_go_back),
     _line(39, "old_servers_running", lambda server: server.requests.old_servers or None),
     _line(40, "observes_apache", lambda server: 1 if server.observes_apache else None),

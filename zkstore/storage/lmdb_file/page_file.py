@@ -32,9 +32,9 @@ from zkstore import failpoints
 from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.storage import lmdb_version
 from zkstore.storage.durable_files import unreadable
-from zkstore.storage.lmdb_file import way_back
+from zkstore.storage.lmdb_file import undo_record
 from zkstore.storage.lmdb_file.leaves import Columns, decode_uniform_leaves, offsets_of
-from zkstore.storage.lmdb_file.way_back import UndoRecord
+from zkstore.storage.lmdb_file.undo_record import UndoRecord
 
 NO_PAGE: Final = (1 << 64) - 1
 """The root of an empty table."""
@@ -153,7 +153,7 @@ class PageFile:
 
     def metas(self) -> list[Meta | DamageError]:
         """Return a consistent reading of both meta pages, with a DamageError in place of an invalid one."""
-        back = way_back.read(self.path.parent)  # Read this first: once it is gone, the whole batch is on disk.
+        back = undo_record.read(self.path.parent)  # Read this first: once it is gone, the whole batch is on disk.
         while (heads := self._heads()) != self._heads():
             pass  # A meta page was being written.
         is_needed = back is not None and heads[1 - back.page] == back.beside and heads[back.page] != back.head

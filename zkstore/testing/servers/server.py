@@ -26,8 +26,8 @@ from zkstore.errors import ConfigError, ZkStoreError
 from zkstore.model.integers import hex_text
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.server.access import authentication
+from zkstore.server.cluster.ensemble_peers import EnsemblePeers
 from zkstore.server.member import boot
-from zkstore.server.member.neighbours import EnsemblePeers
 from zkstore.server.service import Service
 from zkstore.testing import environment
 from zkstore.testing.ports import HeldPort

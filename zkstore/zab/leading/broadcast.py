@@ -12,7 +12,7 @@ from collections import deque
 from zkstore.model.zxid import counter_of, epoch_of, make
 from zkstore.wire.segment import Segment
 from zkstore.zab.core import Core
-from zkstore.zab.leading.handle import LearnerHandler
+from zkstore.zab.leading.learner_handler import LearnerHandler
 from zkstore.zab.log_reader import LogPosition
 from zkstore.zab.membership import Membership
 from zkstore.zab.quorums import agreed_point

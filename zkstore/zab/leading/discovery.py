@@ -18,7 +18,7 @@ from zkstore.wire.messages import ENROLLED, FRESH, LOST, NEW_EPOCH, REFUSAL, Epo
 from zkstore.zab import enrolment
 from zkstore.zab.core import Core
 from zkstore.zab.enrolment import EVERYBODY, FOUNDING, QUORUM
-from zkstore.zab.leading.handle import ASKED, BEFORE_ALL, JOINED, PLACED, LearnerHandler
+from zkstore.zab.leading.learner_handler import ASKED, BEFORE_ALL, JOINED, PLACED, LearnerHandler
 
 GATHERING: Final = 0
 PROMISING: Final = 1

@@ -39,8 +39,8 @@ from zkstore.zab.core import Core
 from zkstore.zab.effects import Adopt, Append, DiskEffect, Lead, Promise, ProposeNoop, Relay
 from zkstore.zab.leading.broadcast import Broadcast
 from zkstore.zab.leading.discovery import GATHERING, Discovery
-from zkstore.zab.leading.handle import PLACED, Claims, LearnerHandler
-from zkstore.zab.leading.pulse import Heartbeats
+from zkstore.zab.leading.heartbeats import Heartbeats
+from zkstore.zab.leading.learner_handler import PLACED, Claims, LearnerHandler
 from zkstore.zab.leading.synchronisation import Synchronisation
 from zkstore.zab.membership import Membership
 

@@ -33,7 +33,7 @@ from zkstore.wire.segment import Segment
 from zkstore.zab.core import Core
 from zkstore.zab.effects import SendSnapshot
 from zkstore.zab.leading.broadcast import Broadcast
-from zkstore.zab.leading.handle import FEEDING, INSTALLING, PLACED, SNAPSHOT, TRUNCATING, LearnerHandler
+from zkstore.zab.leading.learner_handler import FEEDING, INSTALLING, PLACED, SNAPSHOT, TRUNCATING, LearnerHandler
 from zkstore.zab.log_reader import LogPosition
 
 _READ_BYTES: Final = 1 << 20

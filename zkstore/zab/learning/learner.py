@@ -69,7 +69,7 @@ from zkstore.zab.effects import (
     SetEnsembleId,
     TruncateLog,
 )
-from zkstore.zab.learning import objections
+from zkstore.zab.learning import validation
 from zkstore.zab.log_reader import LogPosition
 
 DIALLING: Final = 0
@@ -263,7 +263,7 @@ class Learner:
 
     def _new_epoch(self, message: NewEpoch) -> str | None:
         core = self.core
-        problem = objections.check_new_epoch(core, self.leader, message)
+        problem = validation.check_new_epoch(core, self.leader, message)
         if problem is not None:
             return problem
         if core.ensemble_id != message.ensemble_id:
@@ -289,7 +289,7 @@ class Learner:
         core = self.core
         if message.zxid >= core.end[0] or not core.is_disk_idle:
             return self._unexpected(message)
-        point = objections.truncation_point(core, self.leader, self.epoch, message.zxid)
+        point = validation.truncation_point(core, self.leader, self.epoch, message.zxid)
         if point is not None:
             self.stage = CUTTING
             core.truncate(point)
@@ -298,7 +298,7 @@ class Learner:
     def _snapshot(self, message: SnapshotBegin | SnapshotRows | SnapshotEnd) -> str | None:
         core = self.core
         if isinstance(message, SnapshotBegin) and self.stage == SYNCING:
-            if objections.stop_if_snapshot_is_stale(core, self.leader, self.epoch, message.zxid):
+            if validation.stop_if_snapshot_is_stale(core, self.leader, self.epoch, message.zxid):
                 return None
             self.stage = RECEIVING
             self._arriving = (message.zxid, message.crc)
@@ -332,7 +332,7 @@ class Learner:
 
     def _check(self, segment: Segment) -> str | None:
         """Return why the segment is invalid here, or None. Segments of the leader's epoch must follow NewLeader."""
-        problem = objections.check_segment(self.core, self.leader, segment)
+        problem = validation.check_segment(self.core, self.leader, segment)
         if problem is not None:
             return problem
         epoch = epoch_of(segment.first_zxid)
@@ -341,7 +341,7 @@ class Learner:
         return None
 
     def _new_leader(self, message: NewLeader) -> str | None:
-        problem = objections.check_new_leader(self.core, self.leader, message)
+        problem = validation.check_new_leader(self.core, self.leader, message)
         if problem is None:
             self.stage = ADOPTING
             self.core.adopt(self.epoch)

@@ -16,7 +16,7 @@ from tools.crash.corruption.damage import PAGE_BYTES, DirectoryDamage, FileChang
 from tools.crash.corruption.sample_store import Sample
 from tools.crash.corruption.trial import CRASHED, HEALED, LATER, OLDER, REFUSED, RIGHT, SAME, attempt, attempts
 from zkstore.cli.main import main as zkstore
-from zkstore.storage import image, recovery
+from zkstore.storage import recovery, tree_image
 from zkstore.storage.lmdb_file import structure
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
@@ -114,7 +114,7 @@ def test_a_start_that_does_not_end_counts_as_hung(
     sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(trial, "_PATIENCE_S", 0.2)
-    monkeypatch.setattr(image, "load", lambda *_: time.sleep(60))
+    monkeypatch.setattr(tree_image, "load", lambda *_: time.sleep(60))
     assert attempt(sample, NONE, tmp_path).outcome == trial.HUNG
 
 
@@ -135,7 +135,7 @@ def test_another_tree_than_was_written_counts_as_wrong(
 def test_an_exception_without_a_sentence_counts_as_a_traceback(
     sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(image, "load", lambda *_: 1 / 0)
+    monkeypatch.setattr(tree_image, "load", lambda *_: 1 / 0)
     found = attempt(sample, NONE, tmp_path)
     assert found.outcome == trial.TRACEBACK
     assert "ZeroDivisionError" in found.text

@@ -15,10 +15,10 @@ from tools.crash.powercut import loads
 from tools.crash.powercut.campaign import Campaign
 from zkstore import system
 from zkstore.errors import DiskFullError
-from zkstore.storage import checkpoint, durable_files, env, journal, large_files, quarantine, retention, snapshots
-from zkstore.storage.env import Environment
+from zkstore.storage import checkpoint, durable_files, journal, lmdb_env, paced_io, quarantine, retention, snapshots
 from zkstore.storage.journal import Journal
-from zkstore.storage.lmdb_file import way_back
+from zkstore.storage.lmdb_env import Environment
+from zkstore.storage.lmdb_file import undo_record
 from zkstore.storage.log import Log
 from zkstore.storage.retention import DropLog, DropSnapshot, RetainedHistory
 from zkstore.storage.snapshots import Snapshots
@@ -88,11 +88,11 @@ def _a_rename_before_the_content_is_safe(patch: Patch) -> None:
 
 
 def _a_snapshot_that_is_not_synced(patch: Patch) -> None:
-    patch.setattr(large_files, "system", SimpleNamespace(write_back=system.write_back, sync_data=nothing))
+    patch.setattr(paced_io, "system", SimpleNamespace(write_back=system.write_back, sync_data=nothing))
 
 
 def _a_checkpoint_without_a_way_back(patch: Patch) -> None:
-    patch.setattr(way_back, "write", nothing)
+    patch.setattr(undo_record, "write", nothing)
 
 
 def _a_way_back_that_is_gone_too_early(patch: Patch) -> None:
@@ -100,7 +100,7 @@ def _a_way_back_that_is_gone_too_early(patch: Patch) -> None:
 
 
 def _no_directory_is_synced(patch: Patch) -> None:
-    for module in (checkpoint, durable_files, env, snapshots, way_back):
+    for module in (checkpoint, durable_files, lmdb_env, snapshots, undo_record):
         patch.setattr(module, "sync_directory", nothing)
 
 
@@ -129,7 +129,7 @@ def _a_cut_that_leaves_its_segments_valid(patch: Patch) -> None:
 
 
 def _a_new_environment_under_its_own_name(patch: Patch) -> None:
-    patch.setattr(env, "_create", lambda file, databases, map_bytes: None)
+    patch.setattr(lmdb_env, "_create", lambda file, databases, map_bytes: None)
     opened = lmdb.open
 
     def open_or_make(*arguments: Any, **keywords: Any) -> Any:

@@ -15,8 +15,8 @@ from zkstore.zab import effects as fx
 from zkstore.zab.core import Core
 from zkstore.zab.leading.broadcast import Broadcast
 from zkstore.zab.leading.discovery import ASKING, Discovery
-from zkstore.zab.leading.handle import PLACED, LearnerHandler
 from zkstore.zab.leading.leader import Leader
+from zkstore.zab.leading.learner_handler import PLACED, LearnerHandler
 from zkstore.zab.learning.learner import Learner
 
 Patch = pytest.MonkeyPatch

@@ -1,0 +1,51 @@
+"""A tree that comes from an Apache leader, beside the one that is here."""
+
+from __future__ import annotations
+
+from itertools import chain
+
+from tools.harness.fake_apache.server import Server
+from zkstore.apache import conversion
+from zkstore.apache.adapter import ReceivedSnapshot
+from zkstore.apache.converted_snapshot import ConvertedSnapshot
+from zkstore.model.tree import Tree
+
+KEPT = (
+    *("records", "children", "special", "ephemerals", "reapable", "overflowed", "quotas"),
+    *("sessions", "zxid", "digest", "data_bytes"),
+)
+"""By a tree, of its znodes and beside them."""
+
+
+def arrival_of(server: Server) -> ConvertedSnapshot:
+    """Of the newest tree; making it uses that up."""
+    return ConvertedSnapshot(ReceivedSnapshot(server.trees[-1], len(server.bodies)))
+
+
+def test_what_a_learner_is_told_is_a_tree_with_its_digest() -> None:
+    server = Server(1)
+    server.run(300)
+    sessions = conversion.sessions(server.trees[-1])
+    arrival = arrival_of(server)
+
+    begin, end = arrival.begin, arrival.end
+    items = list(chain.from_iterable(arrival.slices()))
+    tree = Tree.load(items, sessions, begin.zxid, begin.digest)  # which raises where the digest is another one
+    for name in KEPT:
+        assert getattr(tree, name) == getattr(arrival.tree, name), name
+    assert {number: one.timeout_ms for number, one in tree.sessions.items()} == {n: t for n, t, _ in end.sessions}
+
+
+def test_what_differs_is_named_by_path() -> None:
+    server, same = Server(2), Server(2)
+    server.run(200)
+    same.run(200)
+    records = dict(chain.from_iterable(arrival_of(same).slices()))
+    arrival = arrival_of(server)
+    assert arrival.differing(records) == []
+
+    changed, gone = sorted(records)[-2:]
+    records[changed] = records[changed][:-1] + b"?"
+    records[b"/only-here"] = records.pop(gone)
+
+    assert arrival.differing(records) == sorted([changed, gone, b"/only-here"])

@@ -1,0 +1,88 @@
+"""What is said to those who mistype an argument."""
+
+from __future__ import annotations
+
+from importlib import import_module
+
+import pytest
+
+from zkstore.cli.main import COMMANDS
+from zkstore.configuration.settings import SETTINGS
+
+
+def complaint(capsys: pytest.CaptureFixture[str], command: str, *arguments: str) -> list[str]:
+    """The lines that `zkstore COMMAND ARGUMENTS` says of wrong usage."""
+    try:
+        code = import_module(COMMANDS[command][0]).main(list(arguments))
+    except SystemExit as leaving:
+        code = leaving.code
+    assert code == 2
+    out, err = capsys.readouterr()
+    assert out == ""
+    return str(err).splitlines()
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_a_wrong_option_costs_two_lines(capsys: pytest.CaptureFixture[str], command: str) -> None:
+    arguments = [".", "ls", "--no-such"] if command == "inspect" else ["--no-such", "x", "y", "--format=jsonl"]
+    usage, wrong = complaint(capsys, command, *arguments)
+    assert wrong.endswith("there is no option --no-such")
+    assert usage.startswith(f"usage: zkstore {command} ")
+    assert usage.endswith("; --help tells all")
+
+
+def test_who_is_observed_is_said_first(capsys: pytest.CaptureFixture[str]) -> None:
+    for option in ("--new", "--data-dir=there", "--client-port"):
+        wrong = complaint(capsys, "observe", option, "zk1:2888")[1]
+        assert f"name the servers before {option.partition('=')[0]}: zk1:2888,zk2:2888" in wrong
+
+
+def test_options_may_stand_between_the_arguments(capsys: pytest.CaptureFixture[str]) -> None:
+    assert import_module("zkstore.cli.diff").main(["/none/a", "--path", "/app", "/none/b"]) == 2
+    assert capsys.readouterr().err.startswith("zkstore diff: /none/a: there is no such file or directory")
+
+
+def test_a_mistyped_option_is_told_from_a_missing_one(capsys: pytest.CaptureFixture[str]) -> None:
+    assert complaint(capsys, "serve", "--clientport=5")[1] == (
+        "zkstore serve: there is no option --clientport; did you mean --client-port?"
+    )
+
+
+@pytest.mark.parametrize(
+    ("typed", "hint"),
+    [
+        ("serve --port 5", "did you mean --client-port?"),
+        ("serve -v", "did you mean --log-level?"),
+        ("serve --config zoo.cfg", "name the file without an option"),
+        ("status --server a:1", "name HOST:PORT without an option"),
+        ("status -json", "did you mean --json?"),
+        ("link -V", "`zkstore --version` prints the version"),
+    ],
+)
+def test_the_options_of_other_programs_get_a_hint(capsys: pytest.CaptureFixture[str], typed: str, hint: str) -> None:
+    assert complaint(capsys, *typed.split())[1].endswith(hint)
+
+
+def test_a_setting_by_its_name_in_a_zoo_cfg_leads_to_the_option(capsys: pytest.CaptureFixture[str]) -> None:
+    assert complaint(capsys, "serve", "--snapCount", "5")[1].endswith("did you mean --checkpoint-txns?")
+
+
+def test_what_must_be_given_stands_in_the_usage(capsys: pytest.CaptureFixture[str]) -> None:
+    assert complaint(capsys, "export", "data") == [
+        "usage: zkstore export SOURCE OUT --format FORMAT [options]; --help tells all",
+        "zkstore export: the following arguments are required: OUT, --format",
+    ]
+    assert complaint(capsys, "serve", "zoo.cfg", "more.cfg") == [
+        "usage: zkstore serve [CONFIG] [options]; --help tells all",
+        "zkstore serve: 'more.cfg' is one argument too many",
+    ]
+
+
+def test_the_settings_of_a_server_stand_below_headings(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit):
+        import_module("zkstore.cli.serve.program").main(["--help"])
+    page = capsys.readouterr().out
+    assert page.startswith("usage: zkstore serve [CONFIG] [options]\n\nRun a server.")
+    headings = import_module("zkstore.cli.serve.program")._SECTIONS
+    assert headings.keys() <= {setting.field for setting in SETTINGS}
+    assert all(f"\n{heading}:\n  --" in page for heading in headings.values())

@@ -1,0 +1,115 @@
+"""`zkstore serve`: its settings from the command line, and its exit codes; no server runs here."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from zkstore.cli.serve import program
+from zkstore.configuration.config import Config
+from zkstore.configuration.settings import SETTINGS
+from zkstore.errors import ConfigError, DamageError
+
+Served = list[Config]
+EndWith = Callable[[BaseException | None], Served]
+
+
+@pytest.fixture
+def end_with(monkeypatch: pytest.MonkeyPatch) -> EndWith:
+    """Instead of serving, note the configuration and end with that exception."""
+
+    def end_with(failure: BaseException | None) -> Served:
+        served: Served = []
+
+        async def instead(config: Config, words_of: Any, announce: Callable[[str], None], *_: Any) -> None:
+            served.append(config)
+            announce("it serves")
+            if failure is not None:
+                raise failure
+
+        monkeypatch.setattr(program, "serve", instead)
+        return served
+
+    return end_with
+
+
+def test_flags_become_settings(tmp_path: Path, end_with: EndWith) -> None:
+    served = end_with(None)
+    arguments = ["--data-dir", str(tmp_path), "--client-port", "0", "--host", "::1", "--tick-ms", "500"]
+    assert program.main(arguments) == 0
+    [config] = served
+    assert (config.data_dir, config.client_port, config.client_host, config.tick_ms) == (tmp_path, 0, "::1", 500)
+
+
+def test_the_line_for_others_goes_to_stdout_and_the_log_does_not(
+    end_with: EndWith, capsys: pytest.CaptureFixture[str]
+) -> None:
+    end_with(DamageError("the log is damaged"))
+    assert program.main([]) == 1
+    captured = capsys.readouterr()
+    assert captured.out == "it serves\n"
+    assert captured.err.count("\n") == 1
+    assert "the log is damaged" in captured.err
+
+
+@pytest.mark.parametrize(
+    ("failure", "code"),
+    [
+        (DamageError("damage"), 1),
+        (ConfigError("nonsense"), 2),
+        (ExceptionGroup("several", [ExceptionGroup("one", [DamageError("damage")])]), 1),
+        (ExceptionGroup("several", [ConfigError("nonsense")]), 2),
+        (ExceptionGroup("several", [PermissionError(13, "Permission denied", "/srv/zk/data")]), 1),
+        (KeyboardInterrupt(), 130),
+    ],
+)
+def test_what_ends_the_server_is_one_line_and_an_exit_code(
+    end_with: EndWith,
+    capsys: pytest.CaptureFixture[str],
+    failure: BaseException,
+    code: int,
+) -> None:
+    end_with(failure)
+    assert program.main([]) == code
+    assert capsys.readouterr().err.count("\n") == 1
+
+
+def test_a_fault_of_ours_is_not_hidden(end_with: EndWith) -> None:
+    end_with(AssertionError("impossible"))
+    with pytest.raises(AssertionError, match="impossible"):
+        program.main([])
+
+
+@pytest.mark.parametrize("arguments", [["--tick-ms", "soon"], ["/nowhere/zoo.cfg"]])
+def test_a_setting_that_makes_no_sense_is_told_in_one_line(
+    end_with: EndWith, capsys: pytest.CaptureFixture[str], arguments: list[str]
+) -> None:
+    served = end_with(None)
+    assert program.main(arguments) == 2
+    assert served == []
+    error = capsys.readouterr().err
+    assert error.startswith("zkstore serve: ")
+    assert error.count("\n") == 1
+
+
+def test_an_unknown_flag_is_wrong_usage(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit) as leaving:
+        program.main(["--no-such-flag", "1"])
+    assert leaving.value.code == 2
+
+
+def test_every_setting_has_a_flag_with_help(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit) as leaving:
+        program.main(["--help"])
+    assert leaving.value.code == 0
+    text = capsys.readouterr().out
+    for setting in SETTINGS:
+        flag = f"--{setting.field.replace('_', '-')}"
+        is_shown = re.search(rf"^  {flag}(, --[a-z-]+)? VALUE", text, re.MULTILINE) is not None
+        assert is_shown is (setting.field != "ensemble_secret"), "which is not for command lines"
+    assert "ZKSTORE_ENSEMBLE_SECRET" in text
+    assert "example:" in text

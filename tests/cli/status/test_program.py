@@ -1,0 +1,360 @@
+"""`zkstore status`: what servers say, compared and shown."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+from trio.testing import MockClock, wait_all_tasks_blocked
+
+from zkstore.cli.common import local_servers
+from zkstore.cli.status import ensemble_survey, program
+from zkstore.cli.status.ensemble_survey import Survey, SurveyedServer, compare, read
+from zkstore.client.connect_string import Address
+from zkstore.server.addresses_file import ServerAddresses
+from zkstore.testing.servers import Server
+
+HISTORY = (
+    "zk_history_used_bytes\t1048576\nzk_history_budget_bytes\t1073741824\nzk_history_oldest_zxid\t4294967298\n"
+    "zk_history_oldest_time\t1700000000000\nzk_history_seconds\t172800\n"
+)
+NOT_LISTED = "mntr is not executed because it is not in the whitelist.\n"
+
+
+def answers(mode: str, zxid: int, **digests: int) -> dict[str, str]:
+    return {
+        "srvr": f"Zookeeper version: 3.9\nConnections: 3\nZxid: {zxid:#x}\nMode: {mode}\nNode count: 5\n",
+        "mntr": f"zk_version\t3.9\nzk_global_sessions\t2\nzk_epoch\t{zxid >> 32}\n" + HISTORY,
+        "hash": "".join(f"{at.removeprefix('at')}: {digest}\n" for at, digest in digests.items()),
+        "dirs": "datadir_size: 1024\nlogdir_size: 2048\n",
+    }
+
+
+def trio_of(*, second: Mapping[str, str] | None = None) -> list[SurveyedServer]:
+    return [
+        read("a:1", answers("leader", 0x200000009, at200000008=7, at200000009=8)),
+        read("b:2", second or answers("follower", 0x200000008, at200000008=7)),
+        read("c:3", answers("observer", 0x100000044, at100000044=5)),
+    ]
+
+
+def test_a_table_shows_who_leads_and_who_lags() -> None:
+    servers = trio_of()
+    findings = compare(servers)
+
+    assert findings == []
+    assert program.as_text(ensemble_survey.Survey(servers, findings)).splitlines() == [
+        "SERVER  MODE      EPOCH         ZXID  LAG  DIGEST  SESSIONS  CLIENTS     DISK  HISTORY",
+        "a:1     leader        2  0x200000009    0  agrees         2        2  3.0 KiB  2.0 days in 1.0 MiB of 1.0 GiB",
+        "b:2     follower      2  0x200000008    1  agrees         2        2  3.0 KiB  2.0 days in 1.0 MiB of 1.0 GiB",
+        "c:3     observer      1  0x100000044    -  -              2        2  3.0 KiB  2.0 days in 1.0 MiB of 1.0 GiB",
+        "",
+        "a:1 leads in epoch 2; 1 of 2 others compared, and they agree",
+    ]
+
+
+def test_a_server_that_answers_srvr_only_is_shown_as_far_as_it_goes() -> None:
+    words = {**dict.fromkeys(("mntr", "hash", "dirs"), NOT_LISTED), "srvr": answers("leader", 0x300000001)["srvr"]}
+    server = read("a:1", words)
+
+    assert (server.epoch, server.zxid, server.sessions, server.disk_bytes) == (3, 0x300000001, None, None)
+    assert compare([server]) == []
+    assert program.as_text(ensemble_survey.Survey([server], [])).splitlines()[1] == (
+        "a:1     leader      3  0x300000001    0  -              -        2     -  -"
+    )
+
+
+def test_a_server_that_serves_reads_only_is_cut_off_from_the_others() -> None:
+    cut_off = answers("read-only", 0x200000008, at200000008=7)
+    assert compare(trio_of(second=cut_off)) == ["b:2: has lost its leader, and serves only reads, which may be stale"]
+    assert compare([read("b:2", cut_off)])[0] == "none of these servers leads"
+
+
+def with_versions(
+    release: str, most: int, ensemble: int, *, held: int = 0, ordered: int = 0, can_go_back: int = 1
+) -> dict[str, str]:
+    said = answers("follower", 0x200000009)
+    stats = {"ensemble_version": ensemble, "version_least": 5, "version_most": most, "version_held": held}
+    stats |= {"downgrade_ordered": ordered, "can_go_back": can_go_back}
+    lines = "".join(f"zk_{name}\t{value}\n" for name, value in stats.items())
+    srvr = said["srvr"].replace("3.9\n", f"3.9.4-zkstore-{release}, built on 12/20/2026 00:00 GMT\n")
+    return {**said, "srvr": srvr, "mntr": said["mntr"] + lines}
+
+
+def test_it_says_which_releases_run_and_whether_servers_can_go_back() -> None:
+    def last_lines(*servers: SurveyedServer) -> list[str]:
+        return program.as_text(ensemble_survey.Survey(list(servers), ["-"])).splitlines()[len(servers) + 3 :]
+
+    old = read("a:1", with_versions("0.1.0", 5, 5))
+    new = read("b:2", with_versions("0.2.0", 6, 5, held=1))
+    over = read("b:2", with_versions("0.2.0", 6, 6, can_go_back=0))
+    assert last_lines(old) == [
+        "release: 0.1.0",
+        "the ensemble's version is 5: servers can go back to release 0.1.0",
+    ]
+    assert last_lines(old, new) == [
+        "releases: a:1 0.1.0, b:2 0.2.0",
+        "the ensemble's version is 5, and b:2 keeps it there (zkstore.upgradeHold): servers can go back to release "
+        "0.1.0; b:2 speaks versions 5 to 6",
+    ]
+    assert last_lines(over) == [
+        "release: 0.2.0",
+        "the ensemble's version is 6: run `zkstore downgrade` before going back to release 0.1.0",
+    ]
+    ordered = [read(address, with_versions("0.2.0", 6, 5, ordered=1)) for address in ("a:1", "b:2")]
+    assert last_lines(*ordered)[1:] == [
+        "the ensemble's version is 5, and is kept there until `zkstore downgrade --cancel`: servers can go back to "
+        "release 0.1.0; all speak versions 5 to 6",
+    ]
+    told = json.loads(program.as_json(ensemble_survey.Survey([over], [])))
+    assert (told["ensemble_version"], told["can_go_back"], told["servers"][0]["release"]) == (6, False, "0.2.0")
+
+
+def test_it_says_which_servers_run_with_the_extension_and_why_others_do_not() -> None:
+    def told(*states: str) -> Survey:
+        said = answers("follower", 0x200000009)
+        lines = [f"zk_{state}_zkstore_extension\t1\n" if state else "" for state in states]
+        return Survey([read(f"a:{n}", {**said, "mntr": said["mntr"] + line}) for n, line in enumerate(lines)], ["-"])
+
+    assert program.as_text(told("used", "used")).endswith("\n-\nall run with the C extension")
+    assert program.as_text(told("", "of_a_later_release")).endswith("\n-")
+    mixed = told("used", "switched_off", "", "used")
+    assert program.as_text(mixed).splitlines()[-2:] == [
+        "a:0, a:3 run with the C extension",
+        "a:1 runs in Python alone: the C extension is switched off (zkstore.compiled)",
+    ]
+    servers = json.loads(program.as_json(mixed))["servers"][:3]
+    assert [each["compiled"] for each in servers] == [True, False, None]
+    assert [each["extension"] for each in servers] == ["used", "switched_off", None]
+
+
+def test_trees_that_differ_are_found() -> None:
+    servers = trio_of(second=answers("follower", 0x200000009, at200000008=7, at200000009=9))
+
+    assert compare(servers) == ["b:2: its tree differs from that of a:1"]
+    assert "DIFFERS" in program.as_text(ensemble_survey.Survey(servers, compare(servers)))
+
+
+def test_a_moment_that_only_one_server_knows_is_not_compared() -> None:
+    servers = trio_of(second=answers("follower", 0x200000007, at200000007=3))
+
+    assert compare(servers) == []
+    assert servers[1].agrees is None
+
+
+@pytest.mark.parametrize(
+    ("second", "findings"),
+    [
+        (
+            {"srvr": "This ZooKeeper instance is not currently serving requests\n"},
+            [f"b:2: {ensemble_survey.NOT_SERVING}"],
+        ),
+        ({"srvr": "HTTP/1.1 400 Bad Request\r\n"}, ["b:2: no ZooKeeper server: it said 'HTTP/1.1 400 Bad Request'"]),
+        ({"srvr": ""}, ["b:2: no ZooKeeper server: it said ''"]),
+        (answers("leader", 0x100000001), ["several servers lead: a:1 (epoch 2), b:2 (epoch 1)"]),
+        (answers("standalone", 5), ["no ensemble: b:2 runs standalone"]),
+    ],
+)
+def test_a_server_out_of_line_is_a_finding(second: dict[str, str], findings: list[str]) -> None:
+    assert compare(trio_of(second=second)) == findings
+
+
+def test_followers_without_their_leader_are_a_finding() -> None:
+    assert compare(trio_of()[1:]) == ["none of these servers leads"]
+
+
+def test_an_observer_of_apaches_is_well_without_its_leader() -> None:
+    said = answers("observer", 0x200000009)
+    stats = {"observes_apache": 1, "digests_compared": 7, "digests_differing": 0, "ensemble_version": 5}
+    lines = "".join(f"zk_{name}\t{value}\n" for name, value in stats.items())
+    server = read("a:1", {**said, "mntr": said["mntr"] + lines})
+
+    assert compare([server]) == []
+    assert (server.agrees, server.ensemble_version) == (True, None)
+    assert program.as_text(ensemble_survey.Survey([server], [])).endswith(
+        "\na server that is not shown leads in epoch 2"
+    )
+    lines = lines.replace("differing\t0", "differing\t1")
+    assert read("a:1", {**said, "mntr": said["mntr"] + lines}).agrees is None
+
+
+def test_where_no_tree_could_be_compared_nothing_is_said_to_agree() -> None:
+    servers = [read("a:1", answers("leader", 0x200000009)), read("b:2", answers("follower", 0x200000009))]
+    assert compare(servers) == []
+    assert program.as_text(ensemble_survey.Survey(servers, [])).endswith(
+        "; no other tree could be compared with its own"
+    )
+
+
+def test_a_server_alone_is_well() -> None:
+    servers = [read("a:1", answers("standalone", 5))]
+
+    assert compare(servers) == []
+    assert (servers[0].epoch, servers[0].lag) == (0, None)
+    assert program.as_text(ensemble_survey.Survey(servers, [])).endswith("\na:1 runs standalone")
+
+
+def test_for_programs_it_is_json() -> None:
+    servers = [trio_of()[0], SurveyedServer("b:2", "Connection refused")]
+    shown = json.loads(program.as_json(ensemble_survey.Survey(servers, compare(servers))))
+
+    assert shown["findings"] == ["b:2: Connection refused"]
+    assert shown["servers"][0]["zxid"] == "0x200000009"
+    assert shown["servers"][0]["history_zxid"] == "0x100000002"
+    assert shown["servers"][0]["history_s"] == 172_800
+    assert shown["servers"][1] == dict.fromkeys(shown["servers"][0]) | {
+        "address": "b:2",
+        "trouble": "Connection refused",
+    }
+
+
+def test_sizes_have_units_that_fit() -> None:
+    servers = [
+        read("a:1", {**answers("leader", 1), "dirs": f"datadir_size: {size}\nlogdir_size: 0\n"})
+        for size in (9, 5 << 30)
+    ]
+
+    assert [
+        line.split("  ")[-2] for line in program.as_text(ensemble_survey.Survey(servers, [])).splitlines()[1:3]
+    ] == [
+        "9 B",
+        "5.0 GiB",
+    ]
+
+
+# --- over sockets ---------------------------------------------------------------------------------
+
+
+async def serve_words(words: Mapping[str, str], stream: trio.SocketStream) -> None:
+    word = (await stream.receive_some(4)).decode()
+    await stream.send_all(words[word].encode())
+    await stream.aclose()
+
+
+@pytest.mark.trio
+async def test_all_servers_are_asked_and_those_who_cannot_be_do_not_hold_up_the_others(
+    nursery: trio.Nursery, mock_clock: MockClock
+) -> None:
+    addresses = []
+    for handler in (partial(serve_words, answers("leader", 0x100000001, at100000001=1)), silent):
+        [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
+        nursery.start_soon(trio.serve_listeners, handler, [listener])
+        addresses.append(Address("127.0.0.1", listener.socket.getsockname()[1]))
+    [gone] = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    addresses.append(Address("127.0.0.1", gone.socket.getsockname()[1]))
+    await gone.aclose()
+
+    async def let_time_pass() -> None:
+        await wait_all_tasks_blocked(cushion=0.1)  # Whoever answers has done so.
+        mock_clock.jump(1.5)
+
+    nursery.start_soon(let_time_pass)
+    found = await ensemble_survey.survey(addresses, None, timeout_s=1.5)
+
+    assert [server.trouble for server in found.servers] == [None, "no answer within 1.5 s", "Connection refused"]
+    assert not any("TLS" in finding for finding in found.findings)
+    assert found.servers[0].mode == "leader"
+    nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_where_nobody_answers_the_port_may_be_for_tls(nursery: trio.Nursery, autojump_clock: MockClock) -> None:
+    [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    nursery.start_soon(trio.serve_listeners, silent, [listener])
+    address = Address("127.0.0.1", listener.socket.getsockname()[1])
+    found = await ensemble_survey.survey([address], None, timeout_s=60)
+    assert "add --tls" in found.findings[-1]
+    nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_a_name_that_cannot_be_one_is_said_in_its_line() -> None:
+    found = await ensemble_survey.survey([Address("no..name", 2181)], None, timeout_s=60)
+
+    assert "is not a valid host name" in str(found.servers[0].trouble)
+
+
+async def silent(stream: trio.SocketStream) -> None:
+    await trio.sleep_forever()
+
+
+def test_who_is_named_wrongly_is_told(capsys: pytest.CaptureFixture[str]) -> None:
+    assert program.main(["a:b:c"]) == 2
+    assert "is not HOST:PORT" in capsys.readouterr().err
+
+
+@pytest.fixture
+def no_server_here(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(local_servers, "running", list)
+
+
+@pytest.mark.usefixtures("no_server_here")
+def test_without_a_name_and_a_server_here_the_usual_address_is_asked(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked: list[str] = []
+
+    async def instead(addresses: list[Address], *_: object) -> ensemble_survey.Survey:
+        asked.extend(map(str, addresses))
+        return ensemble_survey.Survey([], ["nobody is here"])
+
+    monkeypatch.setattr(program, "survey", instead)
+    assert program.main([]) == 1
+    assert asked == ["localhost:2181"]
+    assert "nobody is here" in capsys.readouterr().out
+
+
+@pytest.mark.usefixtures("no_server_here")
+@pytest.mark.parametrize("told", [["a:1,b:2"], ["a:1", "b:2"], ["a:1,", "--json", "b:2"], []])
+def test_servers_have_commas_or_blanks_between_them(told: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    asked: list[list[Address]] = []
+
+    async def note(addresses: list[Address], *_: object) -> Survey:
+        asked.append(addresses)
+        return Survey(trio_of(), [])
+
+    monkeypatch.setattr(program, "survey", note)
+    assert program.main(told) == 0
+    assert asked == [[Address("a", 1), Address("b", 2)] if told else [Address("localhost", 2181)]]
+
+
+# --- the servers of this machine ------------------------------------------------------------------
+
+
+@pytest.mark.localhost
+def test_lone_servers_of_this_machine_are_found_and_judged_apart(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with (
+        Server(tmp_path / "a", admin_port=0, four_letter_words="srvr") as one,
+        Server(tmp_path / "b") as other,
+    ):
+        ours = [server for server in local_servers.running() if server.data_dir.parent == tmp_path]
+        monkeypatch.setattr(local_servers, "running", lambda: ours)
+        monkeypatch.setattr(program, "_DEFAULT_ADDRESS", Address("localhost", one.port))
+        assert program.main(["--json"]) == 0
+    shown = json.loads(capsys.readouterr().out)
+
+    assert shown["groups"] == [[f"127.0.0.1:{port}"] for port in sorted((one.port, other.port))]
+    [by_http] = [server for server in shown["servers"] if server["data_dir"] == str(tmp_path / "a")]
+    assert by_http["sessions"] == 0
+    assert by_http["disk_bytes"] > 0
+
+
+def test_servers_that_know_a_member_in_common_are_one_ensemble() -> None:
+    def knowing(name: str, *ports: int) -> local_servers.RunningServer:
+        members = frozenset(("host", port) for port in ports)
+        return local_servers.RunningServer(Path(name), frozenset(), "", "", ServerAddresses(members=members))
+
+    servers = [knowing("a", 1, 2), knowing("lone"), knowing("b", 3, 4), knowing("x", 9), knowing("c", 2, 3)]
+    groups = [[str(server.data_dir) for server in group] for group in local_servers.by_ensemble(servers)]
+
+    assert sorted(groups) == [["a", "b", "c"], ["lone"], ["x"]]
+
+
+def test_a_follower_that_was_found_here_may_have_its_leader_elsewhere() -> None:
+    assert compare(trio_of()[1:], may_lack_leader=True) == []

@@ -1,0 +1,125 @@
+"""How a setting's values are written, and what people may type."""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass, field
+from typing import Any, Literal
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from zkstore.client.recipes.setting_codec import check_type, decode, encode
+
+
+class Mode(enum.Enum):
+    FAST = "fast"
+    READ_ONLY = "ro"
+
+
+class Level(enum.IntEnum):
+    LOW = 1
+    HIGH = 2
+
+
+@dataclass
+class Pool:
+    size: int
+    mode: Mode = Mode.FAST
+    hosts: tuple[str, ...] = ()
+    weights: dict[str, float] = field(default_factory=dict)
+    spare: Pool | None = None
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "data"),
+    [
+        (int, -7, b"-7"),
+        (float, 2, b"2.0"),
+        (bool, True, b"true"),
+        (str, "grün", "grün".encode()),
+        (str, "", b""),
+        (bytes, b"\xff\n", b"\xff\n"),
+        (Mode, Mode.READ_ONLY, b"ro"),
+        (Level, Level.HIGH, b"HIGH"),
+        (Literal["a", "b"], "b", b"b"),
+        (int | None, None, b"null"),
+        (list[Level], [Level.LOW], b'["LOW"]'),
+        (dict, {"é": [None]}, '{"é": [null]}'.encode()),
+        (Pool, Pool(1, hosts=("a",)), b'{"size": 1, "mode": "fast", "hosts": ["a"], "weights": {}, "spare": null}'),
+    ],
+)
+def test_values_are_stored_as_plain_text(kind: Any, value: Any, data: bytes) -> None:
+    check_type(kind)
+    assert (encode(kind, value), decode(kind, data)) == (data, value)
+
+
+@pytest.mark.parametrize(
+    ("kind", "text", "value"),
+    [
+        (int, " +1_000 ", 1000),
+        (float, ".5", 0.5),
+        (float, "3", 3.0),
+        (bool, "True", True),
+        (bool, "OFF", False),
+        (str, " two  words ", " two  words "),
+        (Mode, "read_only", Mode.READ_ONLY),
+        (Mode, '"ro"', Mode.READ_ONLY),
+        (Level, "2", Level.HIGH),
+        (dict[str, bool], "{'on': True,}", {"on": True}),
+        (Pool, '{"size": 2,\n "spare": {"size": 1, "mode": "RO"}}', Pool(2, spare=Pool(1, Mode.READ_ONLY))),
+    ],
+)
+def test_what_people_type_is_understood_from_any_editor(kind: Any, text: str, value: Any) -> None:
+    for ending in ("", "\n", "\r\n"):
+        for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+            found = decode(kind, (text + ending).encode(encoding))
+            assert (found, type(found)) == (value, type(value))
+
+
+@pytest.mark.parametrize(
+    ("kind", "data", "reason"),
+    [
+        (int, b"ten", "expected a whole number, got 'ten'"),
+        (int, b"1.5", "expected a whole number"),
+        (int, b"true", "expected a whole number"),
+        (int, b"", "expected a whole number"),
+        (float, b"NaN", "expected a number"),
+        (bool, b"2", "expected true or false"),
+        (str, b"\xff", "can't decode"),
+        (Mode, b"slow", "expected one of fast, ro, got 'slow'"),
+        (list, b"a, b", "is not JSON"),
+        pytest.param(list, b"[" * 100_000, "is not JSON", id="deep"),
+        (list[int], b'[1, "2"]', "at 1: expected a whole number"),
+        (Pool, b"[]", "expected a JSON object"),
+        (Pool, b"{}", "missing .*'size'"),
+        (Pool, b'{"size": 1, "mod": "ro"}', "Pool has no field 'mod'; it has size, mode"),
+        (Pool, b'{"size": 1, "weights": {"a": null}}', "at 'weights': at 'a': expected a number"),
+    ],
+)
+def test_a_bad_text_is_explained(kind: Any, data: bytes, reason: str) -> None:
+    with pytest.raises(ValueError, match=reason):
+        decode(kind, data)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [(int, "5"), (int, True), (str, 5), (bytes, "a"), (Mode, "fast"), (dict, {1: 2}), (list, [{1}]), (Pool, None)],
+)
+def test_a_value_of_another_type_is_refused(kind: Any, value: Any) -> None:
+    with pytest.raises(ValueError, match=r"expected|read back|serializable"):
+        encode(kind, value)
+
+
+@pytest.mark.parametrize("kind", [set, dict[int, str], list[bytes], tuple[int, str], 10, "int"])
+def test_a_type_that_cannot_be_stored_is_refused(kind: Any) -> None:
+    with pytest.raises(TypeError, match="a setting cannot hold"):
+        check_type(kind)
+
+
+@settings(max_examples=60)
+@given(st.text('\ufeff\r\n a"é', max_size=5))
+def test_any_text_comes_back_as_it_was(text: str) -> None:
+    for kind in (str, str | None):
+        assert decode(kind, encode(kind, text)) == text

@@ -1,0 +1,148 @@
+"""Auth and sasl packets beyond what each scheme says: what a certificate has proved, and whose session they keep."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.replica.client import SESSION_TIMEOUT_MS, Client
+from tests.replica.world import World
+from zkstore import limits
+from zkstore.errors import ProtocolError
+from zkstore.model import distinguished_name
+from zkstore.model.acl import SUPER, Identity, digest_id
+from zkstore.replica.clients.authentication import add_identities, authenticate_certificate
+from zkstore.wire import jute
+from zkstore.wire.message_codec import decode, encode
+from zkstore.wire.messages import FORWARD, Forward
+from zkstore.wire.opcodes import XID_AUTH, XID_PING, Opcode
+from zkstore.wire.records import AuthPacket, SaslPacket
+
+AUTH = AuthPacket(0, "digest", b"user:password").encode()
+SASL = SaslPacket(b"").encode()
+
+
+def frame(xid: int, opcode: int, body: bytes = b"") -> bytes:
+    return jute.buffer(jute.int32(xid) + jute.int32(opcode) + body)
+
+
+def test_x509_is_granted_to_whom_a_certificate_has_made_somebody_and_to_nobody_else(client: Client) -> None:
+    somebody = client.world.client()
+    add_identities(somebody.world.replica, somebody.connection, [Identity("x509", "CN=ann")])
+    before = somebody.connection.identities
+    assert somebody.add_auth("x509", b"CN=somebody else") == 0
+    assert somebody.add_auth("x509", None) == 0
+    assert somebody.connection.identities == before
+    assert not somebody.is_ended
+    assert client.add_auth("x509", b"CN=ann") == -115
+    assert client.is_ended
+
+
+def test_a_password_proves_the_digest_of_the_servers_own_algorithm() -> None:
+    client = World(digest_algorithm="sha256", super_digest=digest_id(b"super:test", "sha256")).client()
+    assert client.add_auth("digest", b"super:test") == 0
+    assert client.connection.identities[1:] == (SUPER, Identity("digest", digest_id(b"super:test", "sha256")))
+
+
+def test_nobody_logs_in_by_digest_where_acls_do_not_know_it() -> None:
+    client = World(acl_schemes=frozenset({"ip"})).client()
+    assert client.add_auth("digest", b"user:password") == -115
+    assert client.is_ended
+
+
+def test_who_looks_for_another_ensemble_is_sent_away_without_an_answer() -> None:
+    world = World(acl_schemes=frozenset({"digest", "ensemble"}), ensemble_names=frozenset({"east", "main"}))
+    client = world.client()
+    assert [client.add_auth("ensemble", name) for name in (b"east", b"main", b"", None)] == [0] * 4
+    client.receive(frame(XID_AUTH, Opcode.AUTH, AuthPacket(0, "ensemble", b"west").encode()))
+    assert client.is_ended
+    assert client.frames() == []
+
+
+def test_an_ensemble_without_a_name_goes_by_any_and_is_no_part_of_acls() -> None:
+    client = World(acl_schemes=frozenset({"ensemble"})).client()
+    assert client.add_auth("ensemble", b"west") == 0
+    assert client.create(b"/a", acl=((31, "ensemble", "west"),)).code == -114
+    assert World().client().add_auth("ensemble", b"west") == -115
+
+
+def test_who_only_logs_in_does_not_keep_a_session(world: World) -> None:
+    client = world.client()
+    for _ in range(5):
+        world.pass_time(SESSION_TIMEOUT_MS // 4)
+        client.receive(frame(XID_AUTH, Opcode.AUTH, AUTH) * 2)
+    world.run_disk()
+    assert client.session_id not in world.tree.sessions
+    assert client.is_ended
+
+
+@pytest.mark.parametrize("other", [frame(XID_PING, Opcode.PING), frame(7, Opcode.SYNC, jute.buffer(b"/"))])
+def test_anything_else_beside_a_login_does(world: World, other: bytes) -> None:
+    client = world.client()
+    for _ in range(5):
+        world.pass_time(SESSION_TIMEOUT_MS // 4)
+        client.receive(frame(XID_AUTH, Opcode.AUTH, AUTH) + other)
+        world.run_disk()
+    assert client.session_id in world.tree.sessions
+    assert not client.is_ended
+
+
+def test_requests_whose_numbers_end_alike_are_no_logins(world: World) -> None:
+    client = world.client()
+    for _ in range(5):
+        world.pass_time(SESSION_TIMEOUT_MS // 4)
+        client.receive(frame(7, 256 + Opcode.AUTH))
+    assert client.session_id in world.tree.sessions
+
+
+def test_a_login_on_a_session_that_is_over_is_dropped_without_an_answer(world: World) -> None:
+    client = world.client()
+    client.receive(frame(1, Opcode.CLOSE_SESSION))
+    other = world.client()
+    world.replica.tracker.remove(other.session_id)
+    other.receive(frame(XID_AUTH, Opcode.AUTH, AUTH))
+    assert not other.frames()
+
+
+def test_where_an_identity_is_demanded_a_login_does_not_keep_a_session_either() -> None:
+    world = World(demanded_schemes=frozenset({"x509"}))
+    client = world.client()
+    for _ in range(5):
+        world.pass_time(SESSION_TIMEOUT_MS // 4)
+        client.receive(frame(XID_AUTH, Opcode.AUTH, AUTH))
+    world.run_disk()
+    assert client.session_id not in world.tree.sessions
+
+
+def test_a_declined_sasl_exchange_that_goes_on_ends_the_connection(client: Client) -> None:
+    client.receive(frame(1, Opcode.SASL, SASL))
+    assert [reply.code for reply in client.answers()] == [0]
+    client.receive(frame(2, Opcode.SASL, SASL))
+    assert client.is_ended
+    assert not client.frames()
+
+
+# --- what the leader would not take ---------------------------------------------------------------
+
+
+def test_an_identity_longer_than_servers_tell_each_other_is_refused(client: Client) -> None:
+    longest = limits.PEER_TEXT_BYTES_MAX - len(":") - 28  # after the name stands a SHA-1 in base64
+    assert client.add_auth("digest", b"u" * longest + b":password") == 0
+    forward = Forward(FORWARD, 1, 1, 1, 1, b"", client.connection.identities, 4000)
+    assert decode(encode(forward)) == forward
+    assert client.add_auth("digest", b"u" * (longest + 1) + b":password") == -115
+    assert client.is_ended
+    assert "an identity has 4097 characters; the limit is 4096" in (client.connection.end_reason or "")
+
+
+def test_a_certificate_with_such_a_subject_ends_the_connection(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(distinguished_name, "subject_of", lambda certificate: "CN=" + "a" * 5000)
+    with pytest.raises(ProtocolError, match="subject is refused: an identity has 5003 characters"):
+        authenticate_certificate(client.world.replica, client.connection, b"")
+
+
+def test_one_client_is_a_bounded_number_of_people(client: Client) -> None:
+    for number in range(limits.IDENTITIES_MAX - 1):  # the first one is its address
+        assert client.add_auth("digest", b"user%d:password" % number) == 0
+    assert client.add_auth("digest", b"user0:password") == 0
+    assert client.add_auth("digest", b"one more:password") == -115
+    assert "more than 256 identities" in (client.connection.end_reason or "")

@@ -1,0 +1,332 @@
+"""A server beside an ensemble of Apache's: what it makes of trees that differ, and of strangers."""
+
+from __future__ import annotations
+
+import logging
+import socket
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from tests.waiting import wait_until
+from tools.harness.fake_apache import written
+from tools.harness.fake_apache.ensemble import Ensemble
+from tools.harness.fake_apache.leader import Leader
+from tools.harness.fake_apache.server import copied
+from zkstore.apache import conversion
+from zkstore.errors import DiskFullError
+from zkstore.net.peers.dialler import Backoff
+from zkstore.server.cluster import apache_peers
+from zkstore.server.service import Service
+from zkstore.storage.store import Store
+from zkstore.testing.servers.server import Server
+from zkstore.wire.segment import Segment
+
+_PING_EVERY_S = 0.5
+
+
+class Voter:
+    """The leader's port for other servers, with one observer at a time. `lock` it to have the ensemble go on; while
+    others `are_stopped`, nothing is committed.
+
+    Attributes:
+        calls: connections that were made so far.
+        kept: txns that the leader can still send one by one.
+        hangs_up: the connection is about to end.
+        turns_away: no observer is brought in step.
+    """
+
+    def __init__(self, ensemble: Ensemble) -> None:
+        self.ensemble = ensemble
+        self.lock = threading.Lock()
+        self.is_open = True
+        self.are_stopped = False
+        self.calls = 0
+        self.kept = 1
+        self.hangs_up = self.turns_away = False
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self.address = f"127.0.0.1:{self._listener.getsockname()[1]}"
+        self._thread = threading.Thread(target=self._serve)
+        self._thread.start()
+
+    def _serve(self) -> None:
+        while True:
+            connection, _ = self._listener.accept()
+            with connection:
+                if not self.is_open:
+                    return
+                self.calls += 1
+                with suppress(OSError):
+                    self._talk(connection)
+
+    def _talk(self, connection: socket.socket) -> None:
+        connection.settimeout(0.01)
+        leader = Leader(self.ensemble, reads_log=False, kept=self.kept)
+        ping_at_s = 0.0
+        while self.is_open:
+            with suppress(TimeoutError):
+                data = connection.recv(1 << 16)
+                if not data:
+                    return
+                leader.hear(data)
+            with self.lock:
+                if self.turns_away and leader.answer:
+                    return
+                if self.hangs_up:
+                    self.hangs_up = False
+                    return
+                leader.is_stopped = self.are_stopped
+                if time.monotonic() >= ping_at_s:
+                    ping_at_s = time.monotonic() + _PING_EVERY_S
+                    leader.ping()
+                connection.sendall(leader.say())
+
+    def close(self) -> None:
+        self.is_open = False
+        with suppress(OSError):
+            socket.create_connection(self._listener.getsockname()).close()
+        self._thread.join()
+        self._listener.close()
+
+
+@pytest.fixture
+def voter() -> Iterator[Voter]:
+    ensemble = Ensemble(7)
+    ensemble.run(50)
+    voter = Voter(ensemble)
+    yield voter
+    if voter.is_open:
+        voter.close()
+
+
+def records(server: Server) -> dict[bytes, bytes]:
+    return server.run(lambda service: dict(service.replica.tree.records))
+
+
+def is_same(server: Server, ensemble: Ensemble) -> bool:
+    return records(server) == dict(conversion.records(copied(ensemble.trees[-1]), lambda _: None))
+
+
+def forget_stat(service: Service, path: bytes) -> None:
+    """As a fault in memory might."""
+    records = service.replica.tree.records
+    records[path] = records[path][:4] + bytes(len(records[path]) - 4)
+
+
+def test_a_tree_that_differs_is_told_and_healed(voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    with Server(tmp_path, observe=voter.address) as server:
+        assert server.run(lambda service: service.cluster.peers.mode) == "observer"
+        wait_until(lambda: is_same(server, voter.ensemble))
+
+        wrong = max(path for path in records(server) if not path.startswith(b"/zookeeper"))
+        server.run(lambda service: forget_stat(service, wrong))
+
+        def is_told() -> bool:
+            """Sooner or later a txn touches it."""
+            with voter.lock:
+                voter.ensemble.run(1)
+            return "and were repaired" in caplog.text
+
+        wait_until(is_told)
+        wait_until(lambda: is_same(server, voter.ensemble))
+        assert "differs from the leader's since txn" in caplog.text
+        assert server.run(lambda service: service.replica.stats.digests_differing) == 1
+    assert list(tmp_path.glob("past-*"))
+
+
+def test_a_tree_that_differs_again_soon_is_healed_once_it_may_be(
+    voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(apache_peers, "_REPAIR_INTERVAL_S", 1.0)
+
+    def spoil(server: Server) -> None:
+        for path in records(server):
+            if not path.startswith(b"/zookeeper"):
+                server.run(lambda service, path=path: forget_stat(service, path))
+
+    def differs(server: Server) -> bool:
+        with voter.lock:
+            voter.ensemble.run(1)
+        return "and were repaired" in caplog.text or "differs from" in caplog.text
+
+    with Server(tmp_path, observe=voter.address) as server:
+        for _ in range(2):
+            wait_until(lambda: is_same(server, voter.ensemble))
+            with voter.lock:
+                voter.ensemble.run(5)
+            wait_until(lambda: is_same(server, voter.ensemble))
+            caplog.clear()
+            spoil(server)
+            wait_until(lambda: differs(server))
+            wait_until(lambda: "and were repaired" in caplog.text)
+
+
+def test_a_leader_that_turns_it_away_is_dialled_ever_more_rarely_and_said_once_to_do_so(
+    voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pauses: list[str] = []
+
+    class Recorded(Backoff):
+        def reset(self) -> None:
+            pauses.append("shortest")
+
+        def next_s(self) -> float:
+            pauses.append("longer")
+            return 0.0
+
+    monkeypatch.setattr(apache_peers, "Backoff", Recorded)
+    monkeypatch.setattr(apache_peers, "_STABLE_LINK_S", 0.0)
+    caplog.set_level(logging.INFO)
+    with Server(tmp_path, observe=voter.address) as server:
+        wait_until(lambda: is_same(server, voter.ensemble))
+        for _ in range(2):
+            caplog.clear()
+            pauses.clear()
+            voter.turns_away = voter.hangs_up = True
+            wait_until(lambda: len(pauses) > 5)
+            assert pauses[:6] == ["shortest", *["longer"] * 5]
+            voter.turns_away = False
+            server.wait_until_serving()
+            wait_until(lambda: "clients are served" in caplog.messages[-1])
+            told = [text for text in caplog.messages if text.startswith(("127.0.0.1", "no clients"))]
+            assert len(told) == 2, told
+
+
+def test_a_difference_that_is_found_while_catching_up_is_healed_too(
+    voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    voter.kept = 10_000
+    with Server(tmp_path, observe=voter.address) as server:
+        wait_until(lambda: is_same(server, voter.ensemble))
+        with voter.lock:
+            for path in records(server):
+                if not path.startswith(b"/zookeeper"):
+                    server.run(lambda service, path=path: forget_stat(service, path))
+            voter.hangs_up = True
+            voter.ensemble.run(100)
+        wait_until(lambda: "and were repaired" in caplog.text)
+        wait_until(lambda: is_same(server, voter.ensemble))
+
+
+def test_a_server_with_a_voters_number_observes_under_another_one(voter: Voter, tmp_path: Path) -> None:
+    """The leader would take its word for that voter's, and count a quorum that is none."""
+    voter.ensemble.members = b"\n".join(b"server.%d=a:1:2:participant" % number for number in range(100, 200))
+    with Server(tmp_path, observe=voter.address, my_id=150) as server:
+        wait_until(lambda: is_same(server, voter.ensemble))
+    assert voter.ensemble.learners[0] == 150
+    assert voter.ensemble.learners[-1] >= 200
+
+
+@pytest.mark.localhost
+def test_voters_that_came_later_are_found_by_what_the_ensemble_says(voter: Voter, tmp_path: Path) -> None:
+    later = Voter(voter.ensemble)
+    host, _, port = later.address.rpartition(":")
+    config = f"server.1=127.0.0.9:1:2\nserver.4={host}:{port}:2:participant\nversion=100000001"
+    with voter.lock:
+        record = written.set_data("/zookeeper/config", config.encode(), -1)
+        voter.ensemble.append(written.RECONFIG, record, 0)
+    with Server(tmp_path, observe=voter.address.replace("127.0.0.1", "localhost")) as server:
+        wait_until(lambda: records(server)[b"/zookeeper/config"].find(b"server.4") > 0)
+        voter.close()
+        with later.lock:
+            voter.ensemble.epoch = 2
+            voter.ensemble.run(5)
+        wait_until(lambda: is_same(server, later.ensemble))
+    later.close()
+
+
+@pytest.mark.parametrize("text", [b"server.1=who knows\n", b"\xff", None])
+def test_what_an_ensemble_says_of_its_members_need_not_make_sense(tmp_path: Path, text: bytes | None) -> None:
+    ensemble = Ensemble(9)
+    ensemble.run(20)
+    if text is None:
+        ensemble.trees[-1].remove(b"/zookeeper/config")
+    else:
+        ensemble.append(written.RECONFIG, written.set_data("/zookeeper/config", text, -1), 0)
+    voter = Voter(ensemble)
+    try:
+        with Server(tmp_path, observe=voter.address) as server:
+            assert is_same(server, ensemble)
+    finally:
+        voter.close()
+
+
+def test_where_nobody_has_written_yet_there_is_no_past_to_be_kept(tmp_path: Path) -> None:
+    voter = Voter(Ensemble(10))
+    try:
+        with Server(tmp_path, observe=voter.address) as server:
+            assert server.run(lambda service: service.replica.tree.zxid) == 1 << 32
+        voter.ensemble.epoch = 2
+        voter.ensemble.run(20)
+        with Server(tmp_path, observe=voter.address) as server:
+            wait_until(lambda: is_same(server, voter.ensemble))
+    finally:
+        voter.close()
+    assert not list(tmp_path.glob("past-*"))
+
+
+def test_another_ensemble_changes_nothing_and_is_not_kept_busy(
+    voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    with Server(tmp_path, observe=voter.address) as server:
+        wait_until(lambda: is_same(server, voter.ensemble))
+        before = records(server)
+    other = Voter(Ensemble(8))
+    other.ensemble.run(90)
+    caplog.set_level(logging.INFO)
+    server = Server(tmp_path, observe=other.address)
+    try:
+        server.start(is_waiting=False)
+        wait_until(lambda: "reconnecting to the leader in 60 s" in caplog.text)
+        assert other.calls == 1
+        assert caplog.text.count("comes from another ensemble") == 1
+        assert records(server) == before
+    finally:
+        server.close()
+        other.close()
+
+
+def test_a_full_disk_keeps_no_client_waiting_and_loses_nothing(
+    voter: Voter, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    append, is_full = Store.append, threading.Event()
+
+    def refuse(store: Store, segments: Sequence[Segment]) -> None:
+        if is_full.is_set():
+            raise DiskFullError("no space left")
+        append(store, segments)
+
+    monkeypatch.setattr(Store, "append", refuse)
+    voter.kept = 1000
+    with Server(tmp_path, observe=voter.address) as server:
+        wait_until(lambda: is_same(server, voter.ensemble))
+        wait_until(lambda: not server.run(lambda service: service.host.disk.is_busy))
+        is_full.set()
+        with voter.lock:
+            voter.ensemble.run(20)
+        wait_until(lambda: is_same(server, voter.ensemble))
+        assert server.run(lambda service: service.cluster.peers.mode) == "observer"
+        seen = records(server)
+    is_full.clear()
+    with Server(tmp_path, observe=voter.address) as server:
+        wait_until(lambda: is_same(server, voter.ensemble))
+        assert records(server) == seen
+    assert not list(tmp_path.glob("past-*"))
+
+
+def test_a_tree_that_cannot_be_used_is_told_and_ends_no_server(
+    voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Old versions of ZooKeeper have left znodes with an ACL that is nowhere any more."""
+    whole = written.snapshot
+    monkeypatch.setattr(written, "snapshot", lambda nodes, **parts: whole(nodes, **{**parts, "acls": {}}))
+    server = Server(tmp_path, observe=voter.address)
+    server.start(is_waiting=False)
+    wait_until(lambda: "which the files do not hold" in caplog.text or not server.is_running)
+    assert server.is_running
+    assert not server.is_serving
+    server.close()

@@ -1,0 +1,193 @@
+"""What a changed configuration does to one server's doors."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from zkstore.configuration.ensemble_config import EnsembleConfig
+from zkstore.errors import ConfigError
+from zkstore.net.listeners import Listener
+from zkstore.net.peers.links import PeerLinks
+from zkstore.server.cluster.peer_addresses import PeerAddresses
+from zkstore.server.member import boot
+from zkstore.wire.versions import FIRST
+from zkstore.zab.membership import Member, Membership, PeerAddress, parse
+from zkstore.zab.peer import Peer
+
+OLD = parse("server.1=h1:2888:3888;2181\nserver.2=h2:2888:3888;2181")
+
+
+class Links:
+    """What is asked of the links."""
+
+    def __init__(self) -> None:
+        self.greeting = SimpleNamespace(ensemble_id=b"", addresses=(), lines={}, learn_line=None)
+        self.elders = frozenset({3})
+        self.members: dict[int, Any] = {}
+        self.listeners: list[Listener] = []
+        self.clients: list[str] = []  # where they were to come in
+        self.overruled: list[int] = []
+        self.agreed: list[Membership] = []
+
+    def set_members(self, members: dict[int, Any]) -> None:
+        self.members = members
+
+    def listen_on(self, listeners: list[Listener]) -> None:
+        self.listeners = listeners
+
+    def move_clients(self, before: Member, now: Member) -> None:
+        self.clients += [str(before.client), str(now.client)]
+
+
+class Agreement:
+    """What a peer says of the members."""
+
+    own_line = Peer.own_line
+    addresses = Peer.addresses
+    settings = SimpleNamespace(server_id=1)
+    ensemble_id: bytes | None = None
+    adopted_epoch = 0
+    has_lost_data = False
+    required_version = FIRST
+    local_members: Membership | None = None
+    is_catching_up = False
+
+    def __init__(self, config: Membership, pending: Membership | None, **facts: Any) -> None:
+        self.config, self.pending_config = config, pending
+        vars(self).update(facts)
+
+
+def make(
+    config: Membership = OLD, pending: Membership | None = None, named: Membership = OLD, **facts: Any
+) -> tuple[PeerAddresses, Any, Links]:
+    peer = Agreement(config, pending, **facts)
+    links = Links()
+    told = EnsembleConfig(1, named, init_limit=10, sync_limit=5)
+    roster = PeerAddresses(
+        cast(Peer, peer), cast(PeerLinks, links), told, links.move_clients, links.overruled.append, links.agreed.append
+    )
+    roster.refresh()
+    return roster, peer, links
+
+
+def test_members_of_now_and_of_a_change_under_way_are_dialled() -> None:
+    pending = parse("server.1=h1:2888:3888;2181\nserver.3=h3:2888:3888;2181")
+    _, _, links = make(pending=pending)
+    assert links.members == {1: [("h1", 2888)], 2: [("h2", 2888)], 3: [("h3", 2888)]}
+    assert links.greeting.addresses == (("h1", 2888),)
+
+
+def test_a_server_learns_from_others_where_they_find_it() -> None:
+    found: list[tuple[PeerAddress, ...]] = []
+    named = parse("server.1=0.0.0.0:2888:3888;2181\nserver.2=h2:2888:3888;2181")
+    _, _, links = make(named, named=named, found_at=found.append)
+    for line in ("h1:12888:13888", "0.0.0.0:2888:3888", "none"):
+        links.greeting.learn_line(line)
+    assert found == [(PeerAddress("h1", 12888, 13888),)]
+
+
+def test_the_own_line_stays_in_the_files_as_written_if_only_others_can_say_more() -> None:
+    named = parse("server.1=0.0.0.0:2888:3888;2181\nserver.2=h2:2888:3888;2181")
+    agreed = parse("server.1=h1:12888:13888;2181\nserver.2=h2:2888:3888;2181\nversion=1")
+    _, _, links = make(agreed, named=named)
+    assert [each.has_same_members(named) for each in links.agreed] == [True]
+
+
+def test_where_nothing_better_was_agreed_on_the_own_lines_say_where_others_are() -> None:
+    agreed = parse("server.1=h1:2888:3888;2181\nserver.2=localhost:2888:3888;2181\nserver.3=0.0.0.0:2888:3888")
+    _, _, links = make(agreed)
+    assert links.members == {1: [("h1", 2888)], 2: [("h2", 2888)], 3: []}
+
+
+@pytest.mark.parametrize(
+    ("facts", "said"), [({}, b""), ({"adopted_epoch": 1}, b"e" * 16), ({"has_lost_data": True}, b"e" * 16)]
+)
+def test_an_id_that_no_epoch_was_adopted_with_keeps_nobody_out(facts: dict[str, Any], said: bytes) -> None:
+    _, _, links = make(ensemble_id=b"e" * 16, **facts)
+    assert links.greeting.ensemble_id == said
+
+
+def test_members_of_the_past_move_no_door_while_a_leader_brings_the_server_in_step(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    roster, peer, links = make()
+    before = links.members
+    peer.is_catching_up, peer.config = True, parse("server.2=old:2888:3888;2181\nversion=100000000")
+    roster.refresh()
+    assert (links.members, links.agreed, caplog.messages) == (before, [], [])
+    peer.is_catching_up, peer.config = False, replace(OLD, version=0x200000000)
+    roster.refresh()
+    assert (links.members, links.agreed, caplog.messages) == (before, [peer.config], [])
+
+
+@pytest.mark.parametrize(("version", "since"), [(1 << 32, "any more"), (0, "yet")])
+def test_a_server_that_is_no_member_says_what_becomes_of_it(
+    version: int, since: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    roster, peer, _ = make(replace(OLD, version=version))
+    peer.config = parse("server.2=h2:2888:3888;2181")
+    roster.refresh()
+    roster.refresh()
+    assert [record.levelno for record in caplog.records] == [logging.WARNING]
+    assert f"not a member of the ensemble {since}" in caplog.text
+
+
+def test_agreement_hears_who_is_of_an_ensemble_already() -> None:
+    _, peer, _ = make()
+    assert peer.established_peers == {3}
+
+
+def test_a_peer_port_that_moves_is_listened_at(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.INFO)
+    listeners: list[Listener] = []
+    monkeypatch.setattr(boot, "open_peer_port", lambda config, me, old: listeners)
+    roster, peer, links = make()
+    peer.config = parse("server.1=h1:2999:3888;2181\nserver.2=h2:2888:3888;2181")
+    roster.refresh()
+    assert links.listeners is listeners and links.greeting.addresses == (("h1", 2999),)
+    assert "this server now listens for other servers at h1:2999" in caplog.text
+    assert links.clients == []
+
+
+def test_a_port_that_cannot_be_moved_to_wants_a_restart(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    def refuse(config: EnsembleConfig, me: object, old: object) -> list[Listener]:
+        raise ConfigError("cannot listen there")
+
+    monkeypatch.setattr(boot, "open_peer_port", refuse)
+    roster, peer, links = make()
+    peer.config = parse("server.1=h1:2999:3888;2182\nserver.2=h2:2888:3888;2181")
+    roster.refresh()
+    assert links.listeners == []
+    assert "restart the server to listen there. cannot listen there" in caplog.text
+    assert links.clients == ["0.0.0.0:2181", "0.0.0.0:2182"]
+
+
+def test_lines_that_count_are_listened_to_until_they_are_agreed_on() -> None:
+    agreed = replace(OLD, version=1 << 32)
+    lines = parse("server.1=h1:2888:3888;2181\nserver.2=new:2888:3888;2181")
+    roster, peer, links = make(agreed, local_members=lines)
+    assert links.members[2] == [("new", 2888), ("h2", 2888)]
+    assert links.overruled == links.agreed == []
+    peer.config, peer.local_members = replace(lines, version=2 << 32), None
+    roster.refresh()
+    roster.refresh()
+    assert links.members[2] == [("new", 2888)]
+    assert links.overruled == [OLD.members_crc]
+    assert links.agreed == [peer.config]
+
+
+def test_a_server_that_comes_back_elsewhere_moves(caplog: pytest.LogCaptureFixture) -> None:
+    roster, peer, links = make()
+    for lines in ("", "server.1=h1:2888:3888;2182\n"):
+        peer.config = parse(f"{lines}server.2=h2:2888:3888;2181")
+        roster.refresh()
+    assert links.clients == ["0.0.0.0:2181", "0.0.0.0:2182"]

@@ -1,0 +1,96 @@
+"""Where a tree from elsewhere begins anew, the past stays beside it, as a data directory of its own."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.storage.histories import History, create, set_data
+from zkstore.errors import DirectoryInUseError
+from zkstore.limits import HISTORY_BYTES_MAX
+from zkstore.storage import history_archive
+from zkstore.storage.directory import locate
+from zkstore.storage.durable_files import disk_usage_bytes
+from zkstore.storage.store import Store
+
+
+def begin(root: Path, log_root: Path | None = None) -> Store:
+    store = Store.open(root, log_directory=log_root)
+    store.recover()
+    history = History()
+    store.append([history.add(create(b"/a")), history.add(set_data(b"/a", b"new", 1))])
+    return store
+
+
+def newest_data(root: Path) -> bytes:
+    store = Store.open(root)
+    try:
+        return store.recover().tree.records[b"/a"][4:7]
+    finally:
+        store.close()
+
+
+@pytest.mark.parametrize("log_directory", [None, "log-disk"])
+def test_a_server_that_runs_has_its_past_copied(tmp_path: Path, log_directory: str | None) -> None:
+    log_root = None if log_directory is None else tmp_path / log_directory
+    store = begin(tmp_path / "data", log_root)
+
+    kept = history_archive.copy(store.directory, HISTORY_BYTES_MAX)
+    store.append([])
+    store.close()
+
+    assert newest_data(kept) == b"new"
+    assert kept.parent == tmp_path / "data"
+
+
+def test_the_oldest_copies_go_where_all_take_more_than_history_may(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    days = iter("12345")
+    monkeypatch.setattr(history_archive.time, "strftime", lambda _: next(days))
+    store = begin(tmp_path)
+    one_bytes = disk_usage_bytes(history_archive.copy(store.directory, HISTORY_BYTES_MAX))
+    for _ in range(3):
+        history_archive.copy(store.directory, round(2.5 * one_bytes))
+    assert sorted(path.name for path in tmp_path.glob("past-*")) == ["past-3", "past-4"]
+    history_archive.copy(store.directory, 0)
+    assert [path.name for path in tmp_path.glob("past-*")] == ["past-5"]
+    store.close()
+
+
+def test_what_was_kept_in_the_same_second_stays_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(history_archive.time, "strftime", lambda _: "now")
+    store = begin(tmp_path)
+    copies = [history_archive.copy(store.directory, HISTORY_BYTES_MAX) for _ in range(3)]
+    store.close()
+    moved = [history_archive.move(store.directory)]
+    begin(tmp_path).close()
+    moved.append(history_archive.move(store.directory))
+    kept = [path for path in (*copies, *moved) if path is not None]
+    assert len(set(kept)) == 5
+    assert [newest_data(path) for path in kept] == [b"new"] * 5
+
+
+@pytest.mark.parametrize("log_directory", [None, "log-disk"])
+def test_what_is_to_begin_anew_leaves_an_empty_directory(tmp_path: Path, log_directory: str | None) -> None:
+    log_root = None if log_directory is None else tmp_path / log_directory
+    begin(tmp_path / "data", log_root).close()
+    directory = locate(tmp_path / "data", log_root)
+
+    kept = history_archive.move(directory)
+
+    assert kept is not None
+    assert newest_data(kept) == b"new"
+    assert history_archive.move(directory) is None
+    store = Store.open(tmp_path / "data", log_directory=log_root)
+    assert store.recover().tree.zxid == 0
+    store.close()
+
+
+def test_nothing_is_moved_under_a_server_that_runs(tmp_path: Path) -> None:
+    store = begin(tmp_path)
+    with pytest.raises(DirectoryInUseError):
+        history_archive.move(store.directory)
+    store.close()
+    assert newest_data(tmp_path) == b"new"

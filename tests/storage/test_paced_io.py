@@ -1,0 +1,119 @@
+"""Large files that spare the disk while nobody waits for them."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from threading import Thread
+
+import pytest
+
+from zkstore import system
+from zkstore.checksum import crc32
+from zkstore.errors import GivenUpError
+from zkstore.storage import paced_io
+
+CONTENT = os.urandom(1 << 16) * 40 + b"and the rest"
+
+
+class Haste(paced_io.Urgency):
+    """Counts the pauses, and makes none."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.pauses = 0
+
+    def wait(self, timeout: float | None = None) -> bool:
+        assert timeout is not None
+        self.pauses += 1
+        return self.is_set()
+
+
+def write(file: Path, haste: Haste) -> int:
+    source, sink = os.pipe()
+
+    def send() -> None:
+        with os.fdopen(sink, "wb") as target:
+            target.write(CONTENT)
+
+    sender = Thread(target=send)
+    sender.start()
+    try:
+        return paced_io.write(source, file, len(CONTENT), haste)
+    finally:
+        os.close(source)
+        sender.join()
+
+
+@pytest.mark.parametrize("in_haste", [False, True])
+def test_all_of_it_arrives_with_a_pause_after_each_whole_piece_unless_somebody_waits(
+    tmp_path: Path, in_haste: bool
+) -> None:
+    haste = Haste()
+    if in_haste:
+        haste.set()
+    checksum = write(tmp_path / "new", haste)
+    assert (tmp_path / "new").read_bytes() == CONTENT
+    assert checksum == crc32(CONTENT)
+    assert haste.pauses == (0 if in_haste else 2)
+
+
+def test_a_file_that_is_there_stays(tmp_path: Path) -> None:
+    (tmp_path / "old").write_bytes(b"old")
+    source, sink = os.pipe()
+    os.close(sink)
+    with pytest.raises(FileExistsError):
+        paced_io.write(source, tmp_path / "old", 0, Haste())
+    os.close(source)
+    assert (tmp_path / "old").read_bytes() == b"old"
+
+
+def test_what_was_written_is_synced_to_the_last_byte_and_the_whole_file_at_the_end(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    synced: list[int] = []
+    monkeypatch.setattr(os, "fdatasync", synced.append)
+    with (tmp_path / "large").open("wb") as file:
+        file.write(CONTENT * 3)
+        file.flush()
+        paced_io.sync(file.fileno(), tmp_path / "large", Haste())
+        assert synced == [file.fileno()]
+
+
+@pytest.mark.parametrize("in_haste", [False, True])
+def test_a_sync_pauses_between_its_pieces_unless_somebody_waits(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_haste: bool
+) -> None:
+    pieces: list[tuple[int, int]] = []
+
+    def sync_range(descriptor: int, at: int, length: int) -> bool:
+        pieces.append((at, length))
+        return True
+
+    monkeypatch.setattr(system, "write_back", sync_range)
+    haste = Haste()
+    if in_haste:
+        haste.set()
+    with (tmp_path / "large").open("wb") as file:
+        file.truncate(len(CONTENT))
+        paced_io.sync(file.fileno(), tmp_path / "large", haste)
+    assert pieces == [(0, 1 << 20), (1 << 20, 1 << 20), (2 << 20, 1 << 20)]
+    assert haste.pauses == (0 if in_haste else 2)
+
+
+def test_a_sync_that_nobody_waits_for_any_more_is_given_up(tmp_path: Path) -> None:
+    haste = Haste()
+    haste.until_s = 0.0
+    with (tmp_path / "large").open("wb") as file, pytest.raises(GivenUpError):
+        file.write(CONTENT)
+        file.flush()
+        paced_io.sync(file.fileno(), tmp_path / "large", haste)
+
+
+def test_a_disk_may_begin_before_all_is_written(tmp_path: Path) -> None:
+    with (tmp_path / "large").open("w+b") as file:
+        file.write(CONTENT)
+        file.flush()
+        system.begin_writeback(file.fileno())
+        paced_io.sync(file.fileno(), tmp_path / "large", Haste())
+    assert (tmp_path / "large").read_bytes() == CONTENT

@@ -1,0 +1,132 @@
+"""What an image says of itself: how much it is, and that an older zkstore's are read without it."""
+
+from __future__ import annotations
+
+import tracemalloc
+from pathlib import Path
+
+import msgpack
+import pytest
+
+from tests.storage.histories import History, create
+from zkstore.errors import DamageError
+from zkstore.model.txns import CREATE_OVERFLOWING, DELETE, DeleteTxn
+from zkstore.storage import snapshots, tree_image
+from zkstore.storage.checkpoint import Checkpoint
+from zkstore.storage.lmdb_env import Environment
+from zkstore.storage.lmdb_file.page_file import PageFile
+from zkstore.storage.lmdb_file.tables import tables
+from zkstore.storage.tree_image import ImageMark, TreeCounts
+
+
+def written(path: Path, history: History, counts: TreeCounts | None) -> ImageMark:
+    """A checkpoint of the history's tree, or of what changed since the last one."""
+    capture = history.tree.begin_capture()
+    checkpoint = Checkpoint(path)
+    checkpoint.begin()
+    while znodes := capture.take(100):
+        checkpoint.put(znodes)
+    mark = ImageMark(capture.zxid, capture.digest, 7)
+    checkpoint.finish(mark, capture.sessions, counts)
+    history.tree.end_capture()
+    return mark
+
+
+def counts_in(path: Path, mark: ImageMark) -> TreeCounts | None:
+    with PageFile(path / "data.mdb") as file:
+        return tree_image.decode_counts(tables(file, file.newest())[b"meta"].get(b"counts"), mark)
+
+
+def test_a_capture_knows_how_much_the_tree_is(tmp_path: Path) -> None:
+    history = History()
+    history.add(create(b"/a", b"12345"), create(b"/a/e", b"1", owner=77))
+    capture = history.tree.begin_capture()
+    assert (capture.tree_znodes, capture.tree_ephemerals) == (6, 1)
+    assert capture.tree_data_bytes == history.tree.data_bytes
+    history.add(create(b"/later"))
+    assert capture.tree_znodes == 6
+
+
+def test_counts_are_written_with_the_mark(tmp_path: Path) -> None:
+    history = History()
+    history.add(create(b"/a"))
+    mark = written(tmp_path, history, TreeCounts(5, 100, 0))
+    assert counts_in(tmp_path, mark) == TreeCounts(5, 100, 0)
+    env = snapshots.open_image(tmp_path)
+    assert tree_image.read_mark(env) == mark
+    env.close()
+
+
+def test_counts_of_an_earlier_mark_count_for_nothing(tmp_path: Path) -> None:
+    history = History()
+    history.add(create(b"/a"))
+    written(tmp_path, history, TreeCounts(5, 100, 0))
+    history.add(create(b"/b"))
+    mark = written(tmp_path, history, None)  # as a zkstore does that knows no counts
+    assert counts_in(tmp_path, mark) is None
+
+
+def test_counts_that_cannot_be_read_are_none() -> None:
+    mark = ImageMark(3, 0, 0)
+    for content in (
+        None,
+        b"",
+        b"\xc1",
+        msgpack.packb([1]),
+        msgpack.packb({"zxid": 3}),
+        msgpack.packb({"zxid": 3, "x": 1}),
+    ):
+        assert tree_image.decode_counts(content, mark) is None
+    content = msgpack.packb({"zxid": 3, "znodes": 1, "data_bytes": 2, "ephemerals": 3})
+    assert tree_image.decode_counts(content, mark) == TreeCounts(1, 2, 3)
+
+
+def test_a_mark_that_is_missing_beside_what_is_written_with_it_is_damage(tmp_path: Path) -> None:
+    env = Environment(tmp_path, tree_image.DATABASES)
+    with env.begin() as batch:
+        batch.put(b"sessions", b"\x80", db=env.databases[b"meta"])
+    env.close()
+    with pytest.raises(DamageError, match="has metadata but no mark"):
+        tree_image.load(tmp_path)
+
+
+def test_a_counter_below_zero_makes_it_an_image_that_the_first_release_refuses(tmp_path: Path) -> None:
+    def format_of() -> int:
+        with PageFile(tmp_path / "data.mdb") as file:
+            version: int = msgpack.unpackb(tables(file, file.newest())[b"meta"].get(b"mark"))["format_version"]
+            return version
+
+    history = History()
+    history.add(create(b"/first"), create(b"/second"), create(b"/%s" % (b"long" * 200)))
+    overflowing = create(b"/first/n")._replace(kind=CREATE_OVERFLOWING)
+    written(tmp_path, history, None)
+    assert format_of() == 1
+    for parent, version in ((b"/first", 2), (b"/second", 2), (b"/%s" % (b"long" * 200), 2)):
+        history.add(overflowing._replace(path=parent + b"/n"))
+        mark = written(tmp_path, history, None)
+        assert format_of() == version
+        loaded = tree_image.load(tmp_path)
+        assert loaded is not None and loaded[1] == mark
+        assert loaded[0].overflowed.keys() == history.tree.overflowed.keys()
+    history.add(*(DeleteTxn(DELETE, 0, 0, 0, path + end) for end in (b"/n", b"") for path in history.tree.overflowed))
+    written(tmp_path, history, None)
+    assert format_of() == 1
+
+
+@pytest.mark.own_process
+def test_a_loaded_znode_takes_little_more_than_its_path_and_data(tmp_path: Path) -> None:
+    """It has one path, one record with its Stat, and an entry in two dicts. A second copy of its path would show."""
+    count, data = 5_000, bytes(100)
+    paths = [b"/parent/child-%06d" % number for number in range(count)]
+    history = History()
+    history.add(create(b"/parent"), *(create(path, data) for path in paths))
+    written(tmp_path, history, None)
+    tracemalloc.start()
+    try:
+        loaded = tree_image.load(tmp_path)
+        held_bytes, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert loaded is not None
+    assert loaded[0].records == history.tree.records
+    assert held_bytes / count - len(paths[0]) - len(data) < 220

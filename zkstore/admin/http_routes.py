@@ -1,0 +1,132 @@
+"""Runs the HTTP server of the admin port and collects its routes, from before recovery until shutdown.
+
+Each of `SOURCES` builds its routes from a view of the server. During recovery, `Recovering` stands in for the view.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from typing import Final, cast
+
+import trio
+
+from zkstore.admin import probes
+from zkstore.admin.commands.routes import routes as commands
+from zkstore.admin.http_port import names
+from zkstore.admin.metrics import scraping
+from zkstore.configuration.config import Config
+from zkstore.errors import ConfigError
+from zkstore.net.http.connection import ConnectionLimits
+from zkstore.net.http.messages import HttpError, Request, Response
+from zkstore.net.http.routes import Route, Routes
+from zkstore.net.http.server import HttpServer
+from zkstore.net.listeners import ClientAuth, Listener
+from zkstore.net.tls.certificates import Certificates
+from zkstore.page import assets
+from zkstore.page import factory as page_opening
+from zkstore.server.access import authentication
+from zkstore.server.runtime import descriptors
+from zkstore.server.service import Service
+from zkstore.server.stats import TRACE_MASK
+from zkstore.server.view import ServerView
+
+Source = Callable[[ServerView], Iterable[Route]]
+
+SOURCES: Final[tuple[Source, ...]] = (probes.routes, commands, scraping.routes, lambda _: assets.routes())
+
+
+async def _still_recovering(_: Request) -> Response:
+    raise HttpError(503, "the server is still recovering its data; try again soon")
+
+
+# Accept any body size, so that a caller with a large body gets the 503 and not a size error.
+_UNREAD_BYTES_MAX: Final = 1 << 50
+_RECOVERY_ROUTES: Final = [
+    Route(method, "/api/*", _still_recovering, _UNREAD_BYTES_MAX) for method in ("GET", "POST", "PUT", "DELETE")
+]
+"""The API's routes during recovery. The web UI and programs would take a 404 to mean that znodes were deleted."""
+
+
+class Recovering:
+    """Stands in for `ServerView` during recovery. It has only the few members that are used then."""
+
+    def __init__(self, config: Config) -> None:
+        self._config = config
+        self.trace_mask = TRACE_MASK
+        self.is_recovering = True
+
+    def config(self) -> Config:
+        """Return the server's configuration."""
+        return self._config
+
+    def is_serving(self) -> bool:
+        """Return False: the server has not recovered yet."""
+        return False
+
+    def is_read_only(self) -> bool:
+        """Return False: the server does not serve reads either."""
+        return False
+
+
+@asynccontextmanager
+async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator[Callable[[Service], None]]:
+    """Serve HTTP on `listeners` within the context. Raises ConfigError.
+
+    Yields a callback, to be called with the service once it has recovered.
+    """
+    certificates = _certificates(config)
+    if not listeners:
+        yield lambda _: None
+        return
+    server = HttpServer(
+        _routes(cast(ServerView, Recovering(config)), _RECOVERY_ROUTES),
+        names=names(config),
+        certificates=certificates,
+        bounds=ConnectionLimits(idle_s=config.admin_idle_timeout_ms / 1000),
+        connections_max=descriptors.http_bounds().admin_connections,
+    )
+
+    async with trio.open_nursery() as nursery:
+
+        def attach(service: Service) -> None:
+            """Switch to the routes of the recovered server."""
+            page = page_opening.for_server(service)
+            server.routes, server.token = _routes(service.view, page.routes), service.token
+            server.lender = service.replica.memory
+            nursery.start_soon(page.run)
+
+        nursery.start_soon(server.run, listeners)
+        if certificates is not None:
+            nursery.start_soon(certificates.watch)
+        yield attach
+        nursery.cancel_scope.cancel()
+
+
+def _routes(view: ServerView, extra_routes: Iterable[Route] = ()) -> Routes:
+    return Routes([*(route for source in SOURCES for route in source(view)), *extra_routes])
+
+
+def _certificates(config: Config) -> Certificates | None:
+    """Return the client port's certificates, or else the peer port's, which ZooKeeper uses for its AdminServer."""
+    if not config.admin_speaks_tls:
+        return None
+    if config.tls_certificate_file is not None:
+        settings = authentication.tls_settings(config)
+    elif config.ensemble is not None and config.ensemble.tls is not None:
+        settings = config.ensemble.tls
+    elif config.admin_quorum_tls is not None:
+        settings = config.admin_quorum_tls
+    else:
+        raise ConfigError(
+            "admin.forceHttps and admin.portUnification need ssl.keyStore.location (--tls-certificate-file): name a PEM"
+            " file with the server's certificate and its private key"
+        )
+    settings = replace(
+        settings,
+        versions=config.admin_tls_protocols or settings.versions,
+        ciphers=config.admin_tls_ciphers or settings.ciphers,
+    )
+    auth = ClientAuth.NONE if settings.ca_file is None else ClientAuth.WANT
+    return Certificates(replace(settings, client_auth=ClientAuth.NEED if config.admin_needs_client_auth else auth))

@@ -1,0 +1,519 @@
+"""Adapts an Apache leader to zkstore's learner, which then follows it like any other leader.
+
+    Apache's leader sends           the learner gets          the learner sends       Apache's leader gets
+    LEADERINFO                      NewEpoch                  Join                    OBSERVERINFO or FOLLOWERINFO first
+                                    Truncate                  EpochAck, Position      ACKEPOCH
+    SNAP and the tree               SnapshotBegin ...End      Position
+    PROPOSAL, COMMIT, INFORM        Propose, Commit           Ack                     ACK, by a follower
+    NEWLEADER                       NewLeader                 NewLeaderAck            ACK
+    UPTODATE                        UpToDate                                          ACK
+    PING                            Ping                      Pong                    PING
+    SYNC, REVALIDATE                Synced, Revalidated       SyncRequest, ...        REQUEST, REVALIDATE
+
+The next leader may discard txns that arrive before UPTODATE, so they are logged but not committed. Txns not known to be
+committed are truncated before this server joins. A snapshot is fuzzy, so the txns after it are applied leniently (see
+`tree`), and the tree is exact from NEWLEADER on.
+
+An observer receives a txn when it is committed. A non-voting follower gets it earlier; see `takeover.participant_state`.
+
+The adapter is pure. Input goes to `feed` and `from_learner`, and output collects in `to_leader` and `to_learner`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Final, NamedTuple
+
+from zkstore import limits
+from zkstore.apache import packets, translation, txns
+from zkstore.apache.forwarded_requests import ForwardedRequests
+from zkstore.apache.packets import Packet, PacketStream
+from zkstore.apache.session_ephemerals import SessionEphemerals
+from zkstore.apache.snapshot_stream import SnapshotStream
+from zkstore.apache.tree import ApacheTree
+from zkstore.errors import ProtocolError
+from zkstore.model.txns import SetDataTxn, Txn
+from zkstore.model.zxid import counter_of, epoch_of
+from zkstore.replica.state import ReplicaState
+from zkstore.wire import jute
+from zkstore.wire import segment as segments
+from zkstore.wire.messages import (
+    COMMIT,
+    NEW_EPOCH,
+    NEW_LEADER,
+    PING,
+    PROPOSE,
+    TRUNCATE,
+    UP_TO_DATE,
+    Ack,
+    Commit,
+    EpochAck,
+    Forward,
+    Forwards,
+    Join,
+    LinkMessage,
+    NewEpoch,
+    NewLeader,
+    NewLeaderAck,
+    Ping,
+    Pong,
+    Position,
+    Propose,
+    Revalidate,
+    SyncRequest,
+    Truncate,
+    UpToDate,
+)
+
+PACKET_BYTES_MAX: Final = 64 << 20
+"""The ensemble's jute.maxbuffer may exceed this server's, and a session's list of ephemerals may exceed both."""
+
+
+class ForeignEnsembleError(ProtocolError):
+    """The leader belongs to a different ensemble than this server's data."""
+
+
+class StaleLeaderError(ProtocolError):
+    """The leader may have lost its quorum without noticing, and would discard txns that may be acknowledged."""
+
+
+class ServerIdTakenError(ProtocolError):
+    """A voter in the ensemble has the id that this server chose, so the leader would confuse the two."""
+
+
+class ReceivedSnapshot(NamedTuple):
+    """A complete tree from the leader, exact as of `zxid`."""
+
+    tree: ApacheTree
+    zxid: int
+
+
+class LeaderAdapter:
+    """The protocol state of one connection to an Apache leader.
+
+    Attributes:
+        to_leader, to_learner: The pending output for each side, which the caller takes.
+        epoch: The leader's epoch, once it is known.
+        arriving: A snapshot that the owner must convert, pass to the learner, and then reset to None.
+        is_exact: Whether each txn gets its own segment.
+        members: The leader's ensemble as in /zookeeper/config, or b"" if it is not sent (ZooKeeper 3.4).
+        barrier_zxid: The end of the log when the reply to `send_barrier` arrived, or None before that.
+    """
+
+    def __init__(
+        self,
+        replica: ReplicaState,
+        server_id: int,
+        ensemble_id: bytes,
+        *,
+        expect: Callable[[int, int], None],
+        wants_all: bool = False,
+        follows: bool = False,
+        keeps_zxid: Callable[[int], int] = lambda epoch: 0,
+    ) -> None:
+        """Start the connection as an observer or, with `follows`, as a non-voting follower.
+
+        `ensemble_id` is used if this server has no id for the ensemble yet. `expect` is called with each txn's zxid and
+        the tree's digest after it. `wants_all` requests a full snapshot. `keeps_zxid` returns the zxid up to which the
+        leader of an epoch must not discard this server's log.
+        """
+        self.to_leader: list[bytes] = []
+        self.to_learner: deque[LinkMessage] = deque()
+        self.epoch = 0
+        self.members = b""
+        self.arriving: ReceivedSnapshot | None = None
+        self._replica = replica
+        self._server_id = server_id
+        self._ensemble_id = ensemble_id
+        self._expect = expect
+        self._wants_all = wants_all
+        self._follows = follows
+        self._keeps_zxid = keeps_zxid
+        self.is_exact = False
+        self.barrier_zxid: int | None = None
+        self._packets = PacketStream(PACKET_BYTES_MAX)
+        self._snapshot: SnapshotStream | None = None
+        self._held: deque[Packet] | None = None
+        self._join: Join | None = None
+        self._position: tuple[int, int] = (0, 0)  # the end of the learner's log, including all that it was sent
+        self._joined_zxid = 0
+        self._has_joined = self._has_sent_new_leader = self._is_adopted = self._is_up_to_date = self._serves = False
+        self._proposed: deque[bytes] = deque()
+        self._tree: ApacheTree | None = None
+        self._zxid = 0
+        self._open: list[Txn] = []
+        self._first_zxid = 0
+        self._open_bytes = 0
+        self._requests = ForwardedRequests(replica)
+        self._owned = SessionEphemerals(replica)
+        self._uncommitted = CommitTracker()
+        self._pings: deque[int | None] = deque()
+        self._send(packets.FOLLOWER_INFO if follows else packets.OBSERVER_INFO, 0, packets.learner_info(server_id))
+
+    def _send(self, kind: int, zxid: int, data: bytes | None = None) -> None:
+        self.to_leader.append(Packet(kind, zxid, data).encode())
+
+    @property
+    def committed_zxid(self) -> int:
+        """The leader's commit point, as far as this server knows."""
+        return self._uncommitted.committed_zxid
+
+    @property
+    def has_passed_barrier(self) -> bool:
+        """Whether everything received before the reply to `send_barrier` is on disk."""
+        return self.barrier_zxid is not None and self._uncommitted.durable_zxid >= self.barrier_zxid
+
+    def send_barrier(self) -> None:
+        """Send a no-op request, whose reply shows that everything the leader sent earlier has arrived."""
+        self.barrier_zxid = None
+        self.to_leader.append(self._requests.barrier().encode())
+
+    # --- from the leader --------------------------------------------------------------------------
+
+    def feed(self, data: bytes) -> None:
+        """Process bytes from the leader. After a ProtocolError, the connection must be closed."""
+        if self._tree is not None or self._snapshot is not None:
+            self._keep_learner_alive()
+        while True:
+            if self._snapshot is not None:
+                if not self._snapshot.feed(data):
+                    return
+                self._tree, data = self._snapshot.tree, self._snapshot.rest
+                self._snapshot = None
+            self._packets.feed(data)
+            while (packet := self._packets.take()) is not None:
+                self._receive(packet)
+                if packet.kind == packets.SNAP:
+                    data = self._packets.rest()
+                    self._snapshot = SnapshotStream(PACKET_BYTES_MAX)
+                    break
+            else:
+                break
+        self._seal()
+        self._send_commit()
+
+    def _receive(self, packet: Packet) -> None:
+        if packet.kind == packets.PING:
+            self._ping(packet.zxid)
+        elif self._held is not None:
+            self._held.append(packet)
+            if packet.kind == packets.PROPOSAL:
+                self._confirm_early(packet.zxid)
+        else:
+            self._dispatch(packet)
+
+    def _dispatch(self, packet: Packet) -> None:
+        kind, data = packet.kind, packet.data or b""
+        if kind == packets.INFORM:
+            self._inform(packet.zxid, data)
+        elif kind == packets.PROPOSAL and self._follows and self._tree is None:
+            self._uncommitted.proposed(packet.zxid)
+            self._learn(data)
+        elif kind == packets.PROPOSAL:
+            self._confirm_early(packet.zxid)
+            self._proposed.append(data)
+        elif kind in (packets.COMMIT, packets.COMMIT_AND_ACTIVATE):
+            self._commit(packet.zxid)
+        elif kind == packets.INFORM_AND_ACTIVATE:
+            self._inform(packet.zxid, data[8:])
+        elif kind == packets.SYNC:
+            self._seal()  # Everything committed before the sync was sent before this reply.
+            self.to_learner.append(self._requests.synced(min(self._position[0], self.committed_zxid)))
+        elif kind == packets.REVALIDATE:
+            reply = self._requests.revalidated(data)
+            if reply is not None:
+                self.to_learner.append(reply)
+            elif not self._requests.is_barrier_pending:
+                self._seal()
+                self.barrier_zxid = self._position[0]
+        elif kind == packets.LEADER_INFO and not self.epoch:
+            self.epoch = epoch_of(packet.zxid)
+            self._send_new_epoch()
+        elif kind in (packets.SNAP, packets.TRUNC) and packet.zxid < self._keeps_zxid(self.epoch):
+            raise StaleLeaderError(f"the leader does not know {self._keeps_zxid(self.epoch):#x} to be committed yet")
+        elif kind == packets.SNAP:
+            self._zxid = packet.zxid
+        elif kind == packets.TRUNC:
+            # The leader's log may have a gap after a snapshot. A snapshot will show if it is another ensemble's.
+            raise ProtocolError(
+                f"the leader asks this server to drop the txns after {packet.zxid:#x}, but all up to"
+                f" {self._position[0]:#x} was committed here"
+            )
+        elif kind == packets.NEW_LEADER:
+            self.members = data
+            if re.search(rb"(?m)^server\.%d=[^;\n]*:participant" % self._server_id, data):
+                raise ServerIdTakenError(f"server {self._server_id} is a voter of the ensemble, and has our id")
+            self._send(packets.ACK, self.epoch << 32)
+            self._uncommitted.may_confirm = True
+            if self._tree is None:
+                self._seal()
+                self._send_new_leader()
+                self._confirm(self._uncommitted.take_confirmed())
+            else:
+                self._confirm(self._uncommitted.take_all())
+        elif kind == packets.UP_TO_DATE:
+            self._send(packets.ACK, self.epoch << 32)
+            self._is_up_to_date = True
+            self._publish_snapshot()
+            self._serve()
+
+    def _ping(self, zxid: int) -> None:
+        """Pass a ping to the learner once it has the whole history, because it knows which sessions were active."""
+        if self._has_sent_new_leader:
+            self._pings.append(zxid)
+            self.to_learner.append(Ping(PING, 0, 0))
+        elif self._held is not None:
+            self._keep_learner_alive()
+            self._send(packets.PING, zxid, b"")
+
+    def _keep_learner_alive(self) -> None:
+        """Ping the learner, so that it does not time out while a snapshot is being received."""
+        self._pings.append(None)
+        self.to_learner.append(Ping(PING, 0, 0))
+
+    def _send_new_epoch(self) -> None:
+        if self.epoch and self._join is not None:
+            ensemble_id = self._join.ensemble_id or self._ensemble_id
+            self.to_learner.append(NewEpoch(NEW_EPOCH, self.epoch, ensemble_id))
+
+    # --- txns -------------------------------------------------------------------------------------
+
+    def _inform(self, zxid: int, data: bytes) -> None:
+        self._uncommitted.commit(zxid)
+        self._learn(data)
+
+    def _confirm_early(self, zxid: int) -> None:
+        """Acknowledge a txn before the snapshot is on disk. The leader will not wait, and this ACK is not a vote."""
+        if self._follows:
+            self._uncommitted.proposed(zxid)
+            self._confirm(self._uncommitted.take_all())
+
+    def _confirm(self, zxids: Iterable[int]) -> None:
+        """Acknowledge each txn in order, because the leader measures the latency of each."""
+        for zxid in zxids:
+            self._send(packets.ACK, zxid)
+
+    def _commit(self, zxid: int) -> None:
+        self._uncommitted.commit(zxid)
+        if zxid <= self._newest_zxid and not self._proposed:
+            return
+        data = self._proposed.popleft() if self._proposed else b""
+        if not data or txns.header_of(data).zxid != zxid:
+            raise ProtocolError(f"the leader commits {zxid:#x}, which is not the oldest txn that it has proposed")
+        self._learn(data)
+
+    @property
+    def _newest_zxid(self) -> int:
+        if self._tree is not None:
+            return self._zxid
+        return self._first_zxid + len(self._open) - 1 if self._open else self._position[0]
+
+    def _learn(self, data: bytes) -> None:
+        """Add a committed or proposed txn to the incoming snapshot, or else to the open segment."""
+        if self._tree is not None:
+            self._zxid = translation.replay(self._tree, self._zxid, data)
+            return
+        translated = translation.translate(data)
+        zxid, newest = translated.zxid, self._newest_zxid
+        if zxid <= newest:
+            return
+        if zxid != newest + 1:
+            if epoch_of(zxid) <= epoch_of(newest) or counter_of(zxid) != 1:
+                raise ProtocolError(f"the leader sends txn {zxid:#x} after {newest:#x}: some are missing")
+            self._seal()
+        if not self._open:
+            self._first_zxid = zxid
+        if self._requests.are_open:
+            self._requests.claim(len(self._open), translated, data)
+        if translated.digest is not None:
+            self._expect(zxid, translated.digest)
+        txn = translated.txn
+        self._open.append(txn if type(txn) is SetDataTxn else self._owned.learned(translated))
+        self._open_bytes += len(data)
+        is_full = len(self._open) >= limits.SEGMENT_TXNS_MAX or self._open_bytes >= limits.SEGMENT_BYTES_MAX
+        if is_full or self.is_exact:
+            self._seal()
+
+    def _seal(self) -> None:
+        """Send the collected txns to the learner as one segment."""
+        if not self._open:
+            return
+        tree, (zxid, crc) = self._replica.tree, self._position
+        if epoch_of(self._first_zxid) == self.epoch:
+            self._send_new_leader()
+        segment = segments.encode(
+            self._open,
+            prev_zxid=zxid,
+            first_zxid=self._first_zxid,
+            digest_zxid=tree.zxid,
+            digest=tree.digest,
+            prev_crc=crc,
+            notes=self._requests.take_notes(),
+        )
+        self._requests.logged(len(segment.data))
+        self._position = segment.last_zxid, segment.crc
+        self._uncommitted.sealed(segment.last_zxid)
+        committed_zxid = self._uncommitted.take_committed() if self._serves else 0
+        self.to_learner.append(Propose(PROPOSE, segment.data, committed_zxid, self._requests.take_claims()))
+        self._open, self._open_bytes = [], 0
+
+    def _send_commit(self) -> None:
+        """Tell the learner which of its segments are committed."""
+        if self._serves and (zxid := self._uncommitted.take_committed()):
+            self.to_learner.append(Commit(COMMIT, zxid))
+
+    # --- the end of synchronisation ---------------------------------------------------------------
+
+    def _publish_snapshot(self) -> None:
+        """Publish the received snapshot. Installing it is irreversible, so this waits until a quorum has it too."""
+        if self._tree is not None:
+            self.arriving = ReceivedSnapshot(self._tree, self._zxid)
+            self._tree = None
+            self._held = deque()
+
+    def _send_new_leader(self) -> None:
+        """Send NewLeader once. It must precede the txns of the leader's own epoch."""
+        if not self._has_sent_new_leader:
+            self._has_sent_new_leader = True
+            self.to_learner.append(NewLeader(NEW_LEADER, self.epoch, *self._position))
+
+    def _serve(self) -> None:
+        """Send UpToDate, once the leader has sent UPTODATE and the learner has adopted the epoch."""
+        if self._is_up_to_date and self._is_adopted and not self._serves:
+            self._seal()
+            self._serves = True
+            committed_zxid = self._uncommitted.take_committed() or self._joined_zxid
+            self.to_learner.append(UpToDate(UP_TO_DATE, self.epoch, committed_zxid))
+
+    # --- from the learner -------------------------------------------------------------------------
+
+    def from_learner(self, message: LinkMessage) -> None:
+        """Process a message from the learner to its leader."""
+        match message:
+            case Forward():
+                self.to_leader.append(self._requests.forward(message).encode())
+            case Forwards():
+                self.to_leader += [self._requests.forward(forward).encode() for forward in message.forwards]
+            case Ack():
+                self._uncommitted.durable_zxid = message.zxid
+                self._confirm(self._uncommitted.take_confirmed())
+            case Pong():
+                self._pong(message)
+            case SyncRequest():
+                self.to_leader.append(self._requests.sync(message).encode())
+            case Revalidate():
+                reply = self._requests.revalidate(message)
+                if isinstance(reply, Packet):
+                    self.to_leader.append(reply.encode())
+                else:
+                    self.to_learner.append(reply)
+            case Join():
+                self._join = message
+                self._send_new_epoch()
+            case EpochAck():
+                self._on_position(message.last_zxid, message.last_crc)
+            case Position():
+                self._on_position(message.last_zxid, message.last_crc)
+            case NewLeaderAck():
+                self._is_adopted = True
+                self._serve()
+            case _:
+                raise AssertionError(f"{message!r:.80} is not a message from a learner")
+
+    def _on_position(self, zxid: int, crc: int) -> None:
+        """Handle the learner's report of where its log ends: truncate it, ask the leader for more, or resume."""
+        self._position = zxid, crc
+        self._joined_zxid = zxid
+        self._uncommitted.begin(zxid)
+        committed_zxid = max(self._replica.tree.zxid, self._keeps_zxid(self.epoch))
+        if self._has_joined:
+            held, self._held = self._held or deque(), None
+            self._send_new_leader()
+            if self._follows:
+                proposed, self._proposed = self._proposed, deque()
+                for data in proposed:
+                    self._learn(data)
+            for packet in held:
+                self._dispatch(packet)
+            self._seal()
+        elif zxid > committed_zxid:
+            self.to_learner.append(Truncate(TRUNCATE, committed_zxid))
+        else:
+            self._has_joined = True
+            self._send(packets.ACK_EPOCH, 0 if self._wants_all else zxid, jute.int32(packets.NO_EPOCH))
+
+    def _pong(self, message: Pong) -> None:
+        zxid = self._pings.popleft()
+        if zxid is None:
+            return
+        sessions = self._replica.tree.sessions
+        touched = [(each, sessions[each].timeout_ms) for each in message.touched if each in sessions]
+        self._send(packets.PING, zxid, packets.touched_sessions(touched))
+
+
+class CommitTracker:
+    """Tracks which of an Apache leader's txns are logged, acknowledged and committed.
+
+    An observer receives a txn when it is committed. A follower, even without a vote, receives it earlier, acknowledges
+    it once it is on disk, and gets the commit later. zkstore's log commits only whole segments, so a segment is
+    committed once its last txn is.
+
+    Attributes:
+        committed_zxid: The leader's commit point.
+        durable_zxid: The end of the log on disk.
+        may_confirm: Whether NEWLEADER has been acknowledged. The leader accepts no ACK for a txn before that.
+    """
+
+    def __init__(self) -> None:
+        self.committed_zxid = 0
+        self.durable_zxid = 0
+        self.may_confirm = False
+        self._ends: deque[int] = deque()
+        self._unconfirmed: deque[int] = deque()
+        self._newest_zxid = 0
+
+    def begin(self, zxid: int) -> None:
+        """Start from a log that ends at `zxid` and is fully committed."""
+        self.committed_zxid = self.durable_zxid = zxid
+        self._ends.clear()
+
+    def proposed(self, zxid: int) -> None:
+        """Record a proposal, which must be acknowledged exactly once."""
+        if zxid > self._newest_zxid:
+            self._newest_zxid = zxid
+            self._unconfirmed.append(zxid)
+
+    def sealed(self, last_zxid: int) -> None:
+        """Record the end of a segment that may not be committed yet."""
+        self._ends.append(last_zxid)
+
+    def commit(self, zxid: int) -> None:
+        """Record that the leader has committed all txns up to `zxid`."""
+        self.committed_zxid = max(self.committed_zxid, zxid)
+        if not self.may_confirm:
+            while self._unconfirmed and self._unconfirmed[0] <= zxid:
+                self._unconfirmed.popleft()
+
+    def take_committed(self) -> int:
+        """Return the newest segment end that was committed since the last call, or 0 if there is none."""
+        newest = 0
+        while self._ends and self._ends[0] <= self.committed_zxid:
+            newest = self._ends.popleft()
+        return newest
+
+    def take_confirmed(self) -> list[int]:
+        """Remove and return the zxids that are on disk and not yet acknowledged."""
+        zxids = []
+        while self.may_confirm and self._unconfirmed and self._unconfirmed[0] <= self.durable_zxid:
+            zxids.append(self._unconfirmed.popleft())
+        return zxids
+
+    def take_all(self) -> list[int]:
+        """Remove and return all unacknowledged zxids, whether or not they are on disk."""
+        if not self.may_confirm:
+            return []
+        zxids = list(self._unconfirmed)
+        self._unconfirmed.clear()
+        return zxids

@@ -1,0 +1,47 @@
+"""Converts a tree from an Apache leader into a zkstore tree, and into the messages that install it on a learner."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from zkstore.apache import conversion
+from zkstore.apache.adapter import ReceivedSnapshot
+from zkstore.checksum import crc32
+from zkstore.model.tree import Tree
+from zkstore.wire.messages import SNAPSHOT_BEGIN, SNAPSHOT_END, SnapshotBegin, SnapshotEnd
+
+_ROWS: Final = 2_000
+
+
+class ConvertedSnapshot:
+    """A converted tree. Create it in a thread, because a large tree takes seconds.
+
+    Attributes:
+        tree: The tree to be written to disk. It must not change until then.
+        begin, end: The messages that the learner gets before and after the rows.
+    """
+
+    def __init__(self, arriving: ReceivedSnapshot) -> None:
+        theirs, zxid = arriving
+        conversion.count_quotas(theirs)  # Txns do not carry quota usage, so each server computes it.
+        sessions = conversion.sessions(theirs)
+        records, self._paths, children, sums = conversion.convert(theirs)
+        self.tree = tree = Tree.of(records, children, sums, sessions, zxid)
+        # Derive the CRC as an import does, so that equal trees at equal zxids continue as the same log.
+        crc = crc32(tree.digest.to_bytes(8, "big")) if zxid else 0
+        self.begin = SnapshotBegin(SNAPSHOT_BEGIN, zxid, crc, tree.digest)
+        passwords = [(number, one.timeout_ms, one.password) for number, one in sessions.items()]
+        self.end = SnapshotEnd(SNAPSHOT_END, tuple(passwords))
+
+    def differing(self, records: Mapping[bytes, bytes]) -> list[bytes]:
+        """Return the paths whose znodes differ from `records`, or exist on only one side."""
+        paths = [path for path, record in self.tree.records.items() if records.get(path) != record]
+        return sorted([*paths, *(records.keys() - self.tree.records.keys())])
+
+    def slices(self) -> Iterator[Sequence[tuple[bytes, bytes]]]:
+        """Yield all znodes as (path, record), in batches and in path order."""
+        record_of = self.tree.records.__getitem__
+        for at in range(0, len(self._paths), _ROWS):
+            some = self._paths[at : at + _ROWS]
+            yield list(zip(some, map(record_of, some), strict=True))

@@ -1,0 +1,1 @@
+"""`zkstore backup`: writes a backup of a data directory or of a running server."""

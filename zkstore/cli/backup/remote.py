@@ -1,0 +1,190 @@
+"""Backs up a running server over the network, through its history API.
+
+The backup is written by the same blocking code as for a directory, in a worker thread. That thread sends its requests
+through a client in the trio loop.
+"""
+
+from __future__ import annotations
+
+import secrets
+import ssl
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from contextlib import aclosing, suppress
+from pathlib import Path
+from typing import BinaryIO, Final
+
+import trio
+
+from zkstore.cli.common import connect_errors, credentials
+from zkstore.client import Client, connect, dial_tcp, dial_tls
+from zkstore.client.history import HistoryFacts, Slice
+from zkstore.errors import ConfigError, DamageError, NoAuthError, RequestError, StorageError, ZkStoreError
+from zkstore.exchange import backup_writer
+from zkstore.exchange.backup_writer import BackupSummary
+from zkstore.inspection.source_info import SourceInfo, ZxidRange
+from zkstore.limits import PASSWORD_BYTES
+from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
+from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.wire import segment as segments_
+from zkstore.wire.segment import Segment
+
+_TIMEOUT_MS: Final = 30_000
+_CONNECT_TIMEOUT_MS: Final = 10_000
+
+
+class RemoteView:
+    """A server's whole tree at one zxid. Each call of `znodes` fetches the tree again."""
+
+    def __init__(self, client: Client, zxid: int) -> None:
+        self._client = client
+        first = trio.from_thread.run(_first, client.history.slices(zxid))
+        assert first.digest is not None and first.crc is not None, "the first slice of a tree has its digest"
+        self.zxid, self.crc = first.zxid, first.crc
+        # A hidden password is replaced with a random one. No client can resume that session, so it expires.
+        self.sessions = {
+            number: SessionRecord(timeout_ms, password or secrets.token_bytes(PASSWORD_BYTES))
+            for number, (timeout_ms, password) in (first.sessions or {}).items()
+        }
+        digest = sum(session_digest(number, session) for number, session in self.sessions.items())
+        self.digest = (first.digest + digest) & DIGEST_MASK
+
+    def znodes(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield every znode as (path, record), sorted by path."""
+        slices = self._client.history.slices(self.zxid)
+        while (piece := trio.from_thread.run(_next, slices)) is not None:
+            yield from piece.rows
+
+
+class RemoteSource:
+    """Presents a server's history as an `exchange.backup_writer.BackupSource`. It must be used from a worker thread.
+
+    Attributes:
+        info: the metadata that the server reports.
+        damage: always empty, because the server refuses to return damaged data.
+    """
+
+    def __init__(self, client: Client, name: str, history: HistoryFacts) -> None:
+        self._client = client
+        self._history = history
+        self.damage: list[DamageError] = []
+        self.info = SourceInfo(
+            Path(name),
+            "running server",
+            store_id=history.store_id,
+            ensemble_id=history.ensemble_id,
+            epochs=Epochs(*history.epochs),
+            reach=[ZxidRange(history.first_zxid, history.end_zxid)],
+            committed_zxid=history.end_zxid,  # A server only exposes txns that it has applied.
+            first_time_ms=history.first_time_ms,
+            last_time_ms=history.last_time_ms,
+        )
+
+    def view(self, zxid: int | None = None) -> RemoteView:
+        """Return the tree at `zxid`, or by default at the zxid that was the newest when the backup began."""
+        view = RemoteView(self._client, self._history.end_zxid if zxid is None else zxid)
+        link = SegmentEnd(view.zxid, view.crc)
+        if self.info.end.zxid <= view.zxid:
+            self.info.end = link
+        else:
+            self.info.start = link  # An older tree marks the start of the log range that will be requested.
+        return view
+
+    def segments(self, after_zxid: int = 0, up_to_zxid: int | None = None) -> Iterator[Segment]:
+        """Yield the segments that hold the given range of zxids, decoded and verified."""
+        end = self._history.end_zxid if up_to_zxid is None else up_to_zxid
+        is_last = False
+        while not is_last:
+            portion, is_last = trio.from_thread.run(self._client.history.segments, after_zxid)
+            for data in portion:
+                segment = segments_.decode(data)
+                if segment.first_zxid > end:
+                    return
+                yield segment
+                after_zxid = segment.last_zxid
+
+    def time_ms_at(self, zxid: int) -> int | None:
+        """Return the time at which a txn was proposed, or None if the server does not reveal it."""
+        if not self._history.sees_all or zxid > self._history.end_zxid:
+            return None
+        segment = next(self.segments(zxid - 1, zxid), None)
+        return None if segment is None else segments_.txns(segment)[max(zxid - segment.first_zxid, 0)].time_ms
+
+
+class RemoteBackup:
+    """What to back up and how to connect. `auth` is passed to `client.connect`; `tls=None` means plain TCP."""
+
+    def __init__(
+        self,
+        servers: str,
+        *,
+        at: str | None,
+        with_history: bool,
+        auth: list[tuple[str, bytes]],
+        tls: ssl.SSLContext | None,
+    ) -> None:
+        self.servers = servers
+        self.at = at
+        self.with_history = with_history
+        self.dial = dial_tcp if tls is None else dial_tls(tls)
+        self.auth = auth
+
+
+def write(job: RemoteBackup, file: BinaryIO, progress: Callable[[str], None]) -> tuple[BackupSummary, bool]:
+    """Back up a running server. Also return whether it revealed the session passwords. Raises StorageError."""
+    try:
+        return trio.run(_write, job, file, progress)
+    except StorageError:
+        raise
+    except ConfigError as error:
+        raise StorageError(str(error)) from error
+    except NoAuthError as error:
+        raise StorageError(
+            "this tree has znodes that you may not copy, or that have been deleted or created again since. A"
+            " backup must contain the whole tree",
+            where=job.servers,
+            advice="Log in as super with --auth-file. If something was deleted just now, try again",
+        ) from error
+    except ZkStoreError as error:
+        raise StorageError(f"{job.servers}: {credentials.explain(error)}") from error
+
+
+async def _write(job: RemoteBackup, file: BinaryIO, progress: Callable[[str], None]) -> tuple[BackupSummary, bool]:
+    connect_errors.warn_if_nothing_listens(job.servers)
+    client = connect(
+        job.servers,
+        timeout_ms=_TIMEOUT_MS,
+        connect_timeout_ms=_CONNECT_TIMEOUT_MS,
+        auth=job.auth,
+        dial=job.dial,
+    )
+    async with client:
+        history = await client.history.facts()
+        if job.with_history and not history.sees_all:
+            raise StorageError(
+                "history contains session passwords, so only the user super may copy it (`zkstore manual security`)",
+                where=job.servers,
+                advice="Log in as super with --auth-file, or leave out --history",
+            )
+        zxid = None if job.at is None else await client.history.resolve(job.at)
+        source = RemoteSource(client, job.servers, history)
+        expected = None
+        with suppress(RequestError):  # Without the count, the progress report has no total.
+            expected = await client.descendant_count("/") + 1
+
+        def in_thread() -> BackupSummary:
+            return backup_writer.write(
+                source, file, zxid=zxid, with_history=job.with_history, progress=progress, znodes_expected=expected
+            )
+
+        written = await trio.to_thread.run_sync(in_thread, abandon_on_cancel=True)
+        return written, history.sees_all
+
+
+async def _first(slices: AsyncGenerator[Slice, None]) -> Slice:
+    async with aclosing(slices):
+        return await anext(slices)
+
+
+async def _next(slices: AsyncIterator[Slice]) -> Slice | None:
+    return await anext(slices, None)

@@ -1,0 +1,1 @@
+"""Helpers that several subcommands share: argument parsing, credentials, TLS and terminal output."""

@@ -1,0 +1,58 @@
+"""The TLS flags that commands share. `tls_options`, which interprets them, is imported only if TLS may be in use."""
+
+from __future__ import annotations
+
+import argparse
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from zkstore.cli.common.credentials import JAVA_OPTIONS
+
+if TYPE_CHECKING:
+    import ssl
+
+    from zkstore.client.session.connection import StreamDialler
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the flags that `tls_options.from_arguments` reads."""
+    parser.add_argument("--tls", action="store_true", help="connect by TLS; --ca, --cert and --key imply it")
+    parser.add_argument("--ca", metavar="FILE", type=Path, help="authorities to trust: PEM, PKCS12 or JKS")
+    parser.add_argument("--cert", metavar="FILE", type=Path, help="your certificate and its key: PEM, PKCS12 or JKS")
+    parser.add_argument("--key", metavar="FILE", type=Path, help="PEM file of your key, if --cert does not contain it")
+    parser.add_argument(
+        "-client-configuration",
+        "--client-configuration",
+        metavar="FILE",
+        dest="properties",
+        type=Path,
+        help="a properties file with zookeeper.client.secure, zookeeper.ssl.*",
+    )
+
+
+def are_given(options: argparse.Namespace) -> bool:
+    """Return whether any TLS flag was given."""
+    return any((options.tls, options.ca, options.cert, options.key, options.properties))
+
+
+def may_request_tls(options: argparse.Namespace) -> bool:
+    """Return whether a flag, or a variable with JVM options, may request TLS."""
+    return are_given(options) or any(map(os.environ.get, JAVA_OPTIONS))
+
+
+def tls_context(options: argparse.Namespace) -> ssl.SSLContext | None:
+    """Return the SSL context for the flags of `add_arguments`, or None for plain TCP. Raises ConfigError."""
+    if not may_request_tls(options):
+        return None
+    from zkstore.cli.common import tls_options  # Imported here so that commands without TLS start faster.
+
+    return tls_options.make_context(tls_options.from_arguments(options))
+
+
+def dialler(options: argparse.Namespace) -> StreamDialler:
+    """Return the `dial` argument for `client.connect`. Raises ConfigError."""
+    from zkstore.client.session.connection import dial_tcp, dial_tls
+
+    context = tls_context(options)
+    return dial_tcp if context is None else dial_tls(context)

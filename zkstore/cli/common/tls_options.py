@@ -1,0 +1,106 @@
+"""Builds a command's SSL context from its TLS flags or from a zkCli.sh properties file."""
+
+from __future__ import annotations
+
+import argparse
+import getpass
+import os
+import ssl
+import sys
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from zkstore.cli.common import client_properties as client_properties_
+from zkstore.cli.common.client_properties import ClientProperties, NamedFile
+from zkstore.configuration.setting_values import TLS_VERSIONS
+from zkstore.errors import ConfigError
+from zkstore.net.tls.certificates import CLIENT_SETTING_NAMES, restrict_protocols
+from zkstore.net.tls.key_stores import KeyFile, load_identity, load_trust
+
+_TERMINAL: Final = Path("/dev/tty")
+
+
+class TlsOptions(NamedTuple):
+    """A command's TLS configuration.
+
+    Attributes:
+        given: the settings from the properties, overridden by the flags.
+        key_file: the private key's file, if it is separate from the certificate.
+        silent_file: the properties file, if neither it nor a flag says whether to use TLS.
+    """
+
+    is_on: bool
+    given: ClientProperties
+    key_file: NamedFile | None
+    silent_file: Path | None
+
+
+def from_arguments(options: argparse.Namespace) -> TlsOptions:
+    """Merge flags and properties. Naming a store enables TLS, unless the properties disable it. Raises ConfigError."""
+    given = (
+        client_properties_.from_variables(os.environ)
+        if options.properties is None
+        else client_properties_.read(options.properties)
+    )
+    is_on = given.secure
+    if is_on is None and (given.key_store or given.trust_store):
+        is_on = True
+    if options.tls or options.ca or options.cert or options.key:
+        is_on = True
+    if options.ca:
+        given = given._replace(trust_store=NamedFile(options.ca, "--ca"))
+    if options.cert:
+        given = given._replace(key_store=NamedFile(options.cert, "--cert"))
+    key_file = NamedFile(options.key, "--key") if options.key else None
+    return TlsOptions(bool(is_on), given, key_file, options.properties if is_on is None else None)
+
+
+def make_context(options: TlsOptions) -> ssl.SSLContext | None:
+    """Return the SSL context, or None if TLS is off. Raises ConfigError for an unusable file."""
+    if not options.is_on:
+        if options.silent_file is not None:
+            print(
+                f"zkstore: {options.silent_file} does not ask for TLS, so the connection is not encrypted; "
+                "set zookeeper.client.secure=true for TLS, or =false to silence this warning",
+                file=sys.stderr,
+            )
+        return None
+    given = options.given
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    if given.trust_store is None:
+        context.load_default_certs()
+    else:
+        load_trust(context, _key_file(given.trust_store, given.trust_password, "trustStore"))
+        # As in Java, any certificate in the trust store is a trust anchor, even if it is not a root.
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    restrict_protocols(
+        context, given.versions or frozenset(TLS_VERSIONS.values()), given.ciphers or (), CLIENT_SETTING_NAMES
+    )
+    context.check_hostname = given.checks_host is not False
+    if given.key_store is not None:
+        load_identity(
+            context,
+            _key_file(given.key_store, given.key_password, "keyStore"),
+            None if options.key_file is None else _key_file(options.key_file, given.key_password, "keyStore"),
+        )
+    elif options.key_file is not None:
+        raise ConfigError(f"{options.key_file.path}: a key needs its certificate; add --cert")
+    return context
+
+
+def _key_file(file: NamedFile, password: str | None, store: str) -> KeyFile:
+    setting = f"zookeeper.ssl.{store}.password"
+    label = f"{file.named_by}={file.path}"
+
+    def ask() -> str:
+        """Return the configured password, or prompt for one at the terminal."""
+        if password is not None:
+            return password
+        try:
+            with _TERMINAL.open():
+                return getpass.getpass(f"Password of {file.path}: ")
+        except (OSError, EOFError):
+            raise ConfigError(f"{label}: encrypted; give {setting} in a file for -client-configuration") from None
+
+    has_password = password is not None
+    return KeyFile(file.path, label, ask, setting if has_password else "what you typed", has_password)

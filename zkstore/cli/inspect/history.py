@@ -1,0 +1,275 @@
+"""`inspect history` and `inspect blame`: show how one znode changed, and who changed it."""
+
+from __future__ import annotations
+
+import argparse
+import difflib
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from zkstore.cli.common.screen import (
+    Screen,
+    data_value,
+    duration_text,
+    origin_text,
+    origin_value,
+    path_text,
+    preview,
+    table,
+    time_text,
+)
+from zkstore.cli.inspect.arguments import path_of
+from zkstore.cli.inspect.program import print_next_page_hint
+from zkstore.cli.inspect.summary import forgotten_text
+from zkstore.errors import ConfigError, StorageError
+from zkstore.inspection import znode_versions
+from zkstore.inspection.origins import OriginNotes
+from zkstore.inspection.source import Source
+from zkstore.inspection.znode_versions import ChangeKind, SessionLifetime, ZnodeVersion, blame
+from zkstore.model import zxid as zxids
+from zkstore.model.acl import Acl
+from zkstore.model.escaping import escape_line, is_text
+from zkstore.model.forgetting import ForgetTarget
+from zkstore.model.integers import hex_text, parse_long
+from zkstore.model.origins import Origin
+from zkstore.model.paths import CONFIG
+from zkstore.model.record import data_of
+from zkstore.zab.membership import parse
+
+_DIFF_LINES_MAX: Final = 12
+_DIFF_BYTES_MAX: Final = 20_000
+
+
+def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
+    parser.add_argument("znode", metavar="ZNODE", help="the znode's path; it may have been deleted")
+    if name == "history":
+        parser.add_argument("--children", action="store_true", help="also show children that were created or deleted")
+
+
+def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
+    """Print all versions of the znode (`history`), or the last change to each of its aspects (`blame`)."""
+    path = path_of(options.znode)
+    up_to_zxid = source.info.end.zxid if options.at is None else source.resolve(options.at)
+    if name == "blame":
+        return _blame(source, path, up_to_zxid, screen)
+    return _history(source, path, up_to_zxid, options, screen)
+
+
+def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Namespace, screen: Screen) -> int:
+    after = _cursor(options.after)
+    limit, count, position, last = screen.limit(options.limit), 0, (-1, 0), (0, 0)
+    is_any = False
+    origins = source.origins(up_to_zxid=znode_versions.history_start(source))
+    for version in znode_versions.versions(source, path, up_to_zxid, has_children=options.children, origins=origins):
+        is_any = True
+        position = (version.zxid, position[1] + 1 if version.zxid == position[0] else 0)
+        if after is not None and position <= after:
+            continue
+        if count == limit:
+            print_next_page_hint(options, f"{zxids.text(last[0])}.{last[1]}", screen)
+            return 0
+        count, last = count + 1, position
+        origin = origins.at(version.session_id, version.zxid)
+        if screen.is_json:
+            screen.value({**_value(version), "origin": origin_value(origin)})
+        else:
+            _print(version, origin, screen)
+    if not is_any:
+        raise _never_existed_error(source, path, up_to_zxid)
+    for note in source.info.forgotten if not screen.is_json else ():
+        if ForgetTarget(note.path.encode(), note.with_subtree).covers(path):
+            screen.line(screen.colour(f"forgotten: {forgotten_text(note)}", "dim"))
+    return 0
+
+
+def _blame(source: Source, path: bytes, up_to_zxid: int, screen: Screen) -> int:
+    by_aspect = blame(znode_versions.versions(source, path, up_to_zxid, has_children=True))
+    if not by_aspect:
+        raise _never_existed_error(source, path, up_to_zxid)
+    session_ids = {version.session_id for version in by_aspect.values()}
+    origins = OriginNotes(session_ids)
+    lives = znode_versions.session_lifetimes(source, session_ids, origins)
+    if screen.is_json:
+        for aspect, version in by_aspect.items():
+            life = lives.get(version.session_id)
+            value = {"aspect": aspect, **_value(version), "life": None if life is None else _life_value(life)}
+            screen.value({**value, "origin": origin_value(origins.at(version.session_id, version.zxid))})
+        return 0
+    rows = [("WHAT", "ZXID", "TIME", "WHO")]
+    for aspect, version in sorted(by_aspect.items(), key=lambda item: item[1].zxid):
+        word = f"children ({version.what.value.split()[1]} {path_text(version.child)})" if version.child else aspect
+        who = _who(version, origins.at(version.session_id, version.zxid))
+        rows.append((word, zxids.text(version.zxid), _time(version.time_ms), who))
+    for line in table(rows):
+        screen.line(line)
+    servers = _servers(source, up_to_zxid)
+    for life in lives.values():
+        screen.line(screen.colour(_life_text(life, servers), "dim"))
+    return 0
+
+
+def _cursor(text: str | None) -> tuple[int, int] | None:
+    if text is None:
+        return None
+    zxid, _, number = text.partition(".")
+    try:
+        return parse_long(zxid), int(number or "0")
+    except ValueError as error:
+        raise StorageError(
+            f"{text!r} is not a cursor; use the one from the last line of the previous output"
+        ) from error
+
+
+def _never_existed_error(source: Source, path: bytes, up_to_zxid: int) -> StorageError:
+    """Return the error for a znode that never existed. It names the nearest ancestor that exists."""
+    view = source.view(up_to_zxid)
+    parent = path
+    while parent != b"/" and view.get(parent) is None:
+        parent = parent.rsplit(b"/", 1)[0] or b"/"
+    begin = zxids.text(znode_versions.history_start(source))
+    names = [path_text(name) for name, _ in zip((name for name, _ in view.children(parent)), range(5), strict=False)]
+    below = f", which has {', '.join(names)}{', ...' if len(names) == 5 else ''}" if names else ""
+    return StorageError(
+        f"{path_text(path)} was never there from {begin} to {zxids.text(up_to_zxid)}, as far as history reaches here;"
+        f" there is {path_text(parent)}{below}{source.archive_hint}"
+    )
+
+
+def _print(version: ZnodeVersion, origin: Origin | None, screen: Screen) -> None:
+    style = {ChangeKind.CREATED: "green", ChangeKind.DELETED: "red"}.get(version.what, "cyan")
+    what = screen.colour(f"{version.what.value:<13}", style)
+    words = [zxids.text(version.zxid), _time(version.time_ms), what, _who(version, origin)]
+    if version.child:
+        words.append(path_text(version.child))
+    elif version.what not in (ChangeKind.DELETED, ChangeKind.ACL):
+        words.append(f"version {version.version}")
+    if version.owner and version.what in (ChangeKind.CREATED, ChangeKind.FOUND):
+        words.append(f"ephemeral of {hex_text(version.owner)}")
+    if version.what in (ChangeKind.FOUND, ChangeKind.DELETED):
+        words.append(f"czxid {zxids.text(version.czxid)}")
+    if version.ends_session:
+        words.append("because its session ended")
+    if version.parts:
+        words.append(f"part {version.part} of {version.parts} of a multi")
+    screen.line("  ".join(words))
+    for line in _detail(version):
+        colour = {"+": ("green",), "-": ("red",)}.get(line[:1], ("dim",))
+        screen.line("    " + screen.colour(line, *colour))
+
+
+def _detail(version: ZnodeVersion) -> Iterator[str]:
+    """Yield lines that show a version's data or ACL, or its difference from the previous version."""
+    if version.what in (ChangeKind.CREATED, ChangeKind.FOUND):
+        if version.data:
+            yield f"+ {preview(version.data)}"
+    elif version.what is ChangeKind.DATA:
+        yield from data_difference(version.was, version.data)
+    elif version.what is ChangeKind.ACL:
+        yield f"- {acl_text(version.acl_was)}"
+        yield f"+ {acl_text(version.acl)}"
+    elif version.what is ChangeKind.DELETED and version.was:
+        yield f"- {preview(version.was)}"
+
+
+def data_difference(was: bytes | None, now: bytes | None) -> Iterator[str]:
+    """Yield a short unified diff for multi-line text, and otherwise the old and the new value."""
+    if was == now:
+        yield "  the same data again"
+    elif was and now and b"\n" in was + now and len(was) + len(now) < _DIFF_BYTES_MAX and is_text(was) and is_text(now):
+        lines = list(difflib.unified_diff(was.decode().splitlines(), now.decode().splitlines(), lineterm="", n=1))[2:]
+        if not lines:
+            yield "  only line ends differ"
+        yield from (line.replace("\r", "\\r") for line in lines[:_DIFF_LINES_MAX])
+        if len(lines) > _DIFF_LINES_MAX:
+            yield f"  and {len(lines) - _DIFF_LINES_MAX} lines more"
+    elif (was and not is_text(was)) or (now and not is_text(now)):
+        yield f"- {len(was or b'')} bytes  {preview(was, 40)}"
+        yield f"+ {len(now or b'')} bytes  {preview(now, 40)}"
+    else:
+        yield f"- {preview(was)}"
+        yield f"+ {preview(now)}"
+
+
+def acl_text(acl: tuple[Acl, ...]) -> str:
+    """Format an ACL on one line."""
+    return escape_line(", ".join(f"{entry.scheme}:{entry.id}:{_perms(entry.perms)}" for entry in acl))
+
+
+def acl_value(acl: tuple[Acl, ...]) -> list[dict[str, str]]:
+    """Convert an ACL to a JSON value."""
+    return [{"scheme": entry.scheme, "id": entry.id, "perms": _perms(entry.perms)} for entry in acl]
+
+
+def _perms(perms: int) -> str:
+    return "".join(letter for letter, bit in zip("cdrwa", (4, 8, 1, 2, 16), strict=True) if perms & bit)
+
+
+def _time(time_ms: int | None) -> str:
+    return "-" if time_ms is None else time_text(time_ms)
+
+
+def _who(version: ZnodeVersion, origin: Origin | None) -> str:
+    if version.what is ChangeKind.FOUND:
+        return "before history begins"
+    if not version.session_id:
+        return "the server itself"
+    return f"session {hex_text(version.session_id)} {origin_text(origin)}"
+
+
+def _servers(source: Source, zxid: int) -> dict[int, int]:
+    """Map each member's low id byte to its full id. A session id contains only that byte of its server's id."""
+    record = source.view(zxid).get(CONFIG)
+    try:
+        members = parse((record and data_of(record)) or b"").members
+    except ConfigError:  # A standalone server has no members.
+        return {}
+    return {member.server_id & 0xFF: member.server_id for member in members}
+
+
+def _life_text(life: SessionLifetime, servers: Mapping[int, int]) -> str:
+    last_byte = life.session_id >> 56 & 0xFF
+    server = servers.get(last_byte, last_byte)  # 0 for a standalone server
+    words = [f"session {hex_text(life.session_id)}{f' of server {server}' if server else ''}:"]
+    words.append(
+        f"opened at {zxids.text(life.opened_zxid)}, {_time(life.opened_ms)};"
+        if life.opened_zxid
+        else "opened before the log begins;"
+    )
+    if life.closed_zxid:
+        words.append(f"ended at {zxids.text(life.closed_zxid)}, {_time(life.closed_ms)};")
+        if life.opened_ms is not None and life.closed_ms is not None:
+            words.append(f"it lived for {duration_text(life.closed_ms - life.opened_ms)};")
+    else:
+        words.append("it is still open;" if life.is_alive else "its end is not in the log;")
+    words.append("timeout not known" if life.timeout_ms is None else f"timeout {life.timeout_ms / 1000:g} s")
+    return " ".join(words)
+
+
+def _life_value(life: SessionLifetime) -> dict[str, Any]:
+    return {
+        **life._asdict(),
+        "session_id": hex_text(life.session_id),
+        "opened_zxid": zxids.text(life.opened_zxid) if life.opened_zxid else None,
+        "closed_zxid": zxids.text(life.closed_zxid) if life.closed_zxid else None,
+    }
+
+
+def _value(version: ZnodeVersion) -> dict[str, Any]:
+    value: dict[str, Any] = {
+        "zxid": zxids.text(version.zxid),
+        "time_ms": version.time_ms,
+        "session": hex_text(version.session_id),
+        "what": version.what.value,
+        "czxid": zxids.text(version.czxid),
+        "version": version.version,
+        "ephemeral_owner": hex_text(version.owner) if version.owner else None,
+        "part": version.part or None,
+        "parts": version.parts or None,
+        "ends_session": version.ends_session,
+    }
+    if version.child:
+        return {**value, "child": path_text(version.child)}
+    was = {name.replace("data", "was"): data for name, data in data_value(version.was).items()}
+    return {
+        **value, **data_value(version.data), **was, "acl": acl_value(version.acl), "acl_was": acl_value(version.acl_was)
+    }  # fmt: skip

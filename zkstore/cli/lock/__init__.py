@@ -1,0 +1,1 @@
+"""`zkstore lock`: runs a command while it holds a lock."""

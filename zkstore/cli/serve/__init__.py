@@ -1,0 +1,1 @@
+"""`zkstore serve`: runs a server, or a whole ensemble on this machine."""

@@ -1,0 +1,76 @@
+"""The shell's access to history: `get`, `stat` and `ls` with --at, and `watch` with --from."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from zkstore.cli.shell.shell import Shell
+from zkstore.cli.shell.syntax import CommandLine, UsageError
+from zkstore.errors import HistoryError, NoNodeError, RequestError
+from zkstore.model.stat import Stat
+
+if TYPE_CHECKING:
+    from zkstore.cli.shell.live_shell import LiveShell
+
+AT = "--at"
+FROM = "--from"
+
+
+async def _zxid(shell: Shell, text: str, path: str) -> int:
+    try:
+        return await shell.client.history.resolve(text)
+    except RequestError as error:  # This request has no path, so report the command's path.
+        raise type(error)(path) from error
+
+
+async def _absent_error(shell: Shell, path: str, zxid: int) -> HistoryError | NoNodeError:
+    """Return the error for a znode that did not exist at `zxid`, or that is hidden from this client."""
+    if (await shell.client.history.facts()).sees_all:
+        return NoNodeError(path)
+    return HistoryError(
+        f"Node does not exist: {path} as of {zxid:#x}. What was deleted or made anew since is shown to the user super"
+        " only; see `zkstore manual security`"
+    )
+
+
+def _refuse(line: CommandLine, *flags: str) -> None:
+    for flag in flags:
+        if flag in line.flags:
+            raise UsageError(f"{flag} cannot be combined with {AT}")
+
+
+async def get(shell: Shell, line: CommandLine, path: str) -> tuple[bytes | None, Stat]:
+    """Return the data and Stat at the point given by `--at`."""
+    _refuse(line, "-w")
+    zxid = await _zxid(shell, line.values[AT], path)
+    try:
+        return await shell.client.history.get_at(path, zxid)
+    except NoNodeError:
+        raise await _absent_error(shell, path, zxid) from None
+
+
+async def stat(shell: Shell, line: CommandLine, path: str) -> Stat | None:
+    """Return the Stat at the point given by `--at`."""
+    return (await get(shell, line, path))[1]
+
+
+async def children(shell: Shell, line: CommandLine, path: str) -> tuple[list[str], Stat]:
+    """Return the children and Stat at the point given by `--at`."""
+    _refuse(line, "-w", "-R")
+    zxid = await _zxid(shell, line.values[AT], path)
+    try:
+        return await shell.client.history.children_at(path, zxid)
+    except NoNodeError:
+        raise await _absent_error(shell, path, zxid) from None
+
+
+async def watch(shell: LiveShell, line: CommandLine, path: str) -> None:
+    """Print the events since `--from`, then live events until interrupted."""
+    if "-R" not in line.flags:
+        raise UsageError(f"{FROM} always covers the whole subtree; add -R")
+    after_zxid = await _zxid(shell, line.values[FROM], path)
+    if not (await shell.client.history.facts()).sees_all:
+        shell.print_error("only the user super sees events of znodes that no longer exist (`zkstore manual security`)")
+    from zkstore.client.resumable_watch import ResumableWatch  # Imports trio, which most commands avoid.
+
+    await ResumableWatch(shell.client, path, after_zxid, shell.print_event).run()

@@ -1,0 +1,184 @@
+"""The shell's command loop under trio. It runs one command, a script from stdin, or an interactive prompt."""
+
+from __future__ import annotations
+
+import io
+import signal
+import sys
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import aclosing
+from typing import IO, Final
+
+import trio
+
+from zkstore.cli.common import terminal
+from zkstore.cli.shell import formatting
+from zkstore.cli.shell.commands import execute, is_offline, resolve_redo
+from zkstore.cli.shell.live_shell import LiveShell
+from zkstore.cli.shell.shell import INTERRUPTED, Settings
+from zkstore.cli.shell.syntax import is_comment, quote_left_open, split
+from zkstore.errors import AuthFailedError, ClientError, ConfigError, ConnectionLossError
+from zkstore.net import decoding
+
+_NO_TIMEOUT_COMMANDS: Final = frozenset({"close", "watch"})
+"""Commands that are not cancelled when the servers stay unreachable: they need no reply, or wait indefinitely."""
+
+
+def run(settings: Settings, command: list[str]) -> int:
+    """Run `command`, or the commands on stdin if it is empty, and return the exit status."""
+    # The client warns about a blocked event loop. Here the cause can only be Ctrl-Z or a pager that is not reading.
+    with terminal.quiet_client_log():
+        return trio.run(_in_nursery, settings, command)
+
+
+async def _in_nursery(settings: Settings, command: list[str]) -> int:
+    at_terminal = not command and sys.stdin.isatty()
+    async with trio.open_nursery() as nursery:
+        shell = LiveShell(settings, nursery, prints_states=not command)
+        try:
+            status = await _dispatch(shell, command, at_terminal)
+        finally:
+            if not at_terminal:  # Scripts parse the last lines of output, so closing must not print events.
+                shell.print_waiting_events()
+                shell.prints_states = shell.prints_watches = False
+            with trio.CancelScope(shield=True):
+                await shell.close()
+        shell.print_waiting_events()
+        nursery.cancel_scope.cancel()
+    return status
+
+
+async def _dispatch(shell: LiveShell, command: list[str], at_terminal: bool) -> int:
+    if command:
+        if is_offline(command):
+            return await execute(shell, command)
+        return await _open(shell) or await _interruptible(shell, command)
+    if at_terminal:
+        from zkstore.cli.shell.prompt import read_lines  # prompt_toolkit is slow to import.
+
+        print(f"Connecting to {shell.servers}", flush=True)
+        await _open(shell)  # If this fails, the user can still try `connect`.
+        await _loop(shell, read_lines(shell), is_script=False)
+        return 0  # The user has already seen any errors.
+    try:
+        return await _open(shell) or await _loop(shell, read_commands(sys.stdin), is_script=True)
+    except UnicodeDecodeError as error:
+        terminal.print_error(
+            f"zkstore shell: the input begins as {error.encoding} but then changes its encoding; the rest was not run"
+        )
+        return 1
+
+
+async def _open(shell: LiveShell) -> int:
+    try:
+        await shell.open(shell.servers)
+    except ConfigError as error:
+        terminal.print_error(f"zkstore shell: {error}")
+        return 2
+    except (ConnectionLossError, AuthFailedError, ClientError) as error:
+        terminal.print_error(f"zkstore shell: {error}")
+        return 1
+    return 0
+
+
+async def _loop(shell: LiveShell, lines: AsyncGenerator[str, None], *, is_script: bool) -> int:
+    """Run each line as a command. Return 0 only if all succeeded. Ctrl-C aborts a whole script."""
+    status = 0
+    async with aclosing(lines):
+        async for line in lines:
+            words = split(line)
+            if not words:
+                continue
+            if quote := quote_left_open(line):
+                begin = " ".join(words[:2])
+                shell.print_error(f"{begin}: the quote {quote} is never closed; the rest of the input was not run")
+                status = 1
+                continue
+            shell.history.append(line.strip())
+            status = max(status, await _interruptible(shell, words))
+            if status == INTERRUPTED and is_script:
+                return status
+            if shell.quitting:
+                break
+    return min(status, 1)
+
+
+async def _interruptible(shell: LiveShell, words: list[str]) -> int:
+    """Run one command so that Ctrl-C cancels only that command. For `watch`, Ctrl-C is the normal way to finish.
+
+    The command is also cancelled if no server responds for a whole session timeout, so that a script cannot hang.
+    """
+    command = resolve_redo(shell, words)
+    status = 0 if command[0] == "watch" else INTERRUPTED
+    with trio.open_signal_receiver(signal.SIGINT) as interrupts, trio.CancelScope() as scope:
+        async with trio.open_nursery() as nursery:
+
+            async def cancel_on_interrupt() -> None:
+                async for _ in interrupts:
+                    scope.cancel()
+
+            async def cancel_when_given_up() -> None:
+                nonlocal status
+                await shell.wait_given_up()
+                why = f"no server of {shell.servers} answers any more ({shell.client.failure})"
+                shell.print_error(formatting.error_line(ConnectionLossError(why)))
+                status = 1
+                scope.cancel()
+
+            nursery.start_soon(cancel_on_interrupt)
+            if not (is_offline(command) or command[0] in _NO_TIMEOUT_COMMANDS):
+                nursery.start_soon(cancel_when_given_up)
+            status = await execute(shell, words)
+            nursery.cancel_scope.cancel()
+    return status
+
+
+# --- reading commands from a pipe or a file, in any encoding and with any line endings ----------------
+
+
+class LineJoiner:
+    """Joins lines, given with their line endings, into commands. A command continues while a quote is open."""
+
+    def __init__(self) -> None:
+        self._parts: list[str] = []
+        self._quote = ""
+        self._ends: set[str] = set()
+
+    def add(self, line: str) -> Iterator[str]:
+        """Add a line, and yield the command that it completes, if any."""
+        self._quote = self._quote_after(line)
+        self._parts.append(line)
+        if end := line[len(line.rstrip("\r\n")) :]:
+            self._ends.add(end)
+        if not self._quote:
+            yield from self.flush()
+
+    def _quote_after(self, line: str) -> str:
+        return "" if not self._quote and is_comment(line) else quote_left_open(line, self._quote)
+
+    def flush(self) -> Iterator[str]:
+        """Yield the buffered command, if any. At the end of the input, it may have an unclosed quote."""
+        if self._parts:
+            text, self._parts, self._quote = "".join(self._parts), [], ""
+            # If all line endings are the same, they are the file's convention and not part of a value.
+            yield text.replace(next(iter(self._ends)), "\n") if len(self._ends) == 1 else text
+
+
+async def read_commands(stream: IO[str]) -> AsyncGenerator[str, None]:
+    """Yield each command as soon as it is complete. Raises UnicodeError if the input changes its encoding."""
+    if isinstance(stream, io.TextIOWrapper):  # An embedding program may have replaced stdin.
+        await trio.to_thread.run_sync(_detect_encoding, stream, abandon_on_cancel=True)
+    joiner = LineJoiner()
+    while line := await trio.to_thread.run_sync(stream.readline, abandon_on_cancel=True):
+        for command in joiner.add(line):
+            yield command
+    for command in joiner.flush():
+        yield command
+
+
+def _detect_encoding(stream: io.TextIOWrapper) -> None:
+    """Set the stream's encoding from its first bytes. In UTF-8, invalid bytes are preserved as surrogates."""
+    begin = stream.buffer.peek() if isinstance(stream.buffer, io.BufferedReader) else b""
+    encoding = decoding.encoding_of(begin)
+    errors = "surrogateescape" if encoding == decoding.UTF_8 else "strict"
+    stream.reconfigure(encoding=encoding, errors=errors, newline="")

@@ -1,0 +1,1 @@
+"""`zkstore status`: queries the servers of an ensemble, and shows them side by side."""

@@ -1,0 +1,298 @@
+"""`zkstore status`: shows an ensemble's servers in a table, and checks that they have one leader and equal trees."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import asdict
+from typing import Final
+from urllib.parse import urlsplit
+
+import trio
+
+from zkstore import quick
+from zkstore.cli.common import local_servers, parsing, terminal, tls_flags
+from zkstore.cli.common.local_servers import RunningServer
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.screen import duration_text, size_text
+from zkstore.cli.common.tls_flags import tls_context
+from zkstore.cli.status.ensemble_survey import Survey, SurveyedServer, survey
+from zkstore.client import connect_string
+from zkstore.client.connect_string import Address
+from zkstore.errors import ConfigError
+from zkstore.model import zxid as zxids
+from zkstore.net import local_sockets
+from zkstore.wire.versions import Versions
+
+_EPILOG: Final = """\
+Without addresses, it shows your zkstore servers on this machine, one table for each ensemble or standalone server.
+It also asks localhost:2181 if another program listens there, or if it finds no server.
+
+columns:
+  LAG      how many txns the server is behind the leader
+  DIGEST   whether its tree equals the leader's, at the last zxid for which both have a digest
+  HISTORY  how far back its history reaches, and how much of its disk budget that takes
+
+A dash means that the server did not report the value. A remote server reports everything only if its
+4lw.commands.whitelist has mntr, hash and dirs.
+
+exit codes:
+  0  one server leads, and all serve and agree with it (observers may be named without their leader)
+  1  something is wrong; the lines below the table say what
+  2  wrong usage
+
+examples:
+  zkstore status
+  zkstore status zk1:2181,zk2:2181,zk3:2181
+"""
+
+_DEFAULT_ADDRESS: Final = Address("localhost", 2181)
+_HEADINGS: Final = ("SERVER", "MODE", "EPOCH", "ZXID", "LAG", "DIGEST", "SESSIONS", "CLIENTS", "DISK", "HISTORY")
+_AGREEMENT: Final = {None: "-", True: "agrees", False: "DIFFERS"}
+_LEFT_ALIGNED: Final = frozenset({0, 1, 5, 9})
+
+
+def main(arguments: list[str]) -> int:
+    options = _parser().parse(arguments)
+    try:
+        named = (
+            connect_string.parse(",".join(each.strip(",") for each in options.servers)).addresses
+            if options.servers
+            else ()
+        )
+        tls = tls_context(options)
+    except ConfigError as error:
+        terminal.print_error(f"zkstore status: {error}")
+        return 2
+    here = local_servers.running() if not named or any(map(_is_local, named)) else []
+    groups = (
+        [{address: _server_at(address, here) for address in named}] if named else _local_groups(here, tls is not None)
+    )
+    surveys = []
+    for group in groups or [{_DEFAULT_ADDRESS: None}]:
+        http_ports = {address: port for address, server in group.items() if server and (port := _http_port(server))}
+        found = trio.run(survey, list(group), tls, options.timeout_ms / 1000, http_ports, not named)
+        for surveyed, server in zip(found.servers, group.values(), strict=False):
+            surveyed.data_dir = server and str(server.data_dir)
+        surveys.append(found)
+    if options.json:
+        terminal.print_text(as_json(*surveys), is_json=True)
+    else:
+        terminal.print_text("\n\n".join(as_text(found) if named else _as_text_of_local(found) for found in surveys))
+    if not named and not groups and any(server.trouble for server in surveys[0].servers):
+        why = "no server was found on this machine"
+        if not local_sockets.is_visible():
+            why = f"this system does not show which servers run, and none answers at port {_DEFAULT_ADDRESS.port}"
+        terminal.print_error(
+            f"zkstore status: {why}. Start one with `zkstore serve`, or name the servers:"
+            " `zkstore status HOST:PORT,...`"
+        )
+    return 1 if any(found.findings for found in surveys) else 0
+
+
+def _is_local(address: Address) -> bool:
+    return address.host == "localhost" or local_sockets.is_loopback(address.host)
+
+
+def _server_at(address: Address, here: Iterable[RunningServer]) -> RunningServer | None:
+    names = ("127.0.0.1", "::1") if address.host == "localhost" else (address.host,)
+    meant = {(host, address.port) for host in (*names, "0.0.0.0", "::")} if _is_local(address) else set()
+    serving = [server for server in here if address.port in server.addresses.client_ports]
+    return next((server for server in serving if meant & server.listeners), None)
+
+
+def _local_groups(here: Sequence[RunningServer], is_secure: bool) -> list[dict[Address, RunningServer | None]]:
+    """Group this machine's servers by ensemble, sorted by port."""
+    groups: list[dict[Address, RunningServer | None]] = []
+    for servers in local_servers.by_ensemble(here):
+        at = {Address(*address): each for each in servers if (address := each.client_address(is_secure=is_secure))}
+        if at:
+            groups.append({address: at[address] for address in sorted(at)})
+    usual = {each.host for each in local_sockets.tcp_sockets(_DEFAULT_ADDRESS.port) if each.is_listening}
+    if usual & {"0.0.0.0", "::", "127.0.0.1", "::1"} and _server_at(_DEFAULT_ADDRESS, here) is None:
+        groups.append({_DEFAULT_ADDRESS: None})  # Apache ZooKeeper, an older release, or another user's server
+    return sorted(groups, key=lambda group: min(address.port for address in group))
+
+
+def _http_port(server: RunningServer) -> Address | None:
+    link = urlsplit(server.link)
+    address = Address(link.hostname or "", link.port or 0)
+    return address if link.scheme == "http" and any(port == address.port for _, port in server.listeners) else None
+
+
+def _as_text_of_local(surveyed: Survey) -> str:
+    """Format a survey of discovered servers, adding their data directories and a note on missing voters."""
+    lines = [as_text(surveyed)]
+    if directories := [server.data_dir for server in surveyed.servers if server.data_dir]:
+        lines.append(f"data: {', '.join(directories)}")
+    voters = max((server.voters or 0 for server in surveyed.servers), default=0)
+    shown = sum(server.mode != "observer" for server in surveyed.servers)
+    if 0 < shown < voters:
+        lines.append(
+            f"only {shown} of the ensemble's {voters} voters {'was' if shown == 1 else 'were'} found on this machine;"
+            " to check all, name them: zkstore status HOST:PORT,..."
+        )
+    return "\n".join(lines)
+
+
+def as_text(surveyed: Survey) -> str:
+    """Format a survey as a table, followed by the findings, the versions and the state of the C extension."""
+    rows = [_HEADINGS, *map(_row, surveyed.servers)]
+    widths = [max(len(row[column]) for row in rows if len(row) > 2) for column in range(len(_HEADINGS))]
+    widths[0] = max(len(row[0]) for row in rows)
+    return "\n".join(
+        [
+            *(_line(row, widths) for row in rows),
+            "",
+            *(surveyed.findings or [_healthy_summary(surveyed.servers)]),
+            *_versions(surveyed),
+            *_extension(surveyed.servers),
+        ]
+    )
+
+
+def _row(server: SurveyedServer) -> tuple[str, ...]:
+    if server.trouble is not None:
+        return server.address, server.trouble
+    return (
+        server.address,
+        server.mode or "-",
+        _text(server.epoch),
+        "-" if server.zxid is None else zxids.text(server.zxid),
+        _text(server.lag),
+        _AGREEMENT[server.agrees],
+        _text(server.sessions),
+        _text(None if server.connections is None else server.connections - 1),  # not counting this command's own
+        "-" if server.disk_bytes is None else size_text(server.disk_bytes),
+        _history(server),
+    )
+
+
+def _history(server: SurveyedServer) -> str:
+    """Format how far back a server's history reaches, and how much of its budget it uses."""
+    if server.history_bytes is None or server.history_bytes_max is None:
+        return "-"
+    size = f"{size_text(server.history_bytes)} of {size_text(server.history_bytes_max)}"
+    return size if server.history_s is None else f"{duration_text(server.history_s * 1000)} in {size}"
+
+
+def _line(row: Sequence[str], widths: Iterable[int]) -> str:
+    cells = [
+        cell.ljust(width) if column in _LEFT_ALIGNED else cell.rjust(width)
+        for column, (cell, width) in enumerate(zip(row, widths, strict=False))
+    ]
+    return "  ".join(cells).rstrip()
+
+
+def _text(number: int | None) -> str:
+    return "-" if number is None else str(number)
+
+
+def _healthy_summary(servers: Sequence[SurveyedServer]) -> str:
+    leader = next((server for server in servers if server.mode == "leader"), None)
+    if leader is None and servers[0].mode != "standalone":
+        return f"a server that is not shown leads in epoch {servers[0].epoch}"
+    if leader is None:
+        return f"{servers[0].address} runs standalone"
+    learners = len(servers) - 1
+    compared = sum(server.agrees is True for server in servers if server is not leader)
+    agreement = f"{compared} of {learners} others compared, and they agree"
+    if learners and not compared:
+        agreement = "no other tree could be compared with its own"
+    return f"{leader.address} leads in epoch {leader.epoch}; {agreement}"
+
+
+def _versions(surveyed: Survey) -> Iterator[str]:
+    """Yield lines on the releases in use, and on whether servers can go back to release 0.1.0."""
+    releases = {server.release for server in surveyed.servers if server.release}
+    if len(releases) == 1:
+        yield f"release: {releases.pop()}"
+    elif releases:
+        yield "releases: " + ", ".join(f"{each.address} {each.release}" for each in surveyed.servers if each.release)
+    version, can_go_back = _ensemble_version(surveyed)
+    if version is None:
+        return
+    ranges = {
+        each.address: Versions(each.version_least, each.version_most)
+        for each in surveyed.servers
+        if each.version_least is not None and each.version_most is not None
+    }
+    if len(ranges) == len(surveyed.servers) > 1 == len(set(ranges.values())):
+        spoken = f"all speak {next(iter(ranges.values()))}"
+    else:
+        spoken = "; ".join(f"{address} speaks {range_}" for address, range_ in ranges.items() if range_.most != version)
+    holding = [each.address for each in surveyed.servers if each.version_held]
+    held = f", and {', '.join(holding)} keeps it there (zkstore.upgradeHold)" if holding else ""
+    if any(each.downgrade_ordered for each in surveyed.servers):
+        held = ", and is kept there until `zkstore downgrade --cancel`" if can_go_back else ", and is to be lowered"
+    safe = (
+        "servers can go back to release 0.1.0"
+        if can_go_back
+        else "run `zkstore downgrade` before going back to release 0.1.0"
+    )
+    yield f"the ensemble's version is {version}{held}: {safe}{f'; {spoken}' if spoken else ''}"
+
+
+def _extension(servers: Sequence[SurveyedServer]) -> Iterator[str]:
+    """Yield lines on which servers use the C extension, and why others do not. Older releases do not report it."""
+    for state, meaning in quick.STATE_DESCRIPTIONS.items():
+        addresses = [server.address for server in servers if server.extension is state]
+        if len(addresses) == 1:
+            yield f"{addresses[0]} runs {meaning}"
+        elif addresses:
+            yield f"{'all' if len(addresses) == len(servers) else ', '.join(addresses)} run {meaning}"
+
+
+def _ensemble_version(surveyed: Survey) -> tuple[int | None, bool | None]:
+    """Return the highest reported ensemble version, since a server may lag, and whether all servers can go back.
+
+    Both are None if no server reports a version.
+    """
+    reporting = [server for server in surveyed.servers if server.ensemble_version is not None]
+    version = max((server.ensemble_version or 0 for server in reporting), default=None)
+    return version, all(server.can_go_back for server in reporting) if reporting else None
+
+
+def as_json(*groups: Survey) -> str:
+    """Format surveys as one JSON object with `servers`, `findings` and ensemble-wide fields. Zxids are hex strings.
+
+    The field `groups` lists the addresses of each ensemble or standalone server.
+    """
+    surveyed = Survey(
+        [each for one in groups for each in one.servers], [each for one in groups for each in one.findings]
+    )
+    servers = []
+    for server in surveyed.servers:
+        fields = asdict(server)
+        del fields["digests"]
+        for name in ("zxid", "history_zxid"):
+            fields[name] = None if fields[name] is None else zxids.text(fields[name])
+        servers.append(fields)
+    version, can_go_back = _ensemble_version(surveyed)
+    addresses = [[server.address for server in group.servers] for group in groups]
+    about_all = {"ensemble_version": version, "can_go_back": can_go_back, "groups": addresses}
+    return json.dumps({"servers": servers, "findings": surveyed.findings, **about_all}, indent=2)
+
+
+def _parser() -> Parser:
+    parser = Parser(
+        "status",
+        "Show which server leads, which ones lag, and whether their trees agree.",
+        epilog=_EPILOG,
+    )
+    parser.add_argument(
+        "servers",
+        nargs="*",
+        metavar="HOST:PORT,...",
+        help="the servers' client addresses, separated by commas or spaces (default: the servers of this machine)",
+    )
+    parser.add_json()
+    parser.add_argument(
+        "--timeout-ms",
+        metavar="MS",
+        type=parsing.positive,
+        default=3_000,
+        help="how long to wait for each server (default: 3000)",
+    )
+    tls_flags.add_arguments(parser)
+    return parser

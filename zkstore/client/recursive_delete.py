@@ -1,0 +1,82 @@
+"""Deletes a subtree while other clients may be creating and deleting znodes in it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from zkstore.client.chroot import Chroot
+from zkstore.client.reply_errors import error_for
+from zkstore.client.session.frames import PlannedRequest, RequestSender
+from zkstore.client.transaction import in_batches
+from zkstore.errors import BadArgumentsError, NoAuthError, NoNodeError, NotEmptyError, ZkStoreError
+from zkstore.model.paths import ROOT, is_reserved
+from zkstore.wire.opcodes import Opcode
+from zkstore.wire.records import DeleteRequest, PathWatchRequest
+from zkstore.wire.responses import ChildrenResponse
+
+_IN_FLIGHT_MAX: Final = 500
+"""The most requests in flight at once. The session's other calls have to wait behind them."""
+_ROUNDS_MAX: Final = 50
+
+
+class SubtreeDeletion:
+    """One call of `delete(recursive=True)`. Internally it uses server paths, which include the chroot."""
+
+    def __init__(self, carrier: RequestSender, chroot: Chroot, path: str) -> None:
+        self._carrier = carrier
+        self._chroot = chroot
+        self._top = chroot.to_server(path)
+        self._unreadable: set[bytes] = set()
+        if self._top == ROOT or is_reserved(self._top):
+            raise BadArgumentsError(path, reason="it belongs to the server, and cannot be deleted with all below it")
+
+    async def run(self, version: int) -> None:
+        """Delete the subtree if its top znode has `version`. A descendant that has already gone is not an error."""
+        # Try the top znode first: the server checks the permission and the version before it checks for children.
+        code = (await self._carrier.request(Opcode.DELETE, DeleteRequest(self._top, version).encode())).code
+        if code == 0:
+            return
+        if code != NotEmptyError.code:
+            raise self._error(code, self._top, Opcode.DELETE)
+        for _ in range(_ROUNDS_MAX):
+            if await self._delete_all(reversed(await self._list_all()), version):
+                return
+        raise NotEmptyError(self._chroot.to_user(self._top), reason="other clients keep creating znodes below it")
+
+    async def _list_all(self) -> list[bytes]:
+        """Return all paths of the subtree, parents before their children."""
+        paths, listed = [self._top], 0
+        while listed < len(paths):
+            batch = next(_in_parts(paths[listed : listed + _IN_FLIGHT_MAX]))
+            listed += len(batch)
+            requests = [PlannedRequest(Opcode.GET_CHILDREN, PathWatchRequest(path, False).encode()) for path in batch]
+            for path, reply in zip(batch, await self._carrier.request_all(requests), strict=True):
+                if reply.code == 0:
+                    paths += (path + b"/" + name for name in ChildrenResponse.decode(reply.body).children)
+                elif reply.code == NoAuthError.code:  # It can still be deleted if it has no children.
+                    self._unreadable.add(path)
+                elif reply.code != NoNodeError.code:
+                    raise self._error(reply.code, path, Opcode.GET_CHILDREN)
+        return paths
+
+    async def _delete_all(self, paths: Iterable[bytes], version: int) -> bool:
+        """Delete `paths`, and return whether the top znode is gone. It stays if another client has added a znode."""
+        code = 0
+        for batch in _in_parts(paths):
+            bodies = [DeleteRequest(path, version if path == self._top else -1).encode() for path in batch]
+            replies = await self._carrier.request_all([PlannedRequest(Opcode.DELETE, body) for body in bodies])
+            for path, reply in zip(batch, replies, strict=True):
+                code = reply.code
+                if code == NotEmptyError.code and path in self._unreadable:
+                    raise self._error(NoAuthError.code, path, Opcode.GET_CHILDREN)
+                if code not in (0, NoNodeError.code, NotEmptyError.code):
+                    raise self._error(code, path, Opcode.DELETE)
+        return code != NotEmptyError.code
+
+    def _error(self, code: int, path: bytes, opcode: int) -> ZkStoreError:
+        return error_for(code, self._chroot.to_user(path), opcode, self._chroot.prefix)
+
+
+def _in_parts(paths: Iterable[bytes]) -> Iterator[list[bytes]]:
+    return in_batches(paths, len, _IN_FLIGHT_MAX)

@@ -1,0 +1,629 @@
+"""The client port: a single reactor that serves all of a server's clients.
+
+One trio task owns an epoll descriptor and awaits it as a whole. It then loops over the ready sockets: it receives,
+passes the bytes to each client's connection, and sends the replies. This is several times faster than a trio task per
+connection.
+
+Returning to trio costs more than a request does, so a busy port stays in its own loop. It waits in epoll for a
+millisecond (a few while the disk is writing), and yields to other trio tasks every few milliseconds.
+
+Ready connections are served in batches: receive from all, process all, then send to all. Each of these phases runs more
+code than the CPU's innermost caches hold, so batching is faster than serving one client at a time.
+
+The order within a turn (one iteration of the loop) matters. All input comes first, so that its writes share one group
+commit. Disk completions come next, through another descriptor in the same epoll set. `after_input` and the resulting
+replies come last.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import socket
+import struct
+import time
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
+from itertools import accumulate
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from zkstore import failpoints, limits, quick, system
+from zkstore.errors import ProtocolError
+from zkstore.model.acl import Identity
+from zkstore.model.integers import hex_text
+from zkstore.net import tcp_state
+from zkstore.net.acceptor import Acceptor
+from zkstore.net.clients.admission import Admission
+from zkstore.net.clients.client_socket import ClientSocket, PortSettings
+from zkstore.net.clients.client_tls import ClientTls
+from zkstore.net.clients.traffic import Traffic
+from zkstore.net.listeners import Encryption, Listener
+from zkstore.net.log_throttle import LogThrottle
+from zkstore.net.tls.channel import TLS_FIRST_BYTE
+from zkstore.replica.clients.authentication import add_identities, authenticate_certificate
+from zkstore.replica.clients.requests import SOFT_UNSENT_BYTES
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.replica import Replica
+from zkstore.replica.waiting import ConnectionState
+
+if TYPE_CHECKING:
+    from zkstore.net.tls.certificates import Certificates
+
+logger = logging.getLogger(__name__)
+
+_EVENTS_PER_TURN: Final = 1024
+_BATCH_MAX: Final = 32  # connections per batch
+_BATCH_MIN: Final = 4
+_JOINED_BYTES_MAX: Final = 256 << 10
+_FRAMES_AT_ONCE: Final = 1024  # the most buffers that one sendmsg call accepts
+_TURN_BEFORE_TRIO_S: Final = 0.004  # the longest that other trio tasks wait while the port is busy
+_BUSY_POLL_S: Final = 0.00006
+_SLEEPS_MAX: Final = 255  # the most blocking waits between two attempts at busy polling
+_DRAIN_MS: Final = 2_000  # how long a client may take to read the last replies of an ended connection
+_SWEEP_MS: Final = 500
+_LAST_RECEIVES_MAX: Final = 64  # enough to empty a socket's buffer; a client that sends even more is reset
+_RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
+
+# Looking up an enum member is slow, and the loop needs these several times per request.
+_SERVING: Final = ConnectionState.SERVING
+_ENDED: Final = ConnectionState.ENDED
+_IN: Final = system.READABLE
+_OUT: Final = system.WRITABLE
+
+quick.bind(ClientSocket=ClientSocket, RECEIVE_BYTES=limits.RECEIVE_BYTES)
+
+
+class ClientPort:
+    """Serves the clients that connect to `listeners`, until it is cancelled or stopped.
+
+    Args:
+        clock: updates the replica's time. It is called once per turn.
+        after_input: called once per turn, after all input has been processed.
+        before_wait: called when there is no more input. It returns the seconds to wait, or 0 to poll again immediately.
+        The result is reused while only reads arrive, which saves a call and a poll per synchronous read.
+        certificates: the server's TLS certificates.
+    """
+
+    def __init__(
+        self,
+        replica: Replica,
+        listeners: Sequence[Listener],
+        settings: PortSettings,
+        *,
+        clock: Callable[[], None],
+        after_input: Callable[[], None],
+        before_wait: Callable[[], float],
+        certificates: Certificates | None = None,
+    ) -> None:
+        self.clients: dict[int, ClientSocket] = {}
+        self._replica = replica
+        self._receive_all = self._receive_plain if replica.extension is None else replica.extension.receive_all
+        self._send_all = self._send_plain if replica.extension is None else replica.extension.send_all
+        self._settings = settings
+        self._clock = clock
+        self._after_input = after_input
+        self._before_wait = before_wait
+        self._certificates = certificates
+        self._epoll = system.new_poller()
+        self._acceptor = Acceptor(
+            self._epoll,
+            "the server cannot accept connections, so new clients have to wait",
+            lambda: failpoints.hit("client.accept"),
+        )
+        self._acceptor.listen_on(listeners)
+        self._sources: dict[int, Callable[[], None]] = {}
+        self._by_connection: dict[ClientConnection, ClientSocket] = {}
+        self._admission = Admission(settings, self._drop)
+        self._next_sweep_ms = 0
+        self._refusal_log = LogThrottle()
+        self._close_log = LogThrottle()
+        self.traffic = Traffic(replica)
+        self._is_sampling = False
+        self._wait_s = 0.0  # the result of `before_wait`, while it is still valid
+        self._sleeps = self._sleeps_left = 0
+
+    def add_source(self, descriptor: int, ready: Callable[[], None]) -> None:
+        """Call `ready` whenever `descriptor` is readable. The disk reports its completions this way."""
+        self._sources[descriptor] = ready
+        self._epoll.register(descriptor, _IN)
+
+    async def run(self) -> None:
+        """Serve until cancelled. Errors that clients cause are handled here, and all others propagate."""
+        while True:
+            await trio.lowlevel.wait_readable(self._epoll.fileno())
+            busy = True
+            while busy:
+                back_to_trio_s = time.monotonic() + _TURN_BEFORE_TRIO_S
+                self._is_sampling = self._is_sampling or self.traffic.is_sample_due(back_to_trio_s)
+                self._wait_s = 0.0  # Other tasks may have changed the state, so the cached wait is stale.
+                while busy and time.monotonic() < back_to_trio_s:
+                    busy = self.turn(may_wait=True)
+                await trio.lowlevel.checkpoint()
+
+    def turn(self, may_wait: bool) -> bool:
+        """Serve everything that is ready, and return whether there was any work. `may_wait` allows a short wait."""
+        wait_s = self._wait_s if may_wait else 0.0
+        self._wait_s = 0.0
+        events = self._wait_after_reads(wait_s) if wait_s else self._epoll.poll(0, _EVENTS_PER_TURN)
+        if wait_s and not events:
+            return False
+        while not events:
+            wait_s = self._before_wait()
+            # `before_wait` proposed the pending writes, and a fast disk has already synced them.
+            if self._replica.ready:
+                self.settle()
+                return True
+            if not may_wait:
+                return False
+            events = self._epoll.poll(wait_s, _EVENTS_PER_TURN)
+            if wait_s and not events:
+                return False
+        self._clock()
+        is_sampling = self._is_sampling and not self.clients.keys().isdisjoint(dict(events))
+        if is_sampling:
+            self.traffic.begin_turn(time.perf_counter())
+        reports: list[Callable[[], None]] = []
+        while len(events) > _BATCH_MIN and len(events) > (batch_size := self._batch_size()):
+            self._serve(events[:batch_size], reports)
+            del events[:batch_size]
+        self._serve(events, reports)
+        if is_sampling:
+            self._is_sampling = not self.traffic.end_turn(time.perf_counter())
+        if wait_s and not (reports or self._replica.ready or self._replica.role.unsealed_count):
+            self._wait_s = wait_s
+        for report in reports:
+            report()
+        self.settle()
+        return True
+
+    def _batch_size(self) -> int:
+        """Return the batch size. Replies are accounted for only after a batch, so all of them must fit in memory."""
+        memory = self._replica.memory
+        if memory.bytes_max is None:
+            return _BATCH_MAX
+        return max(_BATCH_MIN, min(_BATCH_MAX, (memory.bytes_max - memory.counted_bytes) // (2 * SOFT_UNSENT_BYTES)))
+
+    def _wait_after_reads(self, wait_s: float) -> list[tuple[int, int]]:
+        """Wait up to `wait_s` for events, after a turn that contained only reads.
+
+        A local client that reads in a loop sends its next request sooner than a sleeping thread can wake up, so the
+        port busy-polls briefly first. When that finds nothing, it backs off exponentially.
+        """
+        if self._sleeps_left:
+            self._sleeps_left -= 1
+        else:
+            until_s = time.perf_counter() + _BUSY_POLL_S
+            while time.perf_counter() < until_s:
+                if events := self._epoll.poll(0, _EVENTS_PER_TURN):
+                    self._sleeps = 0
+                    return events
+            self._sleeps = self._sleeps_left = min(2 * self._sleeps + 1, _SLEEPS_MAX)
+        return self._epoll.poll(wait_s, _EVENTS_PER_TURN)
+
+    def settle(self) -> None:
+        """Finish a round of input: hand the writes to the disk, and send the replies that have become ready."""
+        self._after_input()
+        while self._replica.ready:
+            failpoints.hit("client.before_answers")
+            ready = list(self._replica.ready)
+            self._replica.ready.clear()
+            self._flush_all(ready)
+
+    # --- receiving ------------------------------------------------------------------------------
+
+    def _serve(self, events: Sequence[tuple[int, int]], reports: list[Callable[[], None]]) -> None:
+        """Serve one batch: receive from all, process all, then send to all. Other sources are added to `reports`."""
+        clients = self.clients
+        plain, events = self._receive_all(events, clients, self._handle_error)
+        if plain:
+            self._replica.receive_all(plain.items())
+            if self._is_sampling:
+                self.traffic.sample([(self._by_connection[each], data) for each, data in plain.items()])
+            self._flush_all(plain)
+        if not events:
+            return
+        arrived: list[tuple[ClientSocket, bytes]] = []
+        for descriptor, event in events:
+            client = clients.get(descriptor)
+            if client is not None:
+                if event & ~_OUT and (data := self._receive(client)):
+                    arrived.append((client, data))
+                if event & _OUT:
+                    self._flush(client)
+            elif descriptor in self._sources:
+                reports.append(self._sources[descriptor])
+            elif descriptor in self._acceptor:
+                self._accept(descriptor)
+        for client, data in arrived:
+            if client.channel is None:
+                self._replica.receive(client.connection, data)
+            else:
+                self._receive_tls(client, client.channel, data)
+        if self._is_sampling and arrived:
+            self.traffic.sample(arrived)
+        for client, _ in arrived:
+            self._flush(client)
+            if client.channel is not None and client.channel.is_closed:
+                self._handle_eof(client)
+
+    def _receive_plain(
+        self,
+        events: Sequence[tuple[int, int]],
+        clients: Mapping[int, ClientSocket],
+        break_off: Callable[[ClientSocket, OSError], None],
+    ) -> tuple[dict[ClientConnection, bytes], list[tuple[int, int]]]:
+        """Receive from plaintext connections, and return the data and the events that were not handled.
+
+        An end of file is left unhandled, because the next `recv` reports it again.
+        """
+        arrived, left = {}, []
+        for descriptor, event in events:
+            client = clients.get(descriptor)
+            if client is not None and event == _IN and client.channel is None and client.draining_until_ms is None:
+                try:
+                    if data := client.socket.recv(limits.RECEIVE_BYTES):
+                        arrived[client.connection] = data
+                        continue
+                except BlockingIOError:
+                    continue
+                except OSError as error:
+                    break_off(client, error)
+                    continue
+            left.append((descriptor, event))
+        return arrived, left
+
+    def _receive(self, client: ClientSocket) -> bytes:
+        """Return the client's next bytes, or b"" if there are none or its input is being discarded."""
+        try:
+            data = client.socket.recv(limits.RECEIVE_BYTES)
+        except BlockingIOError:
+            return b""
+        except OSError as error:
+            self._handle_error(client, error)
+            return b""
+        if not data:
+            self._handle_eof(client)
+        return data if client.draining_until_ms is None else b""
+
+    def _handle_eof(self, client: ClientSocket) -> None:
+        """Handle the client's end of file. The client may be gone, or may still be waiting for its replies."""
+        if client.is_half_closed or client.draining_until_ms is not None or not _has_pending_replies(client.connection):
+            self._lose(client, None)
+        else:
+            client.is_half_closed = True
+            self._set_interest(client, 0)
+            self._flush(client)
+
+    def _receive_tls(self, client: ClientSocket, channel: ClientTls, data: bytes) -> None:
+        connection = client.connection
+        if client.may_be_plain:
+            client.may_be_plain = False
+            if data[0] != TLS_FIRST_BYTE:
+                client.channel = None
+                self._replica.receive(connection, data)
+                return
+        try:
+            requests = channel.decrypt(data)
+            if self._is_sampling:
+                self.traffic.request = requests
+            self._replica.receive(connection, requests)
+        except ProtocolError as error:
+            self.traffic.failed_handshakes += connection.state is ConnectionState.HANDSHAKE
+            connection.end(str(error))
+        connection.out_bytes += channel.queue_outgoing(connection.out)
+
+    # --- sending --------------------------------------------------------------------------------
+
+    def send_early(self) -> None:
+        """Send the replies that are ready. Input that was blocked on them is left for `settle`."""
+        ready = self._replica.ready
+        for connection in list(ready):
+            client = self._by_connection.get(connection)
+            if client is None or not connection.out or not self._send(client):
+                continue
+            if client.interest == _IN and connection.state is _SERVING and not connection.paused:
+                del ready[connection]
+
+    def _flush_all(self, connections: Iterable[ClientConnection]) -> None:
+        for left in self._send_all(connections, self._by_connection):
+            if left.socket.fileno() >= 0:
+                self._flush(left)
+
+    def _send_plain(
+        self, connections: Iterable[ClientConnection], clients: dict[ClientConnection, ClientSocket]
+    ) -> list[ClientSocket]:
+        """Send replies on the plaintext fast path, and return the connections that still need `_flush`."""
+        left = []
+        for connection in connections:
+            client = clients.get(connection)
+            if client is None:
+                continue
+            if (
+                connection.state is _SERVING
+                and client.interest == _IN
+                and client.channel is None
+                and not (connection.paused or client.sent_bytes)
+                and connection.out_bytes <= limits.RECEIVE_BYTES
+            ):
+                out = connection.out
+                if not out:
+                    continue
+                data = b"".join(out)
+                try:
+                    sent = client.socket.send(data)
+                except BlockingIOError:
+                    sent = 0
+                except OSError as error:
+                    self._handle_error(client, error)
+                    continue
+                if sent == len(data):
+                    out.clear()
+                    connection.out_bytes = 0
+                    continue
+                if sent:
+                    out[:] = [data]
+                    client.sent_bytes, connection.out_bytes = sent, len(data) - sent
+            left.append(client)
+        return left
+
+    def _flush(self, client: ClientSocket) -> None:
+        """Send the queued output, and resume any input that was blocked on it."""
+        connection = client.connection
+        while True:
+            if connection.out and not self._send(client):
+                break
+            if not connection.paused:
+                if client.interest == _IN and connection.state is _SERVING:
+                    return  # Everything is sent, and no input is waiting.
+                break
+            if self._replica.is_blocked(connection) or connection.state is not _SERVING:
+                break
+            self._replica.receive(connection, b"")
+            if not connection.out:
+                break
+        if client.socket.fileno() < 0:
+            return
+        if connection.state is _ENDED and not connection.out:
+            self._finish(client)
+            return
+        if client.is_half_closed and not _has_pending_replies(connection):
+            self._lose(client, None)
+            return
+        is_reading = not (self._replica.is_blocked(connection) or client.is_half_closed)
+        self._set_interest(client, (_IN if is_reading else 0) | (_OUT if connection.out else 0))
+
+    def _set_interest(self, client: ClientSocket, interest: int) -> None:
+        if interest != client.interest:
+            client.interest = interest
+            self._epoll.modify(client.socket.fileno(), interest)
+
+    def _send(self, client: ClientSocket) -> bool:
+        """Send as much as the socket accepts, and return whether everything was sent."""
+        connection = client.connection
+        has_progress = False
+        try:
+            while connection.out:
+                sent, is_full = _send_some(client)
+                has_progress = has_progress or sent > 0
+                if is_full:
+                    break
+        except BlockingIOError:
+            pass
+        except OSError as error:
+            self._handle_error(client, error)
+            return False
+        if not connection.out:
+            connection.out_bytes = 0
+            return True
+        if has_progress and connection.session_id:
+            self._replica.touch(connection.session_id)  # a slow reader counts as alive while it keeps reading
+        return False
+
+    # --- accepting ------------------------------------------------------------------------------
+
+    def _accept(self, descriptor: int) -> None:
+        for accepted, address, encryption in self._acceptor.accept(descriptor, self._replica.now_ms):
+            host, port = address[0].partition("%")[0], address[1]
+            refusal = self._admission.refusal(host, self._replica.now_ms)
+            refusal = refusal or self._replica.memory.refusal_reason(_fixed_bytes(encryption))
+            if refusal is not None:
+                self._replica.stats.connections_rejected += 1
+                if self._refusal_log.should_log(refusal, self._replica.now_ms):
+                    logger.warning("connection from %s:%d refused: %s", host, port, refusal)
+                with contextlib.suppress(OSError):
+                    accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+                accepted.close()
+                continue
+            self._open(accepted, host, port, encryption, _fixed_bytes(encryption))
+
+    def adopt(self, connected: socket.socket, peer: tuple[str, int], identities: Iterable[Identity]) -> None:
+        """Serve an in-process client on behalf of a caller at `peer`.
+
+        The caller has already authenticated as `identities`, so it needs no further login. Raises
+        ConnectionRefusedError if the port is closed or out of memory.
+        """
+        if self._epoll.closed:
+            connected.close()
+            raise ConnectionRefusedError("the server has stopped")
+        if (refusal := self._replica.memory.refusal_reason(limits.INNER_CONNECTION_BYTES)) is not None:
+            connected.close()
+            raise ConnectionRefusedError(refusal)
+        self._open(connected, *peer, Encryption.NONE, limits.INNER_CONNECTION_BYTES)
+        connection = self.clients[connected.fileno()].connection
+        connection.is_preauthenticated = True
+        add_identities(self._replica, connection, identities)
+
+    def _open(self, accepted: socket.socket, host: str, port: int, encryption: Encryption, fixed_bytes: int) -> None:
+        accepted.setblocking(False)
+        if accepted.family != socket.AF_UNIX:
+            with contextlib.suppress(OSError):  # macOS refuses options once the client has reset the connection.
+                accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        connection = self._replica.open_connection((host, port), fixed_bytes)
+        client = ClientSocket(accepted, connection, _IN, self._replica.now_ms)
+        if encryption is not Encryption.NONE:
+            assert self._certificates is not None, "TLS without certificates"
+            client.channel = ClientTls(
+                self._certificates.context, partial(authenticate_certificate, self._replica, connection)
+            )
+            client.may_be_plain = encryption is Encryption.EITHER
+        self.clients[accepted.fileno()] = client
+        self._by_connection[connection] = client
+        self._admission.add(client)
+        self._epoll.register(accepted.fileno(), _IN)
+
+    # --- closing --------------------------------------------------------------------------------
+
+    def _finish(self, client: ClientSocket) -> None:
+        """Shut down our side of an ended, fully flushed connection. It closes after the client has had time to read."""
+        reason = client.connection.end_reason
+        if client.draining_until_ms is not None:
+            return
+        if reason is not None:
+            self._log_end(client.connection, reason)
+        try:
+            if client.channel is not None:
+                client.socket.send(client.channel.close_notify())
+            client.socket.shutdown(socket.SHUT_WR)
+        except OSError:
+            self._drop(client, None)
+            return
+        if client.is_half_closed:
+            self._drop(client, None)
+            return
+        client.draining_until_ms = self._replica.now_ms + _DRAIN_MS
+        self._set_interest(client, _IN)
+
+    def _handle_error(self, client: ClientSocket, error: OSError) -> None:
+        self._lose(client, f"connection lost: {error.strerror or error}")
+
+    def _lose(self, client: ClientSocket, reason: str | None) -> None:
+        """Drop a connection whose client is gone, and count it as lost unless it was already ending."""
+        if client.connection.state not in (ConnectionState.CLOSING, ConnectionState.ENDED):
+            self._replica.stats.connections_lost += 1
+        self._drop(client, reason)
+
+    def _drop(self, client: ClientSocket, reason: str | None) -> None:
+        """Close the socket immediately, discarding unsent output."""
+        descriptor = client.socket.fileno()
+        if descriptor < 0:
+            return
+        connection = client.connection
+        if connection.state != ConnectionState.ENDED and reason is not None:
+            self._log_end(connection, reason)
+        self._epoll.unregister(descriptor)
+        client.socket.close()
+        del self.clients[descriptor]
+        del self._by_connection[connection]
+        self._admission.remove(client)
+        connection.on_socket_closed()
+
+    def _log_end(self, connection: ClientConnection, reason: str) -> None:
+        if not connection.session_id and not self._close_log.should_log(reason, self._replica.now_ms):
+            return  # Connections without a session that close for the same reason are logged in summary.
+        host, port = connection.peer
+        session = f" (session {hex_text(connection.session_id)})" if connection.session_id else ""
+        logger.info("connection from %s:%d%s closed: %s", host, port, session, reason)
+
+    # --- time -----------------------------------------------------------------------------------
+
+    def tick(self) -> None:
+        """Time out slow handshakes, close drained connections, and resume accepting after a pause."""
+        now_ms = self._replica.now_ms
+        if now_ms < self._next_sweep_ms:
+            return
+        self._next_sweep_ms = now_ms + _SWEEP_MS
+        for reason, count in self._refusal_log.due(now_ms):
+            logger.warning("%d more connections refused: %s", count, reason)
+        for reason, count in self._close_log.due(now_ms):
+            logger.info("%d more connections without a session closed: %s", count, reason)
+        self._acceptor.tick(now_ms)
+        deadline_ms = now_ms - self._settings.handshake_timeout_ms
+        for client in list(self.clients.values()):
+            until_ms = client.draining_until_ms
+            if until_ms is not None:
+                if now_ms >= until_ms:
+                    self._drop(client, None)
+            elif client.connection.state == ConnectionState.ENDED:
+                self._drop_if_stalled(client)
+            elif client.connection.state == ConnectionState.HANDSHAKE and client.accepted_ms <= deadline_ms:
+                self.traffic.silent += 1
+                self._drop(client, f"no ConnectRequest within {self._settings.handshake_timeout_ms} ms of connecting")
+
+    def _drop_if_stalled(self, client: ClientSocket) -> None:
+        """Drop an ended connection whose client has stopped reading its last replies."""
+        now_ms = self._replica.now_ms
+        unread_bytes = tcp_state.unacknowledged_bytes(client.socket)
+        if client.give_up_ms is None or unread_bytes != client.unread_bytes:
+            client.give_up_ms, client.unread_bytes = now_ms + _DRAIN_MS, unread_bytes
+        elif now_ms >= client.give_up_ms:
+            connection = client.connection
+            self._log_end(
+                connection,
+                connection.end_reason or f"the client has not read {connection.out_bytes} bytes of replies",
+            )
+            self._drop(client, None)
+
+    def listen_on(self, listeners: Sequence[Listener]) -> None:
+        """Replace the set of listeners. Open connections are not affected."""
+        self._acceptor.listen_on(listeners)
+
+    def stop_accepting(self) -> None:
+        """Stop accepting new clients."""
+        self._acceptor.close()
+
+    def close(self) -> None:
+        """Close all sockets without notice. Clients fail over to another server, or wait for this one."""
+        self.stop_accepting()
+        for client in list(self.clients.values()):
+            _discard_input(client.socket)
+            self._drop(client, None)
+        self._epoll.close()
+
+
+def _send_some(client: ClientSocket) -> tuple[int, bool]:
+    """Send the first queued frames. Return the bytes sent, and whether the socket is full. Raises OSError.
+
+    Large frames are neither joined nor sliced: many clients may share them, and a slow reader would cause repeated
+    copies.
+    """
+    connection, channel, before = client.connection, client.channel, client.sent_bytes
+    out = connection.out
+    if channel is not None:
+        connection.out_bytes += channel.encrypt_next(out)
+    elif not before and len(out) > 1 and connection.out_bytes <= _JOINED_BYTES_MAX:
+        out[:] = [b"".join(out)]
+    frames = out[: _FRAMES_AT_ONCE if channel is None else 1]
+    first = memoryview(frames[0])[before:]
+    sent = client.socket.send(first) if len(frames) == 1 else client.socket.sendmsg([first, *frames[1:]])
+    connection.out_bytes -= sent
+    if before + sent >= sum(map(len, frames)):
+        del out[: len(frames)]
+        client.sent_bytes = 0
+        if channel is not None:
+            channel.sent()
+        return sent, False
+    ends = [0, *accumulate(map(len, frames))]
+    count = bisect_right(ends, before + sent) - 1
+    del out[:count]
+    client.sent_bytes = before + sent - ends[count]
+    return sent, True
+
+
+def _fixed_bytes(encryption: Encryption) -> int:
+    return limits.CONNECTION_BYTES if encryption is Encryption.NONE else limits.TLS_CONNECTION_BYTES
+
+
+def _has_pending_replies(connection: ClientConnection) -> bool:
+    """Return whether the client is still owed any replies."""
+    has_requests = connection.waiting or connection.state is ConnectionState.CONNECTING
+    return bool(connection.out or (has_requests and connection.state is not _ENDED))
+
+
+def _discard_input(client: socket.socket) -> None:
+    """Read and discard pending input. Closing with unread bytes sends a reset, which can overtake the last replies."""
+    with contextlib.suppress(OSError):
+        for _ in range(_LAST_RECEIVES_MAX):
+            client.recv(limits.RECEIVE_BYTES)

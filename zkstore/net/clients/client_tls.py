@@ -1,0 +1,106 @@
+"""TLS on the client port. Encrypts a connection's output queue in place, a few frames at a time."""
+
+from __future__ import annotations
+
+import ssl
+from bisect import bisect_right
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import accumulate
+from struct import Struct
+from typing import Final
+
+from zkstore.net.tls.channel import TlsChannel
+
+_LENGTH: Final = Struct(">I")
+_ENCRYPT_BYTES_MAX: Final = 32 << 10
+_ENCRYPT_FRAMES_MAX: Final = 512
+
+_ERROR_MESSAGES: Final = {
+    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "the client shows no certificate (ssl.clientAuth=want or none lets it in)",
+    "WRONG_VERSION_NUMBER": "the client does not speak TLS; here it must (zookeeper.client.secure=true)",
+    "HTTP_REQUEST": "the client speaks HTTP",
+    "UNSUPPORTED_PROTOCOL": "the client's version of TLS is too old (ssl.enabledProtocols)",
+    "NO_SHARED_CIPHER": "the client has no cipher in common with us (ssl.ciphersuites)",
+    "TLSV1_ALERT_UNKNOWN_CA": "the client does not trust our certificate (ssl.keyStore.location)",
+    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "the client does not trust our certificate (ssl.keyStore.location)",
+    "SSLV3_ALERT_BAD_CERTIFICATE": "the client does not accept our certificate (ssl.keyStore.location)",
+}
+
+
+class ClientTls(TlsChannel):
+    """The server side of one client's TLS connection.
+
+    `on_client` is called once after the handshake with the client's DER certificate, if the client presented one. It
+    may raise ProtocolError.
+    """
+
+    _other_side = "the client"
+    _error_messages = _ERROR_MESSAGES
+
+    __slots__ = ("_is_head_encrypted", "_on_client")
+
+    def __init__(self, context: ssl.SSLContext, on_client: Callable[[bytes], None]) -> None:
+        super().__init__(context, None)
+        self._on_client = on_client
+        self._is_head_encrypted = False
+
+    def _check_certificate(self, certificate: bytes | None) -> None:
+        if certificate is not None:
+            self._on_client(certificate)
+
+    def queue_outgoing(self, out: list[bytes]) -> int:
+        """Insert pending handshake messages and alerts before the plaintext frames in `out`, and return their size."""
+        pending = self.outgoing()
+        if not pending:
+            return 0
+        if self._is_head_encrypted and out:
+            out[0] += pending
+        else:
+            out.insert(0, pending)
+            self._is_head_encrypted = True
+        return len(pending)
+
+    def _encrypt_frames(self, out: list[bytes]) -> bytes:
+        """Encrypt all of `out`, putting the last frame in a TLS record of its own.
+
+        OpenSSL reads a whole record from the socket, but clients such as kazoo consume one frame and then poll the
+        socket. Other frames of that record would stay buffered until the next reply, often the reply to a ping. While
+        one more record is waiting in the socket, such clients keep reading. A record per frame would work too, but
+        takes twice as long.
+        """
+        encrypted = b""
+        if len(out) > 1:
+            last = -1 if _is_frame(out[-1]) else -2  # A reply's header and body may be separate items.
+            encrypted += self.encrypt(b"".join(out[:last]))
+            out = out[last:]
+        return encrypted + self.encrypt(b"".join(out))
+
+    def encrypt_next(self, out: list[bytes]) -> int:
+        """Ensure that `out` starts with encrypted bytes, and return how much it grew. Call `sent` once they are sent.
+
+        Only a small amount is encrypted at a time, because OpenSSL's buffer never shrinks. Raises ssl.SSLError.
+        """
+        if self._is_head_encrypted:
+            return 0
+        if len(first := out[0]) > _ENCRYPT_BYTES_MAX:
+            out[:1] = [first[at : at + _ENCRYPT_BYTES_MAX] for at in range(0, len(first), _ENCRYPT_BYTES_MAX)]
+        ends = list(accumulate(map(len, out[:_ENCRYPT_FRAMES_MAX])))
+        count = bisect_right(ends, _ENCRYPT_BYTES_MAX)
+        out[:count] = [self._encrypt_frames(out[:count])]
+        self._is_head_encrypted = True
+        return len(out[0]) - ends[count - 1]
+
+    def sent(self) -> None:
+        """Record that the socket has accepted all encrypted bytes."""
+        self._is_head_encrypted = False
+
+    def close_notify(self) -> bytes:
+        """Return the close_notify alert, which tells the client that the stream was not truncated."""
+        with suppress(ssl.SSLError):  # Usually OpenSSL wants to wait for the client's alert; the server does not.
+            self._tls.unwrap()
+        return self.outgoing()
+
+
+def _is_frame(data: bytes) -> bool:
+    return len(data) >= _LENGTH.size and _LENGTH.unpack_from(data)[0] == len(data) - _LENGTH.size

@@ -1,0 +1,135 @@
+"""Samples the client port's traffic for metrics.
+
+Measuring every request would cost too much. So the port samples one turn of its loop every 50 ms, which is every turn
+under light load, and extrapolates to all requests since the previous sample. If a turn has no requests, as when a
+client connects, the next turn is sampled instead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from struct import Struct
+from typing import Final
+
+from zkstore.model.record import image_end
+from zkstore.net.clients.client_socket import ClientSocket
+from zkstore.replica.state import ReplicaState
+from zkstore.summary import Summary
+from zkstore.wire.opcodes import WRITES, Opcode
+
+_SAMPLE_INTERVAL_S: Final = 0.05
+_HEAD: Final = Struct(">iiii")  # a frame's length, xid, opcode, and the length of its path
+_WITHOUT_PATH: Final = frozenset({Opcode.MULTI, Opcode.MULTI_READ, Opcode.RECONFIG, Opcode.CLOSE_SESSION, Opcode.PING})
+_NAMESPACES_MAX: Final = 100
+_NAME_BYTES_MAX: Final = 1_000
+_FRAMES_MAX: Final = 4  # the most frames of one client that a sample inspects
+
+OTHERS: Final = "/"
+"""The label for all namespaces after the first hundred. No znode can have this name."""
+
+
+class Traffic:
+    """One port's traffic metrics.
+
+    Attributes:
+        received_bytes, answered_bytes: the size of requests and of replies to reads, without TLS overhead.
+        reads_ms: the time from the start of a turn until the replies to its reads were sent.
+        answer_bytes: the bytes sent to a client in one go. `last_answer_bytes` is the latest value, or -1 if none.
+        read_bytes, written_bytes: keyed by namespace, which is the first component of a znode's path.
+        request: the plaintext of the last request in a sampled turn.
+        failed_handshakes: the number of failed TLS handshakes.
+        silent: the number of connections that were closed because they never requested a session.
+    """
+
+    def __init__(self, replica: ReplicaState) -> None:
+        self.request = b""
+        self._replica = replica
+        self._next_sample_s = self._began_s = 0.0
+        self._in_bytes = self._out_bytes = 0
+        self.reset()
+
+    def reset(self) -> None:
+        """Reset the counters, for the `srst` command. The replica's stats are reset at the same time."""
+        self.received_bytes = self.answered_bytes = 0
+        self.failed_handshakes = self.silent = 0
+        self.reads_ms = Summary()
+        self.answer_bytes = Summary()
+        self.last_answer_bytes = -1
+        self.read_bytes: dict[str, Summary] = {}
+        self.written_bytes: dict[str, Summary] = {}
+        self._began_requests = self._seen_requests = self._seen_reads = 0
+
+    def is_sample_due(self, now_s: float) -> bool:
+        """Return whether to sample the next turn."""
+        if now_s < self._next_sample_s:
+            return False
+        self._next_sample_s = now_s + _SAMPLE_INTERVAL_S
+        return True
+
+    def begin_turn(self, now_s: float) -> None:
+        """Start a sample, before the turn's requests are processed."""
+        self._began_s = now_s
+        self._began_requests = self._replica.stats.requests
+        self._in_bytes = self._out_bytes = 0
+
+    def sample(self, arrived: Sequence[tuple[ClientSocket, bytes]]) -> None:
+        """Sample a batch of clients after their requests are processed, and before their replies are sent.
+
+        Clients without a session are skipped. They are opening one or sending a four-letter word, whose reply may be
+        larger than all others.
+        """
+        arrived = [each for each in arrived if each[0].connection.session_id]
+        for client, data in arrived:
+            self._in_bytes += len(data)
+            self._out_bytes += client.connection.out_bytes
+        if arrived:
+            client, data = arrived[-1]
+            if client.channel is None:
+                self.request = data
+            if client.connection.out_bytes:
+                self.last_answer_bytes = client.connection.out_bytes
+                self.answer_bytes.add(self.last_answer_bytes)
+
+    def end_turn(self, now_s: float) -> bool:
+        """Finish a sample after the replies are sent. Return False if the turn had no requests to sample."""
+        stats = self._replica.stats
+        requests, reads = stats.requests, stats.reads
+        sampled = requests - self._began_requests
+        if sampled <= 0:
+            return False
+        times = requests - self._seen_requests
+        self.received_bytes += self._in_bytes * times // sampled
+        self.answered_bytes += self._out_bytes * times // sampled
+        if reads > self._seen_reads:
+            self.reads_ms.add((now_s - self._began_s) * 1000, reads - self._seen_reads)
+        self._note_paths(self.request, times)
+        self._seen_requests, self._seen_reads = requests, reads
+        return True
+
+    def _note_paths(self, data: bytes, times: int) -> None:
+        """Count bytes by namespace, extrapolating from the first few requests in `data`."""
+        starts: list[int] = []
+        at = 0
+        while len(data) - at >= _HEAD.size and len(starts) < _FRAMES_MAX:
+            starts.append(at)
+            at += 4 + max(0, _HEAD.unpack_from(data, at)[0])
+        for number, start in enumerate(starts):
+            share = (times + number) // len(starts)
+            if share:
+                self._note_path(data, start, share)
+
+    def _note_path(self, data: bytes, start: int, times: int) -> None:
+        length, _, opcode, path_length = _HEAD.unpack_from(data, start)
+        start += _HEAD.size
+        path = data[start : start + path_length]
+        if opcode in _WITHOUT_PATH or len(path) != path_length or path[:1] != b"/":
+            return
+        name = path[1:].partition(b"/")[0][:_NAME_BYTES_MAX].decode("utf-8", "replace")
+        if opcode in WRITES:
+            by_name, size = self.written_bytes, length
+        else:
+            record = self._replica.tree.records.get(path)
+            by_name, size = self.read_bytes, path_length + (image_end(record) if record is not None else 0)
+        if name not in by_name and len(by_name) >= _NAMESPACES_MAX:
+            name = OTHERS
+        by_name.setdefault(name, Summary()).add(size, times)

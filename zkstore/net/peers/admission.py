@@ -1,0 +1,164 @@
+"""Decides which servers are admitted to the peer port, and under which server id each may send.
+
+TLS, if enabled, has proved that the ensemble's authority issued the other side's certificate. In the handshake, that
+side claims a server id, which is checked against the membership. From then on, it may send only under that id.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+from zkstore.errors import ProtocolError
+from zkstore.net.peers.authentication import EnsembleSecret
+from zkstore.net.peers.dialler import Address
+from zkstore.net.peers.frames import ADDRESSES_MAX, GOSSIP, Hello, HelloReply, versions_of, with_highest_version
+from zkstore.wire.messages import Join, Message, Vote
+from zkstore.wire.versions import DEFAULT_SUPPORT, FIRST, VersionSupport
+from zkstore.zab.membership import PeerAddress
+from zkstore.zab.wildcard_hosts import is_routable
+
+_LINE: Final = "line"
+_HOLDS: Final = "holds"
+
+
+class PeerAdmission:
+    """One server's side of all handshakes: what it announces, and whom it admits.
+
+    Attributes:
+        server_id: this server's id.
+        ensemble_id: sent to other servers, and compared with theirs if both have one. It is b"" until one is agreed on.
+        addresses: where this server can be dialled, announced because others may not know it.
+        elders: members that have reported an ensemble id, whether or not they admitted this server.
+        lines: the other servers' addresses, by id. Each is sent its own line, which its configuration may lack.
+        learn_line: called with the line that another server has for this one.
+        admits: says whether to admit a non-member. A server must sync with an ensemble before it can be added.
+        secret: the shared secret that authenticates servers, or None if the ensemble has none.
+        ability: the protocol versions that this server supports.
+        abilities: the versions that other servers announced in a successful handshake, by id.
+        ensemble_version: the ensemble's protocol version, which every server must support.
+    """
+
+    def __init__(
+        self,
+        server_id: int,
+        is_member: Callable[[int], bool],
+        secret: EnsembleSecret | None = None,
+        ability: VersionSupport = DEFAULT_SUPPORT,
+    ) -> None:
+        self.ensemble_id = b""
+        self.addresses: tuple[Address, ...] = ()
+        self.lines: Mapping[int, Sequence[PeerAddress]] = {}
+        self.learn_line: Callable[[str], None] = lambda line: None
+        self.admits: Callable[[int], bool] = lambda server_id: False
+        self.elders: set[int] = set()
+        self.secret = secret
+        self.ability = ability
+        self.abilities: dict[int, VersionSupport] = {}
+        self.ensemble_version = FIRST
+        self.server_id = server_id
+        self._is_member = is_member
+
+    def hello(self, purpose: str, to: int) -> Hello:
+        """Return the Hello for a dialled server."""
+        version, addresses = self.ability.versions.least, self.addresses[:ADDRESSES_MAX]
+        return Hello(version, purpose, self.server_id, to, self.ensemble_id, addresses, self._with_ability({}))
+
+    def hello_reply(self, refusal: str, fields: Mapping[str, Any] | None = None) -> HelloReply:
+        """Return the reply to a Hello, with the reason if it is refused. `fields` is None if the caller sent none."""
+        own_fields = None if fields is None else self._with_ability(fields)
+        return HelloReply(self.ability.versions.least, self.server_id, self.ensemble_id, refusal, own_fields)
+
+    def _with_ability(self, fields: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Return `fields` with this server's supported versions added.
+
+        They go in each side's first frame, so the proof covers them.
+        """
+        return with_highest_version({**fields, _HOLDS: True} if self.ability.holds else fields, self.ability.versions)
+
+    def fields_for(self, server_id: int, calls_from: str = "") -> dict[str, Any]:
+        """Return the extra fields for a server: its line here, with `calls_from` filling in a missing address."""
+        addresses = [
+            each if is_routable(each.host) else each._replace(host=calls_from)
+            for each in self.lines.get(server_id, ())
+            if calls_from or is_routable(each.host)
+        ]
+        line = "|".join(map(str, addresses))
+        return {_LINE: line} if line else {}
+
+    def take_fields(self, fields: Mapping[str, Any] | None) -> None:
+        """Apply a server's extra fields. Call this only once they can be trusted."""
+        line = (fields or {}).get(_LINE)
+        if isinstance(line, str):
+            self.learn_line(line)
+
+    def refusal_of(self, hello: Hello, doubt_of: Callable[[Hello], str] = lambda hello: "") -> str:
+        """Return why the caller is refused, or "" to admit it. Call this after the caller has authenticated.
+
+        `doubt_of` checks the caller's certificate. It is called only if the claimed server id could be admitted.
+        """
+        sender = hello.sender
+        doubt = doubt_of(hello) if self._is_member(sender) or self._admits_guest(sender) else ""
+        if doubt:
+            return doubt
+        self._update_elders(hello.sender, hello.ensemble_id)
+        if hello.receiver != self.server_id:
+            return f"the caller wants server {hello.receiver}, but this is server {self.server_id}"
+        return self._refusal(hello)
+
+    def check(self, reply: HelloReply, wanted: int, *, is_proved: bool = True) -> None:
+        """Check the other side's reply. Raises ProtocolError if it is the wrong server, or if either side refuses."""
+        if reply.sender != wanted:
+            raise ProtocolError(f"server {reply.sender} answers there; correct the line server.{wanted}, or its myid")
+        if is_proved:
+            self._update_elders(reply.sender, reply.ensemble_id)
+        if reply.refusal:
+            raise ProtocolError(f"it refuses: {reply.refusal!r}")
+        refusal = self._refusal(reply)
+        if refusal:
+            raise ProtocolError(refusal)
+
+    def _admits_guest(self, server_id: int) -> bool:
+        return server_id != self.server_id and self.admits(server_id)
+
+    def _update_elders(self, server_id: int, ensemble_id: bytes) -> None:
+        """Update `elders`. Only members count, or else a stray server could keep a new ensemble from starting."""
+        if ensemble_id and self._is_member(server_id):
+            self.elders.add(server_id)
+        else:
+            self.elders.discard(server_id)
+
+    def _refusal(self, message: Hello | HelloReply) -> str:
+        """Return why the server is refused. If it is admitted, record its versions and return ""."""
+        server_id, ensemble_id = message.sender, message.ensemble_id
+        if server_id == self.server_id:
+            return f"it says that it is server {server_id}, and so is this one; give each server a myid of its own"
+        if not self._is_member(server_id) and not self._admits_guest(server_id):
+            return f"server {server_id} is not a member of this ensemble"
+        own_id = self.ensemble_id
+        if ensemble_id and own_id and ensemble_id != own_id:
+            return (
+                f"server {server_id} belongs to ensemble {ensemble_id.hex()}, this one to {own_id.hex()}; find out "
+                "which is misplaced, and correct its server lines, or start it with an empty data directory"
+            )
+        versions = versions_of(message)
+        if versions.most < self.ensemble_version:
+            return (
+                f"server {server_id} speaks {versions} of the servers' protocol, and this ensemble has moved to "
+                f"version {self.ensemble_version}: start it with the newer zkstore again (`zkstore manual upgrade`)"
+            )
+        self.abilities[server_id] = VersionSupport(versions, (message.fields or {}).get(_HOLDS) is True)
+        return ""
+
+
+def check_sender(message: Message, purpose: str, server_id: int) -> None:
+    """Raise ProtocolError unless this server may send this message on this kind of connection."""
+    if isinstance(message, Vote):
+        if purpose != GOSSIP:
+            raise ProtocolError("a vote on a link")
+        if message.sender != server_id:
+            raise ProtocolError(f"a vote in the name of server {message.sender}")
+    elif purpose == GOSSIP:
+        raise ProtocolError(f"a {type(message).__name__} on a gossip connection")
+    elif isinstance(message, Join) and message.server_id != server_id:
+        raise ProtocolError(f"a Join in the name of server {message.server_id}")

@@ -1,0 +1,178 @@
+"""Sets up outgoing and incoming connections between servers, with TLS if it is configured."""
+
+from __future__ import annotations
+
+import logging
+import socket
+import time
+from collections.abc import Callable, Collection
+from functools import partial
+from typing import Final
+
+import trio
+
+from zkstore.net.listeners import Encryption
+from zkstore.net.peers.admission import PeerAdmission
+from zkstore.net.peers.connection import PeerConnection
+from zkstore.net.peers.dialler import Address, Dialled, Dialler, DialResults
+from zkstore.net.peers.frames import GOSSIP, LINK, Hello
+from zkstore.net.peers.gossip import Gossiper
+from zkstore.net.peers.handshake import IncomingHandshake, OutgoingHandshake
+from zkstore.net.peers.log import PeerLog, ReachabilityLog
+from zkstore.net.peers.tls import CertificateNames, PeerTls, address_of
+from zkstore.net.tls.certificates import Certificates
+
+logger = logging.getLogger(__name__)
+_CANDIDATES_MAX: Final = 64
+_LOOK_UP_AGAIN_S: Final = 30.0
+_LOOK_UP_TIMEOUT_S: Final = 2.0
+_OPT_OUT_ADVICE: Final = "or set ssl.quorum.clientHostnameVerification=false to accept any trusted certificate"
+
+
+class Connector:
+    """Dials servers, and wraps connected sockets in a `PeerConnection`.
+
+    `gossip` provides each server's dialler. `certificates` identify this server.
+
+    Attributes:
+        arrivals: the results of finished dials.
+        reach: logs which servers are unreachable.
+        shunned: servers that must not be dialled.
+        nursery: runs background DNS lookups. The owner sets it.
+    """
+
+    def __init__(
+        self,
+        gossip: Callable[[], Gossiper],
+        log: PeerLog,
+        certificates: Certificates | None,
+        *,
+        dials_tls: bool,
+    ) -> None:
+        self.arrivals = DialResults()
+        self.reach = ReachabilityLog(log, logger)
+        self.shunned: Collection[int] = frozenset()
+        self.nursery: trio.Nursery | None = None
+        self._gossip = gossip
+        self._verifier = HostnameVerifier(lambda server_id: gossip().member_dialler(server_id), self._look_up)
+        self._log = log
+        self._certificates = certificates
+        self._dials_tls = dials_tls
+
+    async def dial_link(self, link: int, server_id: int) -> None:
+        """Dial once, and put the result in `arrivals`."""
+        dialler = self._gossip().dialler(server_id)
+        if dialler is None:
+            self._log.log(f"no link to server {server_id}: it is not a member of the ensemble")
+            self.arrivals.put(server_id, link, None)
+        else:
+            self.arrivals.put(server_id, link, await self.dial(server_id, dialler))
+
+    async def dial(self, server_id: int, dialler: Dialler) -> Dialled | None:
+        """Dial once. On failure, log it and return None."""
+        if server_id in self.shunned:
+            return None
+        try:
+            return await dialler.dial()
+        except OSError as error:
+            self.reach.missed(server_id, dialler.text, error)
+            return None
+
+    def outgoing(self, dialled: Dialled, server_id: int, link: int | None, handshake: PeerAdmission) -> PeerConnection:
+        """Wrap a dialled socket, and queue its Hello. `link` is None for a gossip connection."""
+        tls = None
+        if self._dials_tls:
+            assert self._certificates is not None and self._certificates.dialling_context is not None, "no certificates"
+            wanted = dict.fromkeys((dialled.host, dialled.where[0])) if self._certificates.checks_names else ()
+            tls = PeerTls(self._certificates.dialling_context, dialled.host, tuple(wanted))
+        connection = PeerConnection(dialled.socket, dialled.where, is_dialled=True, tls=tls)
+        connection.server_id, connection.link = server_id, link
+        connection.purpose = GOSSIP if link is None else LINK
+        connection.handshake = calling = OutgoingHandshake(handshake, connection.purpose, server_id)
+        connection.outbox.put(calling.hello_bytes)
+        return connection
+
+    def incoming(
+        self, accepted: socket.socket, where: Address, encryption: Encryption, handshake: PeerAdmission
+    ) -> PeerConnection:
+        """Wrap an accepted socket."""
+        tls = None
+        if encryption is not Encryption.NONE:
+            assert self._certificates is not None, "TLS without certificates"
+            tls = PeerTls(self._certificates.context, None)
+        connection = PeerConnection(accepted, where, is_dialled=False, tls=tls)
+        connection.may_be_plain = encryption is Encryption.EITHER
+        connection.handshake = IncomingHandshake(handshake, partial(self._doubt_of, connection), connection.host)
+        return connection
+
+    def _doubt_of(self, connection: PeerConnection, hello: Hello, is_proved: bool) -> str:
+        """Return why the caller's certificate contradicts its Hello, or "" if it matches or is not checked."""
+        names = connection.certificate_names
+        if names is None or self._certificates is None or not self._certificates.checks_callers:
+            return ""
+        return self._verifier.mismatch(hello, names, connection.host, is_proved=is_proved)
+
+    def _look_up(self, dialler: Dialler) -> None:
+        assert self.nursery is not None, "the peer port is not running"
+        self.nursery.start_soon(dialler.look_up)
+
+
+class HostnameVerifier:
+    """Verifies that a connecting server's certificate matches the server id that it claims.
+
+    A member's certificate must match a host in its server.N line, or an address to which that host resolves. So, as for
+    dialling, only the configuration and forward DNS are trusted. There is no reverse lookup.
+
+    A server that is about to join the ensemble has no line here. The ensemble's secret authenticates it. Without a
+    secret, its certificate must match the machine that it connects from: either that address, or a host that the server
+    names and that resolves to it. Apache's servers check every caller this way. It rejects a stolen certificate, but
+    accepts a client's certificate for the client's own machine if the servers' authority issued it.
+
+    `member_of` returns a member's dialler, or None for other servers. `look_up` starts a dialler's DNS lookups.
+    """
+
+    def __init__(self, member_of: Callable[[int], Dialler | None], look_up: Callable[[Dialler], None]) -> None:
+        self._member_of = member_of
+        self._look_up = look_up
+        self._candidates: dict[int, tuple[float, Dialler]] = {}
+
+    def mismatch(self, hello: Hello, names: CertificateNames, calls_from: str, *, is_proved: bool) -> str:
+        """Return why the certificate is not the sender's, or "" if it is.
+
+        `is_proved` says whether the sender has proved that it knows the ensemble's secret.
+        """
+        sender = hello.sender
+        member = self._member_of(sender)
+        if member is not None:
+            wanted = [host for host, _ in member.addresses]
+            if any(map(names.matches, [*wanted, *(each for host in wanted for each in member.resolved.get(host, ()))])):
+                return ""
+            line = " or ".join(dict.fromkeys(wanted))
+            return (
+                f"server {sender} shows a certificate for {names}, and its line says {line}: give it one that names "
+                f"that host, {_OPT_OUT_ADVICE}"
+            )
+        if is_proved or names.matches(calls_from):
+            return ""
+        return self._non_member_mismatch(hello, names, calls_from)
+
+    def _non_member_mismatch(self, hello: Hello, names: CertificateNames, calls_from: str) -> str:
+        sender = hello.sender
+        now_s = time.monotonic()
+        looked_up_s, candidate = self._candidates.get(sender, (0.0, None))
+        if candidate is None or candidate.addresses != hello.addresses or now_s - looked_up_s > _LOOK_UP_AGAIN_S:
+            candidate = Dialler(hello.addresses, _LOOK_UP_TIMEOUT_S)
+            self._candidates.pop(sender, None)
+            self._candidates[sender] = now_s, candidate
+            if len(self._candidates) > _CANDIDATES_MAX:
+                del self._candidates[next(iter(self._candidates))]
+            self._look_up(candidate)
+        here = address_of(calls_from)
+        for host, addresses in candidate.resolved.items():
+            if names.matches(host) and here in map(address_of, addresses):
+                return ""
+        return (
+            f"server {sender} has no server.N line here. It connects from {calls_from}, but its certificate is for "
+            f"{names}, which is not known to resolve there. Give it a certificate for that address, or give all "
+            f"servers one secret (zkstore.ensembleSecret), {_OPT_OUT_ADVICE}"
+        )

@@ -1,0 +1,322 @@
+"""Builds TLS contexts from the server's key and trust stores, and reloads them when the files change.
+
+Error messages name the zoo.cfg setting, the file and the fix. If a file is replaced by an invalid one, new connections
+keep getting the last good certificate, and the error is logged.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+import ssl
+import sys
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import trio
+
+from zkstore.errors import ConfigError
+from zkstore.net.file_watch import POLL_INTERVAL_S, FileWatch
+from zkstore.net.listeners import ClientAuth
+from zkstore.net.tls.key_stores import REVOCATIONS, KeyFile, load_identity, load_trust, read_password
+
+logger = logging.getLogger(__name__)
+
+
+class SettingNames(NamedTuple):
+    """The names of one port's TLS settings, for error messages. "" means that the port has no such setting."""
+
+    key_store: str
+    key_file: str
+    password: str
+    password_file: str
+    trust_store: str
+    trust_password: str
+    trust_password_file: str
+    crl_file: str
+    client_auth: str
+    versions: str
+    ciphers: str
+
+
+CLIENT_SETTING_NAMES: Final = SettingNames(
+    key_store="ssl.keyStore.location",
+    key_file="zkstore.tlsKeyFile",
+    password="ssl.keyStore.password",
+    password_file="ssl.keyStore.passwordPath",
+    trust_store="ssl.trustStore.location",
+    trust_password="ssl.trustStore.password",
+    trust_password_file="ssl.trustStore.passwordPath",
+    crl_file="zkstore.tlsCrlFile",
+    client_auth="ssl.clientAuth",
+    versions="ssl.enabledProtocols",
+    ciphers="ssl.ciphersuites",
+)
+"""The client port's setting names."""
+
+PEER_SETTING_NAMES: Final = SettingNames(
+    key_store="ssl.quorum.keyStore.location",
+    key_file="zkstore.quorumTlsKeyFile",
+    password="ssl.quorum.keyStore.password",
+    password_file="ssl.quorum.keyStore.passwordPath",
+    trust_store="ssl.quorum.trustStore.location",
+    trust_password="ssl.quorum.trustStore.password",
+    trust_password_file="ssl.quorum.trustStore.passwordPath",
+    crl_file="zkstore.quorumTlsCrlFile",
+    client_auth="ssl.quorum.clientAuth",
+    versions="ssl.quorum.enabledProtocols",
+    ciphers="ssl.quorum.ciphersuites",
+)
+"""The peer port's setting names."""
+
+METRICS_SETTING_NAMES: Final = SettingNames(
+    key_store="metricsProvider.ssl.keyStore.location",
+    key_file="",
+    password="metricsProvider.ssl.keyStore.password",
+    password_file="",
+    trust_store="metricsProvider.ssl.trustStore.location",
+    trust_password="metricsProvider.ssl.trustStore.password",
+    trust_password_file="",
+    crl_file="",
+    client_auth="metricsProvider.ssl.need.client.auth",
+    versions="metricsProvider.ssl.enabledProtocols",
+    ciphers="metricsProvider.ssl.ciphersuites",
+)
+"""The Prometheus port's setting names."""
+
+_TLS_1_3_CIPHERS: Final = frozenset(
+    {"TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"}
+    | {"TLS_AES_128_CCM_SHA256", "TLS_AES_128_CCM_8_SHA256"}
+)
+_NO_CIPHER: Final = "TLS_EMPTY_RENEGOTIATION_INFO_SCSV"
+"""A signalling value that Java lists among its cipher suites, although it is not a cipher."""
+
+_VERIFY_MODES: Final = {
+    ClientAuth.NEED: ssl.CERT_REQUIRED,
+    ClientAuth.WANT: ssl.CERT_OPTIONAL,
+    ClientAuth.NONE: ssl.CERT_NONE,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class TlsSettings:
+    """One port's TLS files (`key_stores` lists the formats), protocol versions and ciphers.
+
+    Attributes:
+        certificate_file: the server's certificate followed by its intermediates. It also holds the private key, unless
+        `key_file` is set.
+        key_password, key_password_file: the private key's password, or a file that holds it. The file takes precedence.
+        ca_file: the trusted certificate authorities. None trusts no authority.
+        ca_password, ca_password_file: the password of `ca_file`, if that is a Java key store.
+        crl_file: revocation lists, one for each authority that issues client certificates.
+        ciphers: standard names, such as `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256`. Empty means OpenSSL's defaults.
+        checks_names: whether a dialled server's certificate must match the dialled host.
+        checks_callers: whether a connecting server's certificate must match its host; see
+        `peers.connector.HostnameVerifier`.
+        names: the names of these settings, for error messages.
+    """
+
+    certificate_file: Path
+    key_file: Path | None = None
+    key_password: str | None = field(default=None, repr=False)
+    key_password_file: Path | None = None
+    ca_file: Path | None = None
+    ca_password: str | None = field(default=None, repr=False)
+    ca_password_file: Path | None = None
+    crl_file: Path | None = None
+    client_auth: ClientAuth = ClientAuth.NEED
+    versions: frozenset[ssl.TLSVersion] = frozenset({ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3})
+    ciphers: tuple[str, ...] = ()
+    checks_names: bool = False
+    checks_callers: bool = False
+    names: SettingNames = CLIENT_SETTING_NAMES
+
+    @property
+    def files(self) -> list[Path]:
+        """All files that these settings refer to."""
+        keys = self.certificate_file, self.key_file, self.key_password_file
+        every = (*keys, self.ca_file, self.ca_password_file, self.crl_file)
+        return [path for path in every if path is not None]
+
+
+class Certificates:
+    """The current TLS contexts for new connections. The constructor raises ConfigError if the files are invalid.
+
+    Attributes:
+        context: the context for accepted connections.
+        dialling_context: the context for outgoing connections, or None unless `dials` is set.
+        checks_names, checks_callers: copied from the settings. A connection makes these checks after its handshake.
+    """
+
+    def __init__(self, settings: TlsSettings, *, dials: bool = False) -> None:
+        self._settings = settings
+        self._dials = dials
+        self.checks_names, self.checks_callers = settings.checks_names, settings.checks_callers
+        self._files = FileWatch(settings.files)
+        self.context, self.dialling_context = self._load()
+
+    async def watch(self) -> None:
+        """Check the files for changes every few seconds, until cancelled."""
+        while True:
+            await trio.sleep(POLL_INTERVAL_S)
+            self.refresh()
+
+    def refresh(self, *, even_if_unchanged: bool = False) -> None:
+        """Reload the files if any has changed. Open connections are not affected."""
+        if not self._files.has_changed() and not even_if_unchanged:
+            return
+        try:
+            self.context, self.dialling_context = self._load()
+        except ConfigError as error:
+            logger.error("the changed TLS files cannot be used, so the server keeps the previous ones. %s", error)
+        else:
+            logger.info(
+                "the server has reloaded the TLS files: new connections get %s", self._settings.certificate_file
+            )
+
+    def _load(self) -> tuple[ssl.SSLContext, ssl.SSLContext | None]:
+        """Load the contexts for both directions. If either fails, neither is used."""
+        return load_context(self._settings), load_context(self._settings, dials=True) if self._dials else None
+
+
+def load_context(settings: TlsSettings, *, dials: bool = False) -> ssl.SSLContext:
+    """Build a server context, or a client context if `dials` is set. Raises ConfigError."""
+    names = settings.names
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT if dials else ssl.PROTOCOL_TLS_SERVER)
+    # Disable session resumption. Clients stay connected for hours, so it would save nothing, and it would let a TLS
+    # session outlive its certificate.
+    context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
+    if not dials:
+        context.num_tickets = 0
+    restrict_protocols(context, settings.versions, settings.ciphers, names)
+    _load_key(context, settings)
+    if settings.ca_file is not None:
+        passwords = settings.ca_password, settings.ca_password_file
+        load_trust(context, _key_file(settings.ca_file, names.trust_store, names, *passwords))
+    elif settings.client_auth is not ClientAuth.NONE:
+        raise ConfigError(
+            f"{names.client_auth}={settings.client_auth.value} needs {names.trust_store}: name a PEM file with the "
+            f"certificates of the authorities that issue client certificates, or set {names.client_auth}=none to let "
+            "clients in without a certificate"
+        )
+    if settings.crl_file is not None:
+        load_trust(context, _key_file(settings.crl_file, names.crl_file, names, None, None), REVOCATIONS)
+        context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
+    # As in Java, every certificate in the trust store is a trust anchor, even if it is not a root.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    if dials:
+        context.check_hostname = False  # See `Certificates.checks_names`.
+    else:
+        context.verify_mode = _VERIFY_MODES[settings.client_auth]
+    return context
+
+
+# --- files ----------------------------------------------------------------------------------------
+
+
+def _load_key(context: ssl.SSLContext, settings: TlsSettings) -> None:
+    names, passwords = settings.names, (settings.key_password, settings.key_password_file)
+    certificate = _key_file(settings.certificate_file, names.key_store, names, *passwords)
+    key = None if settings.key_file is None else _key_file(settings.key_file, names.key_file, names, *passwords)
+    load_identity(context, certificate, key)
+
+
+def _key_file(
+    path: Path, setting: str, names: SettingNames, password: str | None, password_file: Path | None
+) -> KeyFile:
+    """Describe the file that `setting` names, with the password settings of the store that it belongs to."""
+    label = f"{setting}={path}"
+    is_trust_store = setting == names.trust_store
+    name, file_name = (
+        (names.trust_password, names.trust_password_file) if is_trust_store else (names.password, names.password_file)
+    )
+
+    def get_password() -> str:
+        """Return the password. As in Java, a password file takes precedence."""
+        if password_file is not None:
+            return read_password(password_file, file_name)
+        if password is None:
+            or_file = f", or {file_name} with the path of a file that holds the password" if file_name else ""
+            raise ConfigError(f"{label}: it is encrypted; give {name}{or_file}")
+        return password
+
+    has_password = bool(password) or password_file is not None
+    return KeyFile(path, label, get_password, f"{name} or passwordPath" if file_name else name, has_password)
+
+
+# --- versions and ciphers -------------------------------------------------------------------------
+
+
+def restrict_protocols(
+    context: ssl.SSLContext, versions: frozenset[ssl.TLSVersion], ciphers: tuple[str, ...], names: SettingNames
+) -> None:
+    """Restrict the versions and ciphers of `context`; see `TlsSettings`. Raises ConfigError."""
+    if ciphers:
+        usable = _usable(ciphers, names)
+        # Each TLS version has its own cipher suites, so a version without any configured suite is disabled.
+        versions = frozenset(version for version in versions if usable.get(version))
+        if not versions:
+            raise ConfigError(f"{names.ciphers}: none of these ciphers fits a version in {names.versions}; name others")
+        if ssl.TLSVersion.TLSv1_2 in versions:
+            context.set_ciphers(":".join(map(openssl_name, usable[ssl.TLSVersion.TLSv1_2])))
+        if ssl.TLSVersion.TLSv1_3 in versions:
+            _limit_tls_1_3(context, usable[ssl.TLSVersion.TLSv1_3], names)
+    context.minimum_version = min(versions)
+    context.maximum_version = max(versions)
+
+
+def _usable(ciphers: tuple[str, ...], names: SettingNames) -> dict[ssl.TLSVersion, list[str]]:
+    """Return the supported ciphers by TLS version, and log the others. Raises ConfigError if none is left."""
+    probe = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    probe.set_ciphers("ALL:COMPLEMENTOFALL")
+    known = {cipher["name"] for cipher in probe.get_ciphers()}
+    older = [name for name in ciphers if "_WITH_" in name and openssl_name(name) in known]
+    newer = [name for name in ciphers if name in _TLS_1_3_CIPHERS]
+    if not older and not newer:
+        raise ConfigError(
+            f"{names.ciphers}={','.join(ciphers)}: OpenSSL has none of them; leave the setting out, or give standard "
+            "names as Java has them, such as TLS_AES_128_GCM_SHA256 or TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"
+        )
+    if unknown := [name for name in ciphers if name not in (*older, *newer, _NO_CIPHER)]:
+        logger.warning(
+            "%s: these ciphers are ignored, because OpenSSL does not know them: %s", names.ciphers, ", ".join(unknown)
+        )
+    return {ssl.TLSVersion.TLSv1_2: older, ssl.TLSVersion.TLSv1_3: newer}
+
+
+def _limit_tls_1_3(context: ssl.SSLContext, ciphers: list[str], names: SettingNames) -> None:
+    """Restrict the TLS 1.3 cipher suites. `set_ciphers` does not affect them, and Python has no API before 3.15."""
+    listed = ":".join(ciphers)
+    if hasattr(context, "set_ciphersuites"):
+        context.set_ciphersuites(listed)
+    elif sys.implementation.name == "cpython" and sys.version_info < (3, 15):
+        # A Python without ctypes, or with OpenSSL built in, cannot do this; the check below reports that.
+        with suppress(ImportError, AttributeError, OSError):
+            import ctypes
+
+            call = ctypes.CDLL(str(sys.modules["_ssl"].__file__)).SSL_CTX_set_ciphersuites
+            # In these releases of CPython, OpenSSL's SSL_CTX is the first field after the object's header.
+            call(ctypes.c_void_p.from_address(id(context) + object.__basicsize__), listed.encode())
+    offered = [cipher["name"] for cipher in context.get_ciphers() if cipher["protocol"] == "TLSv1.3"]
+    if others := [name for name in offered if name not in ciphers]:
+        logger.warning(
+            "%s: this Python cannot limit the ciphers of TLS 1.3, so %s may be used, too; Python 3.15 can",
+            names.ciphers,
+            ", ".join(others),
+        )
+
+
+def openssl_name(standard_name: str) -> str:
+    """Convert a standard cipher name to OpenSSL's name.
+
+    For example, `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256` becomes `ECDHE-RSA-AES128-GCM-SHA256`.
+    """
+    exchange, _, cipher = standard_name.removeprefix("TLS_").removeprefix("SSL_").partition("_WITH_")
+    cipher = re.sub(r"^(AES|ARIA|CAMELLIA)_(128|256)", r"\1\2", cipher)
+    cipher = (
+        cipher.replace("_CBC", "").replace("CHACHA20_POLY1305_SHA256", "CHACHA20-POLY1305").replace("CCM_8", "CCM8")
+    )
+    parts = [exchange] if exchange != "RSA" else []
+    return "-".join([*parts, cipher]).replace("_", "-")

@@ -1,0 +1,144 @@
+"""The web UI's users, whose ZooKeeper identities are tracked with a cookie.
+
+Until a user logs in, its only identity is its address. User names and passwords are the same as on the client port. The
+server's owner (`net.locality`) can read the data files anyway, and so is super unless logged in as another user.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import secrets
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+from weakref import WeakValueDictionary
+
+import trio
+
+from zkstore.errors import AuthFailedError
+from zkstore.model import acl as acls
+from zkstore.model.acl import SUPER, Acl, Identity
+from zkstore.net.http.messages import Request
+from zkstore.net.locality import HOW_TO_PROVE
+from zkstore.replica.clients import authentication
+from zkstore.replica.settings import ReplicaSettings
+
+_IDLE_TIMEOUT_S: Final = 12 * 3600.0
+_VISITORS_MAX: Final = 1000
+
+
+@dataclass(slots=True, eq=False, weakref_slot=True)
+class WebUser:
+    """One browser with a cookie, or all callers without a cookie that have the same address and identities.
+
+    Attributes:
+        identities: the authenticated identities, besides the address.
+        streams: how many of the user's tabs are receiving live updates.
+        has_left: the user has logged out, so the live updates stop.
+    """
+
+    token: str
+    identities: tuple[Identity, ...] = ()
+    seen_s: float = 0.0
+    streams: int = field(default=0)
+    has_left: bool = False
+
+
+class LogIn(NamedTuple):
+    """The credentials of a login. The scheme `owner` needs no name or password."""
+
+    scheme: str
+    user: str = ""
+    password: str = ""
+
+
+class WebUsers:
+    """One server's users. `cookie` is unique to the server, as browsers send a host's cookies to all its ports."""
+
+    def __init__(self, cookie: str, settings: ReplicaSettings | None) -> None:
+        self.cookie = cookie
+        self._settings = settings
+        self._known: dict[str, WebUser] = {}
+        self._shared: WeakValueDictionary[tuple[str, tuple[Identity, ...]], WebUser] = WeakValueDictionary()
+        self._owner = WebUser("", (SUPER,))
+
+    def of(self, request: Request) -> WebUser | None:
+        """Return the user that sent a request, or None for a new caller that is not the owner."""
+        now_s = trio.current_time()
+        visitor = next(filter(None, map(self._known.get, request.cookies(self.cookie))), None)
+        if visitor is not None and now_s - visitor.seen_s > _IDLE_TIMEOUT_S:
+            self.remove(visitor)
+            visitor = None
+        if request.is_from_owner and (visitor is None or not visitor.identities):
+            visitor = self._owner
+        if visitor is not None:
+            visitor.seen_s = now_s
+        return visitor
+
+    def create(self) -> WebUser:
+        """Create a user. If there are too many, evict the least recently seen one."""
+        visitor = WebUser(secrets.token_urlsafe(24), seen_s=trio.current_time())
+        self._known[visitor.token] = visitor
+        while len(self._known) > _VISITORS_MAX:
+            self.remove(min(self._known.values(), key=lambda each: each.seen_s))
+        return visitor
+
+    def shared(self, address: str, identities: tuple[Identity, ...]) -> WebUser:
+        """Return the user shared by all callers with this address and these identities. It lives as long as its
+        session.
+        """
+        visitor = self._shared.setdefault((address, identities), WebUser("", identities))
+        visitor.seen_s = trio.current_time()
+        return visitor
+
+    def remove(self, visitor: WebUser) -> None:
+        """Remove a user that has logged out or expired."""
+        visitor.has_left = True
+        self._known.pop(visitor.token, None)
+        if visitor is self._owner:
+            self._owner = WebUser("", (SUPER,))
+
+    def headers(self, request: Request, visitor: WebUser) -> Mapping[str, str]:
+        """Return the headers that set the user's cookie."""
+        return request.set_cookie(self.cookie, visitor.token)
+
+    def authenticate(self, request: Request, log_in: LogIn) -> Sequence[Identity]:
+        """Verify a login, and return its identities. Raises AuthFailedError."""
+        settings = self._settings
+        if settings is None:
+            raise AuthFailedError
+        if log_in.scheme == "owner":
+            if not request.is_from_owner:
+                error = AuthFailedError("owner")
+                error.add_note(HOW_TO_PROVE)
+                raise error
+            return [SUPER]
+        if log_in.scheme == "sasl":
+            return authentication.verify_sasl_password(settings, log_in.user, log_in.password)
+        if log_in.scheme != "digest" or not log_in.user:
+            raise AuthFailedError
+        credential = f"{log_in.user}:{log_in.password}".encode()
+        return authentication.verify_credential(settings, "digest", credential, acls.ip_identity(request.acl_address))
+
+    def with_hashes(self, acl: Iterable[Acl]) -> tuple[Acl, ...]:
+        """Replace user:password with user:hash in an ACL. The former would match no user, and would expose the
+        password.
+        """
+        assert self._settings is not None
+        algorithm = self._settings.digest_algorithm
+        return tuple(
+            entry._replace(id=acls.digest_id(entry.id.encode(), algorithm))
+            if entry.scheme == "digest" and _has_password(entry.id, algorithm)
+            else entry
+            for entry in acl
+        )
+
+
+def _has_password(user: str, algorithm: str) -> bool:
+    """Return whether the text after the user name is a password, which is anything that cannot be a hash."""
+    _, colon, secret = user.partition(":")
+    try:
+        return bool(colon) and len(base64.b64decode(secret, validate=True)) != hashlib.new(algorithm).digest_size
+    except ValueError:
+        return True

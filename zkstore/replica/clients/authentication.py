@@ -1,0 +1,159 @@
+"""Client authentication by auth packets, SASL and TLS certificates.
+
+Each method adds identities to the connection, which keeps them until it closes. ACL checks of reads, writes and watches
+use them. HTTP callers are authenticated by the `verify_*` functions too, so the same limits apply everywhere.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from zkstore import limits
+from zkstore.errors import AuthFailedError, AuthRequiredError, IdentityLimitError, ProtocolError
+from zkstore.model import acl as acls
+from zkstore.model import distinguished_name
+from zkstore.model.acl import Identity
+from zkstore.model.escaping import quoted
+from zkstore.replica.clients import events
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.sasl import DigestMd5Login
+from zkstore.replica.settings import ReplicaSettings
+from zkstore.replica.state import ReplicaState
+from zkstore.wire.jute import Reader
+from zkstore.wire.messages import identities_bytes
+from zkstore.wire.records import AuthPacket, SaslPacket
+
+# --- credentials, from any interface -----------------------------------------------------------------
+
+
+def verify_credential(
+    settings: ReplicaSettings, scheme: str, credential: bytes | None, peer: Identity
+) -> Sequence[Identity]:
+    """Return the identities that a digest or ip credential gives a caller at `peer`. Raises AuthFailedError."""
+    if scheme == "digest" and "digest" not in settings.acl_schemes:
+        raise AuthFailedError
+    return _check_limits(acls.authenticate(scheme, credential, peer, settings.super_digest, settings.digest_algorithm))
+
+
+def verify_sasl_password(settings: ReplicaSettings, user: str, password: str) -> Sequence[Identity]:
+    """Return the identities of a SASL user that sends a plain password, as over HTTP. Raises AuthFailedError."""
+    if settings.sasl is None:
+        raise AuthFailedError
+    return _check_limits(settings.sasl.identities_of(user, password))
+
+
+def verify_certificate(settings: ReplicaSettings, certificate: bytes) -> Sequence[Identity]:
+    """Return the identities of a trusted certificate (DER). Raises ProtocolError or IdentityLimitError."""
+    return _check_limits(acls.x509_identities(distinguished_name.subject_of(certificate), settings.x509_super_user))
+
+
+def _check_limits(identities: Sequence[Identity]) -> Sequence[Identity]:
+    """Raise IdentityLimitError if the identities exceed what the leader accepts with a forwarded write."""
+    longest = max((len(identity.id) for identity in identities), default=0)
+    if longest > limits.PEER_TEXT_BYTES_MAX:
+        raise IdentityLimitError(f"an identity has {longest} characters; the limit is {limits.PEER_TEXT_BYTES_MAX}")
+    if len(identities) > limits.IDENTITIES_MAX:
+        raise IdentityLimitError(f"more than {limits.IDENTITIES_MAX} identities on one connection")
+    return identities
+
+
+# --- on a connection --------------------------------------------------------------------------------
+
+
+def authenticate(replica: ReplicaState, connection: ClientConnection, xid: int, body: Reader) -> None:
+    """Process an auth packet. A failure closes the connection."""
+    packet = AuthPacket.decode(body)
+    if packet.scheme == "x509" and any(identity.scheme == "x509" for identity in connection.identities):
+        # The certificate has already been verified, so the packet's contents are ignored.
+        connection.reply(xid, 0, 0, b"")
+        return
+    settings = replica.settings
+    if packet.scheme == "ensemble" and "ensemble" in settings.acl_schemes:
+        _check_ensemble_name(replica, connection, xid, packet.credential or b"")
+        return
+    try:
+        proved = verify_credential(settings, packet.scheme or "", packet.credential, connection.identities[0])
+        add_identities(replica, connection, proved)
+    except AuthFailedError as error:
+        replica.stats.auth_failures += 1
+        connection.reply(xid, 0, error.code, b"")
+        connection.end(f"authentication by scheme {quoted(packet.scheme)} {_outcome(error)}")
+        return
+    connection.reply(xid, 0, 0, b"")
+    events.release_withheld(
+        replica, connection
+    )  # This follows the reply, which some clients expect as the very next frame.
+
+
+def _check_ensemble_name(replica: ReplicaState, connection: ClientConnection, xid: int, name: bytes) -> None:
+    """Check the ensemble name that the client expects. This adds no identity; it only detects a misdirected client."""
+    names = replica.settings.ensemble_names
+    is_compared = bool(name and names)
+    is_wrong = is_compared and name.decode("utf-8", "replace") not in names
+    replica.stats.note_ensemble_name(is_compared=is_compared, is_wrong=is_wrong)
+    if is_wrong:
+        # Close without a reply, which would stop the client from trying other servers.
+        connection.end(f"the client expects an ensemble named {quoted(name)}")
+        return
+    connection.reply(xid, 0, 0, b"")
+
+
+def negotiate_sasl(replica: ReplicaState, connection: ClientConnection, xid: int, body: Reader) -> None:
+    """Process one step of a SASL exchange. A null token tells the client that it is not logged in."""
+    token = SaslPacket.decode(body).token
+    if token is None:
+        raise ProtocolError("a sasl packet without a token")
+    settings = replica.settings.sasl
+    if settings is None:  # The connection continues without a SASL identity.
+        if connection.sasl is not None:  # kazoo would respond to each null token with another request, forever.
+            raise ProtocolError("the client continued a declined sasl login: this server has no SASL users")
+        connection.sasl = DigestMd5Login({}, replica.make_nonce())
+        connection.reply(xid, 0, 0, SaslPacket(None).encode())
+        return
+    try:
+        if connection.sasl is None:
+            connection.sasl = settings.begin(token, replica.make_nonce())
+        login = connection.sasl
+        reply = login.step(token)
+        if login.user is not None:
+            add_identities(replica, connection, acls.sasl_identities(login.user, settings.super_users))
+    except AuthFailedError as error:
+        replica.stats.auth_failures += 1
+        connection.sasl = None
+        is_required = "sasl" in replica.settings.required_schemes
+        if settings.admits_failed and not is_required:
+            connection.reply(xid, 0, 0, SaslPacket(None).encode())
+            return
+        code = AuthRequiredError.code if is_required else error.code
+        connection.reply(xid, 0, code, SaslPacket(None).encode())
+        connection.end(f"authentication by sasl {_outcome(error)}")
+        return
+    connection.reply(xid, 0, 0, SaslPacket(reply).encode())
+    if login.user is not None:
+        events.release_withheld(replica, connection)
+
+
+def authenticate_certificate(replica: ReplicaState, connection: ClientConnection, certificate: bytes) -> None:
+    """Add the identities of a trusted client certificate (DER). Raise ProtocolError if it is unusable."""
+    try:
+        add_identities(replica, connection, verify_certificate(replica.settings, certificate))
+    except IdentityLimitError as error:
+        raise ProtocolError(f"the certificate's subject is refused: {error.reason}") from None
+
+
+def add_identities(replica: ReplicaState, connection: ClientConnection, proved: Iterable[Identity]) -> None:
+    """Add verified identities to the connection. Raise IdentityLimitError, and add none, if they exceed a limit."""
+    connection.identities = tuple(_check_limits(list(dict.fromkeys([*connection.identities, *proved]))))
+    connection.identities_bytes = identities_bytes(connection.identities)
+    replica.role.on_identified(connection)
+    replica.mirrors.on_identified(connection)
+    replica.memory.update(connection)
+
+
+def _outcome(error: AuthFailedError) -> str:
+    return f"refused: {error.reason}" if isinstance(error, IdentityLimitError) else "failed"
+
+
+def is_authenticated(replica: ReplicaState, connection: ClientConnection) -> bool:
+    """Return whether the client satisfies the server's authentication requirement, if there is one."""
+    return connection.is_preauthenticated or replica.settings.is_authenticated(connection.identities)

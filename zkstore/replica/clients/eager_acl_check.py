@@ -1,0 +1,62 @@
+"""Rejects unauthorized writes on the receiving server, without involving the leader (enableEagerACLCheck).
+
+Like Apache's server, this checks create, delete, setData and setACL against the locally committed ACLs, and validates
+the ACL in the request. All other errors are left to the leader. The check is skipped while the client has outstanding
+writes, because these may grant the permission.
+"""
+
+from __future__ import annotations
+
+from zkstore.errors import InvalidAclError, NoAuthError, RequestError, TruncatedRecordError
+from zkstore.model import acl as acls
+from zkstore.model import paths
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.proposal import Proposal
+from zkstore.replica.role import UNKNOWN_TXN
+from zkstore.replica.state import ReplicaState
+from zkstore.wire.jute import Reader
+from zkstore.wire.opcodes import Opcode
+from zkstore.wire.records import CreateRequest, DeleteRequest, SetAclRequest, SetDataRequest
+
+
+def reject_if_forbidden(
+    replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, data: bytes, start: int, stop: int
+) -> bool:
+    """Check the request whose body is data[start:stop]. If it fails, reply without a txn and return True."""
+    try:
+        code = _error_code(replica, connection, opcode, Reader(data, start, stop))
+    except (RequestError, TruncatedRecordError):
+        return False
+    if code:
+        connection.reply(xid, 0, code, b"")
+        replica.stats.operations[opcode] += 1
+        if replica.audit is not None:
+            refused = Proposal(UNKNOWN_TXN, connection, xid, opcode, 0, (), (code, b""), request=data[start:stop])
+            replica.audit([refused])
+    return code != 0
+
+
+def _error_code(replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader) -> int:
+    """Return the error code, or 0. Raise RequestError or TruncatedRecordError if the leader has to decide."""
+    requested_acl = None
+    if opcode in (Opcode.CREATE, Opcode.CREATE2):
+        create = CreateRequest.decode(body)
+        path, permission, requested_acl = paths.requested_parent(create.path or b""), acls.CREATE, create.acl or ()
+    elif opcode == Opcode.SET_ACL:
+        set_acl = SetAclRequest.decode(body)
+        path, permission, requested_acl = set_acl.path or b"", acls.ADMIN, set_acl.acl or ()
+    elif opcode == Opcode.DELETE:
+        path, permission = paths.requested_parent(DeleteRequest.decode(body).path or b""), acls.DELETE
+    elif opcode == Opcode.SET_DATA:
+        path, permission = SetDataRequest.decode(body).path or b"", acls.WRITE
+    else:
+        return 0
+    if requested_acl is not None:
+        try:
+            acls.fix_up(requested_acl, connection.identities, schemes=replica.settings.acl_schemes)
+        except InvalidAclError as error:
+            return error.code
+    tree = replica.tree
+    if path in tree.records and not replica.allows(tree.acl(path), permission, connection.identities):
+        return NoAuthError.code
+    return 0

@@ -1,0 +1,122 @@
+"""The start of a client connection: the handshake, and the login that a server may require before any request."""
+
+from __future__ import annotations
+
+from struct import Struct
+from typing import Final
+
+from zkstore import limits
+from zkstore.errors import AuthRequiredError, ProtocolError
+from zkstore.model.integers import INT32, unpack_int32
+from zkstore.replica.clients import pending_connections
+from zkstore.replica.clients.authentication import authenticate, is_authenticated, negotiate_sasl
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.state import ReplicaState
+from zkstore.replica.waiting import ConnectionState
+from zkstore.wire.jute import Reader
+from zkstore.wire.opcodes import Opcode
+from zkstore.wire.records import ConnectRequest
+
+_HEADER: Final = Struct(">ii")
+_TLS_HELLO: Final = 0x1603  # The first two bytes of a TLS handshake record.
+
+LOGIN_OPCODES: Final = (int(Opcode.AUTH), int(Opcode.SASL))
+OPCODE_LOW_BYTE_AT: Final = 11
+"""The offset of the lowest byte of the first frame's opcode."""
+
+
+def receive_handshake(replica: ReplicaState, connection: ClientConnection, data: bytes) -> None:
+    """Process a four-letter word or a ConnectRequest, and keep any further bytes in `inbox`. Raises ProtocolError."""
+    if len(data) < 4:
+        connection.inbox = data
+        return
+    word = data[:4]
+    if word in replica.words:
+        _count_packet(replica, connection)
+        reply = replica.words[word](connection, data[4:])
+        if reply is None:
+            connection.inbox = data  # stmk takes an argument, which has not arrived yet.
+            return
+        connection.send_frame(reply)
+        connection.end(None)
+        return
+    (length,) = INT32.unpack(word)
+    if not 0 <= length <= _frame_limit(replica):
+        raise ProtocolError(frame_length_error(length, _frame_limit(replica)))
+    if len(data) < 4 + length:
+        connection.inbox = data
+        return
+    request = ConnectRequest.decode(Reader(data, 4, 4 + length))
+    connection.inbox = data[4 + length :]
+    _count_packet(replica, connection)
+    connection.wants_read_only_byte = request.read_only is not None
+    pending_connections.connect(replica, connection, request)
+
+
+def receive_login(replica: ReplicaState, connection: ClientConnection, data: bytes) -> None:
+    """Process auth and sasl packets until the client is logged in, and keep any further bytes in `inbox`.
+
+    Any other request closes the connection. Raises ProtocolError.
+    """
+    if not replica.role.has_session(connection.session_id):
+        return
+    while len(data) >= INT32.size:
+        (length,) = unpack_int32(data)
+        if not 8 <= length <= _frame_limit(replica):
+            raise ProtocolError(frame_length_error(length, _frame_limit(replica)))
+        stop = 4 + length
+        if len(data) < stop:
+            break
+        xid, opcode = _HEADER.unpack_from(data, 4)
+        _count_packet(replica, connection)
+        connection.last_opcode = opcode
+        if opcode not in (Opcode.AUTH, Opcode.SASL):
+            connection.reply(xid, 0, AuthRequiredError.code, b"")
+            connection.end(f"the client has not logged in by {' or '.join(sorted(replica.settings.required_schemes))}")
+            return
+        body = Reader(data, 12, stop)
+        if opcode == Opcode.AUTH:
+            authenticate(replica, connection, xid, body)
+        else:
+            negotiate_sasl(replica, connection, xid, body)
+        data = data[stop:]
+        if connection.state != ConnectionState.AUTHENTICATING:
+            return
+        if is_authenticated(replica, connection):
+            connection.state = ConnectionState.SERVING
+            break
+    connection.inbox = data
+
+
+def has_only_logins(data: bytes) -> bool:
+    """Return whether `data` has only auth and sasl packets. As in ZooKeeper, these do not keep a session alive."""
+    at = 0
+    while at + OPCODE_LOW_BYTE_AT < len(data):
+        (length,) = unpack_int32(data, at)
+        _, opcode = _HEADER.unpack_from(data, at + 4)
+        if opcode not in LOGIN_OPCODES or length < 8:
+            return False
+        at += 4 + length
+    return at >= len(data)
+
+
+def _frame_limit(replica: ReplicaState) -> int:
+    """Return the frame limit before login. Such a client needs no long frames, whatever jute.maxbuffer allows."""
+    return min(replica.frame_bytes_max, limits.FRAME_BYTES_MAX)
+
+
+def _count_packet(replica: ReplicaState, connection: ClientConnection) -> None:
+    connection.received += 1
+    replica.stats.received += 1
+    replica.stats.handshake_packets += 1
+
+
+def frame_length_error(length: int, frame_bytes_max: int) -> str:
+    """Return the error message for an invalid frame length."""
+    if length >> 16 == _TLS_HELLO:
+        return "the client speaks TLS, and this port does not (secureClientPort does)"
+    if length < 0 or length > 1 << 28:
+        return f"a frame of {length} bytes: this is not the ZooKeeper protocol"
+    if length < 8:
+        return f"a frame of {length} bytes is too short for a request"
+    return f"a frame of {length} bytes is longer than jute.maxbuffer allows ({frame_bytes_max})"

@@ -1,0 +1,79 @@
+"""Holds connecting clients while the server briefly has no leader.
+
+After a leader is lost, an election takes a few tenths of a second. A client that is turned away during that time tries
+the next server, which may be the lost leader. A hung process or machine still accepts connections, and ties the client
+up for a third of its session timeout. So a server that expects a new leader soon keeps the client waiting instead.
+After one tick it gives up: there may be no quorum, and the client should try another server.
+
+Clients are also held while a server switches to another ensemble, because a session created before the switch would
+have to be established again.
+"""
+
+from __future__ import annotations
+
+from zkstore.replica.clients import sessions
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.state import ReplicaState
+from zkstore.replica.waiting import ConnectionState
+from zkstore.wire.records import ConnectRequest
+
+
+def should_hold(replica: ReplicaState) -> bool:
+    """Return whether connecting clients should wait, because a new leader is expected soon."""
+    is_between = replica.held_for_switch is not None or not replica.role.is_serving
+    return is_between and replica.now_ms < replica.hold_until_ms
+
+
+def expect_leader(replica: ReplicaState, is_likely: bool) -> None:
+    """Set how long clients may wait after the current role ends. A leader is likely unless this server is at fault."""
+    if not is_likely:
+        replica.hold_until_ms = replica.now_ms
+    elif replica.role.is_serving:
+        replica.hold_until_ms = replica.now_ms + replica.settings.tick_ms
+
+
+def set_switching(replica: ReplicaState, is_parting: bool) -> None:
+    """Start or extend holding clients for a switch to another ensemble, or stop if it was called off."""
+    if is_parting:
+        replica.held_for_switch = replica.held_for_switch or {}
+        replica.hold_until_ms = replica.now_ms + replica.settings.tick_ms
+    else:
+        _release_held(replica)
+
+
+def _release_held(replica: ReplicaState) -> None:
+    """Process the clients held for a switch. The other pending clients have already been sent to this leader."""
+    held, replica.held_for_switch = replica.held_for_switch or {}, None
+    for connection, request in held.items():
+        if connection in replica.pending_connections:
+            connect(replica, connection, request)
+
+
+def connect(replica: ReplicaState, connection: ClientConnection, request: ConnectRequest) -> None:
+    """Process a ConnectRequest now, or hold it until there is a leader."""
+    if should_hold(replica):
+        connection.state = ConnectionState.CONNECTING
+        if replica.held_for_switch is not None:
+            replica.held_for_switch[connection] = request
+    else:
+        sessions.connect(replica, connection, request)
+    if connection.state == ConnectionState.CONNECTING:
+        replica.pending_connections[connection] = request
+
+
+def retry_all(replica: ReplicaState) -> None:
+    """Retry the ConnectRequests of all pending clients, now that there is a leader."""
+    replica.held_for_switch = None
+    requests, replica.pending_connections = replica.pending_connections, {}
+    for connection, request in requests.items():
+        connect(replica, connection, request)
+
+
+def release_overdue(replica: ReplicaState) -> None:
+    """Stop holding clients once the deadline has passed: serve them under the old leader, or close them."""
+    if replica.held_for_switch and replica.role.is_serving and not should_hold(replica):
+        _release_held(replica)
+        replica.held_for_switch = {}
+    if replica.pending_connections and not replica.role.is_serving and not should_hold(replica):
+        for connection in list(replica.pending_connections):
+            replica.role.open_session(connection, 0)

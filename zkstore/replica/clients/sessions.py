@@ -1,0 +1,153 @@
+"""Handles a ConnectRequest: creates a session, resumes one, or refuses the client.
+
+Local sessions are handled here. A global session is requested through the server's role (`Role.open_session`,
+`Role.resume_session`), and `admit` or `refuse` is called when the outcome is known.
+"""
+
+from __future__ import annotations
+
+from struct import Struct
+from typing import Final
+
+from zkstore import limits
+from zkstore.model.sessions import negotiate
+from zkstore.replica.clients.authentication import is_authenticated
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.state import ReplicaState
+from zkstore.replica.waiting import ConnectionState
+from zkstore.wire.jute import buffer
+from zkstore.wire.opcodes import Opcode
+from zkstore.wire.records import ConnectRequest, ConnectResponse
+
+_EXPIRIES_PER_TICK: Final = 500  # Bounds the work per tick, so that a mass expiry does not stall other clients.
+_ABANDONED_MAX: Final = 8_192  # While memory is low, local sessions may outnumber connections by at most this many.
+NO_MEMORY: Final = "the server has no memory for another session"
+CREATE_SESSION_BODY: Final = Struct(f">i{limits.PASSWORD_BYTES}s")
+"""The body of a forwarded createSession: the timeout in ms, and the password."""
+
+
+def connect(replica: ReplicaState, connection: ClientConnection, request: ConnectRequest) -> None:
+    """Process a ConnectRequest. The checks run in ZooKeeper's order.
+
+    Unlike in ZooKeeper, a request with the wrong password does not disconnect the session's client. Session ids are not
+    secret, because the Stat of every ephemeral znode contains its owner's.
+    """
+    settings = replica.settings
+    replica.stats.note_connect(connection, is_resumed=request.session_id != 0, deficit=settings.throttle.deficit)
+    if not settings.throttle.take(replica.now_ms, is_renewed=request.session_id != 0, is_local=settings.local_sessions):
+        connection.end("too many connections at once (connection_throttle_tokens)")
+        return
+    if replica.role.is_read_only and not request.read_only:
+        connection.end("this server is in read-only mode, which the client does not accept")
+        return
+    if request.last_zxid_seen > max(replica.tree.zxid, replica.epoch_zxid):
+        connection.end(
+            f"the client has seen zxid {request.last_zxid_seen:#x}, this server only {replica.tree.zxid:#x}:"
+            " it must look for another server"
+        )
+        return
+    timeout_ms = negotiate(request.timeout_ms, settings.session_timeout_ms_min, settings.session_timeout_ms_max)
+    if request.session_id == 0:
+        if settings.local_sessions and replica.role.is_serving:
+            _open_local(replica, connection, timeout_ms)
+        else:
+            replica.role.open_session(connection, timeout_ms)
+        return
+    previous = replica.by_session.get(request.session_id)
+    if previous is not None and _password(replica, request.session_id) in (None, request.password):
+        previous.end(None)
+    if request.session_id in replica.local_sessions and replica.role.is_serving:
+        _resume_local(replica, connection, request, timeout_ms)
+    else:
+        replica.role.resume_session(connection, request, timeout_ms)
+
+
+def _password(replica: ReplicaState, session_id: int) -> bytes | None:
+    """Return the session's password, or None if it is unknown here, as it is until createSession has been applied."""
+    session = replica.tree.sessions.get(session_id)
+    return replica.local_sessions.password(session_id) if session is None else session.password
+
+
+def new_session_id(replica: ReplicaState) -> int:
+    """Return an unused session id. It contains the server id, so no other server can issue it."""
+    session_id = replica.next_session_id
+    while session_id in replica.tree.sessions or session_id in replica.local_sessions or session_id == 0:
+        session_id += 1
+    replica.next_session_id = session_id + 1
+    return session_id
+
+
+def pack_create_session(timeout_ms: int, password: bytes) -> bytes:
+    """Encode the body of a forwarded createSession."""
+    return CREATE_SESSION_BODY.pack(timeout_ms, password)
+
+
+def admit(
+    replica: ReplicaState, connection: ClientConnection, session_id: int, timeout_ms: int, password: bytes
+) -> None:
+    """Attach a new or resumed session to the connection, and send the ConnectResponse.
+
+    Requests that arrived in the meantime are processed next.
+    """
+    replica.pending_connections.pop(connection, None)
+    previous = replica.by_session.get(session_id)
+    if previous is not None:  # Two connections waited for the leader at once, so `connect` could not close the first.
+        previous.end(None)
+    replica.by_session[session_id] = connection
+    connection.session_id = session_id
+    connection.timeout_ms = timeout_ms
+    replica.role.on_identified(connection)
+    connection.state = (
+        ConnectionState.SERVING if is_authenticated(replica, connection) else ConnectionState.AUTHENTICATING
+    )
+    connection.last_opcode, connection.last_xid = Opcode.CREATE_SESSION, 0
+    connection.last_zxid, connection.last_response_ms = replica.tree.zxid, replica.now_ms
+    _respond(replica, connection, ConnectResponse(0, timeout_ms, session_id, password, False))
+    replica.just_connected[connection] = None
+
+
+def refuse(replica: ReplicaState, connection: ClientConnection) -> None:
+    """Tell the client that its session has expired, and close the connection. A wrong password ends here too."""
+    _respond(replica, connection, ConnectResponse(0, 0, 0, bytes(limits.PASSWORD_BYTES), False))
+    connection.end(None)
+
+
+def _respond(replica: ReplicaState, connection: ClientConnection, response: ConnectResponse) -> None:
+    read_only = replica.role.is_read_only if connection.wants_read_only_byte else None
+    connection.send_frame(buffer(response._replace(read_only=read_only).encode()))
+
+
+# --- local sessions ---------------------------------------------------------------------------------
+
+
+def _open_local(replica: ReplicaState, connection: ClientConnection, timeout_ms: int) -> None:
+    if replica.is_memory_tight and len(replica.local_sessions) > len(replica.connections) + _ABANDONED_MAX:
+        connection.end(NO_MEMORY)
+        return
+    session_id, password = new_session_id(replica), replica.make_password()
+    replica.local_sessions.add(session_id, timeout_ms, password, replica.now_ms)
+    connection.is_local = True
+    admit(replica, connection, session_id, timeout_ms, password)
+
+
+def _resume_local(
+    replica: ReplicaState, connection: ClientConnection, request: ConnectRequest, timeout_ms: int
+) -> None:
+    """Resume a local session if the password is correct, and refuse the client otherwise."""
+    password = replica.local_sessions.password(request.session_id)
+    if password is None or request.password != password:
+        refuse(replica, connection)
+        return
+    replica.local_sessions.tracker.touch(request.session_id, replica.now_ms, timeout_ms)
+    connection.is_local = True
+    admit(replica, connection, request.session_id, timeout_ms, password)
+
+
+def expire_local(replica: ReplicaState) -> None:
+    """Expire a bounded number of local sessions that have timed out."""
+    for session_id in replica.local_sessions.tracker.expired(replica.now_ms, _EXPIRIES_PER_TICK):
+        replica.stats.sessions_expired += 1
+        replica.local_sessions.remove(session_id)
+        connection = replica.by_session.get(session_id)
+        if connection is not None:
+            connection.end("the session expired")

@@ -1,0 +1,168 @@
+"""Opens the listening sockets for clients, and moves them after a reconfig.
+
+The client addresses in this server's committed line take precedence over the line that it was started with, both at
+startup and from the moment a reconfig changes them. Existing connections stay open.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from zkstore.configuration.config import Config
+from zkstore.errors import ConfigError
+from zkstore.net.listeners import ALL_INTERFACES, Encryption, Listener, listen_instead
+from zkstore.server.runtime import network_interfaces
+from zkstore.zab.membership import ClientAddress, Member, host_and_port
+
+logger = logging.getLogger(__name__)
+
+PortAddress = tuple[str, int]
+
+
+class Ports(NamedTuple):
+    """The listeners for clients. A listener is None if its port is not open."""
+
+    plain_listener: Listener | None
+    secure_listener: Listener | None
+
+    @property
+    def listeners(self) -> list[Listener]:
+        """The listeners that are open."""
+        return [each for each in self if each is not None]
+
+    @property
+    def plain(self) -> PortAddress | None:
+        """The host and port for plain connections, or None."""
+        return None if self.plain_listener is None else self.plain_listener.address
+
+    @property
+    def secure(self) -> PortAddress | None:
+        """The host and port for TLS connections, or None."""
+        return None if self.secure_listener is None else self.secure_listener.address
+
+    def __str__(self) -> str:
+        if self.plain is None:
+            assert self.secure is not None, "a server has at least one client port"
+            return f"with TLS at {host_and_port(*self.secure)}"
+        text = f"at {host_and_port(*self.plain)}"
+        return text if self.secure is None else f"{text}, with TLS at {host_and_port(*self.secure)}"
+
+
+def open_ports(config: Config) -> Ports:
+    """Open the client ports. If one fails, close the other and raise ConfigError."""
+    plain = _listen_plain(config) if config.client_port is not None else None
+    secure = None
+    if config.secure_client_port is not None:
+        try:
+            secure = _listen_secure(config)
+        except ConfigError:
+            if plain is not None:
+                plain.socket.close()
+            raise
+    return Ports(plain, secure)
+
+
+# --- moving ---------------------------------------------------------------------------------------
+
+
+def with_committed_addresses(config: Config, started_with: Member, agreed: Member | None) -> Config:
+    """Return `config` with the client addresses of the `agreed` line, where they differ from `started_with`.
+
+    A line without a client address changes nothing. A line with only a port keeps the configured interface.
+    """
+    if agreed is None:
+        return config
+    if agreed.client is not None and agreed.client != started_with.client:
+        host = _host(config.client_host, started_with.client, agreed.client)
+        config = replace(config, client_host=host, client_port=agreed.client.port)
+    secure = agreed.secure_client
+    if secure is not None and secure != started_with.secure_client:
+        if config.speaks_tls:
+            host = _host(config.secure_client_host, started_with.secure_client, secure)
+            config = replace(config, secure_client_host=host, secure_client_port=secure.port)
+        else:
+            logger.error(
+                "this server's line names %s for clients with TLS, but TLS is off here: give it secureClientPort"
+                " and ssl.keyStore.location, and restart it",
+                secure,
+            )
+    return config
+
+
+def _host(chosen: str, started_with: ClientAddress | None, agreed: ClientAddress) -> str:
+    """Return the host to listen on. If neither line names one, keep the `chosen` one, which restricts access."""
+    named = {agreed.host, ALL_INTERFACES if started_with is None else started_with.host}
+    return chosen if named == {ALL_INTERFACES} else agreed.host
+
+
+def move_ports(ports: Ports, before: Config, now: Config) -> tuple[Ports, Config]:
+    """Listen at the addresses in `now`. Return the new ports and the configuration that is actually in effect.
+
+    The caller closes the old sockets that are not in the result. A port that cannot move stays, and an error is logged.
+    """
+    plain, secure = ports
+    if (before.client_host, before.client_port) != (now.client_host, now.client_port):
+        try:
+            plain = _listen_plain(now, ports.plain_listener)
+        except ConfigError as error:
+            _log_failed_move(ports, error)
+            now = replace(now, client_host=before.client_host, client_port=before.client_port)
+    if (before.secure_client_host, before.secure_client_port) != (now.secure_client_host, now.secure_client_port):
+        try:
+            secure = _listen_secure(now, ports.secure_listener)
+        except ConfigError as error:
+            _log_failed_move(ports, error)
+            now = replace(
+                now, secure_client_host=before.secure_client_host, secure_client_port=before.secure_client_port
+            )
+    moved = Ports(plain, secure)
+    if moved != ports:
+        logger.info("clients are served %s now, after a reconfiguration; existing connections stay open", moved)
+    return moved, now
+
+
+def _log_failed_move(ports: Ports, error: ConfigError) -> None:
+    logger.error("clients are still served %s, not at the reconfigured address. %s", ports, error)
+
+
+# --- listening ------------------------------------------------------------------------------------
+
+
+def _listen_plain(config: Config, old: Listener | None = None) -> Listener:
+    assert config.client_port is not None
+    encryption = Encryption.EITHER if config.port_unification else Encryption.NONE
+    return _listen(config, config.client_host, config.client_port, encryption, old)
+
+
+def _listen_secure(config: Config, old: Listener | None = None) -> Listener:
+    assert config.secure_client_port is not None
+    return _listen(config, config.secure_client_host, config.secure_client_port, Encryption.TLS, old)
+
+
+def _listen(config: Config, host: str, port: int, encryption: Encryption, old: Listener | None) -> Listener:
+    in_the_way: Sequence[Listener] = () if old is None else (old,)
+    if config.ensemble is not None:
+        own = [address.host for address in config.ensemble.me.addresses]
+        host = network_interfaces.for_clients(host, own, config.ensemble.other_hosts)
+    try:
+        [listener] = listen_instead(in_the_way, host, port, config.listen_backlog, encryption)
+    except OSError as error:
+        advice = _advice(config, port, error, is_secure=encryption is Encryption.TLS)
+        raise ConfigError(f"cannot listen on {host}:{port}: {error.strerror or error}. {advice}") from error
+    return listener
+
+
+def _advice(config: Config, port: int, error: OSError, *, is_secure: bool) -> str:
+    key, flag = ("secureClientPort", "--secure-client-port") if is_secure else ("clientPort", "--client-port")
+    other = f"hoose another {key} ({flag}; 0 picks a free one)"
+    if error.errno == errno.EADDRINUSE:
+        conflict = config.other_setting_with_port(key, port)
+        cause = f"{conflict} is {port}, too." if conflict else "Is another server running there?"
+        return f"{cause} C{other}"
+    if error.errno == errno.EACCES:
+        return f"Ports below 1024 need root or CAP_NET_BIND_SERVICE. C{other}"
+    return f"Give an address of this machine as {key}Address ({flag.replace('port', 'host')}), or none to listen on all"

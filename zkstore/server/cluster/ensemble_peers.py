@@ -1,0 +1,304 @@
+"""The peers of a member of a zkstore ensemble: sends its messages to them, and tracks its role among them."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, Final
+
+import trio
+
+from zkstore import failpoints
+from zkstore.configuration.ensemble_config import EnsembleConfig
+from zkstore.errors import DamageError, StorageError
+from zkstore.net.listeners import Listener
+from zkstore.net.peers.links import PeerLinks, PeerLinksSettings
+from zkstore.net.peers.snapshot_sender import send_snapshot
+from zkstore.net.tls.certificates import Certificates
+from zkstore.replica.member import StateMachine
+from zkstore.server.access import peer_access
+from zkstore.server.cluster.dynamic_config import DynamicConfigFiles
+from zkstore.server.cluster.peer_addresses import PeerAddresses
+from zkstore.server.member.checkpoints import Checkpoints
+from zkstore.server.member.disk_tasks import Task
+from zkstore.server.member.peers import MODES, AttemptLog
+from zkstore.server.member.role_metrics import RoleMetrics
+from zkstore.storage.snapshots import OutgoingSnapshot
+from zkstore.storage.store import Store
+from zkstore.wire.messages import LEADING, LOOKING, SNAPSHOT_BEGIN, SnapshotBegin
+from zkstore.zab.effects import Append, CloseLink, Dial, Follow, Gossip, Lead, LogLine, Look, Send, SendSnapshot
+from zkstore.zab.membership import Member
+
+logger = logging.getLogger(__name__)
+
+_BACKLOG_BYTES_MAX: Final = 32 << 20  # Twice a leader's window. Only a snapshot arrives faster than the disk writes.
+_RESIGN_S_MAX: Final = 2.0
+_RESIGN_POLL_S: Final = 0.005
+_NO_LEADER_WARNING_MS: Final = 3_000
+
+
+class EnsemblePeers:
+    """The `Peers` of a member of a zkstore ensemble.
+
+    Attributes:
+        links: the connections to the other members. Incoming messages go straight to the member.
+    """
+
+    learns_only_commits: Final = False
+
+    def __init__(
+        self,
+        member: StateMachine,
+        store: Store,
+        checkpoints: Checkpoints,
+        config: EnsembleConfig,
+        listeners: Sequence[Listener],
+        *,
+        dispatch: Callable[[Callable[[], None]], None],
+        on_client_move: Callable[[Member, Member], None],
+        on_lines_outdated: Callable[[int], None],
+        certificates: Certificates | None = None,
+    ) -> None:
+        """`dispatch` runs a member event that does not come from `sources`. See `PeerAddresses` for the callbacks."""
+        settings = member.peer.settings
+        self.serving = trio.Event()
+        self.role_metrics = RoleMetrics(member.replica.now_ms)
+        link_settings = PeerLinksSettings(
+            config.server_id, config.dials_tls, config.secret, settings.ability, silence_timeout_ms=settings.sync_ms
+        )
+        self.links = PeerLinks(link_settings, listeners, self, certificates=certificates)
+        self.sources: Mapping[int, Callable[[], None]] = {self.links.descriptor: self._turn}
+        admits_guests = peer_access.admits_guests(config, reconfig_enabled=settings.reconfig_enabled)
+        peer_access.warn_if_open(config, listeners, admits_guests=admits_guests)
+        self.links.admission.admits = lambda server_id: admits_guests or server_id in config.membership.by_id
+        self._config = config
+        self._member = member
+        self._peer = member.peer
+        self._replica = member.replica
+        self._dispatch = dispatch
+        self._nursery: trio.Nursery | None = None
+        self._snapshots = SnapshotSender(store, checkpoints, self.links)
+        path = config.config_file
+        self._files = None if path is None else DynamicConfigFiles(path, config.server_id, config.membership)
+        self._addresses = PeerAddresses(
+            self._peer,
+            self.links,
+            config,
+            on_client_move,
+            on_lines_outdated,
+            on_members=lambda members: None if self._files is None else self._files.update(members),
+        )
+        self._leader_link = 0
+        self._is_paused = self._is_resigning = False
+        self._attempts = AttemptLog(logger)
+        self._warn_at_ms: int | None = None
+        self._has_served = True
+        self._last_failure = ""
+        self.heard, self.dialled, self.received, self.broke = (
+            member.on_vote,
+            member.on_dialled,
+            member.on_message,
+            member.on_link_broken,
+        )
+        self.handlers: Mapping[type[Any], Callable[[Any], None]] = {
+            Gossip: self._gossip,
+            Dial: self._dial,
+            Send: lambda effect: self.links.send(effect.link, effect.message),
+            CloseLink: lambda effect: self.links.hang_up(effect.link, effect.reason),
+            LogLine: self._note,
+            SendSnapshot: self._begin_snapshot,
+            Lead: self._lead,
+            Follow: self._follow,
+            Look: self._look,
+        }
+        self._addresses.refresh()
+        self._peer.abilities = self.links.admission.abilities
+
+    @property
+    def mode(self) -> str:
+        return MODES[self._peer.role]
+
+    # --- lifecycle --------------------------------------------------------------------------------
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        try:
+            async with trio.open_nursery() as nursery:
+                await nursery.start(partial(self.links.run, has_own_loop=False))
+                self._nursery = nursery
+                if self._files is not None:
+                    nursery.start_soon(self._files.run)
+                task_status.started()
+        finally:
+            self._nursery = None
+
+    def tick(self) -> None:
+        self._addresses.refresh()
+        if self._warn_at_ms is not None and self._replica.now_ms >= self._warn_at_ms:
+            self._warn_at_ms = None
+            if self._peer.role == LOOKING:
+                ended = f". The last attempt ended: {self._last_failure}" if self._last_failure else ""
+                logger.warning("%s yet: %s%s", self._service_status, self._why_no_leader(), ended)
+
+    async def resign(self) -> None:
+        self._is_resigning = True
+        if self._peer.config.voters != {self._config.server_id}:
+            self._dispatch(partial(self._member.hand_over, retires=True))
+            with trio.move_on_after(_RESIGN_S_MAX):
+                while self._peer.role == LEADING and any(learner.votes for learner in self._peer.learners()):
+                    await trio.sleep(_RESIGN_POLL_S)
+        await self.links.finish()
+
+    def close(self) -> None:
+        self.links.close()
+
+    # --- incoming messages ------------------------------------------------------------------------
+
+    def _turn(self) -> None:
+        self.links.turn()
+
+    def accepted(self, link: int, server_id: int) -> None:
+        """Handle a link that another server has opened. The member handles the other `PeerEvents` directly."""
+        self._member.on_accepted(link)
+
+    # --- outgoing messages ------------------------------------------------------------------------
+
+    def send(self, disk_tasks: Sequence[Task]) -> None:
+        self.links.flush()
+        newest = disk_tasks[-1] if disk_tasks else None
+        if type(newest) is Append and self._peer.role == LEADING:
+            failpoints.hit("write.proposed")
+            self.role_metrics.proposed(len(newest.segment.data))
+        bytes_max = _BACKLOG_BYTES_MAX // 2 if self._is_paused else _BACKLOG_BYTES_MAX
+        if (self._peer.backlog_bytes > bytes_max) is not self._is_paused:
+            self._is_paused = not self._is_paused
+            self.links.pause(self._leader_link, self._is_paused)
+
+    def _gossip(self, effect: Gossip) -> None:
+        failpoints.hit("election.vote")
+        self.links.gossip(effect.to, effect.vote)
+
+    def _dial(self, effect: Dial) -> None:
+        failpoints.hit("discovery.dial")
+        if self._nursery is not None:
+            self._leader_link, self._is_paused = effect.link, False
+            self.links.dial(effect.link, effect.server_id)
+
+    def _begin_snapshot(self, effect: SendSnapshot) -> None:
+        if self._nursery is not None:
+            self._nursery.start_soon(self._send_snapshot, effect)
+
+    async def _send_snapshot(self, effect: SendSnapshot) -> None:
+        """Send a snapshot to a learner, and report the result to the member."""
+        link = effect.link
+        try:
+            sent = await self._snapshots.send(*effect)
+        except StorageError as error:
+            logger.error("a learner needs a snapshot, but it cannot be sent. %s", error)
+            self.links.hang_up(link, "the tree cannot be sent")
+            self._dispatch(partial(self._member.on_link_broken, link))
+            return
+        if sent is not None:
+            self.role_metrics.snapshot_sent()
+            self._dispatch(partial(self._member.on_snapshot_sent, link, *sent))
+
+    # --- role changes -----------------------------------------------------------------------------
+
+    def _note(self, effect: LogLine) -> None:
+        if self._peer.role == LOOKING:
+            self._attempts.info(effect.text)
+        else:
+            logger.info("%s", effect.text)
+
+    def _lead(self, effect: Lead) -> None:
+        failpoints.hit("election.lead")
+        self._serve(f"this server leads epoch {effect.epoch}", leads=True)
+
+    def _follow(self, effect: Follow) -> None:
+        failpoints.hit("election.follow")
+        how = "follows" if effect.votes else "observes"
+        self._serve(f"this server {how} server {effect.leader}, which leads epoch {effect.epoch}", votes=effect.votes)
+
+    def _serve(self, text: str, *, leads: bool = False, votes: bool = True) -> None:
+        logger.info("%s; clients are served", text)
+        self._attempts.reset()
+        self._warn_at_ms = None
+        self._has_served = True
+        self.role_metrics.on_serving(self._replica.now_ms, leads=leads, votes=votes)
+        self.serving.set()
+
+    def _look(self, effect: Look) -> None:
+        failpoints.hit("election.look")
+        how_long = "any more" if self._is_resigning else "until there is a leader"
+        self._attempts.info(f"{self._service_status} {how_long}: {effect.reason}")
+        # Start the timer only once, so that repeated failures neither repeat nor delay the warning.
+        if self._has_served:
+            self._warn_at_ms = self._replica.now_ms + _NO_LEADER_WARNING_MS
+        self._last_failure = "" if self._has_served else effect.reason
+        self._has_served = False
+        self.role_metrics.on_looking(self._replica.now_ms)
+
+    @property
+    def _service_status(self) -> str:
+        settings = self._replica.settings
+        if settings.read_only_mode and settings.local_sessions:
+            return "only clients that ask for read-only service are served"
+        return "no clients are served"
+
+    def _why_no_leader(self) -> str:
+        leader = self._peer.leader_id
+        if leader is not None and leader != self._config.server_id and self.links.reaches(leader):
+            return f"server {leader} was elected leader, but has not synced this server yet"
+        others = sorted(self._peer.config.voters - {self._config.server_id})
+        missing = [str(server_id) for server_id in others if not self.links.reaches(server_id)]
+        if missing:
+            return f"no quorum; unreachable servers: {', '.join(missing)}"
+        return "all voters can be reached, but they have not agreed on a leader"
+
+
+class SnapshotSender:
+    """Sends the newest snapshot to learners that are too far behind, concurrently. It takes a new one if needed."""
+
+    def __init__(self, store: Store, checkpoints: Checkpoints, links: PeerLinks) -> None:
+        self._store = store
+        self._checkpoints = checkpoints
+        self._links = links
+        self._opening = trio.Lock()  # Senders share the outgoing snapshot, so only one thread may open it at a time.
+
+    async def send(self, link: int, after_zxid: int = 0, recent_zxid: int = 0) -> tuple[int, int] | None:
+        """Send a snapshot at the link's pace. Return its zxid and CRC, or None if the link broke.
+
+        For the two zxids, see `SendSnapshot`. Raises StorageError if there is no intact snapshot; the link stays open
+        then.
+        """
+        try:
+            outgoing = await self._open(max(after_zxid, recent_zxid))
+        except DamageError as damage:
+            logger.error("%s. Taking a new snapshot for a learner", damage)
+            outgoing = None
+        if outgoing is None:
+            await self._checkpoints.write(with_snapshot=True)
+            outgoing = await self._open(after_zxid)  # If the disk was full, the previous snapshot may still do.
+        if outgoing is None:
+            raise StorageError("no snapshot could be made for a learner", where=self._store.directory.root)
+        mark, began_s = outgoing.mark, trio.current_time()
+        sessions = [(number, one.timeout_ms, one.password) for number, one in outgoing.sessions.items()]
+        failpoints.hit("sync.tree.begin")
+        begin = SnapshotBegin(SNAPSHOT_BEGIN, mark.zxid, mark.crc, mark.digest)
+        try:
+            is_sent = await send_snapshot(self._links, link, begin, outgoing.rows(), sessions)
+        finally:
+            outgoing.close()
+        if not is_sent:
+            return None
+        logger.info("sent the tree as of zxid %#x in %.1f s", mark.zxid, trio.current_time() - began_s)
+        return mark.zxid, mark.crc
+
+    async def _open(self, least_zxid: int) -> OutgoingSnapshot | None:
+        """Open the newest snapshot, or return None if it is older than `least_zxid`. Raises DamageError."""
+        async with self._opening:
+            outgoing = await trio.to_thread.run_sync(self._store.open_outgoing)
+        if outgoing is not None and outgoing.mark.zxid < least_zxid:
+            outgoing.close()
+            return None
+        return outgoing

@@ -1,0 +1,129 @@
+"""Applies membership changes to a server's links: whom it dials, its handshake, and where it listens."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+from zkstore.configuration.ensemble_config import EnsembleConfig
+from zkstore.errors import ConfigError
+from zkstore.net.peers.links import PeerLinks
+from zkstore.server.member import boot
+from zkstore.zab.local_config import Addresses
+from zkstore.zab.membership import Member, Membership, PeerAddress
+from zkstore.zab.peer import Peer
+from zkstore.zab.wildcard_hosts import has_routable_address, is_routable, parse_addresses, with_addresses
+
+logger = logging.getLogger(__name__)
+
+
+class PeerAddresses:
+    """Keeps a server's links in line with its peer's configuration. Call `refresh` periodically.
+
+    `on_client_move` is called with this server's old and new line when its client addresses change. `on_lines_outdated`
+    is called with the `members_crc` of its server lines once they no longer apply. From then on, `on_members` is called
+    with the members in effect, in the form that this server's files should have.
+    """
+
+    def __init__(
+        self,
+        peer: Peer,
+        links: PeerLinks,
+        config: EnsembleConfig,
+        on_client_move: Callable[[Member, Member], None],
+        on_lines_outdated: Callable[[int], None],
+        on_members: Callable[[Membership], None],
+    ) -> None:
+        self._peer = peer
+        self._links = links
+        self._config = config
+        self._on_client_move = on_client_move
+        self._on_lines_outdated = on_lines_outdated
+        self._on_members = on_members
+        self._memberships: tuple[Membership | None, ...] = ()
+        self._lines_apply = peer.local_members is not None
+        self._line: Member | None = None  # The last line that this server had.
+        self._is_member = True
+        self._was_agreed = False  # Whether a committed configuration lists it, and not just its own server lines.
+        if config.is_lost:
+            links.admission.learn_line = self._learn_own_line
+
+    def refresh(self) -> None:
+        """Dial the servers in the current configuration, and those in a pending one."""
+        peer, handshake = self._peer, self._links.admission
+        # Until an epoch is adopted, the ensemble id may come from a failed leader, and must not lock out any peer.
+        if peer.ensemble_id is not None and (peer.adopted_epoch > 0 or peer.has_lost_data):
+            handshake.ensemble_id = peer.ensemble_id
+        peer.established_peers = self._links.elders
+        memberships = (peer.config, peer.pending_config, peer.local_members)
+        if memberships == self._memberships or peer.is_catching_up:
+            return
+        self._memberships = memberships
+        if self._lines_apply and peer.local_members is None:
+            self._lines_apply = False
+            self._on_lines_outdated(self._config.membership.members_crc)
+        if peer.config.version and peer.local_members is None:
+            self._on_members(self._for_own_files(peer.config))
+        self._links.set_members(self._with_dialable_hosts(peer.addresses))
+        handshake.ensemble_version = peer.required_version
+        handshake.lines = self._lines(*memberships)
+        if self._config.server_id in peer.config.by_id:
+            self._is_member, self._was_agreed = True, peer.config.version > 0
+        else:
+            self._on_not_member()
+        now = peer.own_line
+        if now is not None:
+            handshake.addresses = tuple((address.host, address.peer_port) for address in now.addresses)
+            before, self._line = self._line, now
+            if before is not None:
+                self._move(before, now)
+
+    def _for_own_files(self, members: Membership) -> Membership:
+        """Return the members for this server's files. If it cannot know its own address, its line stays as written."""
+        config = self._config
+        return with_addresses(members, config.server_id, config.me.addresses) if config.is_lost else members
+
+    def _learn_own_line(self, line: str) -> None:
+        """Record the address at which another server says that it reaches this one."""
+        addresses = parse_addresses(line)
+        if addresses:
+            self._peer.set_own_addresses(addresses)
+
+    def _with_dialable_hosts(self, addresses: Addresses) -> Addresses:
+        """Return the peers' addresses, using this server's own lines where the committed ones cannot be dialled."""
+        configured = {line.server_id: line for line in self._config.others if has_routable_address(line)}
+        return {
+            server_id: (
+                found
+                if server_id not in configured or any(is_routable(host) for host, _ in found)
+                else [(each.host, each.peer_port) for each in configured[server_id].addresses]
+            )
+            for server_id, found in addresses.items()
+        }
+
+    def _lines(self, *memberships: Membership | None) -> dict[int, tuple[PeerAddress, ...]]:
+        """Return each server's addresses from the last of these memberships that lists it."""
+        return {server_id: line.addresses for each in memberships if each for server_id, line in each.by_id.items()}
+
+    def _on_not_member(self) -> None:
+        if self._is_member and self._line is not None:
+            logger.warning(
+                "this server is not a member of the ensemble %s. It continues as a non-voting "
+                "learner until it is stopped or added%s",
+                *(("any more", " again") if self._was_agreed else ("yet", "")),
+            )
+        self._is_member = False
+
+    def _move(self, before: Member, now: Member) -> None:
+        """Move the peer port and the client ports, if this server's line has changed."""
+        where = self._config.listen_addresses(now)
+        if self._config.listen_addresses(before) != where:
+            text = " and ".join(f"{host}:{port}" for host, port in where)
+            try:
+                self._links.listen_on(boot.open_peer_port(self._config, now, self._links.listeners))
+            except ConfigError as error:
+                logger.error("this server's peer port has moved; restart the server to listen there. %s", error)
+            else:
+                logger.info("this server now listens for other servers at %s", text)
+        if (before.client, before.secure_client) != (now.client, now.secure_client):
+            self._on_client_move(before, now)

@@ -1,0 +1,96 @@
+"""Reads the changes that mirrors have missed from the log, one piece at a time, in a worker thread."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from zkstore.errors import DamageError, MovedOnError, StorageError
+from zkstore.model.paths import text_of
+from zkstore.replica.mirrors import Gap, MirrorStream, Piece
+from zkstore.replica.replica import Replica
+from zkstore.server.runtime import memory
+
+if TYPE_CHECKING:
+    from zkstore.past.files import HistoryFiles
+    from zkstore.past.mirror_replay import AclHistory
+
+logger = logging.getLogger(__name__)
+
+_CLOSE_WHEN_IDLE_S: Final = 30.0
+_LOG_INTERVAL_MS: Final = 1000
+_AFTER_REFUSAL_S: Final = 0.01
+"""The pause after a rejected resume. It makes guessing a mirror's resume ticket take over a year on average."""
+
+
+class MirrorCatchUp:
+    """Serves one replica's mirrors from its data directory. `settle` flushes the output that has become ready."""
+
+    def __init__(
+        self, replica: Replica, data_dir: Path, log_directory: Path | None, settle: Callable[[], object]
+    ) -> None:
+        self._replica = replica
+        self._directories = data_dir, log_directory
+        self._settle = settle
+        self._open: tuple[HistoryFiles, AclHistory] | None = None
+        self._is_stale = False
+        self._quiet_until_ms = 0
+        # Unbounded, but each feed is queued at most once.
+        self._sender, self._receiver = trio.open_memory_channel[MirrorStream](math.inf)
+        replica.mirrors.read_gap = self._sender.send_nowait
+
+    def invalidate(self) -> None:
+        """Discard the open files before the next read, because history was erased."""
+        self._is_stale = True
+
+    async def run(self) -> None:
+        """Serve until cancelled."""
+        while True:
+            with trio.move_on_after(math.inf if self._open is None else _CLOSE_WHEN_IDLE_S) as waiting:
+                feed = await self._receiver.receive()
+            if self._is_stale or waiting.cancelled_caught:
+                self._close()
+            if not waiting.cancelled_caught and feed.is_open and feed.gap is not None:
+                piece = await trio.to_thread.run_sync(self._piece, feed.gap, abandon_on_cancel=True)
+                self._replica.mirrors.on_gap_read(feed, piece)
+                self._settle()
+                if piece is None:
+                    await trio.sleep(_AFTER_REFUSAL_S)
+
+    def _close(self) -> None:
+        opened, self._open, self._is_stale = self._open, None, False
+        if opened is not None:
+            opened[0].close()
+
+    def _piece(self, gap: Gap) -> Piece | None:
+        try:
+            try:
+                return self._read(gap)
+            except (DamageError, MovedOnError):
+                self._close()  # The open files may belong to a checkpoint that has since been replaced.
+                return self._read(gap)
+        except (StorageError, OSError, MemoryError) as error:
+            # Rate-limit the log line, because a client can trigger it at will.
+            if self._replica.now_ms >= self._quiet_until_ms:
+                self._quiet_until_ms = self._replica.now_ms + _LOG_INTERVAL_MS
+                logger.info("a mirror of %r cannot resume after %#x: %s", text_of(gap.top), gap.after_zxid, error)
+            return None
+
+    def _read(self, gap: Gap) -> Piece:
+        # Imported lazily, to keep startup fast.
+        from zkstore.past import mirror_replay
+        from zkstore.past.access import HistoryAccess
+        from zkstore.past.files import HistoryFiles
+
+        if self._open is None:
+            files = HistoryFiles(*self._directories, memory.guard, stays_open=True)
+            self._open = files, mirror_replay.AclHistory(files)
+        self._open[0].close_replaced()
+        replica = self._replica
+        access = HistoryAccess(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
+        return mirror_replay.next_piece(*self._open, gap, access, replica.tree.records.get)

@@ -1,0 +1,113 @@
+"""Maps the host in a server line to the local interfaces that the peer port listens on.
+
+Normally these are the addresses that the host resolves to. The port listens on all interfaces in these cases:
+
+    0.0.0.0             the operator asks for it
+    an unknown name     a pod's name before the pod is ready, or a name that still points to the server's old machine
+    a loopback address  Debian maps the machine's own name to one; not if all other servers are local too
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+from collections.abc import Collection, Iterable
+from ipaddress import ip_address
+from typing import NamedTuple
+
+from zkstore.net.listeners import ALL_INTERFACES
+from zkstore.net.peers.dialler import SocketAddress, reason, socket_addresses
+from zkstore.zab.membership import WILDCARDS
+from zkstore.zab.wildcard_hosts import is_routable
+
+logger = logging.getLogger(__name__)
+
+
+class Interfaces(NamedTuple):
+    """Addresses to listen on. If they differ from what the host resolves to, `remark` says why."""
+
+    addresses: tuple[str, ...]
+    remark: str = ""
+
+
+def bind_addresses(places: Iterable[tuple[str, int]], others: Collection[str]) -> list[tuple[str, int]]:
+    """Return the addresses to bind for the (host, port) pairs. A port binds all interfaces or specific ones."""
+    by_port: dict[int, dict[str, None]] = {}
+    for host, port in places:
+        interfaces = interfaces_for(host, others)
+        if interfaces.remark:
+            logger.info("%s: port %d is open for other servers at all interfaces", interfaces.remark, port)
+        by_port.setdefault(port, {}).update(dict.fromkeys(interfaces.addresses))
+    return [
+        (address, port)
+        for port, addresses in by_port.items()
+        for address in ([ALL_INTERFACES] if ALL_INTERFACES in addresses else addresses)
+    ]
+
+
+def for_clients(host: str, own: Collection[str], others: Collection[str]) -> str:
+    """Return the address on which to listen for clients at `host`.
+
+    If the other servers know this server by that name (`own`), remote clients use it too, and it is resolved as for the
+    peer port. Any other host is an interface that the operator chose, and is used as is.
+    """
+    if host not in own or not is_routable(host):
+        return host
+    addresses = interfaces_for(host, others).addresses
+    return next(filter(is_routable, addresses), addresses[0])
+
+
+def interfaces_for(host: str, others: Iterable[str]) -> Interfaces:
+    """Return the interfaces for `host`, given the other servers' hosts. This may block on a DNS lookup."""
+    if host in WILDCARDS:
+        return Interfaces((ALL_INTERFACES,))
+    try:
+        addresses = socket_addresses(host, 0)
+    except OSError as error:
+        return Interfaces((ALL_INTERFACES,), f"{host} is not known here yet ({reason(error)})")
+    if all(map(_is_loopback, addresses)) and any(map(_is_remote, others)):
+        return Interfaces(
+            (ALL_INTERFACES,), f"{host} is {addresses[0][1][0]} here, where servers on other machines cannot call"
+        )
+    here = [address for address in addresses if _is_here(address)]
+    if not here and _is_name(host):
+        return Interfaces((ALL_INTERFACES,), f"{host} is {addresses[0][1][0]}, which is no address of this machine")
+    return Interfaces(tuple(map(_text, here or addresses)))
+
+
+def _text(address: SocketAddress) -> str:
+    """Format the address with its zone, if any. A link-local address cannot be bound without it."""
+    host, _, *more = address[1]
+    return f"{host}%{more[1]}" if more and more[1] else str(host)
+
+
+def _is_remote(host: str) -> bool:
+    """Return whether the host appears to be on another machine."""
+    if host in WILDCARDS:
+        return False
+    try:
+        return not all(map(_is_loopback, socket_addresses(host, 0)))
+    except OSError:
+        return True
+
+
+def _is_loopback(address: SocketAddress) -> bool:
+    return ip_address(address[1][0].partition("%")[0]).is_loopback
+
+
+def _is_here(address: SocketAddress) -> bool:
+    family, where = address
+    with socket.socket(family, socket.SOCK_STREAM) as trying:
+        try:
+            trying.bind(where)
+        except OSError:
+            return False
+    return True
+
+
+def _is_name(host: str) -> bool:
+    try:
+        ip_address(host.partition("%")[0])
+    except ValueError:
+        return True
+    return False

@@ -1,0 +1,183 @@
+"""Rewrites LMDB files row by row, so that they contain no remnants of deleted data.
+
+LMDB leaves deleted data on free pages and between rows, and the unused part of a page may hold bytes that it wrote
+elsewhere long ago. Only a new file is sure to be free of them. The old file stays in use until a rename replaces it.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from itertools import islice
+from pathlib import Path
+from typing import Any, Final
+
+import lmdb
+import msgpack
+
+from zkstore.errors import DamageError, StorageError
+from zkstore.model import record as records_
+from zkstore.model.tree import DIGEST_MASK
+from zkstore.storage import tree_image
+from zkstore.storage.durable_files import storage_errors, sync_directory, sync_file
+from zkstore.storage.lmdb_env import MAP_BYTES, Environment, from_lmdb_error
+from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
+from zkstore.storage.tree_image import ImageMark
+from zkstore.wire.segment import Segment
+
+REWRITE_TEMP_NAME: Final = ".renewed"
+"""The name of the temporary directory in which the new file is built, beside the old one."""
+
+_BATCH_ZNODES: Final = 2_000
+_LOG_DATABASES: Final = (b"segments", b"meta")
+_KEY: Final = bytes(16)  # the generation key for the envelopes; it matters only in the journal
+
+
+class LogEnvironment(Environment):
+    """The log's environment, whose file can be replaced while other threads read and write."""
+
+    @contextmanager
+    def write_lock(self) -> Iterator[None]:
+        """Block other writers for the duration of the block. Readers are not affected."""
+        self.check_writable()
+        with self._write_lock:
+            yield
+
+    def swap_file(self, file: Path) -> None:
+        """Replace this environment's file by `file`, which must be closed. The caller must hold `write_lock`.
+
+        Raises StorageError. If the swap had already begun, the environment rejects all further writes.
+        """
+        with self._readers_excluded(), storage_errors(self.path):
+            sync_file(file)
+            # Other threads use the descriptor to check that the file still exists, so it must stay valid throughout.
+            descriptor = os.open(file, os.O_RDWR | os.O_CLOEXEC)
+            os.dup2(descriptor, self._descriptor, inheritable=False)
+            os.close(descriptor)
+            try:
+                map_bytes = self.map_bytes
+                self._env.close()
+                file.rename(self.path / "data.mdb")
+                sync_directory(self.path)
+                opened = Environment(self.path, _LOG_DATABASES, map_bytes=map_bytes, shared=True, readahead=False)
+            except BaseException:
+                self.disable_writes()
+                raise
+            self._env, self.databases = opened._env, opened.databases
+            os.close(opened._descriptor)
+
+
+class LogRewriter:
+    """Builds a new copy of the log's table in `path`. Call `catch_up` as often as needed, then `finish` and `close`."""
+
+    def __init__(
+        self, path: Path, source: SegmentTable, after: SegmentEnd, change: Callable[[Segment], Segment]
+    ) -> None:
+        shutil.rmtree(path, ignore_errors=True)
+        self._env = Environment(path, _LOG_DATABASES)
+        self._table = SegmentTable(self._env, path)
+        self._source = source
+        self._change = change
+        self._end = after
+
+    @property
+    def file(self) -> Path:
+        """The new file."""
+        return self._env.path / "data.mdb"
+
+    def catch_up(self) -> int:
+        """Copy the segments that were appended since the last call, and return their size in bytes.
+
+        Raises StorageError if the source has been truncated since then.
+        """
+        size = total = 0
+        batch: list[Segment] = []
+        for segment in self._source.read(self._end.zxid, SLICE_BYTES):
+            if (segment.prev_zxid, segment.prev_crc) != self._end:
+                raise StorageError("the log was truncated during the rewrite; try again", where=self._env.path.parent)
+            self._end = SegmentEnd(segment.last_zxid, segment.crc)
+            batch.append(self._change(segment))
+            size += len(segment.data)
+            if size >= SLICE_BYTES:
+                self._table.put(batch, _KEY)
+                total, size, batch = total + size, 0, []
+        if batch:
+            self._table.put(batch, _KEY)
+        if self._source.end != self._end:
+            raise StorageError("the log was truncated during the rewrite; try again", where=self._env.path.parent)
+        return total + size
+
+    def finish(self, source: Environment, facts: dict[bytes, Any]) -> None:
+        """Copy the metadata of `source`, updated with `facts`."""
+        with source.view() as view:
+            rows = dict(view.cursor(db=source.databases[b"meta"]).iternext())
+        rows |= {name: msgpack.packb(value) for name, value in facts.items()}
+
+        def put_all(batch: Any) -> None:
+            for name, value in rows.items():
+                batch.put(name, value, db=self._env.databases[b"meta"])
+
+        self._env.write(put_all)
+
+    def close(self) -> None:
+        """Close the file, so that it can be moved into place."""
+        self._env.close()
+
+
+def rewrite_image(
+    path: Path, draft: Path, crc: int | None, forget: Callable[[bytes, bytes], bytes], go_on: Callable[[], None]
+) -> None:
+    """Rewrite the tree image at `path` into `draft`, replacing each record by `forget(path, record)`.
+
+    `crc` ties the new image to the log; None keeps the old CRC. `retry_all` is called periodically, and may raise to
+    cancel. Raises DamageError, DiskFullError and StorageError.
+    """
+    shutil.rmtree(draft, ignore_errors=True)
+    source = Environment(path, tree_image.DATABASES, read_only=True)
+    try:
+        mark = tree_image.read_mark(source)
+        if mark is None:
+            raise DamageError("there is no finished image", where=path)
+        target = Environment(draft, tree_image.DATABASES, map_bytes=MAP_BYTES)
+        try:
+            digest = mark.digest + _copy_znodes(source, target, forget, go_on)
+            _copy_meta(source, target, mark._replace(digest=digest & DIGEST_MASK, crc=mark.crc if crc is None else crc))
+        finally:
+            target.close()
+    except lmdb.Error as error:
+        raise from_lmdb_error(error, path) from error
+    finally:
+        source.close()
+
+
+def _copy_znodes(
+    source: Environment, target: Environment, forget: Callable[[bytes, bytes], bytes], go_on: Callable[[], None]
+) -> int:
+    """Copy all znodes, and return the change in the tree's digest."""
+    difference = 0
+    rows = tree_image.znodes(source)
+    while batch := list(islice(rows, _BATCH_ZNODES)):
+        go_on()
+        left: list[tuple[bytes, bytes | None]] = []
+        for path, record in batch:
+            changed = forget(path, record)
+            if changed is not record:
+                difference += records_.digest_of(path, changed) - records_.digest_of(path, record)
+            left.append((path, changed))
+        _put_znodes(target, left)
+    return difference
+
+
+def _put_znodes(target: Environment, znodes: list[tuple[bytes, bytes | None]]) -> None:
+    target.write(lambda batch: tree_image.write_znodes(target, batch, znodes))
+
+
+def _copy_meta(source: Environment, target: Environment, mark: ImageMark) -> None:
+    sessions = tree_image.sessions(source)
+    with source.view() as view:
+        counts = view.get(b"counts", db=source.databases[b"meta"])
+    known = tree_image.decode_counts(counts, mark)
+    target.write(lambda batch: tree_image.write_mark(target, batch, mark, sessions, known))

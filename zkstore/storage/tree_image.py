@@ -1,0 +1,277 @@
+"""The tree image: the format in which the checkpoint and every snapshot store a whole tree in LMDB.
+
+    znodes  path -> record, for paths of up to 511 bytes, which is LMDB's limit for keys
+    long    SHA-256 of the path -> length of the path, path, record; for longer paths
+    meta    "mark" -> the zxid, digest and log CRC of the image (`ImageMark`)
+            "sessions" -> all sessions
+            "counts" -> `TreeCounts` and their zxid, because an older zkstore may update the mark without them
+            "overflowed" + SHA-256 of a path -> empty, for each znode whose sequence counter is negative
+
+An image with an overflowed counter has format 2, which release 0.1.0 rejects. Every other image has format 1. The mark
+is written in the same batch as the znodes. So an image is the tree at exactly one zxid, unlike ZooKeeper's fuzzy
+snapshots, and its digest verifies that.
+"""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from hashlib import sha256
+from itertools import chain
+from operator import itemgetter
+from pathlib import Path
+from struct import Struct
+from struct import error as StructError
+from typing import Any, Final, NamedTuple
+
+import msgpack
+
+from zkstore.errors import DamageError
+from zkstore.model.record import OVERFLOWED_END, counter_has_overflowed
+from zkstore.model.tree import SessionRecord, Tree
+from zkstore.storage.directory import check_format_version
+from zkstore.storage.lmdb_env import Environment
+from zkstore.storage.lmdb_file import structure
+from zkstore.storage.lmdb_file.leaves import Columns
+
+FORMAT_VERSION: Final = 2
+_WITHOUT_OVERFLOWS: Final = 1
+_OVERFLOWED: Final = b"overflowed"
+DATABASES: Final = (b"znodes", b"long", b"meta")
+
+_path_of: Final = itemgetter(0)
+_record_of: Final = itemgetter(1)
+_KEY_BYTES_MAX: Final = 511
+_PATH_LENGTH: Final = Struct(">I")
+
+Progress = Callable[[str], None]
+"""A callback that receives frequent progress reports. It decides how many of them to show."""
+
+
+class ImageMark(NamedTuple):
+    """Identifies the state that a tree image holds.
+
+    Attributes:
+        zxid: the last txn in the image. It is always the end of a segment.
+        digest: the tree's digest at that zxid.
+        crc: the CRC of the segment that ends there, which ties the image to the log; 0 at zxid 0.
+        restarts_log: the image came from a leader, a backup or an import, so the existing log does not lead to it.
+    """
+
+    zxid: int
+    digest: int
+    crc: int
+    restarts_log: bool = False
+
+
+class TreeCounts(NamedTuple):
+    """The size of a tree image, stored so that a reader need not count.
+
+    Attributes:
+        znodes: the number of znodes, including ephemerals.
+        data_bytes: the total length of all paths and data.
+        ephemerals: the number of znodes that a session owns.
+    """
+
+    znodes: int
+    data_bytes: int
+    ephemerals: int
+
+
+def write_znodes(env: Environment, batch: Any, znodes: Sequence[tuple[bytes, bytes | None]]) -> None:
+    """Write znodes into the batch. A record of None deletes the znode."""
+    short, long = env.databases[b"znodes"], env.databases[b"long"]
+    _track_overflowed(env, batch, znodes)
+    ordered = sorted(znodes, key=_path_of)  # Adjacent keys share pages.
+    if max(map(len, map(_path_of, znodes)), default=0) <= _KEY_BYTES_MAX and None not in map(_record_of, znodes):
+        batch.cursor(db=short).putmulti(ordered)  # the common case
+        return
+    puts: list[tuple[bytes, bytes]] = []
+    for path, record in ordered:
+        if len(path) > _KEY_BYTES_MAX:
+            key = sha256(path).digest()
+            if record is None:
+                batch.delete(key, db=long)
+            else:
+                batch.put(key, _PATH_LENGTH.pack(len(path)) + path + record, db=long)
+        elif record is None:
+            batch.delete(path, db=short)
+        else:
+            puts.append((path, record))
+    batch.cursor(db=short).putmulti(puts)
+
+
+def write_mark(
+    env: Environment, batch: Any, mark: ImageMark, sessions: dict[int, SessionRecord], counts: TreeCounts | None = None
+) -> None:
+    """Write the image's mark and sessions, and its counts if they are known."""
+    meta = env.databases[b"meta"]
+    batch.put(b"sessions", msgpack.packb(sessions), db=meta)
+    version = FORMAT_VERSION if _has_overflowed(env, batch) else _WITHOUT_OVERFLOWS
+    batch.put(b"mark", msgpack.packb({"format_version": version, **mark._asdict()}), db=meta)
+    if counts is not None:
+        batch.put(b"counts", msgpack.packb({"zxid": mark.zxid, **counts._asdict()}), db=meta)
+
+
+def _track_overflowed(env: Environment, batch: Any, znodes: Sequence[tuple[bytes, bytes | None]]) -> None:
+    meta = env.databases[b"meta"]
+    if _has_overflowed(env, batch):
+        for path, _ in znodes:
+            batch.delete(_OVERFLOWED + sha256(path).digest(), db=meta)
+    for path, record in znodes:
+        if record and record[-1] == OVERFLOWED_END and counter_has_overflowed(record):
+            batch.put(_OVERFLOWED + sha256(path).digest(), b"", db=meta)
+
+
+def _has_overflowed(env: Environment, batch: Any) -> bool:
+    """Return whether the image, as `batch` sees it, has an overflowed counter."""
+    cursor = batch.cursor(db=env.databases[b"meta"])
+    return bool(cursor.set_range(_OVERFLOWED)) and bytes(cursor.key()).startswith(_OVERFLOWED)
+
+
+def has_overflowed(env: Environment) -> bool:
+    """Return whether an image has an overflowed sequence counter, and so needs format 2."""
+    with env.view() as view:
+        return _has_overflowed(env, view)
+
+
+def read_mark(env: Environment) -> ImageMark | None:
+    """Return the image's mark, or None if the image is unfinished. Raises FormatTooNewError and DamageError."""
+    if env.is_blank:
+        return None
+    with env.view() as view:
+        content = view.get(b"mark", db=env.databases[b"meta"])
+    return None if content is None else decode_mark(content, env.path)
+
+
+def decode_mark(content: bytes, where: Path) -> ImageMark:
+    """Decode the row "mark". Raises FormatTooNewError and DamageError."""
+    try:
+        fields = msgpack.unpackb(content)
+        check_format_version(fields.pop("format_version"), FORMAT_VERSION, where)
+        return ImageMark(**fields)
+    except (ValueError, TypeError, KeyError, AttributeError) as error:
+        raise DamageError(f"the image's mark cannot be read ({error})", where=where) from error
+
+
+def format_of(content: bytes) -> int:
+    """Return the format version in the row "mark", which `decode_mark` must have accepted."""
+    version: int = msgpack.unpackb(content)["format_version"]
+    return version
+
+
+def decode_counts(content: bytes | None, mark: ImageMark) -> TreeCounts | None:
+    """Decode the row "counts". Return None if it is missing, or stale because an older zkstore wrote the mark."""
+    try:
+        fields = {} if content is None else msgpack.unpackb(content)
+        return TreeCounts(**fields) if fields.pop("zxid") == mark.zxid else None
+    except (ValueError, TypeError, KeyError, AttributeError):
+        return None
+
+
+def decode_sessions(content: bytes | None) -> dict[int, SessionRecord]:
+    """Decode the row "sessions". Raises ValueError and TypeError."""
+    entries = {} if content is None else msgpack.unpackb(content, strict_map_key=False)
+    return {session_id: SessionRecord(*fields) for session_id, fields in entries.items()}
+
+
+def long_item(value: bytes) -> tuple[bytes, bytes]:
+    """Split a value of the table "long" into path and record. Raises struct.error."""
+    end = _PATH_LENGTH.size + _PATH_LENGTH.unpack_from(value)[0]
+    return value[_PATH_LENGTH.size : end], value[end:]
+
+
+def long_key(path: bytes) -> bytes | None:
+    """Return a path's key in the table "long", or None if the path fits into the table "znodes"."""
+    return sha256(path).digest() if len(path) > _KEY_BYTES_MAX else None
+
+
+def load(path: Path, progress: Progress | None = None) -> tuple[Tree, ImageMark] | None:
+    """Load the tree from an image and verify its digest. Return None if the image is unfinished.
+
+    This reads the file without LMDB and checks all its pages, including the free list, so that LMDB can safely open it
+    afterwards. Raises FormatTooNewError and DamageError.
+    """
+    with structure.opened(path / "data.mdb") as file, gc_paused():
+        if not file.tables:
+            file.finish()
+            return None
+        if missing := set(DATABASES) - file.tables.keys():
+            names = ", ".join(name.decode() for name in sorted(missing))
+            raise DamageError(f"not a readable image (it has no {names})", where=path)
+        meta = {key: value for rows in file.columns(b"meta") for key, value in zip(*rows, strict=True)}
+        if b"mark" not in meta:
+            if meta:
+                raise DamageError("the image has metadata but no mark", where=path)
+            file.finish()
+            return None
+        mark = decode_mark(meta[b"mark"], path)
+        slices: Iterable[Columns] = chain(file.columns(b"znodes"), map(_long_rows, file.columns(b"long")))
+        if progress is not None:
+            slices = _with_progress(slices, progress)
+        try:
+            tree = Tree.load_slices(slices, decode_sessions(meta.get(b"sessions")), mark.zxid, mark.digest)
+        except DamageError as error:
+            raise damage(path, mark.zxid, str(error)) from error
+        except (ValueError, TypeError, KeyError, StructError) as error:
+            raise damage(path, mark.zxid, f"a znode or session cannot be read ({error!r})") from error
+        file.finish()
+        return tree, mark
+
+
+def _with_progress(slices: Iterable[Columns], progress: Progress) -> Iterator[Columns]:
+    count = 0
+    for rows in slices:
+        count += len(rows[0])
+        progress(f"{count:,} znodes read")
+        yield rows
+
+
+def _long_rows(rows: Columns) -> Columns:
+    items = list(map(long_item, rows[1]))
+    return [path for path, _ in items], [record for _, record in items]
+
+
+def znodes(env: Environment) -> Iterator[tuple[bytes, bytes]]:
+    """Yield all znodes as (path, record): short paths in order, then the long ones. Raises DamageError."""
+    with env.view() as view:
+        yield from _items(env, view)
+
+
+def sessions(env: Environment) -> dict[int, SessionRecord]:
+    """Return all sessions of an image."""
+    with env.view() as view:
+        return _sessions(env, view)
+
+
+@contextmanager
+def gc_paused() -> Iterator[None]:
+    """Pause Python's garbage collector while a tree is built.
+
+    It would otherwise traverse the growing tree again and again without finding any garbage.
+    """
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
+def damage(where: Path, zxid: int, message: str) -> DamageError:
+    """Return the error for a corrupt image."""
+    error = DamageError(f"the image of zxid {zxid:#x} is damaged: {message}", where=where)
+    error.zxid = zxid
+    return error
+
+
+def _items(env: Environment, view: Any) -> Iterable[tuple[bytes, bytes]]:
+    """Return the znodes through LMDB's own iterator, so that no Python code runs for a znode with a short path."""
+    short: Iterator[tuple[bytes, bytes]] = view.cursor(db=env.databases[b"znodes"]).iternext()
+    return chain(short, map(long_item, view.cursor(db=env.databases[b"long"]).iternext(keys=False)))
+
+
+def _sessions(env: Environment, view: Any) -> dict[int, SessionRecord]:
+    return decode_sessions(view.get(b"sessions", db=env.databases[b"meta"]))
