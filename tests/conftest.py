@@ -23,13 +23,13 @@ from hypothesis import HealthCheck, settings
 
 from tests.trials import trials
 from tools.harness import old_releases
-from zkstore import quick
+from zkstore import native
 from zkstore.testing import environment
 
 pytest_plugins = ["tests.plugins.selection", "tests.plugins.scheduling", "tests.plugins.own_process"]
 
 if not environment.allows_compiled():
-    quick.extension = None
+    native.extension = None
 
 # The same examples at every run, others with --hypothesis-seed, and no failure for a machine that has much else to do.
 settings.register_profile(

@@ -20,15 +20,15 @@ from pathlib import Path
 import pytest
 
 from tests.waiting import DEADLINE_S
-from zkstore import installation, quick
+from zkstore import installation, native
 from zkstore.cli.main import main
 from zkstore.cli.status import program as status
 from zkstore.testing import environment
 
 ROOT = Path(__file__).parents[1]
-BINARY = f"zkstore/quick/_passes{sysconfig.get_config_var('EXT_SUFFIX')}"
+BINARY = f"zkstore/native/_extension{sysconfig.get_config_var('EXT_SUFFIX')}"
 
-needs_extension = pytest.mark.skipif(quick.extension is None, reason="the C extension is not built here")
+needs_extension = pytest.mark.skipif(native.extension is None, reason="the C extension is not built here")
 
 
 @pytest.fixture
@@ -65,7 +65,7 @@ def test_a_python_without_the_gil_has_no_wheel(machine: Path, monkeypatch: pytes
 
 @pytest.mark.parametrize("state", ["not_built", "stale", "broken"])
 def test_the_advice_to_install_again_avoids_the_cache(state: str) -> None:
-    advice = quick.STATE_DESCRIPTIONS[quick.ExtensionState(state)]
+    advice = native.STATE_DESCRIPTIONS[native.ExtensionState(state)]
     assert "pip install --force-reinstall --no-cache-dir" in advice
     assert "uv cache clean zkstore" in advice
 
@@ -73,7 +73,7 @@ def test_the_advice_to_install_again_avoids_the_cache(state: str) -> None:
 def test_uv_builds_again_when_a_source_of_the_extension_changes() -> None:
     keys = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["uv"]["cache-keys"]
     watched = {path for key in keys if "file" in key for path in ROOT.glob(key["file"])}
-    assert {ROOT / "pyproject.toml", *(ROOT / "zkstore" / "quick").glob("*.[ch]")} <= watched
+    assert {ROOT / "pyproject.toml", *(ROOT / "zkstore" / "native").glob("*.[ch]")} <= watched
 
 
 def test_the_installation_names_the_tools_that_are_missing(machine: Path) -> None:
@@ -174,19 +174,19 @@ def test_other_systems_and_pythons_get_no_extension(
 
 
 def test_the_client_does_not_load_the_extension() -> None:
-    check = "import sys, zkstore.client; assert 'zkstore.quick' not in sys.modules"
+    check = "import sys, zkstore.client; assert 'zkstore.native' not in sys.modules"
     subprocess.run([sys.executable, "-c", check], cwd=ROOT, check=True)
 
 
 @needs_extension
 def test_an_extension_that_does_not_know_a_class_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("passes", "error", "_why_absent"):
-        monkeypatch.setattr(quick, name, getattr(quick, name))
-    quick.bind(Connection=int)
+        monkeypatch.setattr(native, name, getattr(native, name))
+    native.bind(Connection=int)
 
-    assert quick.extension is None
-    assert quick.state(is_wanted=True) is quick.ExtensionState.STALE
-    assert "has no slot" in quick.error
+    assert native.extension is None
+    assert native.state(is_wanted=True) is native.ExtensionState.STALE
+    assert "has no slot" in native.error
 
 
 @pytest.fixture
@@ -262,7 +262,7 @@ def test_a_wheel_for_this_machine_is_made_of_the_sdist_and_serves(
 def test_a_pure_wheel_has_nothing_of_earlier_builds_and_serves(
     checkout: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    for left in (BINARY, f"build/lib/{BINARY}", "build/lib/zkstore/quick/old.c"):
+    for left in (BINARY, f"build/lib/{BINARY}", "build/lib/zkstore/native/old.c"):
         (checkout / left).parent.mkdir(parents=True, exist_ok=True)
         (checkout / left).touch()
     wheel = built("build_wheel", checkout, CC="false")
@@ -281,7 +281,7 @@ def test_a_server_runs_in_python_alone_where_the_extension_is_off_stale_or_broke
 ) -> None:
     assert served(checkout, capsys, "--compiled=false")[0] == "switched_off"
 
-    with (checkout / "zkstore/quick/objects.h").open("a") as header:
+    with (checkout / "zkstore/native/objects.h").open("a") as header:
         header.write("\n")
     state, line = served(checkout, capsys)
     assert state == "stale"

@@ -12,14 +12,14 @@ from pathlib import Path
 import pytest
 
 from tests import documented
-from tests.exchange.apache_server import require_apache
+from tests.storage.backup.apache_server import require_apache
 from tools.release import manual_tables
 from zkstore import client, manual
 from zkstore.cli.main import COMMANDS
 from zkstore.cli.manual import program
 from zkstore.cli.manual.layout import laid_out
 from zkstore.cli.manual.program import contents, main
-from zkstore.configuration.settings import SETTINGS
+from zkstore.server.config.settings import SETTINGS
 
 README = Path(__file__).parents[1] / "README.md"
 
@@ -112,7 +112,7 @@ def test_the_list_leads_to_the_meaning_of_every_alarm() -> None:
 @pytest.mark.thorough
 def test_every_message_of_the_page_on_troubleshooting_is_one_that_the_program_says() -> None:
     package = Path(manual.__file__).parents[1]
-    said = [path.read_text() for path in package.glob("page/web/*.js")]
+    said = [path.read_text() for path in package.glob("web/static/*.js")]
     for path in package.rglob("*.py"):
         nodes = ast.walk(ast.parse(path.read_text()))
         said += [node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str)]

@@ -3,7 +3,7 @@
 setuptools builds the pure wheel. If the extension compiles, it is added, and the wheel is tagged for this platform.
 `python -m zkstore.installation` rebuilds the extension in a checkout.
 
-This module may import only the standard library and `system`, because pip runs it before any dependency is installed.
+This module may import only the standard library and `common.system`, because pip runs it before any dependency is installed.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
-from zkstore import system
+from zkstore.common import system
 
-_QUICK: Final = Path("zkstore/quick")  # An installer calls the hooks in the project's root.
+_NATIVE: Final = Path("zkstore/native")  # An installer calls the hooks in the project's root.
 _FLAGS: Final = ("-O2", "-DNDEBUG", "-Wall", "-Wextra", "-fvisibility=hidden", "-fPIC")
 _GET_COMPILER: Final = "install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev)"
 _NEWEST_WITH_WHEEL: Final = (3, 14)
@@ -85,7 +85,7 @@ def _missing(*programs: str) -> list[str]:
 
 
 def _binary() -> Path:
-    return _QUICK / f"_passes{sysconfig.get_config_var('EXT_SUFFIX')}"
+    return _NATIVE / f"_extension{sysconfig.get_config_var('EXT_SUFFIX')}"
 
 
 def compile_extension(scratch: Path) -> bytes | None:
@@ -109,7 +109,7 @@ def compile_extension(scratch: Path) -> bytes | None:
 
 
 def _compile(scratch: Path) -> bytes:
-    sources = sorted(_QUICK.glob("[!.]*.[ch]"))
+    sources = sorted(_NATIVE.glob("[!.]*.[ch]"))
     # The loader computes the same CRC, to detect a stale build.
     crc = zlib.crc32(b"".join(path.read_bytes() for path in sources))
     headers = [f"-I{sysconfig.get_path(name)}" for name in ("include", "platinclude")]
@@ -123,7 +123,7 @@ def _compile(scratch: Path) -> bytes:
     with ThreadPoolExecutor() as pool:
         jobs = [pool.submit(make, f"{path.stem}.o", "-c", str(path)) for path in sources if path.suffix == ".c"]
     objects = [job.result() for job in jobs]
-    return Path(make("_passes.so", "-shared", *objects, *shlex.split(os.environ.get("LDFLAGS", "")))).read_bytes()
+    return Path(make("_extension.so", "-shared", *objects, *shlex.split(os.environ.get("LDFLAGS", "")))).read_bytes()
 
 
 def build_wheel(

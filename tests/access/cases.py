@@ -20,7 +20,7 @@ from zkstore.client.client import Client
 from zkstore.errors import HistoryError, InvalidAclError, NoAuthError, NoNodeError, ZkStoreError
 from zkstore.model.downgrade_request import DOWNGRADE
 from zkstore.model.forget_requests import FORGOTTEN, SUPER_ACL
-from zkstore.takeover import rpc
+from zkstore.server.takeover import rpc
 
 Attempt = Callable[[Caller], Iterable[bool]]
 """Tries a thing in each way that there is, and tells of each whether the server allowed it."""

@@ -12,9 +12,9 @@ from tests.access.callers import Caller, Target, flags
 from tests.authority import Authority
 from tests.interop.processes import ServerProcess
 from zkstore.client.client import connect
-from zkstore.configuration.config import load
 from zkstore.errors import NoAuthError
 from zkstore.model.acl import ALL, READ, WRITE, Acl, Identity, allows
+from zkstore.server.config.config import load
 
 _FOR_ALL = (Acl(READ | WRITE, "sasl", "anyone"),)
 

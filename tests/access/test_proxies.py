@@ -11,8 +11,8 @@ from playwright.sync_api import Browser, expect
 from tests.access.callers import PASSWORDS, Caller, Target
 from tests.access.cases import CASES, CLIENT, HTTP, surprises
 from tests.access.proxies import NAME, PROXIES, TUNNELS, running
-from tests.page.browsers import chromium, open_page
 from tests.waiting import DEADLINE_MS
+from tests.web.browsers import chromium, open_page
 
 pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
 
-from zkstore.configuration.config import Config
-from zkstore.configuration.ensemble_config import EnsembleConfig
+from zkstore.common.summary import Summary
+from zkstore.consensus import membership
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
 from zkstore.model.paths import CONFIG
@@ -18,6 +18,8 @@ from zkstore.net.clients.traffic import Traffic
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.standalone import standalone_member
+from zkstore.server.config.config import Config
+from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.member.role_metrics import RoleMetrics
 from zkstore.server.stats import (
     TRACE_MASK,
@@ -33,8 +35,6 @@ from zkstore.server.stats import (
     WatchTotals,
 )
 from zkstore.storage.store import HistoryExtent
-from zkstore.summary import Summary
-from zkstore.zab import membership
 
 FIRST, SECOND = 0x100000B5AB00000, 0x100000B5AB00001
 EXPIRY_MS = 1_795_352_706_000

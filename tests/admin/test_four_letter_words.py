@@ -18,10 +18,10 @@ from tests.admin.recorded_server import (
 )
 from zkstore.admin import java_format
 from zkstore.admin.four_letter_words import WORDS, FourLetterWords
+from zkstore.consensus import membership
 from zkstore.server.stats import ExpiryBucket, LearnerStats
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
-from zkstore.zab import membership
 
 
 def mntr(view: ServerView) -> dict[str, str]:

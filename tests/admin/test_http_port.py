@@ -16,10 +16,10 @@ import trio
 from tests.authority import Authority
 from tests.waiting import DEADLINE_S
 from zkstore.admin import http_port
-from zkstore.configuration.config import Config
-from zkstore.configuration.setting_values import host_names
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import listen
+from zkstore.server.config.config import Config
+from zkstore.server.config.setting_values import host_names
 from zkstore.server.member import boot
 from zkstore.server.service import open_service
 from zkstore.testing.ports import free_ports

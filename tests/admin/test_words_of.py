@@ -11,7 +11,7 @@ import pytest
 from tests.admin.test_four_letter_words import RecordedServer
 from tests.replica.world import World
 from zkstore.admin.four_letter_words import word_handlers
-from zkstore.configuration.config import Config
+from zkstore.server.config.config import Config
 from zkstore.server.stats import ConnectionStats, DirectorySizes
 
 

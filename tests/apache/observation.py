@@ -7,19 +7,19 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
+from tests.consensus import harness
 from tests.replica.client import Client
-from tests.zab import harness
 from zkstore.apache.adapter import LeaderAdapter
 from zkstore.apache.converted_snapshot import ConvertedSnapshot
 from zkstore.apache.digest_check import Difference, DigestCheck
+from zkstore.consensus import effects as fx
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import SessionRecord, Tree
+from zkstore.protocol import segment as segments
+from zkstore.protocol.messages import FOLLOWING, LEADING, VOTE, Vote
 from zkstore.replica.member import StateMachine
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
-from zkstore.wire import segment as segments
-from zkstore.wire.messages import FOLLOWING, LEADING, VOTE, Vote
-from zkstore.zab import effects as fx
 
 OBSERVER: Final = 101
 START_MS: Final = 1_700_000_000_000

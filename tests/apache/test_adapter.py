@@ -20,7 +20,7 @@ from zkstore.apache import conversion, packets, txns
 from zkstore.apache.adapter import ForeignEnsembleError, LeaderAdapter, ServerIdTakenError, StaleLeaderError
 from zkstore.apache.packets import Packet
 from zkstore.errors import BadVersionError, MarshallingError, ProtocolError
-from zkstore.wire.opcodes import CreateMode, Opcode
+from zkstore.protocol.opcodes import CreateMode, Opcode
 
 
 def check_same(observation: Observation, ensemble: Ensemble) -> None:

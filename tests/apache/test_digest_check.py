@@ -3,7 +3,7 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.exchange.held import loaded
+from tests.storage.backup.held import loaded
 from tests.trials import trials
 from tools.harness.fake_apache import written
 from tools.harness.fake_apache.server import Server, copied

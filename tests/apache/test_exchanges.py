@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.exchange.held import loaded
+from tests.storage.backup.held import loaded
 from tools.harness.fake_apache.server import copied
 from zkstore.apache import conversion, packets, txns
 from zkstore.apache.digest_check import ApacheDigest

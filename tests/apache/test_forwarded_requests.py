@@ -6,10 +6,10 @@ import pytest
 
 from zkstore.apache.forwarded_requests import REJECTED_DELETE, is_readable
 from zkstore.model.acl import OPEN_ACL
-from zkstore.wire.jute import Reader
-from zkstore.wire.multi import TERMINATOR
-from zkstore.wire.opcodes import WRITES, Opcode
-from zkstore.wire.records import CreateRequest, DeleteRequest, SetDataRequest
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.multi import TERMINATOR
+from zkstore.protocol.opcodes import WRITES, Opcode
+from zkstore.protocol.records import CreateRequest, DeleteRequest, SetDataRequest
 
 CREATE = CreateRequest(b"/a", b"data", OPEN_ACL, 0).encode()
 

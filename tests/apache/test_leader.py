@@ -16,9 +16,9 @@ from zkstore.apache import conversion, packets
 from zkstore.apache.packets import Packet, PacketStream
 from zkstore.apache.translation import translate
 from zkstore.model import txns
-from zkstore.wire import records
-from zkstore.wire.multi import MultiRequest, Op
-from zkstore.wire.opcodes import CreateMode, Opcode
+from zkstore.protocol import records
+from zkstore.protocol.multi import MultiRequest, Op
+from zkstore.protocol.opcodes import CreateMode, Opcode
 
 SESSION = 0x6500000000000001
 OPEN = ((31, "world", "anyone"),)

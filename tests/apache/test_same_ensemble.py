@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.exchange.held import loaded
+from tests.storage.backup.held import loaded
 from tools.harness.fake_apache.server import Server, copied
 from zkstore.apache import conversion
 from zkstore.apache.adapter import ForeignEnsembleError, ReceivedSnapshot

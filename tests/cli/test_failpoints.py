@@ -10,7 +10,7 @@ import pytest
 from tests.interop.processes import ENVIRONMENT, ServerProcess
 from zkstore.cli import failpoints as command
 from zkstore.cli.serve import program as serve
-from zkstore.failpoints import FAILPOINTS, VARIABLE
+from zkstore.common.failpoints import FAILPOINTS, VARIABLE
 
 
 def test_all_are_listed_with_what_they_are(capsys: pytest.CaptureFixture[str]) -> None:

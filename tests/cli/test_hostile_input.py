@@ -14,9 +14,9 @@ from zkstore.cli import import_
 from zkstore.cli.inspect import serve as inspect
 from zkstore.cli.serve import program as serve
 from zkstore.cli.shell import serve as shell
-from zkstore.configuration.tidying import tidied
-from zkstore.exchange import jsonlines_reader
 from zkstore.model.record import stat_of
+from zkstore.server.config.tidying import tidied
+from zkstore.storage.backup import jsonlines_reader
 from zkstore.testing.servers import Server
 
 HEAD = '{"format": "zkstore tree", "version": 1, "zxid": "0x1"}\n'

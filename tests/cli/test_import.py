@@ -18,10 +18,10 @@ from tools.harness.fake_apache import written
 from tools.harness.fake_apache.server import Server
 from zkstore.cli import import_, main
 from zkstore.errors import StorageError
-from zkstore.exchange.apache import importing, recovery
-from zkstore.exchange.apache.layout import ApacheFiles
-from zkstore.exchange.apache.recovery import Progress, Recovery
-from zkstore.inspection.backup_file import MAGIC
+from zkstore.storage.backup.apache import importing, recovery
+from zkstore.storage.backup.apache.layout import ApacheFiles
+from zkstore.storage.backup.apache.recovery import Progress, Recovery
+from zkstore.storage.inspection.backup_file import MAGIC
 from zkstore.storage.store import Store
 
 SESSION = 0x0100000000000001

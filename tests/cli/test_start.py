@@ -19,8 +19,8 @@ NEEDED_LATER = {
     "metrics": "prometheus_client",
     "the table of metrics": "zkstore.server.metrics",
     "HTTP": "h11",
-    "the page": "zkstore.page",
-    "reading the past": "zkstore.inspection",
+    "the page": "zkstore.web",
+    "reading the past": "zkstore.storage.inspection",
     "other servers": "zkstore.server.cluster.ensemble_peers",
     "the audit log": "zkstore.server.audit",
     "a configuration in TOML": "tomllib",
@@ -29,7 +29,7 @@ NEEDED_LATER = {
 }
 """What for, and the module or package."""
 
-OF_SERVERS = ("lmdb", "zkstore.storage", "zkstore.replica", "zkstore.configuration.sources")
+OF_SERVERS = ("lmdb", "zkstore.storage", "zkstore.replica", "zkstore.server.config.sources")
 
 SERVE = """
 import os, sys

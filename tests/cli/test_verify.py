@@ -11,8 +11,8 @@ import pytest
 from tests.storage.histories import History, create
 from zkstore.cli import verify
 from zkstore.errors import DirectoryUnusableError
-from zkstore.exchange import backup_writer
-from zkstore.inspection.source import open_source
+from zkstore.storage.backup import backup_writer
+from zkstore.storage.inspection.source import open_source
 from zkstore.storage.store import Store
 
 

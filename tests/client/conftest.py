@@ -14,11 +14,11 @@ import trio.testing
 import zkstore.client
 from tests.waiting import DEADLINE_S
 from zkstore.client.connect_string import Address
-from zkstore.wire import jute
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import XID_NOTIFICATION, Opcode
-from zkstore.wire.records import ConnectRequest, ConnectResponse, ReplyHeader, RequestHeader
-from zkstore.wire.responses import WatcherEvent
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import XID_NOTIFICATION, Opcode
+from zkstore.protocol.records import ConnectRequest, ConnectResponse, ReplyHeader, RequestHeader
+from zkstore.protocol.responses import WatcherEvent
 
 PASSWORD = b"sixteen bytes :)"
 

@@ -28,8 +28,8 @@ from zkstore.client import (
 )
 from zkstore.client.session.frames import PlannedRequest, Reply
 from zkstore.errors import ThrottledOpError
+from zkstore.protocol.opcodes import Opcode
 from zkstore.testing.servers import Server
-from zkstore.wire.opcodes import Opcode
 
 ALICE = digest_acl("alice", "secret")
 

@@ -12,10 +12,10 @@ import trio
 from zkstore.client import OPEN_ACL, Acl, AddWatchMode, Client, EventType, Watch, WatchKind
 from zkstore.errors import BadArgumentsError, BadVersionError, ClientError, NodeExistsError, NoNodeError, NoWatcherError
 from zkstore.model.stat import Stat
-from zkstore.wire import jute
-from zkstore.wire.multi import MultiRequest, MultiResponse, Result
-from zkstore.wire.opcodes import CreateMode, Opcode
-from zkstore.wire.records import (
+from zkstore.protocol import jute
+from zkstore.protocol.multi import MultiRequest, MultiResponse, Result
+from zkstore.protocol.opcodes import CreateMode, Opcode
+from zkstore.protocol.records import (
     AddWatchRequest,
     CreateRequest,
     CreateTtlRequest,
@@ -28,7 +28,7 @@ from zkstore.wire.records import (
     SetAclRequest,
     SetDataRequest,
 )
-from zkstore.wire.responses import (
+from zkstore.protocol.responses import (
     AclResponse,
     Children2Response,
     ChildrenResponse,

@@ -12,8 +12,8 @@ import trio.testing
 from tests.client.conftest import FakeServer
 from zkstore.client import READ_ACL, Acl, Address, Client, SessionState, digest_acl
 from zkstore.errors import ConfigError, ConnectionLossError, SessionLostError
-from zkstore.wire.records import CreateRequest
-from zkstore.wire.responses import PathResponse
+from zkstore.protocol.records import CreateRequest
+from zkstore.protocol.responses import PathResponse
 
 Connect = Callable[..., Client]
 ONE = Address("one", 1)

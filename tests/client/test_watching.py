@@ -13,10 +13,10 @@ from zkstore.client.watching import Watch
 from zkstore.errors import SessionLostError, WatchOverflowError
 from zkstore.limits import SET_WATCHES_BYTES_MAX, WATCH_EVENTS_MAX
 from zkstore.model.watches import EventType, WatchKind
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import SetWatches, SetWatches2
-from zkstore.wire.responses import WatcherEvent
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import SetWatches, SetWatches2
+from zkstore.protocol.responses import WatcherEvent
 
 CREATED, DELETED, DATA, CHILDREN = (
     EventType.NODE_CREATED,

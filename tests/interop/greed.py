@@ -11,10 +11,10 @@ from typing import Final
 
 from tools.harness.raw_client import RawClient, create, get_data, request, set_data
 from zkstore.model.acl import OPEN_ACL
-from zkstore.wire.mirror import MIRROR, MirrorRequest, Verb
-from zkstore.wire.multi import MultiRequest, Op
-from zkstore.wire.opcodes import XID_AUTH, CreateMode, Opcode
-from zkstore.wire.records import (
+from zkstore.protocol.mirror import MIRROR, MirrorRequest, Verb
+from zkstore.protocol.multi import MultiRequest, Op
+from zkstore.protocol.opcodes import XID_AUTH, CreateMode, Opcode
+from zkstore.protocol.records import (
     AddWatchRequest,
     AuthPacket,
     CreateRequest,

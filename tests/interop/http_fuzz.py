@@ -12,8 +12,8 @@ from urllib.parse import quote, urlencode
 
 from zkstore.admin import http_routes
 from zkstore.limits import FRAME_BYTES_MAX
-from zkstore.page import factory
 from zkstore.server.service import Service
+from zkstore.web import factory
 
 DEEP_PATH: Final = "/deep" + "/a" * 1_500
 DEEP_JSON: Final = "[" * 20_000 + "]" * 20_000

@@ -15,9 +15,9 @@ from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_MS, wait_until
 from tools.harness.raw_client import RawClient, create, frame, get_data, greeting, request
 from zkstore.model.acl import OPEN_ACL
-from zkstore.wire import jute
-from zkstore.wire.opcodes import XID_AUTH, XID_PING, Opcode
-from zkstore.wire.records import CreateRequest, PathWatchRequest
+from zkstore.protocol import jute
+from zkstore.protocol.opcodes import XID_AUTH, XID_PING, Opcode
+from zkstore.protocol.records import CreateRequest, PathWatchRequest
 
 pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 

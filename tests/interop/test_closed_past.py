@@ -21,11 +21,11 @@ from tools.harness.raw_client import RawClient, request
 from zkstore.client import History
 from zkstore.client import connect as connect_to
 from zkstore.errors import AuthRequiredError, NoAuthError, NoNodeError
-from zkstore.inspection.source import open_source
 from zkstore.model.acl import digest_id
-from zkstore.wire.history import HISTORY, HistoryRequest, Kind
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import PathRequest
+from zkstore.protocol.history import HISTORY, HistoryRequest, Kind
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import PathRequest
+from zkstore.storage.inspection.source import open_source
 
 pytestmark = pytest.mark.thorough
 

@@ -9,10 +9,10 @@ from tests.interop.conftest import Connect
 from tests.interop.processes import ServerProcess
 from tools.harness.raw_client import RawClient, request
 from zkstore.model.watches import EventType, WatchKind
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import XID_AUTH, XID_NOTIFICATION, XID_SET_WATCHES, Opcode
-from zkstore.wire.records import AuthPacket, PathRequest, RemoveWatchesRequest, SetWatches, SetWatches2
-from zkstore.wire.responses import NumberResponse, WatcherEvent
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import XID_AUTH, XID_NOTIFICATION, XID_SET_WATCHES, Opcode
+from zkstore.protocol.records import AuthPacket, PathRequest, RemoveWatchesRequest, SetWatches, SetWatches2
+from zkstore.protocol.responses import NumberResponse, WatcherEvent
 
 
 @pytest.mark.parametrize("opcode", [Opcode.SET_WATCHES, Opcode.SET_WATCHES2])

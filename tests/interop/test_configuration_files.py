@@ -11,7 +11,7 @@ from typing import Final
 import pytest
 
 from tools.harness.servers.under_test import BRIEF_JAVA
-from zkstore.configuration.config import Config, load
+from zkstore.server.config.config import Config, load
 
 pytestmark = pytest.mark.heavy
 

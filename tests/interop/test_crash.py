@@ -19,9 +19,9 @@ from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_S, wait_until
 from tools.harness.raw_client import RawClient, create, request, set_data
 from zkstore.model.acl import OPEN_ACL
-from zkstore.wire.multi import MultiRequest, Op
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import CreateRequest, SetDataRequest
+from zkstore.protocol.multi import MultiRequest, Op
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CreateRequest, SetDataRequest
 
 pytestmark = [pytest.mark.interop, pytest.mark.request_path]
 

@@ -13,10 +13,10 @@ from tests.interop.processes import ServerProcess
 from tests.trials import trials
 from tools.harness.raw_client import RawClient, Reply, frame, greeting, request
 from zkstore.model.acl import OPEN_ACL
-from zkstore.wire import jute
-from zkstore.wire.multi import MultiRequest, Op
-from zkstore.wire.opcodes import XID_PING, Opcode
-from zkstore.wire.records import (
+from zkstore.protocol import jute
+from zkstore.protocol.multi import MultiRequest, Op
+from zkstore.protocol.opcodes import XID_PING, Opcode
+from zkstore.protocol.records import (
     AddWatchRequest,
     CheckVersionRequest,
     CreateRequest,

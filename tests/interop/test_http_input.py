@@ -21,10 +21,10 @@ from tests.waiting import DEADLINE_MS, DEADLINE_S, wait_until
 from tools.harness.raw_client import RawClient, create, request, set_data
 from zkstore.errors import NoNodeError
 from zkstore.limits import FRAME_BYTES_MAX, IDENTITIES_MAX
+from zkstore.protocol.opcodes import XID_AUTH, Opcode
+from zkstore.protocol.records import AuthPacket
 from zkstore.server.access.owner_token import TOKEN_FILE
 from zkstore.testing.servers import Server
-from zkstore.wire.opcodes import XID_AUTH, Opcode
-from zkstore.wire.records import AuthPacket
 
 pytestmark = pytest.mark.heavy
 

@@ -26,10 +26,10 @@ from zkstore.client import Client, WatchEvent
 from zkstore.client import connect as connect_to
 from zkstore.client.resumable_watch import ResumableWatch
 from zkstore.errors import HistoryError, NoAuthError, NoNodeError, UnimplementedError
-from zkstore.inspection.source import open_source
+from zkstore.history import walk
 from zkstore.model.acl import digest_id
-from zkstore.past import walk
-from zkstore.wire.history import HISTORY, HistoryRequest, Kind
+from zkstore.protocol.history import HISTORY, HistoryRequest, Kind
+from zkstore.storage.inspection.source import open_source
 
 pytestmark = pytest.mark.thorough
 

@@ -14,7 +14,7 @@ from tests.interop.test_ensemble import Ensemble
 from tests.waiting import DEADLINE_S, wait_until
 from tools.harness.raw_client import RawClient, create, request, set_data
 from zkstore.errors import EphemeralOnLocalSessionError
-from zkstore.wire.opcodes import Opcode
+from zkstore.protocol.opcodes import Opcode
 
 pytestmark = pytest.mark.thorough
 

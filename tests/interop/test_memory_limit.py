@@ -15,8 +15,8 @@ from tests.interop.processes import ENVIRONMENT
 from tests.waiting import wait_until
 from tools.harness.raw_client import RawClient, create, request
 from zkstore.errors import SystemFailureError
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import DeleteRequest
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import DeleteRequest
 
 pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 

@@ -10,9 +10,9 @@ import pytest
 
 from tests.interop.processes import ServerProcess
 from tools.harness.raw_client import RawClient, create, get_data, set_data
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import XID_NOTIFICATION
-from zkstore.wire.responses import DataResponse
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import XID_NOTIFICATION
+from zkstore.protocol.responses import DataResponse
 
 pytestmark = pytest.mark.interop
 

@@ -15,7 +15,7 @@ from tests.interop.conftest import Connect, StartServer
 from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_S
 from tools.harness.raw_client import RawClient, create, greeting
-from zkstore.failpoints import VARIABLE
+from zkstore.common.failpoints import VARIABLE
 
 pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 

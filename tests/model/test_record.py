@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from zkstore.model import record as records
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
-from zkstore.wire.jute import Reader
-from zkstore.wire.responses import DataResponse
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.responses import DataResponse
 
 longs = st.integers(-(1 << 63), (1 << 63) - 1)
 ints = st.integers(-(1 << 31), (1 << 31) - 1)

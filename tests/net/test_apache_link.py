@@ -18,13 +18,13 @@ from tools.harness.fake_apache.ensemble import Ensemble
 from tools.harness.fake_apache.leader import Leader
 from zkstore.apache.adapter import LeaderAdapter
 from zkstore.apache.quorum_auth import QuorumAuth
-from zkstore.configuration.config import load
+from zkstore.consensus.membership import Member, PeerAddress
 from zkstore.net import apache_link
 from zkstore.net.apache_link import ApacheLink, NoLeaderError, QuorumCredentials, find_leader
 from zkstore.net.peers.frames import HelloReply, encode_hello_reply
 from zkstore.net.tls.certificates import Certificates, TlsSettings
-from zkstore.wire.versions import FIRST
-from zkstore.zab.membership import Member, PeerAddress
+from zkstore.protocol.versions import FIRST
+from zkstore.server.config.config import load
 
 pytestmark = pytest.mark.trio
 

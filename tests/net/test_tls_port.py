@@ -17,7 +17,7 @@ from tools.harness.raw_client import create, get_data, greeting, request, set_da
 from zkstore.net.clients.client_socket import PortSettings
 from zkstore.net.listeners import ClientAuth, Encryption
 from zkstore.net.tls.certificates import Certificates, TlsSettings
-from zkstore.wire.opcodes import XID_NOTIFICATION, Opcode
+from zkstore.protocol.opcodes import XID_NOTIFICATION, Opcode
 
 pytestmark = pytest.mark.request_path
 

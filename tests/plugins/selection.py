@@ -13,7 +13,7 @@ from typing import Final
 import pytest
 
 from tests.trials import IN_CI
-from zkstore import quick
+from zkstore import native
 from zkstore.testing import environment
 
 SLOW: Final = frozenset({"thorough", "heavy"})
@@ -32,7 +32,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
-    lines = [f"the C extension is {'not used' if quick.extension is None else 'used'}"]
+    lines = [f"the C extension is {'not used' if native.extension is None else 'used'}"]
     return lines if _takes_slow_tests(config) else [*lines, "slow tests are left out; CI=true runs them too"]
 
 

@@ -11,14 +11,14 @@ from typing import Any
 
 import pytest
 
-from tests.exchange.held import check_znodes
+from tests.storage.backup.held import check_znodes
 from tools.harness import old_releases
 from tools.harness.sample_tree import as_json, everything
 from tools.release.samples import SUPER_DIGEST
 from zkstore.cli.main import main as zkstore
-from zkstore.inspection.source import open_source
 from zkstore.model.paths import CONFIG
 from zkstore.model.record import data_of, stat_of
+from zkstore.storage.inspection.source import open_source
 from zkstore.storage.store import Store
 from zkstore.testing.servers import Ensemble, Server
 

@@ -6,13 +6,11 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.stat import Stat
-from zkstore.replica.connection import ClientConnection
-from zkstore.replica.waiting import ConnectionState
-from zkstore.wire import jute
-from zkstore.wire.jute import AclList, Reader
-from zkstore.wire.multi import MultiRequest, MultiResponse, Op, Result
-from zkstore.wire.opcodes import XID_AUTH, XID_NOTIFICATION, Opcode
-from zkstore.wire.records import (
+from zkstore.protocol import jute
+from zkstore.protocol.jute import AclList, Reader
+from zkstore.protocol.multi import MultiRequest, MultiResponse, Op, Result
+from zkstore.protocol.opcodes import XID_AUTH, XID_NOTIFICATION, Opcode
+from zkstore.protocol.records import (
     AddWatchRequest,
     AuthPacket,
     CheckVersionRequest,
@@ -30,7 +28,7 @@ from zkstore.wire.records import (
     SetWatches,
     SetWatches2,
 )
-from zkstore.wire.responses import (
+from zkstore.protocol.responses import (
     AclResponse,
     Children2Response,
     ChildrenResponse,
@@ -42,6 +40,8 @@ from zkstore.wire.responses import (
     WatcherEvent,
     WhoAmIResponse,
 )
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.waiting import ConnectionState
 
 if TYPE_CHECKING:
     from tests.replica.world import World

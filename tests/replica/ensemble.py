@@ -1,4 +1,4 @@
-"""Members in one small world: the network, disks and clock of `tests.zab.harness`, and clients of every server."""
+"""Members in one small world: the network, disks and clock of `tests.consensus.harness`, and clients of every server."""
 
 from __future__ import annotations
 
@@ -6,20 +6,20 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
+from tests.consensus import harness
 from tests.replica.client import Client, Ops
-from tests.zab import harness
+from zkstore.consensus import effects as fx
+from zkstore.consensus.effects import DiskEffect
+from zkstore.consensus.membership import Membership
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import SessionRecord, Tree
+from zkstore.protocol import messages
+from zkstore.protocol import segment as segments
+from zkstore.protocol.messages import SnapshotBegin, SnapshotEnd, SnapshotRows
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.member import StateMachine
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
-from zkstore.wire import messages
-from zkstore.wire import segment as segments
-from zkstore.wire.messages import SnapshotBegin, SnapshotEnd, SnapshotRows
-from zkstore.zab import effects as fx
-from zkstore.zab.effects import DiskEffect
-from zkstore.zab.membership import Membership
 
 START_MS = 1_700_000_000_000
 

@@ -9,9 +9,9 @@ from tests.replica.client import Client
 from tests.replica.world import World
 from tests.trials import trials
 from zkstore.model.tree import Tree
+from zkstore.protocol import jute
+from zkstore.protocol.multi import Op
 from zkstore.replica.children_cache import ChildrenCache
-from zkstore.wire import jute
-from zkstore.wire.multi import Op
 
 LARGE = 60
 

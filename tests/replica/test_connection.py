@@ -9,11 +9,11 @@ from tests.replica.world import World
 from zkstore import limits
 from zkstore.model.deferred_counts import LONG_BYTES
 from zkstore.model.stat import STAT_BYTES
+from zkstore.protocol import jute
+from zkstore.protocol.opcodes import XID_PING, Opcode
+from zkstore.protocol.records import AuthPacket
+from zkstore.protocol.responses import event_frame
 from zkstore.replica.waiting import ConnectionState
-from zkstore.wire import jute
-from zkstore.wire.opcodes import XID_PING, Opcode
-from zkstore.wire.records import AuthPacket
-from zkstore.wire.responses import event_frame
 
 NEVER_A_CLIENTS = {Opcode.NOTIFICATION, Opcode.CHECK, Opcode.DELETE_CONTAINER, Opcode.ERROR, Opcode.CREATE_SESSION}
 ENDED_BY_A_BAD_BODY = {Opcode.AUTH, Opcode.SASL}

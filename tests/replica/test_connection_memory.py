@@ -14,9 +14,9 @@ from tests.replica.client import Client, Ops
 from tests.replica.world import World
 from zkstore import limits
 from zkstore.model.watches import Watches, WatchKind
-from zkstore.wire import jute
-from zkstore.wire.mirror import MIRROR, MirrorRequest, Verb
-from zkstore.wire.records import SetWatches
+from zkstore.protocol import jute
+from zkstore.protocol.mirror import MIRROR, MirrorRequest, Verb
+from zkstore.protocol.records import SetWatches
 
 OK, SYSTEM_ERROR, NO_NODE, THROTTLED = 0, -1, -101, -127
 MIB = 1 << 20

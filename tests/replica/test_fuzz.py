@@ -11,10 +11,10 @@ from tests.replica.client import Client
 from tests.replica.world import World
 from tests.trials import trials
 from zkstore.model.acl import OPEN_ACL
-from zkstore.wire import jute
-from zkstore.wire.multi import MultiRequest, Op
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import (
+from zkstore.protocol import jute
+from zkstore.protocol.multi import MultiRequest, Op
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import (
     AddWatchRequest,
     AuthPacket,
     ConnectRequest,

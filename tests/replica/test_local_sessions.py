@@ -8,10 +8,10 @@ from tests.replica.client import Client
 from tests.replica.ensemble import Ensemble, Host
 from tests.replica.world import World
 from zkstore.errors import BadArgumentsError, EphemeralOnLocalSessionError, NoNodeError, PeerMessageError
+from zkstore.protocol.messages import FORWARD_LOCAL, Forward
+from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients.sessions import expire_local
 from zkstore.replica.connection_throttle import TokenBucket
-from zkstore.wire.messages import FORWARD_LOCAL, Forward
-from zkstore.wire.opcodes import Opcode
 
 TIMEOUT_MS = 10_000
 EPHEMERAL = 1

@@ -8,10 +8,10 @@ from tests.replica.client import Client
 from tests.replica.world import World
 from zkstore import limits
 from zkstore.model.acl import OPEN_ACL
+from zkstore.protocol import jute
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CreateRequest
 from zkstore.replica.long_requests import COPIES
-from zkstore.wire import jute
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import CreateRequest
 
 MIB = 1 << 20
 

@@ -22,10 +22,10 @@ from zkstore.model.paths import is_at_or_below, parent_of
 from zkstore.model.record import image_end
 from zkstore.model.tree import Tree
 from zkstore.model.txns import SetAclTxn, parts_of, paths_of
+from zkstore.protocol import mirror as wire
+from zkstore.protocol import segment
+from zkstore.protocol.mirror import HEAD, MIRROR, XID_MIRROR, MirrorRequest, Status, Verb
 from zkstore.replica import mirror_entries, mirrors
-from zkstore.wire import mirror as wire
-from zkstore.wire import segment
-from zkstore.wire.mirror import HEAD, MIRROR, XID_MIRROR, MirrorRequest, Status, Verb
 
 TOP = b"/m"
 CLOSED = (Acl(ALL & ~READ, "world", "anyone"), Acl(ALL, "ip", "10.0.0.1"))

@@ -7,10 +7,10 @@ import struct
 import pytest
 
 from tests.replica.client import Client
-from zkstore.wire import jute
-from zkstore.wire.multi import TERMINATOR, MultiRequest, Op
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import CreateRequest, CreateTtlRequest, DeleteRequest
+from zkstore.protocol import jute
+from zkstore.protocol.multi import TERMINATOR, MultiRequest, Op
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CreateRequest, CreateTtlRequest, DeleteRequest
 
 SEQUENTIAL = 2
 

@@ -8,8 +8,8 @@ from tests.replica.client import Client
 from tests.replica.ensemble import Ensemble, Host
 from zkstore.errors import NotReadOnlyError
 from zkstore.model.tree import Tree
+from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.read_only import READ_ONLY_DELAY_MS, ReadOnlyRole
-from zkstore.wire.opcodes import Opcode
 
 NOT_READ_ONLY = NotReadOnlyError.code
 TIMEOUT_MS = 10_000

@@ -8,13 +8,13 @@ from tests.replica.world import World
 from zkstore.errors import InvariantError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
+from zkstore.protocol import segment as segments
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.segment import Segment
 from zkstore.replica.replica import Replica
 from zkstore.replica.role import IdleRole
 from zkstore.replica.settings import ReplicaSettings
-from zkstore.wire import segment as segments
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.segment import Segment
 
 
 def history() -> list[Segment]:

@@ -13,11 +13,11 @@ from tests.replica.client import Answer, Client
 from tests.replica.world import World
 from zkstore.errors import AuthFailedError
 from zkstore.model.acl import Acl
+from zkstore.protocol import jute
+from zkstore.protocol.digest_md5 import REALM
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.sasl import DigestMd5Login, SaslSettings
-from zkstore.wire import jute
-from zkstore.wire.digest_md5 import REALM
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import Opcode
 
 USERS = {"bob": "builder", "super": "hero", "zoë": "naïve", "漢": "字", 'o,"dd': 'x\\y=,"'}
 AUTH_FAILED, AUTH_REQUIRED = -115, -124

@@ -5,10 +5,10 @@ from __future__ import annotations
 from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
 from zkstore.model.forget_requests import SUPER_ACL
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CreateRequest
 from zkstore.replica import server_writes
 from zkstore.replica.replica import Replica
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import CreateRequest
 
 
 def write(replica: Replica, path: bytes) -> None:

@@ -8,10 +8,10 @@ from typing import Any
 from tests.replica.client import Client, Ops
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
+from zkstore.protocol import segment
+from zkstore.protocol.segment import Segment
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
-from zkstore.wire import segment
-from zkstore.wire.segment import Segment
 
 START_MS = 1_700_000_000_000
 

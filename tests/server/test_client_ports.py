@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from zkstore.configuration.config import Config
+from zkstore.consensus.membership import Member, parse_member
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import Encryption
 from zkstore.server import client_ports as ports_
 from zkstore.server.client_ports import Ports, move_ports, open_ports, with_committed_addresses
-from zkstore.zab.membership import Member, parse_member
+from zkstore.server.config.config import Config
 
 
 def close(ports: Ports) -> None:

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from zkstore.cli.serve import program as serve
-from zkstore.configuration.config import Config
 from zkstore.errors import StorageError
-from zkstore.inspection.source import open_source
 from zkstore.server import crash_dump
+from zkstore.server.config.config import Config
 from zkstore.server.service import Service
+from zkstore.storage.inspection.source import open_source
 
 
 def forget_tick(service: Service) -> None:

@@ -16,17 +16,17 @@ from pytest_trio import trio_fixture
 
 from tests.waiting import DEADLINE_S, until
 from tools.harness.raw_client import Reply, create, get_data, greeting, request
-from zkstore.configuration.config import Config
 from zkstore.errors import ConfigError, DiskFullError, StorageError
-from zkstore.inspection.source import open_source
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import DeleteRequest
 from zkstore.server import service
+from zkstore.server.config.config import Config
 from zkstore.server.runtime import memory
 from zkstore.server.service import Service, open_service
+from zkstore.storage.inspection.source import open_source
 from zkstore.storage.log import Log
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import DeleteRequest
 
 pytestmark = [pytest.mark.trio, pytest.mark.request_path]
 

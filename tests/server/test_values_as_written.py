@@ -10,10 +10,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from zkstore.admin import four_letter_words
-from zkstore.configuration import setting_values
-from zkstore.configuration.config import Config, load
-from zkstore.configuration.tidying import QUOTES, bare, tidied, words
 from zkstore.errors import ConfigError
+from zkstore.server.config import setting_values
+from zkstore.server.config.config import Config, load
+from zkstore.server.config.tidying import QUOTES, bare, tidied, words
 
 pytestmark = pytest.mark.thorough
 

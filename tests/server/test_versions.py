@@ -11,11 +11,11 @@ import pytest
 from tests.waiting import wait_until
 from zkstore import limits
 from zkstore.cli.main import main as zkstore
+from zkstore.protocol import segment, versions
+from zkstore.protocol.versions import Versions
 from zkstore.storage import directory as directories
 from zkstore.testing.servers import Ensemble, ServerFailedError
 from zkstore.version import VERSION
-from zkstore.wire import segment, versions
-from zkstore.wire.versions import Versions
 
 pytestmark = pytest.mark.heavy
 

@@ -15,14 +15,15 @@ from tests.model.test_quotas import Workshop
 from tests.replica.ensemble import Ensemble
 from tools.harness.raw_client import RawClient, create, get_data, greeting
 from zkstore import limits
-from zkstore.configuration.config import Config
-from zkstore.configuration.ensemble_config import EnsembleConfig
+from zkstore.common.summary import Summary
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.clients.client_socket import PortSettings
 from zkstore.net.listeners import listen
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.standalone import standalone_member
+from zkstore.server.config.config import Config
+from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.host import Host
 from zkstore.server.member.peers import NoPeers
@@ -32,7 +33,6 @@ from zkstore.server.metrics.reading import for_web_ui, measured
 from zkstore.server.stats import QuotaStats
 from zkstore.server.view import ServerView, quotas_in_use
 from zkstore.storage.store import Store
-from zkstore.summary import Summary
 
 
 class World:

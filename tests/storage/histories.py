@@ -26,14 +26,14 @@ from zkstore.model.txns import (
     SetDataTxn,
     Txn,
 )
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.segment import Segment
 from zkstore.storage import envelope, recovery, row_chunks, snapshots
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.log import Log
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.store import Store
 from zkstore.storage.tree_image import ImageMark
-from zkstore.wire import segment as segments_
-from zkstore.wire.segment import Segment
 
 SESSION = 0x1000000000001
 

@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 import lmdb
 
+from zkstore.protocol.segment import Segment
 from zkstore.storage import row_chunks
 from zkstore.storage.log import Log
 from zkstore.storage.segment_chain import SegmentEnd
-from zkstore.wire.segment import Segment
 
 META_BYTES = 2 * 4096
 SECTOR_BYTES = 512

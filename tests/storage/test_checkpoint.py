@@ -10,7 +10,7 @@ import msgpack
 import pytest
 
 from tests.storage.histories import flip_in_file
-from zkstore import failpoints
+from zkstore.common import failpoints
 from zkstore.errors import DamageError, DiskFullError, FormatTooNewError
 from zkstore.model.record import make
 from zkstore.model.stat import Stat

@@ -183,7 +183,7 @@ def test_a_snapshot_that_cannot_be_removed_holds_up_no_other(
 
 ON_OVERLAYFS = """
 import pathlib, sys
-from zkstore import system
+from zkstore.common import system
 from zkstore.client import connect_blocking
 from zkstore.testing.servers import Server
 from tests.waiting import wait_until

@@ -16,16 +16,16 @@ from hypothesis import strategies as st
 
 from tests.storage.histories import SESSION, History, create, delete, open_session, set_data, tree_at
 from tests.trials import trials
-from zkstore import failpoints
+from zkstore.common import failpoints
 from zkstore.errors import StorageError
-from zkstore.inspection.checking import check, verify
-from zkstore.inspection.source import open_source
 from zkstore.model import record as records_
 from zkstore.model.forget_requests import ForgetRequest
 from zkstore.model.forgetting import ForgetTarget, placeholder
 from zkstore.model.txns import CLOSE_SESSION, MULTI, CloseSessionTxn, MultiTxn, Txn
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.forgetting import forget, forget_offline
+from zkstore.storage.inspection.checking import check, verify
+from zkstore.storage.inspection.source import open_source
 from zkstore.storage.log import Log
 from zkstore.storage.store import Store
 

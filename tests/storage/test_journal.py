@@ -13,12 +13,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.storage.histories import History, flip
-from zkstore.checksum import crc32
+from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError
+from zkstore.protocol.segment import Segment
 from zkstore.storage import envelope, journal
 from zkstore.storage.journal import JOURNAL_BYTES, SECTOR_BYTES, Journal
 from zkstore.storage.journal_generation import Generation
-from zkstore.wire.segment import Segment
 
 NOW = Generation(7, False, b"k" * 16)
 

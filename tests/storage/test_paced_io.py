@@ -8,8 +8,8 @@ from threading import Thread
 
 import pytest
 
-from zkstore import system
-from zkstore.checksum import crc32
+from zkstore.common import system
+from zkstore.common.checksum import crc32
 from zkstore.errors import GivenUpError
 from zkstore.storage import paced_io
 

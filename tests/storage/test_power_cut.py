@@ -18,11 +18,11 @@ from tests.storage.histories import History, create
 from tests.storage.power import content, cut, referenced, restarted, torn
 from tests.trials import trials
 from zkstore.errors import DamageError, DiskFullError, StorageError
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.segment import Segment
 from zkstore.storage.log import Log
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd
-from zkstore.wire import segment as segments_
-from zkstore.wire.segment import Segment
 
 T = TypeVar("T")
 

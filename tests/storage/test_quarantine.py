@@ -8,11 +8,11 @@ import pytest
 
 from tests.storage.histories import History, create, flip, rewrite_segment
 from zkstore.errors import DamageError, StorageError
+from zkstore.protocol.messages import ENROLLED, FRESH, LOST
 from zkstore.storage import quarantine
 from zkstore.storage.directory import DataDirectory, locate
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
-from zkstore.wire.messages import ENROLLED, FRESH, LOST
 
 ID = b"i" * 16
 

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.storage.test_checkpoint import changed, loaded, record, write
-from zkstore import failpoints
+from zkstore.common import failpoints
 from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.storage.checkpoint import Checkpoint

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from zkstore import quick
+from zkstore import native
 from zkstore.testing import environment
 from zkstore.testing.servers.server import Server
 
@@ -23,7 +23,7 @@ def test_one_variable_switches_the_extension_of_all_servers(monkeypatch: pytest.
     monkeypatch.setenv("ZKSTORE_COMPILED", str(is_on).lower())
     assert environment.for_servers()["ZKSTORE_COMPILED"] == str(is_on).lower()
     with Server() as server:
-        assert server.run(lambda service: service.replica.extension) is (quick.extension if is_on else None)
+        assert server.run(lambda service: service.replica.extension) is (native.extension if is_on else None)
 
 
 @pytest.mark.parametrize(("given", "allows"), [("false", False), ("No", False), ("true", True), ("", True)])

@@ -7,7 +7,7 @@
 Attacks the decoder of every record, and conversations over a replica (`targets.py`). Where atheris is installed
 (`pip install atheris`), it chooses the bytes by the code that they reach; else hypothesis does, by its own rules.
 Inputs that reach new code are kept in DIR for the next run; of an hour's, a hundred that reach what the good inputs do
-not are in tests/wire/corpus. One that breaks a promise ends the run with its traceback, and is written into DIR, or
+not are in tests/protocol/corpus. One that breaks a promise ends the run with its traceback, and is written into DIR, or
 here; given as INPUT it fails again.
 
 Ends with 0 if every promise was kept.

@@ -22,11 +22,11 @@ from zkstore.model.acl import OPEN_ACL
 from zkstore.model.integers import unpack_int32
 from zkstore.model.stat import Stat
 from zkstore.model.txns import CREATE, MULTI, SET_DATA, CreateTxn, MultiTxn, SetDataTxn
-from zkstore.wire import jute, segment
-from zkstore.wire.jute import Reader, WireAcl
-from zkstore.wire.multi import MultiRequest, MultiResponse, Op, Result
-from zkstore.wire.opcodes import CreateMode, Opcode
-from zkstore.wire.records import (
+from zkstore.protocol import jute, segment
+from zkstore.protocol.jute import Reader, WireAcl
+from zkstore.protocol.multi import MultiRequest, MultiResponse, Op, Result
+from zkstore.protocol.opcodes import CreateMode, Opcode
+from zkstore.protocol.records import (
     AddWatchRequest,
     AuthPacket,
     CheckVersionRequest,
@@ -47,7 +47,7 @@ from zkstore.wire.records import (
     SetWatches,
     SetWatches2,
 )
-from zkstore.wire.responses import (
+from zkstore.protocol.responses import (
     AclResponse,
     Children2Response,
     ChildrenResponse,

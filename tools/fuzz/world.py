@@ -12,16 +12,16 @@ from typing import Any, Final
 
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
+from zkstore.protocol import jute, segment
+from zkstore.protocol.opcodes import XID_NOTIFICATION, Opcode
+from zkstore.protocol.records import ConnectRequest, CreateRequest
+from zkstore.protocol.segment import Segment
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.replica import Replica
 from zkstore.replica.sasl import SaslSettings
 from zkstore.replica.settings import ReplicaSettings, RequestLimits
 from zkstore.replica.waiting import ConnectionState
 from zkstore.testing import environment
-from zkstore.wire import jute, segment
-from zkstore.wire.opcodes import XID_NOTIFICATION, Opcode
-from zkstore.wire.records import ConnectRequest, CreateRequest
-from zkstore.wire.segment import Segment
 
 _SASL: Final = SaslSettings({"user": "password"}, frozenset({"user"}))
 _LENIENT_SASL: Final = SaslSettings({"user": "password"}, admits_failed=True)

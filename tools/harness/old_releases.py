@@ -58,6 +58,6 @@ def code_of(release: str, kept: Path) -> Path:
 def importing(code: Path) -> dict[str, str]:
     """What has a server process run this code, and not that of the folder which it is started in; tools are today's."""
     found = {**environment.for_servers(), "PYTHONPATH": f"{code}{os.pathsep}{ROOT}", "PYTHONSAFEPATH": "1"}
-    if not (code / "zkstore/quick").is_dir():
+    if not (code / "zkstore/native").is_dir():
         found.pop("ZKSTORE_COMPILED", None)  # This release would warn of an unknown setting.
     return found

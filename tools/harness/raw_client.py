@@ -7,10 +7,10 @@ import struct
 from typing import Final, NamedTuple
 
 from zkstore.model.acl import OPEN_ACL
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import XID_PING, Opcode
-from zkstore.wire.records import ConnectRequest, ConnectResponse, CreateRequest, PathWatchRequest, SetDataRequest
-from zkstore.wire.responses import ChildrenResponse, DataResponse
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import XID_PING, Opcode
+from zkstore.protocol.records import ConnectRequest, ConnectResponse, CreateRequest, PathWatchRequest, SetDataRequest
+from zkstore.protocol.responses import ChildrenResponse, DataResponse
 
 TIMEOUT_S: Final = 120
 """The socket timeout and the default session timeout. It is long enough for the busiest machine."""

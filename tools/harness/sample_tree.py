@@ -13,8 +13,8 @@ from kazoo.security import make_acl, make_digest_acl
 from tools.harness.raw_client import TIMEOUT_S, RawClient, request
 from tools.harness.servers.under_test import SUPER_CREDENTIAL
 from zkstore.model.acl import OPEN_ACL
-from zkstore.wire.opcodes import CreateMode, Opcode
-from zkstore.wire.records import CreateRequest, CreateTtlRequest
+from zkstore.protocol.opcodes import CreateMode, Opcode
+from zkstore.protocol.records import CreateRequest, CreateTtlRequest
 
 
 class Seen(NamedTuple):

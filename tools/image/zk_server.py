@@ -18,10 +18,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from zkstore.cli.main import main as zkstore
-from zkstore.configuration import config as configuration
-from zkstore.configuration.config import Config
 from zkstore.errors import ConfigError
 from zkstore.server.access import owner_token
+from zkstore.server.config import config as configuration
+from zkstore.server.config.config import Config
 from zkstore.storage.directory import has_apache_data
 from zkstore.version import ZOOKEEPER_VERSION
 

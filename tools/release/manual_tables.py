@@ -16,17 +16,17 @@ from typing import Any, Final
 from tools.release.client_reference import reference
 from zkstore import manual
 from zkstore.admin.metrics import FILES
-from zkstore.configuration import settings
-from zkstore.configuration.config import Config
-from zkstore.configuration.ensemble_config import EnsembleConfig
-from zkstore.configuration.foreign_settings import (
+from zkstore.manual.differences import CONFIGURATION, DIFFERENCES
+from zkstore.server.config import settings
+from zkstore.server.config.config import Config
+from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.config.foreign_settings import (
     FOREIGN_ENSEMBLE_SETTINGS,
     FOREIGN_SETTINGS,
     ForeignSetting,
     SettingVerdict,
 )
-from zkstore.configuration.settings import ENSEMBLE_FIELDS
-from zkstore.manual.differences import CONFIGURATION, DIFFERENCES
+from zkstore.server.config.settings import ENSEMBLE_FIELDS
 from zkstore.server.metrics.metric import Metric
 from zkstore.server.metrics.table import SECTIONS
 

@@ -33,8 +33,8 @@ from tools.harness import old_releases
 from zkstore.cli.inspect.program import COMMANDS as QUESTIONS
 from zkstore.cli.main import COMMANDS
 from zkstore.cli.main import main as zkstore
-from zkstore.configuration.settings import SETTINGS
-from zkstore.quick import ExtensionState
+from zkstore.native import ExtensionState
+from zkstore.server.config.settings import SETTINGS
 from zkstore.testing.servers import Server
 
 Surface = dict[str, dict[str, list[str] | None]]

@@ -23,7 +23,7 @@ from tools.sim.exploration.explorer import ExplorationReport
 from tools.sim.exploration.scenarios import SCENARIOS, WALK
 from tools.sim.takeover_model.transitions import Courses
 from tools.sim.takeover_model.world import Chances, first_moment
-from zkstore.takeover.participant_state import TakeoverStage
+from zkstore.server.takeover.participant_state import TakeoverStage
 
 _WALK_STEPS_MAX = 2_000
 _SERVER_STATES_MAX = 100_000

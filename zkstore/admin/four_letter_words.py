@@ -16,11 +16,11 @@ from functools import partial
 from typing import Final
 
 from zkstore.admin import java_format, server_info
-from zkstore.configuration.config import Config
 from zkstore.errors import ProtocolError
 from zkstore.model.escaping import escape_line
 from zkstore.model.integers import hex_text
 from zkstore.replica.connection import ClientConnection, FourLetterWordHandler
+from zkstore.server.config.config import Config
 from zkstore.server.stats import ConnectionStats, EnsembleStats, ExpiryBucket
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION

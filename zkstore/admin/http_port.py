@@ -19,11 +19,11 @@ from typing import Final
 
 import trio
 
-from zkstore.configuration.config import Config
 from zkstore.net.listeners import Encryption, Listener, listen
 from zkstore.net.local_sockets import is_loopback
 from zkstore.server import addresses_file
 from zkstore.server.access import owner_token
+from zkstore.server.config.config import Config
 from zkstore.server.service import Service
 
 logger = logging.getLogger(__name__)

@@ -16,7 +16,6 @@ from zkstore.admin import probes
 from zkstore.admin.commands.routes import routes as commands
 from zkstore.admin.http_port import names
 from zkstore.admin.metrics import scraping
-from zkstore.configuration.config import Config
 from zkstore.errors import ConfigError
 from zkstore.net.http.connection import ConnectionLimits
 from zkstore.net.http.messages import HttpError, Request, Response
@@ -24,13 +23,14 @@ from zkstore.net.http.routes import Route, Routes
 from zkstore.net.http.server import HttpServer
 from zkstore.net.listeners import ClientAuth, Listener
 from zkstore.net.tls.certificates import Certificates
-from zkstore.page import assets
-from zkstore.page import factory as page_opening
 from zkstore.server.access import authentication
+from zkstore.server.config.config import Config
 from zkstore.server.runtime import descriptors
 from zkstore.server.service import Service
 from zkstore.server.stats import TRACE_MASK
 from zkstore.server.view import ServerView
+from zkstore.web import assets
+from zkstore.web import factory as page_opening
 
 Source = Callable[[ServerView], Iterable[Route]]
 

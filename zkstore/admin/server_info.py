@@ -11,8 +11,8 @@ from enum import Enum
 from pathlib import Path
 from typing import Final
 
-from zkstore.configuration.config import Config
-from zkstore.configuration.settings import SETTINGS
+from zkstore.server.config.config import Config
+from zkstore.server.config.settings import SETTINGS
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
 

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from zkstore.admin import http_port
-from zkstore.configuration.config import Config
+from zkstore.common.summary import Summary
+from zkstore.server.config.config import Config
 from zkstore.server.service import Service
 from zkstore.server.view import ServerView
-from zkstore.summary import Summary
 
 if TYPE_CHECKING:
     from zkstore.server.audit.log import AuditLog

@@ -14,7 +14,7 @@ The next leader may discard txns that arrive before UPTODATE, so they are logged
 committed are truncated before this server joins. A snapshot is fuzzy, so the txns after it are applied leniently (see
 `tree`), and the tree is exact from NEWLEADER on.
 
-An observer receives a txn when it is committed. A non-voting follower gets it earlier; see `takeover.participant_state`.
+An observer receives a txn when it is committed. A non-voting follower gets it earlier; see `server.takeover.participant_state`.
 
 The adapter is pure. Input goes to `feed` and `from_learner`, and output collects in `to_leader` and `to_learner`.
 """
@@ -36,10 +36,9 @@ from zkstore.apache.tree import ApacheTree
 from zkstore.errors import ProtocolError
 from zkstore.model.txns import SetDataTxn, Txn
 from zkstore.model.zxid import counter_of, epoch_of
-from zkstore.replica.state import ReplicaState
-from zkstore.wire import jute
-from zkstore.wire import segment as segments
-from zkstore.wire.messages import (
+from zkstore.protocol import jute
+from zkstore.protocol import segment as segments
+from zkstore.protocol.messages import (
     COMMIT,
     NEW_EPOCH,
     NEW_LEADER,
@@ -66,6 +65,7 @@ from zkstore.wire.messages import (
     Truncate,
     UpToDate,
 )
+from zkstore.replica.state import ReplicaState
 
 PACKET_BYTES_MAX: Final = 64 << 20
 """The ensemble's jute.maxbuffer may exceed this server's, and a session's list of ephemerals may exceed both."""

@@ -7,9 +7,9 @@ from typing import Final
 
 from zkstore.apache import conversion
 from zkstore.apache.adapter import ReceivedSnapshot
-from zkstore.checksum import crc32
+from zkstore.common.checksum import crc32
 from zkstore.model.tree import Tree
-from zkstore.wire.messages import SNAPSHOT_BEGIN, SNAPSHOT_END, SnapshotBegin, SnapshotEnd
+from zkstore.protocol.messages import SNAPSHOT_BEGIN, SNAPSHOT_END, SnapshotBegin, SnapshotEnd
 
 _ROWS: Final = 2_000
 

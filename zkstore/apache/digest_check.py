@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from struct import Struct
 from typing import Final, NamedTuple
 
-from zkstore.checksum import crc32
+from zkstore.common.checksum import crc32
 from zkstore.model.integers import unpack_int32
 from zkstore.model.paths import ROOT, parent_of
 from zkstore.model.record import IMAGE_OVERHEAD

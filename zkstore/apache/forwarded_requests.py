@@ -21,15 +21,11 @@ from zkstore.model.acl import Identity
 from zkstore.model.integers import hex_text
 from zkstore.model.origins import OriginNote
 from zkstore.model.txns import ErrorTxn
-from zkstore.replica.clients.sessions import CREATE_SESSION_BODY
-from zkstore.replica.leading.origins import Origins
-from zkstore.replica.role import Claim
-from zkstore.replica.state import ReplicaState
-from zkstore.wire.jute import Reader
-from zkstore.wire.messages import REVALIDATED, SYNCED, Forward, Revalidate, Revalidated, Synced, SyncRequest
-from zkstore.wire.multi import TERMINATOR, MultiRequest, encode_error
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import (
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.messages import REVALIDATED, SYNCED, Forward, Revalidate, Revalidated, Synced, SyncRequest
+from zkstore.protocol.multi import TERMINATOR, MultiRequest, encode_error
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import (
     CreateRequest,
     CreateTtlRequest,
     DeleteRequest,
@@ -37,6 +33,10 @@ from zkstore.wire.records import (
     SetAclRequest,
     SetDataRequest,
 )
+from zkstore.replica.clients.sessions import CREATE_SESSION_BODY
+from zkstore.replica.leading.origins import Origins
+from zkstore.replica.role import Claim
+from zkstore.replica.state import ReplicaState
 
 _SYNC_ROOT: Final = b"\0\0\0\1/"
 _NO_SESSION: Final = 0

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from zkstore.apache.receive_buffer import ReceiveBuffer
 from zkstore.errors import PeerMessageError
 from zkstore.model.integers import unpack_int32
-from zkstore.wire import jute
+from zkstore.protocol import jute
 
 REQUEST: Final = 1
 PROPOSAL: Final = 2

@@ -9,7 +9,7 @@ from struct import Struct
 from typing import Final
 
 from zkstore.errors import AuthFailedError, PeerMessageError
-from zkstore.wire import digest_md5
+from zkstore.protocol import digest_md5
 
 _HEAD: Final = Struct(">Qii")
 _MAGIC: Final = 0x5F2435013501EDCC

@@ -36,7 +36,7 @@ from zkstore.model.txns import (
     SetDataTxn,
     Txn,
 )
-from zkstore.wire.jute import Reader
+from zkstore.protocol.jute import Reader
 
 _SET_END: Final = Struct(">iiQ")
 """The end of a setData: the znode's version, the digest's version and the digest."""

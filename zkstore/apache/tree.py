@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 from struct import Struct
 from typing import Final, NamedTuple
 
-from zkstore.checksum import crc32
+from zkstore.common.checksum import crc32
 from zkstore.errors import ProtocolError
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.integers import INT32, pack_int32

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, Protocol
 from zkstore.errors import DamageError
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.record import CONTAINER_OWNER, ttl_owner
-from zkstore.wire.jute import Reader
+from zkstore.protocol.jute import Reader
 
 ERROR: Final = -1
 CREATE: Final = 1

@@ -14,7 +14,7 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 from zkstore.apache.tree import UNCOUNTED, ApacheTree, acl_or_lengths
-from zkstore.checksum import crc32
+from zkstore.common.checksum import crc32
 from zkstore.model.integers import INT32, unpack_int32
 
 _NO_COUNTERS: Final = bytes(16)  # children ever created, aversion, owner

@@ -22,13 +22,13 @@ from zkstore.cli.inspect.history import acl_text, acl_value, data_difference
 from zkstore.client.client import connect
 from zkstore.client.restoring import subtrees
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
-from zkstore.inspection import diff
-from zkstore.inspection.diff import Aspect, ZnodeDifference
-from zkstore.inspection.source import open_source
-from zkstore.inspection.tree_usage import progress_text
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import ROOT, is_reserved
+from zkstore.storage.inspection import diff
+from zkstore.storage.inspection.diff import Aspect, ZnodeDifference
+from zkstore.storage.inspection.source import open_source
+from zkstore.storage.inspection.tree_usage import progress_text
 from zkstore.storage.lmdb_file.page_file import Rows
 
 _EPILOG: Final = """\

@@ -10,10 +10,10 @@ from typing import Final
 
 from zkstore.cli.common import terminal
 from zkstore.cli.common.parsing import Parser
-from zkstore.configuration import judging, precedence
+from zkstore.common import decoding
 from zkstore.errors import ZkStoreError
 from zkstore.model.acl import DIGEST_ALGORITHM, digest_id
-from zkstore.net import decoding
+from zkstore.server.config import judging, precedence
 
 _ALGORITHM: Final = "digest_algorithm"
 _BYTES_MAX: Final = 1 << 16

@@ -14,10 +14,10 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import counted
 from zkstore.errors import StorageError
-from zkstore.exchange import jsonlines
-from zkstore.exchange.apache import snapshot_writer
-from zkstore.exchange.content import TreeContent
-from zkstore.inspection.source import Source, open_source
+from zkstore.storage.backup import jsonlines
+from zkstore.storage.backup.apache import snapshot_writer
+from zkstore.storage.backup.content import TreeContent
+from zkstore.storage.inspection.source import Source, open_source
 from zkstore.storage.log_metadata import Epochs
 
 _EPILOG: Final = """\

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from zkstore.cli.common.parsing import Parser
-from zkstore.failpoints import FAILPOINTS, VARIABLE
+from zkstore.common.failpoints import FAILPOINTS, VARIABLE
 
 _EPILOG = f"""\
 To make a server fail on purpose, set the variable {VARIABLE} before it starts. The value is a list of

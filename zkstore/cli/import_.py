@@ -13,18 +13,18 @@ from zkstore.cli.common import terminal
 from zkstore.cli.common.parsing import Parser, positive
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
 from zkstore.cli.common.terminal import counted
-from zkstore.configuration import settings, sources
-from zkstore.configuration.setting_values import directory
 from zkstore.errors import ConfigError, StorageError
-from zkstore.exchange import compressed_files, jsonlines_reader, new_directory
-from zkstore.exchange.apache import importing, layout, snappy, snapshot_reader
-from zkstore.exchange.apache.importing import ImportResult
-from zkstore.exchange.new_directory import NewDirectory
-from zkstore.inspection import source_kind
-from zkstore.inspection.backup_file import MAGIC
 from zkstore.model.escaping import quoted
 from zkstore.model.integers import parse_long
+from zkstore.server.config import settings, sources
+from zkstore.server.config.setting_values import directory
+from zkstore.storage.backup import compressed_files, jsonlines_reader, new_directory
+from zkstore.storage.backup.apache import importing, layout, snappy, snapshot_reader
+from zkstore.storage.backup.apache.importing import ImportResult
+from zkstore.storage.backup.new_directory import NewDirectory
 from zkstore.storage.durable_files import reject_dangling_link, to_storage_error
+from zkstore.storage.inspection import source_kind
+from zkstore.storage.inspection.backup_file import MAGIC
 from zkstore.storage.tree_image import gc_paused
 
 _EPILOG: Final = """\

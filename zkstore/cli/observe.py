@@ -15,20 +15,20 @@ from pathlib import Path
 from typing import Final
 
 from zkstore.cli.serve import program as serve
-from zkstore.configuration import server_lines, settings, sources
-from zkstore.configuration.config import Config
-from zkstore.configuration.sources import Given
+from zkstore.consensus.membership import WILDCARDS, Member, host_and_port
 from zkstore.errors import ConfigError, StorageError, ZkStoreError
-from zkstore.inspection.source import open_source
 from zkstore.model.paths import CONFIG
 from zkstore.model.record import data_of, stat_of
 from zkstore.model.zxid import counter_of
 from zkstore.net.listeners import listen
+from zkstore.protocol import versions
 from zkstore.server.cluster.leader_search import STANDALONE_ADVICE
+from zkstore.server.config import server_lines, settings, sources
+from zkstore.server.config.config import Config
+from zkstore.server.config.sources import Given
 from zkstore.storage import directory, history_archive
+from zkstore.storage.inspection.source import open_source
 from zkstore.storage.lock import holder_of
-from zkstore.wire import versions
-from zkstore.zab.membership import WILDCARDS, Member, host_and_port
 
 logger = logging.getLogger(__name__)
 

@@ -28,10 +28,10 @@ from zkstore.errors import (
     RequestError,
     StorageError,
 )
-from zkstore.exchange import restore
-from zkstore.inspection.source import Source, open_source
 from zkstore.model import paths
 from zkstore.model import record as records_
+from zkstore.storage.backup import restore
+from zkstore.storage.inspection.source import Source, open_source
 
 _EPILOG: Final = """\
 SOURCE is a backup, a data directory (also that of a running server) or one folder below its snapshots/. --at chooses

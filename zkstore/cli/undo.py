@@ -20,11 +20,11 @@ from zkstore.client.client import Client, connect
 from zkstore.client.restoring import executor, planner
 from zkstore.client.restoring.planner import Plan, RecordChange
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
-from zkstore.inspection import time_parsing
-from zkstore.inspection.source import open_source
+from zkstore.history import undo
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import parent_of
-from zkstore.past import undo
+from zkstore.storage.inspection import time_parsing
+from zkstore.storage.inspection.source import open_source
 
 _EPILOG: Final = """\
 SOURCE holds the history: a data directory (its server may be running) or a backup made with --history.

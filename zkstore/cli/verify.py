@@ -14,10 +14,10 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
 from zkstore.cli.common.screen import path_text
 from zkstore.errors import DirectoryUnusableError, StorageError
-from zkstore.exchange.restore import RepairResult, repair
-from zkstore.inspection.checking import CheckResult, verify
-from zkstore.inspection.source import open_source
 from zkstore.model.paths import text_of
+from zkstore.storage.backup.restore import RepairResult, repair
+from zkstore.storage.inspection.checking import CheckResult, verify
+from zkstore.storage.inspection.source import open_source
 
 _EPILOG = """\
 SOURCE is a data directory that no server is using, a folder below its snapshots/, or a backup. It is never changed.

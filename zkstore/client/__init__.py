@@ -4,7 +4,7 @@
 
     from zkstore.client import Watch, connect
 
-This package imports nothing from the server. It shares only `errors`, `limits`, `model` and `wire` with it.
+This package imports nothing from the server. It shares only `errors`, `limits`, `model` and `protocol` with it.
 
 Start reading at `operations`, which has the methods that users call. `client` adds watches and recipes, and `session/`
 keeps the session connected. The recipes in `recipes/` build on `session_lease`. `loops/` hides the differences between
@@ -50,8 +50,8 @@ from zkstore.errors import (
 from zkstore.model.acl import OPEN_ACL, READ_ACL, Acl
 from zkstore.model.stat import Stat
 from zkstore.model.watches import EventType, WatchKind
-from zkstore.wire.opcodes import AddWatchMode
-from zkstore.wire.responses import ClientInfo
+from zkstore.protocol.opcodes import AddWatchMode
+from zkstore.protocol.responses import ClientInfo
 
 if TYPE_CHECKING:
     from zkstore.client.client import Client, connect

@@ -27,8 +27,8 @@ from zkstore.client.watching import Watch
 from zkstore.errors import ConnectionLossError, NoWatcherError
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.watches import WatchKind
-from zkstore.wire.opcodes import AddWatchMode, Opcode
-from zkstore.wire.records import AddWatchRequest, RemoveWatchesRequest
+from zkstore.protocol.opcodes import AddWatchMode, Opcode
+from zkstore.protocol.records import AddWatchRequest, RemoveWatchesRequest
 
 if TYPE_CHECKING:
     from zkstore.client.recipes.barrier import Barrier, DoubleBarrier

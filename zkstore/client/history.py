@@ -19,9 +19,9 @@ from zkstore.client.session.frames import RequestSender
 from zkstore.errors import BadArgumentsError, HistoryError, ProtocolError, SystemFailureError, UnimplementedError
 from zkstore.model.stat import Stat
 from zkstore.model.watches import EventType
-from zkstore.wire.history import HISTORY, NEWEST, HistoryRequest, Kind
-from zkstore.wire.jute import Reader
-from zkstore.wire.responses import DataResponse
+from zkstore.protocol.history import HISTORY, NEWEST, HistoryRequest, Kind
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.responses import DataResponse
 
 _HISTORY_DISABLED: Final = (
     "this server shows no history. To enable it, start a zkstore server with --history-enabled true"

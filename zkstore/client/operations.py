@@ -30,11 +30,11 @@ from zkstore.errors import (
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
 from zkstore.model.watches import WatchKind
-from zkstore.wire import jute
-from zkstore.wire.jute import Reader
-from zkstore.wire.multi import Op
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import (
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.multi import Op
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import (
     AuthPacket,
     DeleteRequest,
     PathRequest,
@@ -44,7 +44,7 @@ from zkstore.wire.records import (
     SetAclRequest,
     SetDataRequest,
 )
-from zkstore.wire.responses import (
+from zkstore.protocol.responses import (
     AclResponse,
     Children2Response,
     ChildrenResponse,

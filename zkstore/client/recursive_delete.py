@@ -11,9 +11,9 @@ from zkstore.client.session.frames import PlannedRequest, RequestSender
 from zkstore.client.transaction import in_batches
 from zkstore.errors import BadArgumentsError, NoAuthError, NoNodeError, NotEmptyError, ZkStoreError
 from zkstore.model.paths import ROOT, is_reserved
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import DeleteRequest, PathWatchRequest
-from zkstore.wire.responses import ChildrenResponse
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import DeleteRequest, PathWatchRequest
+from zkstore.protocol.responses import ChildrenResponse
 
 _IN_FLIGHT_MAX: Final = 500
 """The most requests in flight at once. The session's other calls have to wait behind them."""

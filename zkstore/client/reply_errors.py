@@ -16,7 +16,7 @@ from zkstore.errors import (
     UnimplementedError,
     ZkStoreError,
 )
-from zkstore.wire.opcodes import Opcode
+from zkstore.protocol.opcodes import Opcode
 
 _CREATES: Final = frozenset({Opcode.CREATE, Opcode.CREATE2, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL})
 

@@ -16,7 +16,7 @@ import anyio
 from zkstore.client.watch_table import WatchEvent
 from zkstore.client.watching import Watch
 from zkstore.errors import ConnectionLossError
-from zkstore.wire.opcodes import AddWatchMode
+from zkstore.protocol.opcodes import AddWatchMode
 
 if TYPE_CHECKING:
     from zkstore.client.client import Client

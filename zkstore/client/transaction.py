@@ -12,10 +12,10 @@ from zkstore.client.session.frames import RequestSender
 from zkstore.errors import BadArgumentsError, RuntimeInconsistencyError
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
-from zkstore.wire.multi import MultiRequest, MultiResponse, Op, Result
-from zkstore.wire.opcodes import CreateMode, Opcode
-from zkstore.wire.records import CheckVersionRequest, CreateRequest, CreateTtlRequest, DeleteRequest, SetDataRequest
-from zkstore.wire.responses import CreatedResponse, PathResponse, StatResponse
+from zkstore.protocol.multi import MultiRequest, MultiResponse, Op, Result
+from zkstore.protocol.opcodes import CreateMode, Opcode
+from zkstore.protocol.records import CheckVersionRequest, CreateRequest, CreateTtlRequest, DeleteRequest, SetDataRequest
+from zkstore.protocol.responses import CreatedResponse, PathResponse, StatResponse
 
 _PART_BYTES_MAX: Final = 500_000
 """Half of a server's default request limit. The rest is left for the writes' headers and for a chroot."""

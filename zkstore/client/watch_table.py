@@ -16,9 +16,9 @@ from zkstore.errors import ClientError
 from zkstore.limits import SET_WATCHES_BYTES_MAX
 from zkstore.model.paths import ancestors
 from zkstore.model.watches import EventType, WatchKind
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import SetWatches, SetWatches2
-from zkstore.wire.responses import WatcherEvent
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import SetWatches, SetWatches2
+from zkstore.protocol.responses import WatcherEvent
 
 
 class WatchEvent(NamedTuple):

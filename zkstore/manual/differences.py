@@ -232,4 +232,4 @@ CONFIGURATION: Final = (
         "The name suggests that protection.",
     ),
 )
-"""Settings that are read otherwise. For those without effect see `configuration.foreign_settings`."""
+"""Settings that are read otherwise. For those without effect see `server.config.foreign_settings`."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from zkstore.checksum import crc32
+from zkstore.common.checksum import crc32
 from zkstore.model.record import CHILDREN_FROM_END, image_end, with_children
 
 LONG_BYTES: Final = 4096

@@ -1,6 +1,6 @@
 """The address and identities of each writing client, which the log stores alongside the txns.
 
-These origin notes are part of a segment (see `wire.segment`) and have no zxid of their own. A note accompanies a
+These origin notes are part of a segment (see `protocol.segment`) and have no zxid of their own. A note accompanies a
 session's first txn, and its first txn after a change of address or identities. Notes do not affect the tree; only
 history readers use them.
 """

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 import msgpack
 
-from zkstore.checksum import crc32
+from zkstore.common.checksum import crc32
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.integers import INT32, pack_int32, unpack_int32
 from zkstore.model.stat import STAT, STAT_BYTES, Stat, children_created, wrap32

@@ -15,7 +15,7 @@ import heapq
 from struct import Struct
 from typing import Final, NamedTuple
 
-from zkstore.checksum import crc32
+from zkstore.common.checksum import crc32
 from zkstore.model.integers import signed64
 
 LOOKS_PER_EXPIRY: Final = 16

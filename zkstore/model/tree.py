@@ -15,7 +15,7 @@ from struct import Struct
 from struct import error as StructError
 from typing import Final, NamedTuple, TypeAlias
 
-from zkstore.checksum import crc32
+from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError
 from zkstore.model import bulk_load as slices_
 from zkstore.model import quota_paths

@@ -30,7 +30,7 @@ RECONFIG: Final = 9
 CREATE_OVERFLOWING: Final = 10
 """A create that changes the sign of its parent's sequence counter: from 2147483647 to -2147483648, or from -1 to 0.
 
-`wire.versions` defines when this kind may be written.
+`protocol.versions` defines when this kind may be written.
 """
 
 AclEntries: TypeAlias = "tuple[tuple[int, str, str], ...]"

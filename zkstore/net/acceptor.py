@@ -12,7 +12,7 @@ import socket
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
-from zkstore import system
+from zkstore.common import system
 from zkstore.net.listeners import Encryption, Listener, unmapped
 from zkstore.net.log_throttle import LogThrottle
 
@@ -100,7 +100,7 @@ class Acceptor:
             logger.error("%d more times: %s", count, text)
         if self._resume_ms is not None and now_ms >= self._resume_ms:
             self._resume_ms = None
-        # Do this even without a pause: after `system.listen_again`, the poller's registration must be renewed.
+        # Do this even without a pause: after `common.system.listen_again`, the poller's registration must be renewed.
         if self._resume_ms is None:
             self._watch(system.READABLE)
 

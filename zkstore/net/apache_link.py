@@ -16,13 +16,13 @@ import trio
 from zkstore.apache import packets
 from zkstore.apache.adapter import LeaderAdapter
 from zkstore.apache.quorum_auth import QuorumAuth
+from zkstore.consensus.membership import Member
 from zkstore.errors import PeerMessageError, ProtocolError
 from zkstore.net.peers.dialler import Dialler, reason
 from zkstore.net.peers.frames import MAGIC
 from zkstore.net.peers.tls import CertificateNames, PeerTls
 from zkstore.net.tls.channel import is_hang_up
-from zkstore.wire import jute
-from zkstore.zab.membership import Member
+from zkstore.protocol import jute
 
 _DIAL_TIMEOUT_S: Final = 2.0
 _REPLY_TIMEOUT_S: Final = 10.0

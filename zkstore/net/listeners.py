@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from enum import Enum
 from typing import Final, NamedTuple
 
-from zkstore import system
-from zkstore.zones import with_numeric_zone
+from zkstore.common import system
+from zkstore.common.ipv6_zones import with_numeric_zone
 
 ALL_INTERFACES: Final = "0.0.0.0"
 

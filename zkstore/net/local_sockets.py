@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from zkstore import system
+from zkstore.common import system
 
 _PROC: Final = system.PROCESSES
 _LISTENING: Final = "0A"

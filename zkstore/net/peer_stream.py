@@ -13,7 +13,8 @@ from typing import Final
 
 import trio
 
-from zkstore import limits, system
+from zkstore import limits
+from zkstore.common import system
 
 _POLL_INTERVAL_S: Final = 0.005
 

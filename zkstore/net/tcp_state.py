@@ -6,7 +6,7 @@ import socket
 from collections.abc import Iterable
 from contextlib import suppress
 
-from zkstore import system
+from zkstore.common import system
 
 
 def is_open(sock: socket.socket) -> bool:

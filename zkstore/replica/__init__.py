@@ -13,7 +13,7 @@ Read the modules in this order:
     role          the interface of the roles: `leading/` turns requests into txns, `learning` forwards them
     commit        applies txns, fires watches and replies
     replica       ties these together
-    member        joins a replica to its consensus peer (`zab`)
+    member        joins a replica to its consensus peer (`consensus`)
 
 Each module imports only those to its right:
 

@@ -32,6 +32,10 @@ from zkstore.model.txns import (
     SetDataTxn,
 )
 from zkstore.model.watches import EventType, Notification
+from zkstore.protocol import jute
+from zkstore.protocol.multi import TERMINATOR, encode_result
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.responses import event_frame
 from zkstore.replica.clients.events import may_receive, withhold
 from zkstore.replica.clients.replies import reply_to_write, serve_deferred
 from zkstore.replica.clients.sessions import admit
@@ -40,10 +44,6 @@ from zkstore.replica.outstanding import NEW_ZNODE
 from zkstore.replica.proposal import Proposal, Requester
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
-from zkstore.wire import jute
-from zkstore.wire.multi import TERMINATOR, encode_result
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.responses import event_frame
 
 _CREATE: Final = int(Opcode.CREATE)
 _ENDED: Final = ConnectionState.ENDED

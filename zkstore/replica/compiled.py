@@ -1,14 +1,15 @@
-"""Passes the replica's classes and limits to the C extension (`quick`)."""
+"""Passes the replica's classes and limits to the C extension (`native`)."""
 
 from __future__ import annotations
 
-from zkstore import limits, quick
-from zkstore.checksum import crc32
+from zkstore import limits, native
+from zkstore.common.checksum import crc32
 from zkstore.model import deferred_counts, paths, sessions
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.quota_paths import QUOTA_ROOT
 from zkstore.model.tree import Tree
 from zkstore.model.watches import Watches
+from zkstore.protocol.messages import FORWARD, Forward
 from zkstore.replica import learning
 from zkstore.replica.clients import replies, requests
 from zkstore.replica.connection import ClientConnection
@@ -21,7 +22,6 @@ from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.stats import Stats
 from zkstore.replica.waiting import ConnectionState, Deferred
-from zkstore.wire.messages import FORWARD, Forward
 
 
 def bind(replica_class: type[ReplicaState]) -> None:
@@ -39,7 +39,7 @@ def bind(replica_class: type[ReplicaState]) -> None:
         Tree,
     )
     more = Watches, deferred_counts.DeferredCounts, leader.LeaderRole, learning.LearnerRole, sessions.SessionTracker
-    quick.bind(
+    native.bind(
         **{each.__name__: each for each in (*classes, *more)},
         Replica=replica_class,
         Session=sessions.TrackedSession,

@@ -23,16 +23,8 @@ from zkstore import limits
 from zkstore.errors import InvariantError, PeerMessageError, RequestError, TruncatedRecordError
 from zkstore.model.acl import Identity
 from zkstore.model.txns import Txn
-from zkstore.replica import local_sessions
-from zkstore.replica.clients import sessions
-from zkstore.replica.clients.replies import reply_to_sync
-from zkstore.replica.connection import ClientConnection
-from zkstore.replica.proposal import OPERATION_BYTES, Proposal
-from zkstore.replica.role import UNKNOWN_TXN, Claim, OtherServers
-from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import UNKNOWN_ZXID, ConnectionState, PendingSync
-from zkstore.wire.jute import Reader
-from zkstore.wire.messages import (
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.messages import (
     FORWARD,
     FORWARD_LOCAL,
     FORWARDS,
@@ -49,9 +41,17 @@ from zkstore.wire.messages import (
     SyncRequest,
     identities_bytes,
 )
-from zkstore.wire.multi import MultiRequest
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import ConnectRequest
+from zkstore.protocol.multi import MultiRequest
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import ConnectRequest
+from zkstore.replica import local_sessions
+from zkstore.replica.clients import sessions
+from zkstore.replica.clients.replies import reply_to_sync
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.proposal import OPERATION_BYTES, Proposal
+from zkstore.replica.role import UNKNOWN_TXN, Claim, OtherServers
+from zkstore.replica.state import ReplicaState
+from zkstore.replica.waiting import UNKNOWN_ZXID, ConnectionState, PendingSync
 
 _SET_DATA = int(Opcode.SET_DATA)
 _MULTI = int(Opcode.MULTI)

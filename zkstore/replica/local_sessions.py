@@ -14,11 +14,11 @@ from __future__ import annotations
 
 from zkstore.errors import RequestError, TruncatedRecordError
 from zkstore.model.sessions import SessionTracker
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.multi import MultiRequest
+from zkstore.protocol.opcodes import EPHEMERAL_MODES, PLAIN_CREATES, Opcode
+from zkstore.protocol.records import CreateRequest
 from zkstore.replica.connection import ClientConnection
-from zkstore.wire.jute import Reader
-from zkstore.wire.multi import MultiRequest
-from zkstore.wire.opcodes import EPHEMERAL_MODES, PLAIN_CREATES, Opcode
-from zkstore.wire.records import CreateRequest
 
 
 class LocalSessions:

@@ -1,7 +1,7 @@
 """One ensemble member as a pure state machine: its consensus peer and its replica.
 
 The `Peer` decides which txns are committed, and the `Replica` applies them and serves clients. Neither knows the other;
-this module connects them. Events come in as method calls. Effects (`zab.effects`) that concern the replica are executed
+this module connects them. Events come in as method calls. Effects (`consensus.effects`) that concern the replica are executed
 here, and those for the network, the disk and the operator are left to the host. A standalone server is a member too;
 see `standalone`.
 
@@ -17,25 +17,8 @@ from collections.abc import Callable, Iterable, Set
 from dataclasses import replace
 from typing import Any, Final
 
-from zkstore.errors import ConfigError, DamageError, FormatTooNewError, InvariantError, PeerMessageError
-from zkstore.model.downgrade_request import ORDER
-from zkstore.model.sessions import first_session_id
-from zkstore.model.tree import Tree
-from zkstore.model.txns import ReconfigTxn
-from zkstore.replica import server_writes
-from zkstore.replica.leading.downgrade import WITHDRAW_DOWNGRADE
-from zkstore.replica.leading.leader import LeaderRole
-from zkstore.replica.leading.reconfig import members_in
-from zkstore.replica.learning import LearnerRole
-from zkstore.replica.read_only import ReadOnlyRole
-from zkstore.replica.replica import Replica
-from zkstore.wire import versions
-from zkstore.wire.messages import FOLLOWING, LEADING, LinkMessage, Pong, Vote
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.segment import Segment
-from zkstore.wire.versions import target_version
-from zkstore.zab import membership
-from zkstore.zab.effects import (
+from zkstore.consensus import membership
+from zkstore.consensus.effects import (
     CloseLink,
     Committed,
     Confirmed,
@@ -55,11 +38,28 @@ from zkstore.zab.effects import (
     SetEnsembleVersion,
     Stop,
 )
-from zkstore.zab.local_config import all_addresses_differ
-from zkstore.zab.log_reader import SegmentChain
-from zkstore.zab.membership import Membership
-from zkstore.zab.peer import Peer
-from zkstore.zab.settings import DurableState, PeerSettings
+from zkstore.consensus.local_config import all_addresses_differ
+from zkstore.consensus.log_reader import SegmentChain
+from zkstore.consensus.membership import Membership
+from zkstore.consensus.peer import Peer
+from zkstore.consensus.settings import DurableState, PeerSettings
+from zkstore.errors import ConfigError, DamageError, FormatTooNewError, InvariantError, PeerMessageError
+from zkstore.model.downgrade_request import ORDER
+from zkstore.model.sessions import first_session_id
+from zkstore.model.tree import Tree
+from zkstore.model.txns import ReconfigTxn
+from zkstore.protocol import versions
+from zkstore.protocol.messages import FOLLOWING, LEADING, LinkMessage, Pong, Vote
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.segment import Segment
+from zkstore.protocol.versions import target_version
+from zkstore.replica import server_writes
+from zkstore.replica.leading.downgrade import WITHDRAW_DOWNGRADE
+from zkstore.replica.leading.leader import LeaderRole
+from zkstore.replica.leading.reconfig import members_in
+from zkstore.replica.learning import LearnerRole
+from zkstore.replica.read_only import ReadOnlyRole
+from zkstore.replica.replica import Replica
 
 _STALL_MS: Final = 500
 _STALLS_PER_TICK: Final = 4

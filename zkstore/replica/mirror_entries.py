@@ -1,4 +1,4 @@
-"""Builds the contents of a mirror's stream (`wire.mirror`): entries from txns, and rows from a subtree.
+"""Builds the contents of a mirror's stream (`protocol.mirror`): entries from txns, and rows from a subtree.
 
 The same code handles live commits and txns replayed from the log, so a client receives the same entries either way.
 """
@@ -20,7 +20,7 @@ from zkstore.model.apply import is_stored_only
 from zkstore.model.paths import CONFIG, ROOT, ancestors, parent_of
 from zkstore.model.record import acl_of, image_end
 from zkstore.model.tree import Tree
-from zkstore.wire import mirror
+from zkstore.protocol import mirror
 
 Step: TypeAlias = tuple[int, Sequence[Any]]
 """A zxid, and the fields of a txn that changes one znode."""

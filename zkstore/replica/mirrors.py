@@ -1,4 +1,4 @@
-"""The server side of mirrors, which stream a subtree's changes to clients. `wire.mirror` describes the protocol.
+"""The server side of mirrors, which stream a subtree's changes to clients. `protocol.mirror` describes the protocol.
 
 A segment is published just before it is applied. So the tree still has the old ACLs, a client sees its own write before
 the reply, and the commit can take its fast path. Only a segment that sets an ACL in a mirrored subtree is published txn
@@ -24,13 +24,13 @@ from zkstore.model.acl import OPEN_ACL, Acl, Identity
 from zkstore.model.paths import CONFIG, ROOT, is_at_or_below
 from zkstore.model.tree import Tree
 from zkstore.model.txns import SET_ACL
+from zkstore.protocol import mirror
+from zkstore.protocol.mirror import HEAD, XID_MIRROR, MirrorRequest, Status, Verb
+from zkstore.protocol.segment import Segment
 from zkstore.replica import mirror_entries
 from zkstore.replica.connection import REPLY, REPLY_BYTES, ClientConnection
 from zkstore.replica.mirror_entries import HALF_BYTES, POINTER_BYTES, EntryBuilder, Step, SubtreeSnapshot
 from zkstore.replica.proposal import Proposal
-from zkstore.wire import mirror
-from zkstore.wire.mirror import HEAD, XID_MIRROR, MirrorRequest, Status, Verb
-from zkstore.wire.segment import Segment
 
 QUEUED_BYTES_MAX = 4 << 20
 """The limit on queued data for all mirrors of one connection together."""

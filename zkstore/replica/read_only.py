@@ -10,15 +10,15 @@ from __future__ import annotations
 from typing import Final
 
 from zkstore.errors import NotReadOnlyError
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import ConnectRequest
 from zkstore.replica.clients.replies import reply_to_write
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import UNKNOWN_TXN, IdleRole
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import PendingSync
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import ConnectRequest
 
 READ_ONLY_DELAY_MS: Final = 2_000
 """A server enters read-only mode after this long without a leader, or after one tick if that is longer."""

@@ -21,10 +21,13 @@ from operator import attrgetter
 from typing import Final, cast
 
 from zkstore import limits
+from zkstore.consensus.membership import Membership
 from zkstore.errors import InvariantError, ProtocolError
 from zkstore.model.sessions import SessionTracker
 from zkstore.model.tree import Tree, sum_up
 from zkstore.model.txns import Txn
+from zkstore.protocol import segment as segments
+from zkstore.protocol.segment import Segment
 from zkstore.replica import compiled
 from zkstore.replica.clients import pending_connections, replies, requests, sessions
 from zkstore.replica.clients.request_throttle import RequestThrottle
@@ -38,9 +41,6 @@ from zkstore.replica.role import NO_PEERS, Claim, IdleRole, OtherServers
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
-from zkstore.wire import segment as segments
-from zkstore.wire.segment import Segment
-from zkstore.zab.membership import Membership
 
 _SIZE: Final = attrgetter("size")
 _DIGESTS_KEPT: Final = 1024  # How many recent digests are kept for comparison with the leader's.

@@ -14,18 +14,18 @@ from __future__ import annotations
 from collections.abc import Iterable, Set
 from typing import Final, Protocol
 
+from zkstore.consensus.membership import Membership
 from zkstore.model.txns import ERROR, ErrorTxn, Txn
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.messages import LinkMessage
+from zkstore.protocol.records import ConnectRequest
+from zkstore.protocol.versions import FIRST
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.waiting import PendingSync
-from zkstore.wire.jute import Reader
-from zkstore.wire.messages import LinkMessage
-from zkstore.wire.records import ConnectRequest
-from zkstore.wire.versions import FIRST
-from zkstore.zab.membership import Membership
 
 Claim = tuple[int, int, int, bytes]
-"""Links a txn to a forwarded request (`wire.messages.Propose`): index in the segment, ticket, error code and body."""
+"""Links a txn to a forwarded request (`protocol.messages.Propose`): index in the segment, ticket, error code and body."""
 
 UNKNOWN_TXN: Final = ErrorTxn(ERROR, 0, 0, 0, 0)
 """A placeholder for a txn that the leader has not built yet."""

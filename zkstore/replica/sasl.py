@@ -18,7 +18,7 @@ from typing import Final, Protocol
 from zkstore.errors import AuthFailedError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
-from zkstore.wire.digest_md5 import DIGEST_URI, REALM, directives, proof_of, secrets_of
+from zkstore.protocol.digest_md5 import DIGEST_URI, REALM, directives, proof_of, secrets_of
 
 _RESPONSE_BYTES_MAX: Final = 4096  # RFC 2831 requires a response to be shorter than this.
 _DUMMY_PASSWORD: Final = "nobody"

@@ -50,7 +50,7 @@ class ReplicaSettings:
         that create fails.
         go_over_ms: how long all members must have supported a newer version before the ensemble switches to it.
         given_up_zxids: the exclusive bounds of the zxids that clients may have seen before a backup was restored.
-        compiled: whether to use the C extension (`quick`) if it is built.
+        compiled: whether to use the C extension (`native`) if it is built.
     """
 
     server_id: int = 1

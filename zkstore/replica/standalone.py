@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
+from zkstore.consensus import membership
+from zkstore.consensus.log_reader import LogPosition
+from zkstore.consensus.membership import Membership
+from zkstore.consensus.settings import DurableState, PeerSettings
 from zkstore.model import zxid as zxids
+from zkstore.protocol import versions
+from zkstore.protocol.messages import ENROLLED, FRESH
+from zkstore.protocol.segment import Segment
 from zkstore.replica.member import StateMachine
 from zkstore.replica.replica import Replica
-from zkstore.wire import versions
-from zkstore.wire.messages import ENROLLED, FRESH
-from zkstore.wire.segment import Segment
-from zkstore.zab import membership
-from zkstore.zab.log_reader import LogPosition
-from zkstore.zab.membership import Membership
-from zkstore.zab.settings import DurableState, PeerSettings
 
 
 class StandaloneHistory:

@@ -9,13 +9,15 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
-from zkstore import limits, quick
+from zkstore import limits, native
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
 from zkstore.model.sessions import SessionTracker, first_session_id
 from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
 from zkstore.model.watches import Watches
+from zkstore.protocol.records import ConnectRequest
+from zkstore.protocol.segment import Segment
 from zkstore.replica.children_cache import ChildrenCache
 from zkstore.replica.connection import ClientConnection, FourLetterWordHandler
 from zkstore.replica.connection_memory import ConnectionMemory
@@ -28,8 +30,6 @@ from zkstore.replica.role import IdleRole, Role
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.stats import Stats
 from zkstore.replica.waiting import HistoryRead, SyncQueue
-from zkstore.wire.records import ConnectRequest
-from zkstore.wire.segment import Segment
 
 _DIGEST_EVERY_TXNS: Final = 128
 _DIGESTS_KEPT: Final = 1024
@@ -163,7 +163,7 @@ class ReplicaState:
     ) -> None:
         """Start idle from a recovered tree. `last_crc` is the CRC of its last segment, or 0 if there is none."""
         self.settings = settings
-        self.extension = quick.extension if settings.compiled else None
+        self.extension = native.extension if settings.compiled else None
         self.now_ms = now_ms
         self.time_ms = time_ms
         self.frame_bytes_max = settings.frame_bytes_max

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Final, Protocol
 
+from zkstore.common.summary import Summary
 from zkstore.model.acl import Identity
 from zkstore.model.watches import EventType
-from zkstore.summary import Summary
-from zkstore.wire.opcodes import WRITES, Opcode
+from zkstore.protocol.opcodes import WRITES, Opcode
 
 _GET_DATA: Final = int(Opcode.GET_DATA)
 

@@ -14,8 +14,8 @@ import logging
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from zkstore.configuration.ensemble_config import EnsembleConfig
 from zkstore.server.client_ports import PortAddress, Ports
+from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.storage.durable_files import owner_only_opener
 
 logger = logging.getLogger(__name__)

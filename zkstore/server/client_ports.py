@@ -12,11 +12,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from zkstore.configuration.config import Config
+from zkstore.consensus.membership import ClientAddress, Member, host_and_port
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import ALL_INTERFACES, Encryption, Listener, listen_instead
+from zkstore.server.config.config import Config
 from zkstore.server.runtime import network_interfaces
-from zkstore.zab.membership import ClientAddress, Member, host_and_port
 
 logger = logging.getLogger(__name__)
 

@@ -21,12 +21,12 @@ from typing import Final
 import trio
 
 from zkstore.errors import AuthFailedError, ProtocolError
+from zkstore.history.access import HistoryAccess
 from zkstore.model import acl as acls
 from zkstore.model.acl import SUPER, Acl, Identity
 from zkstore.model.paths import ROOT, is_reserved, parent_of
 from zkstore.net.http.messages import HttpError, Request
 from zkstore.net.listeners import ClientAuth
-from zkstore.past.access import HistoryAccess
 from zkstore.server.view import ServerView
 
 PathFilter = Callable[[Collection[bytes]], Collection[bytes]]

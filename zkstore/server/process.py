@@ -22,7 +22,7 @@ from typing import Final
 
 import trio
 
-from zkstore.configuration.config import Config
+from zkstore.server.config.config import Config
 from zkstore.server.runtime import pid1
 from zkstore.server.runtime.systemd import ServiceManager
 from zkstore.server.service import Service, WordsFactory, open_service

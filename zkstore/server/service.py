@@ -22,10 +22,10 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from zkstore import failpoints, limits, quick
-from zkstore.clock import monotonic_ms, wall_ms
-from zkstore.configuration.config import Config
-from zkstore.configuration.ensemble_config import EnsembleConfig
+from zkstore import limits, native
+from zkstore.common import failpoints
+from zkstore.common.clock import monotonic_ms, wall_ms
+from zkstore.consensus.membership import Member
 from zkstore.errors import ConfigError, DiskFullError, InvariantError
 from zkstore.model import zxid
 from zkstore.net.clients.client_port import ClientPort
@@ -38,6 +38,8 @@ from zkstore.server.access import authentication, owner_token
 from zkstore.server.access.authentication import Authentication
 from zkstore.server.client_ports import move_ports, open_ports, with_committed_addresses
 from zkstore.server.cluster.cluster import Cluster, after_takeover
+from zkstore.server.config.config import Config
+from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.history.forgetting import ForgetWorker
 from zkstore.server.history.mirror_catch_up import MirrorCatchUp
 from zkstore.server.member import boot
@@ -48,7 +50,6 @@ from zkstore.server.view import ServerView
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
-from zkstore.zab.membership import Member
 
 if TYPE_CHECKING:
     from zkstore.server.history.service import HistoryService
@@ -417,11 +418,11 @@ def _tune_interpreter() -> None:
 
 def _log_extension(config: Config) -> None:
     """Log the state of the C extension. pip hides the build's output, so users learn here if it is missing."""
-    state = quick.state(is_wanted=config.compiled)
-    if state in (quick.ExtensionState.STALE, quick.ExtensionState.BROKEN):
-        logger.warning("the server runs %s%s", quick.STATE_DESCRIPTIONS[state], quick.error and f" ({quick.error})")
+    state = native.state(is_wanted=config.compiled)
+    if state in (native.ExtensionState.STALE, native.ExtensionState.BROKEN):
+        logger.warning("the server runs %s%s", native.STATE_DESCRIPTIONS[state], native.error and f" ({native.error})")
     else:
-        logger.info("the server runs %s", quick.STATE_DESCRIPTIONS[state])
+        logger.info("the server runs %s", native.STATE_DESCRIPTIONS[state])
 
 
 def _log_recovery(recovered: Recovered, took_ms: float) -> None:

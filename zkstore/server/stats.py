@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final, NamedTuple
 
+from zkstore.consensus.membership import Membership
 from zkstore.model import zxid as zxids
-from zkstore.zab.membership import Membership
 
 
 class Overview(NamedTuple):

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Mapping
 from itertools import islice
 from typing import Final, Protocol
 
-from zkstore.configuration.config import Config
+from zkstore.common.summary import Summary
 from zkstore.errors import AuthFailedError
 from zkstore.model import acl as acls
 from zkstore.model import quotas
@@ -23,10 +23,12 @@ from zkstore.model.tree import Tree
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.clients.client_socket import ClientSocket
 from zkstore.net.clients.traffic import Traffic
+from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients import authentication
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.member import StateMachine
 from zkstore.replica.waiting import ConnectionState
+from zkstore.server.config.config import Config
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.peers import MODES
 from zkstore.server.member.role_metrics import RoleMetrics
@@ -44,8 +46,6 @@ from zkstore.server.stats import (
     WatchTotals,
 )
 from zkstore.storage.store import HistoryExtent, HistoryGauge, Store
-from zkstore.summary import Summary
-from zkstore.wire.opcodes import Opcode
 
 _QUOTAS_MAX: Final = 1000
 

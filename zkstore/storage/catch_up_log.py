@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from zkstore import failpoints
+from zkstore.common import failpoints
 from zkstore.errors import DamageError
+from zkstore.protocol.segment import Segment
 from zkstore.storage.log import Log
 from zkstore.storage.segment_chain import SegmentEnd
-from zkstore.wire.segment import Segment
 
 
 class CatchUpLog:
-    """Implements `zab.log_reader.SegmentChain` on a log that other threads append to and purge concurrently.
+    """Implements `consensus.log_reader.SegmentChain` on a log that other threads append to and purge concurrently.
 
     A damaged segment, and everything before it, is treated as purged. A learner that needs those segments gets a
     snapshot instead, which has its own checksum and does not depend on them. Shutting down would not help: this server

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from zkstore.checksum import crc32
+from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError
 
 _CHECK: Final = "check"

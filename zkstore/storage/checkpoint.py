@@ -23,7 +23,7 @@ from typing import Any, Final
 
 import lmdb
 
-from zkstore import failpoints
+from zkstore.common import failpoints
 from zkstore.errors import DamageError, StorageError
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.storage import directory_moves, tree_image

@@ -29,12 +29,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from zkstore import failpoints
+from zkstore.common import failpoints
 from zkstore.errors import DamageError, DirectoryUnusableError, FormatTooNewError
+from zkstore.protocol import versions
 from zkstore.storage import checked_json
 from zkstore.storage.durable_files import make_directory, reject_dangling_link, replace_file, unreadable, unusable
 from zkstore.version import VERSION
-from zkstore.wire import versions
 
 FORMAT_VERSION: Final = 1
 _UPGRADED_FORMAT: Final = 2
@@ -166,7 +166,7 @@ class VersionState(NamedTuple):
     """What the format file records to keep older releases from opening the directory.
 
     Attributes:
-        version: the version that the ensemble has moved to; see `wire.versions`.
+        version: the version that the ensemble has moved to; see `protocol.versions`.
         overflowed_zxid: the last txn that overflowed a sequence counter and may still be in the log, or 0.
     """
 

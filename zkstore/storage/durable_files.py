@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from zkstore import failpoints, system
+from zkstore.common import failpoints, system
 from zkstore.errors import DamageError, DirectoryUnusableError, DiskFullError, StorageError
 
 FULL_CODES: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)

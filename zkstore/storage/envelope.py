@@ -15,9 +15,9 @@ from __future__ import annotations
 from struct import Struct
 from typing import Final
 
-from zkstore.checksum import crc32
+from zkstore.common.checksum import crc32
+from zkstore.protocol.segment import Segment
 from zkstore.storage.journal_generation import KEY_BYTES
-from zkstore.wire.segment import Segment
 
 _FIELDS: Final = Struct(f">{KEY_BYTES}sqII")
 _CHECK: Final = Struct(">I")

@@ -27,6 +27,8 @@ from zkstore.model.forget_requests import FORGOTTEN, SUPER_ACL, ForgetRequest
 from zkstore.model.forgetting import SCRATCH_BYTES, ForgetTarget, SupersededVersions
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, DELETE, ERROR, MULTI, Change, CreateTxn, DeleteTxn, ErrorTxn, MultiTxn, Txn
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.segment import Segment
 from zkstore.storage import rechaining, snapshots, tree_image
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.directory import DataDirectory
@@ -37,8 +39,6 @@ from zkstore.storage.log_metadata import ErasureRecord, LastForgetRequest
 from zkstore.storage.rechaining import Rechainer, RewrittenRange
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.store import Store
-from zkstore.wire import segment as segments_
-from zkstore.wire.segment import Segment
 
 _RECORDS_MAX: Final = 1_000
 _READ_BYTES: Final = 4 << 20

@@ -36,14 +36,14 @@ from pathlib import Path
 from struct import Struct
 from typing import Final
 
-from zkstore import failpoints, system
-from zkstore.checksum import crc32
+from zkstore.common import failpoints, system
+from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.segment import Segment
 from zkstore.storage import envelope
 from zkstore.storage.durable_files import replace_file, storage_errors, unreadable
 from zkstore.storage.journal_generation import KEY_BYTES, Generation
-from zkstore.wire import segment as segments_
-from zkstore.wire.segment import Segment
 
 JOURNAL_BYTES: Final = 1 << 20
 """The length of a new journal. Flushing this much takes a few milliseconds, and a longer file slows each fsync."""

@@ -24,8 +24,8 @@ from struct import Struct
 from struct import error as StructError
 from typing import Final, NamedTuple
 
-from zkstore import failpoints, system
-from zkstore.checksum import crc32
+from zkstore.common import failpoints, system
+from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError, StorageError
 from zkstore.storage.durable_files import replace_file, to_storage_error, unreadable
 

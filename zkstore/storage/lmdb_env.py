@@ -21,7 +21,7 @@ from typing import Any, Final, TypeVar
 
 import lmdb
 
-from zkstore import failpoints, system
+from zkstore.common import failpoints, system
 from zkstore.errors import DamageError, StorageError
 from zkstore.storage import lmdb_probe, lmdb_version, paced_io
 from zkstore.storage.durable_files import (

@@ -20,13 +20,13 @@ import msgpack
 from zkstore.errors import DamageError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.tree import DIGEST_MASK
+from zkstore.protocol.segment import Segment
 from zkstore.storage import tree_image
 from zkstore.storage.durable_files import storage_errors, sync_directory, sync_file
 from zkstore.storage.lmdb_env import MAP_BYTES, Environment, from_lmdb_error
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
 from zkstore.storage.tree_image import ImageMark
-from zkstore.wire.segment import Segment
 
 REWRITE_TEMP_NAME: Final = ".renewed"
 """The name of the temporary directory in which the new file is built, beside the old one."""

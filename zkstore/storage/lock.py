@@ -20,7 +20,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from zkstore import failpoints, system
+from zkstore.common import failpoints, system
 from zkstore.errors import DirectoryInUseError, DirectoryUnusableError, StorageError
 from zkstore.storage.durable_files import advice_on
 

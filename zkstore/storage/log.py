@@ -23,9 +23,11 @@ from typing import Any, Final
 
 import msgpack
 
-from zkstore import failpoints
+from zkstore.common import failpoints
 from zkstore.errors import DamageError, DiskFullError, StorageError
 from zkstore.model.zxid import epoch_of
+from zkstore.protocol.messages import ENROLLED, FRESH
+from zkstore.protocol.segment import Segment
 from zkstore.storage import envelope, journal, journal_generation, segment_chain
 from zkstore.storage.directory import check_format_version
 from zkstore.storage.durable_files import make_directory, storage_errors, to_storage_error
@@ -37,8 +39,6 @@ from zkstore.storage.log_metadata import Epochs, ErasureRecord, LastForgetReques
 from zkstore.storage.rechaining import RewrittenRange
 from zkstore.storage.segment_chain import ADVICE, SegmentEnd
 from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
-from zkstore.wire.messages import ENROLLED, FRESH
-from zkstore.wire.segment import Segment
 
 FORMAT_VERSION: Final = 4
 """The log's format, which is also the first one that was released."""
@@ -302,7 +302,7 @@ class Log:
 
     @property
     def enrolment(self) -> int:
-        """Whether this server's vote counts: FRESH, LOST or ENROLLED of `wire.messages`."""
+        """Whether this server's vote counts: FRESH, LOST or ENROLLED of `protocol.messages`."""
         value: int = self._get(b"enrolment")
         return value
 
@@ -333,7 +333,7 @@ class Log:
 
     @property
     def takeover_state(self) -> Sequence[Any] | None:
-        """The state of a takeover, as plain values that only `zkstore.takeover` interprets, or None."""
+        """The state of a takeover, as plain values that only `zkstore.server.takeover` interprets, or None."""
         value: Sequence[Any] | None = self._get(b"succession")
         return value
 

@@ -14,8 +14,8 @@ from pathlib import Path
 from threading import Event
 from typing import Final
 
-from zkstore import system
-from zkstore.checksum import crc32
+from zkstore.common import system
+from zkstore.common.checksum import crc32
 from zkstore.errors import GivenUpError
 from zkstore.storage.durable_files import owner_only_opener
 

@@ -17,13 +17,13 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.errors import DamageError, StorageError
+from zkstore.protocol.messages import LOST
 from zkstore.storage import directory_moves, lmdb_probe
 from zkstore.storage.directory import QUARANTINE_PREFIX, DataDirectory
 from zkstore.storage.durable_files import make_directory, replace_file, sync_directory, to_storage_error
 from zkstore.storage.lock import DirectoryLock
 from zkstore.storage.log import Log
 from zkstore.storage.log_metadata import Epochs, read_log_metadata
-from zkstore.wire.messages import LOST
 
 _IN_ROOT: Final = ("format", "clean", "opening", "tree", "tree.incoming", "tree.damaged", "snapshots")
 _UNFINISHED: Final = "unfinished"

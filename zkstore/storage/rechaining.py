@@ -24,9 +24,9 @@ from zkstore.errors import StorageError
 from zkstore.model.forgetting import SupersededVersions
 from zkstore.model.origins import AS_BEFORE, Origin, OriginNote
 from zkstore.model.tree import Tree
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.segment import Segment
 from zkstore.storage.segment_chain import SegmentEnd
-from zkstore.wire import segment as segments_
-from zkstore.wire.segment import Segment
 
 _CRC_BITS: Final = 32
 _FAKE_SESSION_BASE: Final = 1 << 62

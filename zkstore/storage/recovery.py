@@ -18,10 +18,12 @@ from shlex import quote
 from struct import error as StructError
 from typing import Final
 
-from zkstore import failpoints
+from zkstore.common import failpoints
 from zkstore.errors import DamageError, MisplacedError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.segment import Segment
 from zkstore.storage import checked_json, lmdb_probe, snapshots
 from zkstore.storage import snapshots as snapshots_
 from zkstore.storage.checked_json import ShutdownMarker
@@ -32,8 +34,6 @@ from zkstore.storage.log import Log
 from zkstore.storage.segment_chain import ADVICE, SegmentEnd
 from zkstore.storage.snapshots import Snapshot, Snapshots
 from zkstore.storage.tree_image import ImageMark, gc_paused
-from zkstore.wire import segment as segments_
-from zkstore.wire.segment import Segment
 
 DIGESTS_KEPT: Final = 64
 """How many recent digests are kept to compare with those in later segments. A segment's digest lags by the segments

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.errors import DamageError
-from zkstore.wire.segment import Segment
+from zkstore.protocol.segment import Segment
 
 ADVICE: Final = (
     "Nothing was changed. Keep the directory, and start on an intact copy of it (a backup), on what can be saved of it,"

@@ -13,13 +13,13 @@ from typing import Any, Final
 
 import msgpack
 
-from zkstore import failpoints
+from zkstore.common import failpoints
 from zkstore.errors import DamageError
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.segment import Segment
 from zkstore.storage import envelope, row_chunks, segment_chain
 from zkstore.storage.lmdb_env import Environment, lmdb_error
 from zkstore.storage.segment_chain import SegmentEnd
-from zkstore.wire import segment as segments_
-from zkstore.wire.segment import Segment
 
 SLICE_BYTES: Final = 4 << 20
 """The most that is read in one view. It bounds how long a reader blocks map growth and holds up the event loop."""

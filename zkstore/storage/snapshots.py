@@ -14,8 +14,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from zkstore import failpoints
-from zkstore.checksum import crc32
+from zkstore.common import failpoints
+from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError, StorageError
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.storage import directory_moves, tree_image

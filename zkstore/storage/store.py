@@ -21,10 +21,13 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from zkstore import failpoints
+from zkstore.common import failpoints
 from zkstore.errors import DamageError, DiskFullError, MisplacedError, StorageError
 from zkstore.limits import HISTORY_BYTES_MAX
 from zkstore.model.tree import SessionRecord, Tree
+from zkstore.protocol import segment as segments_
+from zkstore.protocol import versions
+from zkstore.protocol.segment import Segment
 from zkstore.storage import (
     checked_json,
     directory_moves,
@@ -48,9 +51,6 @@ from zkstore.storage.log import Log
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.snapshots import OutgoingSnapshot, OutgoingSnapshots, Snapshot, Snapshots
 from zkstore.storage.tree_image import ImageMark, TreeCounts
-from zkstore.wire import segment as segments_
-from zkstore.wire import versions
-from zkstore.wire.segment import Segment
 
 logger = logging.getLogger(__name__)
 

@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from zkstore import system
+from zkstore.common import system
 
 _FROM, _TO = 10_000, 32_768
 """Below the ephemeral port ranges of Linux and macOS, where a client connection could take a port in the meantime."""

@@ -9,9 +9,9 @@ import pytest
 from tests.admin.asking import ask
 from tests.admin.recorded_server import RecordedServer
 from zkstore.admin.commands.table import COMMANDS
-from zkstore.configuration.config import Config
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl
+from zkstore.server.config.config import Config
 
 ELSEWHERE = "10.0.0.7"
 CLOSED = (Acl(acls.READ | acls.WRITE, "world", "anyone"), Acl(acls.ALL, "digest", acls.digest_id(b"alice:secret")))

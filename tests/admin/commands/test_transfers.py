@@ -16,18 +16,18 @@ from trio.testing import MockClock
 
 from tests.admin.asking import ask
 from tests.admin.recorded_server import RecordedServer
-from tests.exchange.held import loaded
+from tests.storage.backup.held import loaded
 from tests.waiting import DEADLINE_S
 from tools.harness.servers.apache_data import TreeContent
 from zkstore.admin.commands.transfers import RateLimit, RestoreCommand
-from zkstore.configuration.config import Config
-from zkstore.exchange.apache import snapshot_writer
 from zkstore.model import record
 from zkstore.model.acl import digest_id
 from zkstore.model.stat import Stat
 from zkstore.model.tree import Tree
 from zkstore.net.http.messages import Request
+from zkstore.server.config.config import Config
 from zkstore.server.http_rights import HttpRights
+from zkstore.storage.backup.apache import snapshot_writer
 from zkstore.storage.log_metadata import Epochs
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers.server import Server

@@ -18,10 +18,10 @@ from tests.server.test_view import World
 from tools.harness.raw_client import RawClient, create, get_data, greeting, set_data
 from zkstore.admin.metrics.exposition import text
 from zkstore.admin.metrics.process import ProcessMetrics
+from zkstore.common.summary import QUANTILES
 from zkstore.server.metrics.metric import COUNTER
 from zkstore.server.metrics.reading import for_prometheus
 from zkstore.server.metrics.table import SECTIONS
-from zkstore.summary import QUANTILES
 
 NAMES_OF_USERS = (
     'quotes "and" {braces}',

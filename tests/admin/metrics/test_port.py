@@ -10,8 +10,8 @@ import trio
 
 from tests.authority import Authority
 from zkstore.admin.metrics import port as port_
-from zkstore.configuration.config import Config
 from zkstore.net.listeners import listen
+from zkstore.server.config.config import Config
 from zkstore.testing.ports import free_ports
 
 pytestmark = pytest.mark.trio

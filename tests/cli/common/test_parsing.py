@@ -7,7 +7,7 @@ from importlib import import_module
 import pytest
 
 from zkstore.cli.main import COMMANDS
-from zkstore.configuration.settings import SETTINGS
+from zkstore.server.config.settings import SETTINGS
 
 
 def complaint(capsys: pytest.CaptureFixture[str], command: str, *arguments: str) -> list[str]:

@@ -14,10 +14,10 @@ from zkstore.cli.forget import remote
 from zkstore.cli.main import main
 from zkstore.client import Client, connect
 from zkstore.errors import NoAuthError
-from zkstore.inspection.source import open_source
 from zkstore.model.acl import digest_id
 from zkstore.model.forget_requests import FORGOTTEN, ForgetReport
 from zkstore.storage import forgetting
+from zkstore.storage.inspection.source import open_source
 from zkstore.testing.servers import Server
 
 pytestmark = pytest.mark.thorough

@@ -16,9 +16,9 @@ from typing import Any
 import pytest
 
 from tests.waiting import DEADLINE_S, wait_until
-from zkstore import system
 from zkstore.cli.lock import program
 from zkstore.client import Acl, BlockingClient, connect_blocking
+from zkstore.common import system
 from zkstore.testing.servers import Server
 
 pytestmark = pytest.mark.thorough

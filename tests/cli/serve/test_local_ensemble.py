@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from zkstore.cli.serve import local_ensemble, program
-from zkstore.configuration import config as configuration
 from zkstore.errors import ConfigError
 from zkstore.net.peers.authentication import EnsembleSecret
+from zkstore.server.config import config as configuration
 from zkstore.testing.ports import free_ports
 
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from zkstore.cli.serve import program
-from zkstore.configuration.config import Config
-from zkstore.configuration.settings import SETTINGS
 from zkstore.errors import ConfigError, DamageError
+from zkstore.server.config.config import Config
+from zkstore.server.config.settings import SETTINGS
 
 Served = list[Config]
 EndWith = Callable[[BaseException | None], Served]

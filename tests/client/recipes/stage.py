@@ -14,10 +14,10 @@ from anyio.streams.buffered import BufferedByteReceiveStream
 from tests.waiting import until
 from zkstore.client import Client, connect
 from zkstore.errors import NoNodeError
-from zkstore.wire import jute
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import XID_NOTIFICATION, Opcode
-from zkstore.wire.records import ConnectRequest, ConnectResponse, RequestHeader
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import XID_NOTIFICATION, Opcode
+from zkstore.protocol.records import ConnectRequest, ConnectResponse, RequestHeader
 
 _GONE = (anyio.IncompleteRead, anyio.BrokenResourceError, anyio.ClosedResourceError, anyio.EndOfStream, OSError)
 

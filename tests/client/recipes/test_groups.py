@@ -28,8 +28,8 @@ from zkstore.errors import (
     NodeExistsError,
     SessionLostError,
 )
+from zkstore.protocol.opcodes import Opcode
 from zkstore.testing.servers import Server
-from zkstore.wire.opcodes import Opcode
 
 one_loop = staged("asyncio")
 

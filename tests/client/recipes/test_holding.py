@@ -18,7 +18,7 @@ from tests.waiting import until
 from zkstore.client import Acl, Held, connect_blocking
 from zkstore.client.recipes.body import new_body
 from zkstore.errors import ConfigError, ConnectionLossError, LockLostError, LockTimeoutError, NoAuthError
-from zkstore.wire.opcodes import Opcode
+from zkstore.protocol.opcodes import Opcode
 
 under_asyncio = staged("asyncio")
 

@@ -29,8 +29,8 @@ from zkstore.errors import (
     NoNodeError,
     SessionLostError,
 )
+from zkstore.protocol.opcodes import Opcode
 from zkstore.testing.servers import Server
-from zkstore.wire.opcodes import Opcode
 
 
 @pytest.fixture(scope="module")

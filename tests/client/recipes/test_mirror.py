@@ -14,8 +14,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tests.exchange.apache_server import ApacheServer, require_apache
 from tests.interop.processes import run_zkstore
+from tests.storage.backup.apache_server import ApacheServer, require_apache
 from tests.trials import trials
 from tests.waiting import DEADLINE_S, until
 from zkstore.client import OPEN_ACL, Acl, Address, Change, ChangeKind, Client, Watch, Znode, connect, dial_tcp
@@ -23,13 +23,13 @@ from zkstore.client.recipes import mirror as mirror_
 from zkstore.client.recipes import mirror_sources
 from zkstore.client.watch_table import PathWatch
 from zkstore.errors import MirrorOverflowError, NoAuthError, NoNodeError, RequestError, SessionLostError
+from zkstore.history import mirror_replay
 from zkstore.model.acl import ALL, READ
-from zkstore.past import mirror_replay
+from zkstore.protocol.opcodes import Opcode
 from zkstore.replica import mirror_entries, mirrors
 from zkstore.replica.clients import reads
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Ensemble, Server
-from zkstore.wire.opcodes import Opcode
 
 CREATED, CHANGED, DELETED = ChangeKind
 CLOSED = (Acl(ALL & ~READ, "world", "anyone"),)

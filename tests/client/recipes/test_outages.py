@@ -12,16 +12,16 @@ import anyio
 import pytest
 
 from tests.client.recipes.test_mirror import CHANGED, CREATED, DELETED, Line, read_tree, take
-from tests.exchange.apache_server import ApacheServer, require_apache
+from tests.storage.backup.apache_server import ApacheServer, require_apache
 from tests.waiting import DEADLINE_MS, DEADLINE_S, until, wait_until
 from zkstore.client import Client, connect, connect_blocking
 from zkstore.client.recipes import mirror_sources
 from zkstore.client.session import session
 from zkstore.errors import MarshallingError, NoAuthError, SessionLostError, SystemFailureError
 from zkstore.model.acl import ALL, READ, Acl
+from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients import reads
 from zkstore.testing.servers import Server
-from zkstore.wire.opcodes import Opcode
 
 
 @pytest.fixture(params=["stream", "watches"])

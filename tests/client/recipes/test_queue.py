@@ -25,7 +25,7 @@ from zkstore.client.recipes import queue as queue_
 from zkstore.client.recipes import queue_layout, queue_search
 from zkstore.client.recipes.queue_layout import Cursor, item_name, time_left_ms
 from zkstore.model.stat import wrap32
-from zkstore.wire.opcodes import Opcode
+from zkstore.protocol.opcodes import Opcode
 
 _clock_ms = [1_800_000_000_000]
 

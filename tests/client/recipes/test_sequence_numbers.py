@@ -18,8 +18,8 @@ from tests.waiting import until
 from zkstore.cli.main import main as zkstore
 from zkstore.client import Held
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first
+from zkstore.protocol.opcodes import Opcode
 from zkstore.testing.servers import Server
-from zkstore.wire.opcodes import Opcode
 
 OLD_PARENTS = ("/old/queue/items", "/old/barrier", "/old/shards/members", "/old/workers", "/old/lock")
 

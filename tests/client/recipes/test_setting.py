@@ -17,8 +17,8 @@ from zkstore.client import Acl, InvalidSettingError, connect_blocking
 from zkstore.client.recipes import setting as setting_module
 from zkstore.errors import ConnectionLossError, NoAuthError, SessionLostError
 from zkstore.limits import FRAME_BYTES_MAX
+from zkstore.protocol.opcodes import Opcode
 from zkstore.testing.servers import Server
-from zkstore.wire.opcodes import Opcode
 
 one_loop = staged("asyncio")
 

@@ -29,7 +29,7 @@ from zkstore.client import (
 )
 from zkstore.client.recipes.partitioner import rebalanced
 from zkstore.errors import BadVersionError, ConfigError, ConnectionLossError, NoNodeError
-from zkstore.wire.opcodes import Opcode
+from zkstore.protocol.opcodes import Opcode
 
 one_loop = staged("asyncio")
 

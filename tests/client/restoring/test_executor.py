@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import pytest
 import trio
 
-from tests.page.pages import OWNER, Live, live_page
+from tests.web.pages import OWNER, Live, live_page
 from zkstore.admin.commands import transfers
 from zkstore.cli import restore, undo
 from zkstore.client import Acl, Client, connect

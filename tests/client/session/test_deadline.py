@@ -11,11 +11,11 @@ import trio
 
 from zkstore.client import Client, SessionLease, SessionState, Stat, Term, Watch
 from zkstore.errors import ConnectionLossError, SessionLostError, UnimplementedError
-from zkstore.wire import jute
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import ConnectRequest, ConnectResponse, RequestHeader
-from zkstore.wire.responses import PathResponse, StatResponse
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import ConnectRequest, ConnectResponse, RequestHeader
+from zkstore.protocol.responses import PathResponse, StatResponse
 
 pytestmark = pytest.mark.trio
 

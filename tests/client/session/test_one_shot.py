@@ -13,10 +13,10 @@ from zkstore.client.session import one_shot
 from zkstore.client.session.frames import PING, PlannedRequest
 from zkstore.client.session.one_shot import OneShotSession, SocketConnection, finish
 from zkstore.errors import AuthFailedError, ConnectionLossError
-from zkstore.wire import jute
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import XID_AUTH, XID_NOTIFICATION, XID_PING, Opcode
-from zkstore.wire.records import ConnectRequest, ConnectResponse, ReplyHeader, RequestHeader
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import XID_AUTH, XID_NOTIFICATION, XID_PING, Opcode
+from zkstore.protocol.records import ConnectRequest, ConnectResponse, ReplyHeader, RequestHeader
 
 SILENCE = b"silence"
 

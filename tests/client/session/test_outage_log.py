@@ -13,9 +13,9 @@ import trio
 from tests.client.conftest import PASSWORD, FakeConnection, FakeServer
 from zkstore.client import Address, Client, SessionState
 from zkstore.errors import SessionLostError
-from zkstore.wire import jute
-from zkstore.wire.jute import Reader
-from zkstore.wire.records import ConnectRequest, ConnectResponse, RequestHeader
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.records import ConnectRequest, ConnectResponse, RequestHeader
 
 pytestmark = pytest.mark.trio
 

@@ -7,7 +7,7 @@ import pytest
 from zkstore.client.session import ping_thread
 from zkstore.client.session.deadline import Deadline, SessionLifetime
 from zkstore.errors import NoAuthError, SessionExpiredError, SessionMovedError
-from zkstore.wire.records import ReplyHeader
+from zkstore.protocol.records import ReplyHeader
 
 
 @pytest.mark.parametrize(

@@ -17,11 +17,11 @@ from zkstore.client.session.frames import FrameBuffer
 from zkstore.errors import AuthFailedError, ConnectionLossError, SessionLostError
 from zkstore.limits import FRAME_BYTES_MAX
 from zkstore.model.stat import Stat
-from zkstore.wire import jute
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import XID_AUTH, XID_PING, Opcode
-from zkstore.wire.records import AuthPacket, PathWatchRequest, ReplyHeader, RequestHeader, SaslPacket, SetWatches
-from zkstore.wire.responses import DataResponse
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import XID_AUTH, XID_PING, Opcode
+from zkstore.protocol.records import AuthPacket, PathWatchRequest, ReplyHeader, RequestHeader, SaslPacket, SetWatches
+from zkstore.protocol.responses import DataResponse
 
 pytestmark = pytest.mark.trio
 

@@ -13,7 +13,7 @@ from tests.net.conftest import Caller, MakeWorld, World
 from tests.waiting import wait_until
 from tools.harness.raw_client import create, greeting, request
 from zkstore.net import tcp_state
-from zkstore.wire.opcodes import XID_PING, Opcode
+from zkstore.protocol.opcodes import XID_PING, Opcode
 
 _TCP_REPAIR = 19  # linux/tcp.h
 

@@ -18,9 +18,9 @@ import pytest
 from tests.net.conftest import Caller, MakeWorld, World
 from tools.harness.raw_client import create, get_data, greeting, request, set_data
 from zkstore import limits
-from zkstore.wire.multi import MultiRequest, Op
-from zkstore.wire.opcodes import XID_NOTIFICATION, XID_PING, Opcode
-from zkstore.wire.records import PathWatchRequest
+from zkstore.protocol.multi import MultiRequest, Op
+from zkstore.protocol.opcodes import XID_NOTIFICATION, XID_PING, Opcode
+from zkstore.protocol.records import PathWatchRequest
 
 pytestmark = pytest.mark.request_path
 

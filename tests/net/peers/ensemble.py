@@ -20,8 +20,8 @@ from zkstore.net.listeners import Encryption, listen
 from zkstore.net.peers.dialler import Address
 from zkstore.net.peers.frames import LINK, FrameReader, Hello, encode_hello, frames_of
 from zkstore.net.peers.links import PeerLinks, PeerLinksSettings
-from zkstore.wire import message_codec, messages
-from zkstore.wire.messages import COMMIT, JOIN, LOOKING, VERSION, VOTE, Commit, Join, LinkMessage, Vote
+from zkstore.protocol import message_codec, messages
+from zkstore.protocol.messages import COMMIT, JOIN, LOOKING, VERSION, VOTE, Commit, Join, LinkMessage, Vote
 
 _QUIET_ROUNDS: Final = 4
 _PATIENCE: Final = 20

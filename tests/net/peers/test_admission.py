@@ -7,7 +7,7 @@ import pytest
 from zkstore.errors import ProtocolError
 from zkstore.net.peers.admission import PeerAdmission
 from zkstore.net.peers.frames import GOSSIP, Hello, HelloReply
-from zkstore.wire.messages import VERSION
+from zkstore.protocol.messages import VERSION
 
 
 def _greeting(*members: int) -> PeerAdmission:

@@ -27,8 +27,8 @@ from zkstore.net.peers.frames import (
     encode_hello_reply,
     frames_of,
 )
-from zkstore.wire import message_codec
-from zkstore.wire.messages import VERSION
+from zkstore.protocol import message_codec
+from zkstore.protocol.messages import VERSION
 
 pytestmark = pytest.mark.trio
 

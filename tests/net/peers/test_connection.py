@@ -15,8 +15,8 @@ from zkstore import limits
 from zkstore.errors import ProtocolError
 from zkstore.net.peers.connection import IN, OUT, ConnectionStage, Outbox, PeerConnection, PeerGoneError, tune
 from zkstore.net.peers.frames import FrameReader, frames_of, urgent_frame
-from zkstore.wire import message_codec
-from zkstore.wire.messages import ACK, PROPOSE, Ack, Propose
+from zkstore.protocol import message_codec
+from zkstore.protocol.messages import ACK, PROPOSE, Ack, Propose
 
 _PART = limits.PEER_PART_BYTES_MAX
 

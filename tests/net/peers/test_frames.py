@@ -24,8 +24,8 @@ from zkstore.net.peers.frames import (
     frames_of,
     urgent_frame,
 )
-from zkstore.wire.messages import VERSION
-from zkstore.wire.versions import SUPPORTED
+from zkstore.protocol.messages import VERSION
+from zkstore.protocol.versions import SUPPORTED
 
 _PART = limits.PEER_PART_BYTES_MAX
 _BODIES = st.lists(st.integers(1, 3 * _PART).map(bytes) | st.binary(min_size=1, max_size=50), max_size=8)

@@ -13,7 +13,7 @@ from trio.testing import MockClock
 from tests.net.peers.ensemble import Ensemble, Server, commit, ensemble_of, join, warnings_in
 from tests.waiting import DEADLINE_S
 from zkstore import limits
-from zkstore.wire.messages import FORWARD, PING, PONG, PROPOSE, REFUSAL, Forward, Ping, Pong, Propose, Refusal
+from zkstore.protocol.messages import FORWARD, PING, PONG, PROPOSE, REFUSAL, Forward, Ping, Pong, Propose, Refusal
 
 pytestmark = pytest.mark.trio
 

@@ -6,8 +6,8 @@ import pytest
 from trio.testing import MockClock
 
 from tests.net.peers.ensemble import Server, ensemble_of
+from zkstore.consensus.membership import parse
 from zkstore.net.peers.authentication import EnsembleSecret
-from zkstore.zab.membership import parse
 
 pytestmark = pytest.mark.trio
 

@@ -11,7 +11,7 @@ from trio.testing import wait_all_tasks_blocked
 from tests.net.peers.ensemble import Ensemble
 from zkstore.errors import DamageError
 from zkstore.net.peers.snapshot_sender import Row, send_snapshot
-from zkstore.wire.messages import PING, SNAPSHOT_BEGIN, SNAPSHOT_END, Ping, SnapshotBegin, SnapshotEnd, SnapshotRows
+from zkstore.protocol.messages import PING, SNAPSHOT_BEGIN, SNAPSHOT_END, Ping, SnapshotBegin, SnapshotEnd, SnapshotRows
 
 pytestmark = pytest.mark.trio
 

@@ -16,7 +16,7 @@ from zkstore import limits
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import Encryption
 from zkstore.net.tls.certificates import PEER_SETTING_NAMES, Certificates, TlsSettings
-from zkstore.wire.messages import PROPOSE, Propose
+from zkstore.protocol.messages import PROPOSE, Propose
 
 pytestmark = pytest.mark.trio
 

@@ -15,8 +15,8 @@ from zkstore import limits
 from zkstore.net.peers.connection import PeerConnection
 from zkstore.net.peers.frames import GOSSIP, LINK, Hello, decode_hello_reply, encode_hello, frames_of, urgent_frame
 from zkstore.net.peers.links import PendingConnections
-from zkstore.wire import message_codec
-from zkstore.wire.messages import PONG, PROPOSE, VERSION, Pong, Propose
+from zkstore.protocol import message_codec
+from zkstore.protocol.messages import PONG, PROPOSE, VERSION, Pong, Propose
 
 pytestmark = [pytest.mark.trio, pytest.mark.thorough]
 

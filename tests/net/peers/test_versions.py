@@ -12,7 +12,7 @@ from zkstore.net.peers.admission import PeerAdmission
 from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.net.peers.frames import LINK, Hello, HelloReply, decode_hello_reply, encode_hello, encode_hello_reply
 from zkstore.net.peers.handshake import IncomingHandshake, OutgoingHandshake
-from zkstore.wire.versions import Versions, VersionSupport
+from zkstore.protocol.versions import Versions, VersionSupport
 
 SECRET = EnsembleSecret(("a secret that is long enough",))
 OLD, NEW = Versions(5, 5), Versions(5, 6)

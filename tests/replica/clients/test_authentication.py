@@ -10,12 +10,12 @@ from zkstore import limits
 from zkstore.errors import ProtocolError
 from zkstore.model import distinguished_name
 from zkstore.model.acl import SUPER, Identity, digest_id
+from zkstore.protocol import jute
+from zkstore.protocol.message_codec import decode, encode
+from zkstore.protocol.messages import FORWARD, Forward
+from zkstore.protocol.opcodes import XID_AUTH, XID_PING, Opcode
+from zkstore.protocol.records import AuthPacket, SaslPacket
 from zkstore.replica.clients.authentication import add_identities, authenticate_certificate
-from zkstore.wire import jute
-from zkstore.wire.message_codec import decode, encode
-from zkstore.wire.messages import FORWARD, Forward
-from zkstore.wire.opcodes import XID_AUTH, XID_PING, Opcode
-from zkstore.wire.records import AuthPacket, SaslPacket
 
 AUTH = AuthPacket(0, "digest", b"user:password").encode()
 SASL = SaslPacket(b"").encode()

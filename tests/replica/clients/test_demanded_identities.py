@@ -7,10 +7,10 @@ import pytest
 from tests.replica.client import Client
 from tests.replica.world import World
 from zkstore.model.acl import Identity
+from zkstore.protocol import jute
+from zkstore.protocol.opcodes import XID_AUTH, XID_PING, Opcode
+from zkstore.protocol.records import AuthPacket, PathWatchRequest
 from zkstore.replica.clients.authentication import add_identities
-from zkstore.wire import jute
-from zkstore.wire.opcodes import XID_AUTH, XID_PING, Opcode
-from zkstore.wire.records import AuthPacket, PathWatchRequest
 
 DIGEST = frozenset({"digest"})
 AUTH = AuthPacket(0, "digest", b"bob:builder").encode()

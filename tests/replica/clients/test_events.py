@@ -13,12 +13,12 @@ from tests.replica.client import Answer, Client, Ops, Told
 from tests.replica.world import World
 from zkstore.model.acl import ALL, OPEN_ACL, Acl, digest_id
 from zkstore.model.watches import EventType, WatchKind
+from zkstore.protocol import jute
+from zkstore.protocol.digest_md5 import REALM
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import XID_AUTH, Opcode
+from zkstore.protocol.records import AuthPacket, SetWatches, SetWatches2
 from zkstore.replica.sasl import SaslSettings
-from zkstore.wire import jute
-from zkstore.wire.digest_md5 import REALM
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import XID_AUTH, Opcode
-from zkstore.wire.records import AuthPacket, SetWatches, SetWatches2
 
 CREATED, DELETED, DATA_CHANGED, CHILDREN_CHANGED = list(EventType)[:4]
 CREDENTIAL = b"owner:secret"

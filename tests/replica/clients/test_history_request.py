@@ -7,10 +7,10 @@ import pytest
 from tests.replica.client import Client
 from tests.replica.world import World
 from zkstore.errors import UnimplementedError
+from zkstore.protocol.history import HISTORY, HistoryRequest, Kind
+from zkstore.protocol.opcodes import XID_PING
 from zkstore.replica.clients.history_request import PendingHistoryRead
 from zkstore.replica.settings import RequestLimits
-from zkstore.wire.history import HISTORY, HistoryRequest, Kind
-from zkstore.wire.opcodes import XID_PING
 
 ASKED = HistoryRequest(Kind.FACTS).encode()
 

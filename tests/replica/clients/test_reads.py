@@ -8,8 +8,8 @@ from tests.replica.client import Client
 from tests.replica.world import World
 from zkstore import limits
 from zkstore.model.acl import OPEN_ACL, digest_id
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import SetWatches, SetWatches2
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import SetWatches, SetWatches2
 
 NO_NODE, NO_AUTH, BAD_ARGUMENTS, NO_WATCHER = -101, -102, -8, -121
 CREATED, DELETED, DATA_CHANGED, CHILDREN_CHANGED = 1, 2, 3, 4

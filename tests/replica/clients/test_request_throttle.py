@@ -7,11 +7,11 @@ import pytest
 from tests.replica.client import Answer, Client
 from tests.replica.world import World
 from zkstore import limits
+from zkstore.protocol import jute
+from zkstore.protocol.opcodes import XID_AUTH, XID_PING, Opcode
+from zkstore.protocol.records import AuthPacket
 from zkstore.replica.clients.request_throttle import ThrottleQueue
 from zkstore.replica.settings import RequestLimits
-from zkstore.wire import jute
-from zkstore.wire.opcodes import XID_AUTH, XID_PING, Opcode
-from zkstore.wire.records import AuthPacket
 
 THROTTLED = -127
 

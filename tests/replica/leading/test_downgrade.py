@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import pytest
 
+from tests.consensus import harness
 from tests.replica.ensemble import Ensemble
 from tests.replica.leading.test_ensemble_version import NEW, OLD, restart, versions_of
-from tests.zab import harness
 from zkstore import limits
+from zkstore.consensus.effects import Append, SetEnsembleVersion
 from zkstore.model import downgrade_request
 from zkstore.model.downgrade_request import DOWNGRADE, ORDER, DowngradeRequest
 from zkstore.model.forget_requests import SUPER_ACL
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CreateRequest
 from zkstore.replica import server_writes
 from zkstore.replica.leading.downgrade import WITHDRAW_DOWNGRADE
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import CreateRequest
-from zkstore.zab.effects import Append, SetEnsembleVersion
 
 pytestmark = pytest.mark.thorough
 

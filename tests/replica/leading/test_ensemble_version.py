@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 
 from tests.replica.ensemble import Ensemble
 from zkstore import limits
+from zkstore.consensus.membership import parse
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import ReconfigRequest
+from zkstore.protocol.versions import FIRST, Versions, VersionSupport, target_version
 from zkstore.replica.leading.reconfig import members_in
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import ReconfigRequest
-from zkstore.wire.versions import FIRST, Versions, VersionSupport, target_version
-from zkstore.zab.membership import parse
 
 pytestmark = pytest.mark.thorough
 

@@ -8,14 +8,12 @@ import pytest
 
 from tests.replica.client import SESSION_TIMEOUT_MS
 from tests.replica.world import World
+from zkstore.consensus.membership import Membership
 from zkstore.errors import PeerMessageError
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import Identity
-from zkstore.replica.clients import sessions
-from zkstore.replica.leading import leader as leading_
-from zkstore.replica.leading.leader import LeaderRole
-from zkstore.wire import segment
-from zkstore.wire.messages import (
+from zkstore.protocol import segment
+from zkstore.protocol.messages import (
     FORWARD,
     PONG,
     REVALIDATE,
@@ -29,9 +27,11 @@ from zkstore.wire.messages import (
     SyncRequest,
     Truncate,
 )
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import CreateRequest, SetDataRequest
-from zkstore.zab.membership import Membership
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CreateRequest, SetDataRequest
+from zkstore.replica.clients import sessions
+from zkstore.replica.leading import leader as leading_
+from zkstore.replica.leading.leader import LeaderRole
 
 OPEN = ((31, "world", "anyone"),)
 LINK, OTHER_LINK = 7, 8

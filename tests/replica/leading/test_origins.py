@@ -8,13 +8,13 @@ from tests.replica.ensemble import Ensemble
 from tests.replica.leading.test_leader import Leader, create
 from tests.replica.world import World
 from zkstore import limits
-from zkstore.inspection.origins import OriginNotes
 from zkstore.model.acl import Identity, digest_id
 from zkstore.model.origins import AS_BEFORE, Origin, OriginNote, make
-from zkstore.wire import segment
-from zkstore.wire.messages import REVALIDATE, Revalidate
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.segment import Segment
+from zkstore.protocol import segment
+from zkstore.protocol.messages import REVALIDATE, Revalidate
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.segment import Segment
+from zkstore.storage.inspection.origins import OriginNotes
 
 SECRET = b"user:a secret word"
 USER = ("digest", digest_id(SECRET))

@@ -7,7 +7,7 @@ import pytest
 from tests.replica.client import Client
 from tests.replica.world import World
 from zkstore.model.acl import OPEN_ACL, digest_id
-from zkstore.wire.opcodes import Opcode
+from zkstore.protocol.opcodes import Opcode
 
 BAD_ARGUMENTS, NO_NODE, NO_AUTH, BAD_VERSION, INVALID_ACL = -8, -101, -102, -103, -114
 NO_CHILDREN_FOR_EPHEMERALS, NODE_EXISTS, NOT_EMPTY, MARSHALLING = -108, -110, -111, -5

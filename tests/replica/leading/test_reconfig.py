@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import pytest
 
+from tests.consensus import harness
 from tests.replica.client import Answer, Client
 from tests.replica.ensemble import Ensemble, Host
 from tests.replica.world import World
-from tests.zab import harness
 from zkstore.errors import ConfigError
 from zkstore.model.paths import CONFIG
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, RECONFIG
+from zkstore.protocol import segment
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.messages import Ack
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import ReconfigRequest
+from zkstore.protocol.responses import DataResponse
 from zkstore.replica.leading.reconfig import members_in
-from zkstore.wire import segment
-from zkstore.wire.jute import Reader
-from zkstore.wire.messages import Ack
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import ReconfigRequest
-from zkstore.wire.responses import DataResponse
 
 DISABLED = -123
 UNIMPLEMENTED = -6

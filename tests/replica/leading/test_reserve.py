@@ -11,9 +11,9 @@ from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
 from zkstore import limits
 from zkstore.model import acl as acls
-from zkstore.wire.multi import Op
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import CreateRequest
+from zkstore.protocol.multi import Op
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CreateRequest
 
 OK, SYSTEM_ERROR, INVALID_ACL = 0, -1, -114
 RESERVE_BYTES = 8 << 20

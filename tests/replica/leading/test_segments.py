@@ -6,7 +6,7 @@ import pytest
 
 from tests.replica.client import Client
 from zkstore import limits
-from zkstore.wire import segment
+from zkstore.protocol import segment
 
 
 def test_what_is_proposed_while_a_segment_is_written_forms_the_next_one(client: Client) -> None:

@@ -15,9 +15,9 @@ from zkstore.model import record as records
 from zkstore.model.acl import Acl
 from zkstore.model.stat import Stat, wrap32
 from zkstore.model.tree import Tree
+from zkstore.protocol.opcodes import CreateMode, Opcode
+from zkstore.protocol.responses import CreatedResponse, PathResponse
 from zkstore.replica.role import NoPeers
-from zkstore.wire.opcodes import CreateMode, Opcode
-from zkstore.wire.responses import CreatedResponse, PathResponse
 
 QUEUE = b"/queue"
 SEQUENTIAL = CreateMode.PERSISTENT_SEQUENTIAL

@@ -6,14 +6,14 @@ from copy import deepcopy
 
 import pytest
 
+from tests.consensus import harness
 from tests.replica.ensemble import Ensemble, Host
-from tests.zab import harness
+from zkstore.consensus.membership import Membership, parse
 from zkstore.errors import ReconfigInProgressError
+from zkstore.protocol.messages import LEADING, LOOKING
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import ReconfigRequest
 from zkstore.replica.leading.reconfig import members_in
-from zkstore.wire.messages import LEADING, LOOKING
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import ReconfigRequest
-from zkstore.zab.membership import Membership, parse
 
 FOUR = harness.members(1, 2, 3, 4)
 FIVE = harness.members(1, 2, 3, 4, 5)

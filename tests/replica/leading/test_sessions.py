@@ -7,7 +7,7 @@ import pytest
 from tests.replica.client import Client
 from tests.replica.world import World
 from zkstore import limits
-from zkstore.wire.opcodes import XID_PING, Opcode
+from zkstore.protocol.opcodes import XID_PING, Opcode
 
 
 def test_a_silent_session_expires_with_its_ephemerals_under_one_zxid(client: Client) -> None:

@@ -5,17 +5,17 @@ from __future__ import annotations
 import pytest
 
 from tests.replica.client import Client, Ops
+from zkstore.consensus.effects import Adopt, Append, Effect, Lead, LogLine, Look, Promise, SetEnsembleId
 from zkstore.model import apply
 from zkstore.model import zxid as zxids
 from zkstore.model.tree import Tree
 from zkstore.model.txns import RECONFIG, ReconfigTxn
+from zkstore.protocol.messages import SYNCED, Synced
 from zkstore.replica.leading.reconfig import members_in
 from zkstore.replica.replica import Replica
 from zkstore.replica.role import NO_PEERS
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.standalone import StandaloneHistory, standalone_member
-from zkstore.wire.messages import SYNCED, Synced
-from zkstore.zab.effects import Adopt, Append, Effect, Lead, LogLine, Look, Promise, SetEnsembleId
 
 
 class Lone:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from tests.replica.client import Client
 from tests.replica.ensemble import Ensemble
+from zkstore.consensus.effects import CloseLink
+from zkstore.protocol import segment
+from zkstore.protocol.messages import FORWARD, PROPOSE, SYNCED, Forward, Propose, Synced
+from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.learning import LearnerRole
-from zkstore.wire import segment
-from zkstore.wire.messages import FORWARD, PROPOSE, SYNCED, Forward, Propose, Synced
-from zkstore.wire.opcodes import Opcode
-from zkstore.zab.effects import CloseLink
 
 
 def test_a_server_whose_tree_differs_stops_and_says_where(ensemble: Ensemble) -> None:

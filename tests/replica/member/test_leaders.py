@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.replica.ensemble import Ensemble
-from zkstore.wire.messages import Commit, Ping
+from zkstore.protocol.messages import Commit, Ping
 
 
 def test_a_change_of_leader_ends_all_connections_but_no_session(ensemble: Ensemble) -> None:

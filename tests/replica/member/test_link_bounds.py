@@ -11,13 +11,13 @@ from tests.replica.ensemble import Ensemble, Host
 from zkstore import limits
 from zkstore.errors import IdentityLimitError
 from zkstore.model.acl import OPEN_ACL, Identity
+from zkstore.protocol import jute, message_codec
+from zkstore.protocol.messages import Forward, Forwards, Revalidate
+from zkstore.protocol.multi import MultiRequest
+from zkstore.protocol.opcodes import WRITES, Opcode
+from zkstore.protocol.records import AuthPacket, CreateRequest, SetDataRequest
 from zkstore.replica.clients.authentication import add_identities
 from zkstore.replica.clients.requests import BACKPRESSURE_INTERVAL
-from zkstore.wire import jute, message_codec
-from zkstore.wire.messages import Forward, Forwards, Revalidate
-from zkstore.wire.multi import MultiRequest
-from zkstore.wire.opcodes import WRITES, Opcode
-from zkstore.wire.records import AuthPacket, CreateRequest, SetDataRequest
 
 WINDOW_BYTES = 290_000
 

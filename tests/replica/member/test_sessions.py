@@ -6,9 +6,9 @@ import pytest
 
 from tests.replica.ensemble import Ensemble
 from zkstore.model.txns import ERROR
-from zkstore.wire import segment
-from zkstore.wire.messages import FORWARD, Forward, Propose
-from zkstore.wire.opcodes import Opcode
+from zkstore.protocol import segment
+from zkstore.protocol.messages import FORWARD, Forward, Propose
+from zkstore.protocol.opcodes import Opcode
 
 MOVED = -118
 

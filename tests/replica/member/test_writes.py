@@ -10,9 +10,9 @@ from tests.replica.client import Answer, Client, Ops, Told
 from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
 from zkstore.model.acl import READ_ACL
-from zkstore.wire import jute
-from zkstore.wire.messages import Commit, Forward, Forwards, Ping, SyncRequest
-from zkstore.wire.opcodes import Opcode
+from zkstore.protocol import jute
+from zkstore.protocol.messages import Commit, Forward, Forwards, Ping, SyncRequest
+from zkstore.protocol.opcodes import Opcode
 
 NODE_EXISTS = -110
 

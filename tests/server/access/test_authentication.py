@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.authority import Authority
-from zkstore.configuration.config import Config
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import ClientAuth
 from zkstore.server.access import authentication
+from zkstore.server.config.config import Config
 
 
 def complaint(config: Config) -> str:

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 import pytest
 
+from zkstore.common.gssapi import GssError
 from zkstore.errors import AuthFailedError
-from zkstore.gssapi import GssError
 from zkstore.server.access import kerberos
 from zkstore.server.access.kerberos import KerberosLogIn
 

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from zkstore.configuration.ensemble_config import EnsembleConfig
+from zkstore.consensus import membership
 from zkstore.net.listeners import Encryption, listen
 from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.net.tls.certificates import TlsSettings
 from zkstore.server.access import peer_access
-from zkstore.zab import membership
+from zkstore.server.config.ensemble_config import EnsembleConfig
 
 SECRET = EnsembleSecret(("0123456789abcdef",))
 STRICT = TlsSettings(Path("server.pem"), checks_names=True, checks_callers=True)

@@ -20,11 +20,11 @@ from tools.harness.fake_apache.server import copied
 from zkstore.apache import conversion
 from zkstore.errors import DiskFullError
 from zkstore.net.peers.dialler import Backoff
+from zkstore.protocol.segment import Segment
 from zkstore.server.cluster import apache_peers
 from zkstore.server.service import Service
 from zkstore.storage.store import Store
 from zkstore.testing.servers.server import Server
-from zkstore.wire.segment import Segment
 
 _PING_EVERY_S = 0.5
 

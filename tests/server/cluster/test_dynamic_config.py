@@ -10,11 +10,11 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zkstore.configuration import config, properties
+from zkstore.consensus.membership import Membership, parse
 from zkstore.errors import DiskFullError, StorageError
 from zkstore.server.cluster import dynamic_config
 from zkstore.server.cluster.dynamic_config import DynamicConfigFiles, write
-from zkstore.zab.membership import Membership, parse
+from zkstore.server.config import config, properties
 
 LINES = ("server.1=zk1:2888:3888;2181", "server.2=zk2:2888:3888;2182", "server.10=zk10:2888:3888;2190")
 AGREED = parse("\n".join((*LINES, "version=10000000a")))

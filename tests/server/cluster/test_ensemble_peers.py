@@ -21,11 +21,17 @@ from tests.waiting import DEADLINE_S, until
 from tools.harness.raw_client import create, get_data, request, set_data
 from tools.harness.raw_client import greeting as greet
 from zkstore import limits
-from zkstore.configuration.config import Config
-from zkstore.configuration.ensemble_config import EnsembleConfig
+from zkstore.consensus.effects import Follow, LogLine, Look
+from zkstore.consensus.membership import Membership, parse_member
 from zkstore.errors import ConfigError, DiskFullError, InvariantError, StorageError
+from zkstore.protocol.messages import LEADING, SnapshotBegin
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import ReconfigRequest
+from zkstore.protocol.segment import Segment
 from zkstore.server.cluster import ensemble_peers
 from zkstore.server.cluster.ensemble_peers import EnsemblePeers, SnapshotSender
+from zkstore.server.config.config import Config
+from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.member import host
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.service import Service, open_service
@@ -35,12 +41,6 @@ from zkstore.storage.log import Log
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
 from zkstore.testing.ports import free_ports
-from zkstore.wire.messages import LEADING, SnapshotBegin
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import ReconfigRequest
-from zkstore.wire.segment import Segment
-from zkstore.zab.effects import Follow, LogLine, Look
-from zkstore.zab.membership import Membership, parse_member
 
 pytestmark = [pytest.mark.trio, pytest.mark.heavy]
 

@@ -9,15 +9,15 @@ from typing import Any, cast
 
 import pytest
 
-from zkstore.configuration.ensemble_config import EnsembleConfig
+from zkstore.consensus.membership import Member, Membership, PeerAddress, parse
+from zkstore.consensus.peer import Peer
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import Listener
 from zkstore.net.peers.links import PeerLinks
+from zkstore.protocol.versions import FIRST
 from zkstore.server.cluster.peer_addresses import PeerAddresses
+from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.member import boot
-from zkstore.wire.versions import FIRST
-from zkstore.zab.membership import Member, Membership, PeerAddress, parse
-from zkstore.zab.peer import Peer
 
 OLD = parse("server.1=h1:2888:3888;2181\nserver.2=h2:2888:3888;2181")
 

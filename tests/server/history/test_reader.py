@@ -11,15 +11,15 @@ from typing import Any
 import msgpack
 import pytest
 
-from tests.inspection.directories import EPOCH, LONG, Made, make
+from tests.storage.inspection.directories import EPOCH, LONG, Made, make
 from zkstore.errors import BadArgumentsError, NoAuthError, NoNodeError, SystemFailureError
+from zkstore.history.access import HistoryAccess
+from zkstore.history.files import HistoryFiles
 from zkstore.model import record as records_
 from zkstore.model.acl import SUPER, Identity
-from zkstore.past.access import HistoryAccess
-from zkstore.past.files import HistoryFiles
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.history import HistoryRequest, Kind
 from zkstore.server.history.reader import HistoryQuery, HistoryReader
-from zkstore.wire import segment as segments_
-from zkstore.wire.history import HistoryRequest, Kind
 
 HERE = Identity("ip", "127.0.0.1")
 ANYBODY = HistoryAccess((HERE,))

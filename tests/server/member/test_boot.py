@@ -11,14 +11,14 @@ from pathlib import Path
 import pytest
 
 from tests.storage.histories import History, create, flip, rewrite_segment
-from zkstore.configuration.config import Config, load
+from zkstore.consensus.membership import Membership
 from zkstore.errors import DamageError, DirectoryInUseError, StorageError
 from zkstore.server import transfer_files
+from zkstore.server.config.config import Config, load
 from zkstore.server.member import boot
 from zkstore.storage.lmdb_file import page_file
 from zkstore.storage.store import Store
 from zkstore.testing.ports import free_ports
-from zkstore.zab.membership import Membership
 
 
 @pytest.fixture

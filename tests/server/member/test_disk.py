@@ -11,21 +11,7 @@ import pytest
 
 from tests.storage.histories import History, create
 from tests.waiting import DEADLINE_S
-from zkstore.errors import DiskFullError, StorageError
-from zkstore.model.tree import Tree
-from zkstore.model.txns import RECONFIG, ReconfigTxn
-from zkstore.server.member import disk as disks
-from zkstore.server.member.disk import Disk, SyncLatency
-from zkstore.server.member.disk_tasks import Probe, Task, TaskReport
-from zkstore.storage import directory as directories
-from zkstore.storage.checkpoint import Checkpoint
-from zkstore.storage.log_metadata import Epochs
-from zkstore.storage.recovery import Recovered
-from zkstore.storage.store import Store
-from zkstore.storage.tree_image import ImageMark
-from zkstore.wire.segment import Segment
-from zkstore.wire.versions import FIRST
-from zkstore.zab.effects import (
+from zkstore.consensus.effects import (
     Adopt,
     Append,
     Install,
@@ -37,7 +23,21 @@ from zkstore.zab.effects import (
     SetEnsembleVersion,
     TruncateLog,
 )
-from zkstore.zab.membership import parse
+from zkstore.consensus.membership import parse
+from zkstore.errors import DiskFullError, StorageError
+from zkstore.model.tree import Tree
+from zkstore.model.txns import RECONFIG, ReconfigTxn
+from zkstore.protocol.segment import Segment
+from zkstore.protocol.versions import FIRST
+from zkstore.server.member import disk as disks
+from zkstore.server.member.disk import Disk, SyncLatency
+from zkstore.server.member.disk_tasks import Probe, Task, TaskReport
+from zkstore.storage import directory as directories
+from zkstore.storage.checkpoint import Checkpoint
+from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.recovery import Recovered
+from zkstore.storage.store import Store
+from zkstore.storage.tree_image import ImageMark
 
 
 @pytest.fixture

@@ -15,6 +15,7 @@ from tests.waiting import DEADLINE_S
 from tools.harness.raw_client import Reply, create, greeting
 from zkstore.errors import DiskFullError, StorageError
 from zkstore.model.tree import Tree
+from zkstore.protocol.segment import Segment
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.member import StateMachine
 from zkstore.replica.replica import Replica
@@ -26,7 +27,6 @@ from zkstore.server.member.disk_tasks import Probe, TaskReport
 from zkstore.server.member.host import Batching, Host
 from zkstore.server.member.peers import NoPeers
 from zkstore.storage.store import Store
-from zkstore.wire.segment import Segment
 
 pytestmark = pytest.mark.request_path
 

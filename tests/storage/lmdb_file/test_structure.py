@@ -15,7 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.trials import trials
-from zkstore import failpoints
+from zkstore.common import failpoints
 from zkstore.errors import DamageError
 from zkstore.storage.lmdb_file import structure
 

@@ -12,7 +12,7 @@ from tools.harness.load_requests import Nodes
 from tools.harness.servers import apache_data, under_test
 from tools.harness.servers.under_test import RunningServer
 from zkstore.apache import conversion
-from zkstore.exchange.apache import layout, snapshot_reader
+from zkstore.storage.backup.apache import layout, snapshot_reader
 
 
 def test_a_txn_is_late_from_its_answer_until_a_reader_meets_its_zxid() -> None:

@@ -15,13 +15,13 @@ from tools.fuzz.world import FuzzWorld
 from tools.harness.servers.under_test import CHECKOUT
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.watches import Watches
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import CreateRequest, PathWatchRequest
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CreateRequest, PathWatchRequest
 
 CREATE = CreateRequest(b"/a", b"1", OPEN_ACL, 0).encode()
 GET = PathWatchRequest(b"/a", True).encode()
-CORPUS = Path(__file__).parents[2] / "wire" / "corpus"
+CORPUS = Path(__file__).parents[2] / "protocol" / "corpus"
 
 
 def test_two_seconds_of_it_break_no_promise(tmp_path: Path) -> None:

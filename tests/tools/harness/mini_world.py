@@ -17,10 +17,10 @@ from tools.sim.world.history_reads import Recollection, Remembering
 from zkstore.model.acl import digest_id
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
+from zkstore.protocol import segment as segments
+from zkstore.protocol.segment import Segment
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
-from zkstore.wire import segment as segments
-from zkstore.wire.segment import Segment
 
 TICK_MS = 1_000
 ALLOWANCES = Allowances(tick_us=TICK_MS * 1000, settle_us=2_000_000, behind_us=100_000, serve_us=5_000_000)

@@ -9,6 +9,7 @@ from tools.harness.checkers.expected_replies import answer_read, plan
 from tools.harness.checkers.history import Call, Channel, RequestRecord, RunHistory
 from tools.harness.checkers.verdict import Verdict
 from tools.sim.world.history_reads import Recollection
+from zkstore.history.access import HistoryAccess
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.apply import apply, delete
 from zkstore.model.tree import Tree
@@ -23,13 +24,11 @@ from zkstore.model.txns import (
     MultiTxn,
     Txn,
 )
-from zkstore.past.access import HistoryAccess
-from zkstore.server.history.reader import HistoryQuery, HistoryReader
-from zkstore.wire import jute, segment
-from zkstore.wire.history import HISTORY, HistoryRequest, Kind
-from zkstore.wire.multi import TERMINATOR, MultiRequest, Op, encode_error, encode_result
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import (
+from zkstore.protocol import jute, segment
+from zkstore.protocol.history import HISTORY, HistoryRequest, Kind
+from zkstore.protocol.multi import TERMINATOR, MultiRequest, Op, encode_error, encode_result
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import (
     AddWatchRequest,
     CreateRequest,
     DeleteRequest,
@@ -38,6 +37,7 @@ from zkstore.wire.records import (
     SetDataRequest,
     SetWatches2,
 )
+from zkstore.server.history.reader import HistoryQuery, HistoryReader
 
 TICK_US = 1_000_000
 TIMEOUT_US = 4_000_000

@@ -10,15 +10,15 @@ import pytest
 from tests.tools.harness.mini_world import ALLOWANCES, MiniWorld, play
 from tools.harness.checkers.check import check
 from tools.harness.checkers.history import RunHistory
-from zkstore import quick
+from zkstore import native
 from zkstore.model.sessions import SessionTracker
 from zkstore.model.tree import Tree
 from zkstore.model.watches import Watches
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.segment import Segment
 from zkstore.replica.clients import reads
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.outstanding import Outstanding
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.segment import Segment
 
 SEEDS_MAX = 10
 
@@ -87,7 +87,7 @@ def _set_watches_that_tells_nothing(patch: Patch) -> None:
 
 
 def _an_impatient_leader(patch: Patch) -> None:
-    patch.setattr(quick, "extension", None)  # They would touch the sessions themselves.
+    patch.setattr(native, "extension", None)  # They would touch the sessions themselves.
     touch = SessionTracker.touch
     patch.setattr(SessionTracker, "touch", lambda self, session_id, *_: touch(self, session_id, 0))
 

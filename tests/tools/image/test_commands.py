@@ -15,8 +15,8 @@ from tests.authority import Authority
 from tools.harness.fake_apache import written
 from tools.image import zk_server as program
 from zkstore.cli.main import main as zkstore
-from zkstore.configuration.config import Config, load
 from zkstore.server.access.owner_token import IN_IMAGE
+from zkstore.server.config.config import Config, load
 from zkstore.storage.store import Store
 from zkstore.testing.servers import Server
 

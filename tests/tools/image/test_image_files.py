@@ -10,7 +10,7 @@ import yaml
 
 import tools.image
 from zkstore.admin import probes
-from zkstore.configuration import config as configuration
+from zkstore.server.config import config as configuration
 from zkstore.server.view import ServerView
 
 FILES = Path(tools.image.__file__).parent

@@ -17,7 +17,7 @@ import pytest
 from tests.waiting import DEADLINE_S, wait_until
 from tools.sim import simulate, workers
 from tools.sim.workers import Died
-from zkstore.zab.leading.broadcast import Broadcast
+from zkstore.consensus.leading.broadcast import Broadcast
 
 ROOT = Path(__file__).resolve().parents[3]
 

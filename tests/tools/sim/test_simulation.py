@@ -23,7 +23,7 @@ from tools.harness.plans.case import Case
 from tools.sim import simulation, workers
 from tools.sim.simulation import Outcome, Tally
 from tools.sim.workers import Run
-from zkstore import quick
+from zkstore import native
 from zkstore.replica.leading.leader import LeaderRole
 
 pytestmark = [pytest.mark.first, pytest.mark.request_path]
@@ -98,7 +98,7 @@ def test_the_same_seed_gives_the_same_run() -> None:
         assert (one.events, one.simulated_us, one.checks) == (other.events, other.simulated_us, other.checks)
 
 
-@pytest.mark.skipif(quick.extension is None, reason="the compiled passes are not built, or are switched off")
+@pytest.mark.skipif(native.extension is None, reason="the compiled passes are not built, or are switched off")
 def test_the_compiled_passes_take_part_and_change_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     with_passes = [first_run(seed) for seed in (*REPEATED, FULL)]
     in_python = []

@@ -9,9 +9,9 @@ from typing import Any
 from tools.apache.differential import values
 from tools.apache.differential.known_differences import GUARDED
 from tools.apache.differential.script import Body
-from zkstore.wire.multi import MultiRequest, Op
-from zkstore.wire.opcodes import CreateMode, Opcode
-from zkstore.wire.records import (
+from zkstore.protocol.multi import MultiRequest, Op
+from zkstore.protocol.opcodes import CreateMode, Opcode
+from zkstore.protocol.records import (
     AddWatchRequest,
     AuthPacket,
     CheckVersionRequest,

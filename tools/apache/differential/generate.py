@@ -11,8 +11,8 @@ from typing import Any
 from tools.apache.differential import values
 from tools.apache.differential.bodies import Bodies
 from tools.apache.differential.script import Body, CloseLink, Connect, Frame, SendRequest, Step
-from zkstore.wire.opcodes import XID_AUTH, XID_PING, Opcode
-from zkstore.wire.records import (
+from zkstore.protocol.opcodes import XID_AUTH, XID_PING, Opcode
+from zkstore.protocol.records import (
     AddWatchRequest,
     CreateRequest,
     PathRequest,

@@ -16,10 +16,10 @@ from tools.apache.differential.script import SendRequest, Step
 from zkstore.errors import MarshallingError, NoAuthError, NoWatcherError
 from zkstore.manual.differences import DIFFERENCES
 from zkstore.model.watches import WatchKind
-from zkstore.wire.multi import MultiResponse, Result
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import RemoveWatchesRequest
-from zkstore.wire.responses import AclResponse, CreatedResponse, PathResponse
+from zkstore.protocol.multi import MultiResponse, Result
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import RemoveWatchesRequest
+from zkstore.protocol.responses import AclResponse, CreatedResponse, PathResponse
 
 GUARDED = b"/g"
 """How the names of those znodes begin that some may not read; all others' ACLs let everybody read."""

@@ -27,10 +27,10 @@ from tools.apache.differential.script import CloseLink, Connect, Frame, SendRequ
 from tools.harness.servers.under_test import SUPER_CREDENTIAL
 from zkstore.model import paths
 from zkstore.model.acl import OPEN_ACL
-from zkstore.wire import jute
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import XID_NOTIFICATION, Opcode
-from zkstore.wire.records import (
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import XID_NOTIFICATION, Opcode
+from zkstore.protocol.records import (
     AuthPacket,
     ConnectRequest,
     ConnectResponse,
@@ -40,7 +40,7 @@ from zkstore.wire.records import (
     ReplyHeader,
     RequestHeader,
 )
-from zkstore.wire.responses import ChildrenResponse
+from zkstore.protocol.responses import ChildrenResponse
 
 ANSWER_S_MAX = 5.0
 """A server that says nothing for so long is silent; both answer within milliseconds."""

@@ -11,11 +11,11 @@ from typing import Any, NamedTuple, TypeAlias
 
 from zkstore.errors import ZkStoreError
 from zkstore.model.stat import Stat
-from zkstore.wire.jute import Reader
-from zkstore.wire.multi import MultiResponse, Result
-from zkstore.wire.opcodes import XID_NOTIFICATION, Opcode
-from zkstore.wire.records import ConnectResponse, ReplyHeader, SaslPacket
-from zkstore.wire.responses import (
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.multi import MultiResponse, Result
+from zkstore.protocol.opcodes import XID_NOTIFICATION, Opcode
+from zkstore.protocol.records import ConnectResponse, ReplyHeader, SaslPacket
+from zkstore.protocol.responses import (
     AclResponse,
     Children2Response,
     ChildrenResponse,

@@ -18,7 +18,7 @@ from tools.apache.differential.replies import SeenEvent, SeenReply, results_of
 from tools.apache.differential.script import Connect, Frame, SendRequest, Step, name_of
 from tools.harness.servers import under_test
 from tools.harness.servers.under_test import SUPER_CREDENTIAL, Contestant, RunningServer
-from zkstore.wire.opcodes import Opcode
+from zkstore.protocol.opcodes import Opcode
 
 T = TypeVar("T")
 

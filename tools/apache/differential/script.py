@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple, TypeAlias
 
-from zkstore.wire.multi import MultiRequest
-from zkstore.wire.opcodes import Opcode
+from zkstore.protocol.multi import MultiRequest
+from zkstore.protocol.opcodes import Opcode
 
 Body: TypeAlias = Any
-"""A request record of `zkstore.wire`, or bytes as they stand."""
+"""A request record of `zkstore.protocol`, or bytes as they stand."""
 
 
 class Connect(NamedTuple):

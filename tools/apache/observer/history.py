@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from zkstore.apache.txns import Header
-from zkstore.exchange.apache import layout
-from zkstore.exchange.apache.log_reader import LogReader
 from zkstore.model.zxid import epoch_of
+from zkstore.storage.backup.apache import layout
+from zkstore.storage.backup.apache.log_reader import LogReader
 from zkstore.testing import environment
 
 _MAJORITY: Final = 2

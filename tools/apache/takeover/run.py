@@ -44,7 +44,7 @@ from tools.harness.servers.ensemble_under_test import (
 from tools.harness.servers.fork_server import Nursery
 from tools.harness.servers.process import ASK_AGAIN_S, ENDS_WITH_PARENT, ServerProcess
 from tools.harness.servers.under_test import Contestant, ContestantError
-from zkstore.takeover.coordinator import Step
+from zkstore.server.takeover.coordinator import Step
 
 _TIMES: Final = {"tickTime": str(apache_ensemble.TICK_MS), "initLimit": "40", "syncLimit": "20"}
 """As in most ensembles, a leader waits 10 s for silent followers. A part of that is what a takeover may take."""

@@ -10,9 +10,9 @@ from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CREATE_SESSION, DELETE, SET_DATA, CreateSessionTxn, CreateTxn, DeleteTxn
 from zkstore.model.txns import SetDataTxn as SetData
+from zkstore.protocol import segment as segments_
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.store import Store
-from zkstore.wire import segment as segments_
 
 MAP_BYTES: Final = 1 << 20
 

@@ -27,11 +27,11 @@ from typing import Final, NamedTuple, NoReturn
 from tools.crash.corruption.bad_page import BadPage
 from tools.crash.corruption.damage import DirectoryDamage
 from tools.crash.corruption.sample_store import MAP_BYTES, Sample, SampleWriter, checkpoint
-from zkstore import failpoints
+from zkstore.common import failpoints
 from zkstore.errors import DamageError, StorageError
-from zkstore.inspection.checking import verify
 from zkstore.model.tree import Tree
 from zkstore.storage import lmdb_probe
+from zkstore.storage.inspection.checking import verify
 from zkstore.storage.store import Store
 
 SAME, HEALED, LATER, OLDER, REFUSED = "same", "healed", "later", "older", "refused"

@@ -25,7 +25,7 @@ from typing import Final
 from tools.crash.failpoints.loads import Load
 from tools.crash.failpoints.trial import Play, PlayOutcome, trials
 from tools.harness.servers.fork_server import Nursery
-from zkstore.failpoints import FAILPOINTS
+from zkstore.common.failpoints import FAILPOINTS
 
 _PARALLEL: Final = 2
 

@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from tools.harness.servers.ensemble import EnsembleServer
+from zkstore.protocol import segment as segments
 from zkstore.storage.directory import locate
 from zkstore.storage.log import Log
-from zkstore.wire import segment as segments
 
 SMALL_MAP: Final = "tools.crash.failpoints.small_map"
 

@@ -17,7 +17,7 @@ from tools.harness.clients.workloads import Workload
 from tools.harness.real_runs.run import RecordedRun
 from tools.harness.servers.ensemble import SYNC_LIMIT, EnsembleServer, RealEnsemble
 from tools.harness.servers.fork_server import Nursery
-from zkstore.failpoints import FAILPOINTS
+from zkstore.common.failpoints import FAILPOINTS
 from zkstore.storage.directory import locate
 
 TIMEOUT_MS: Final = 1_500

@@ -9,12 +9,12 @@ from typing import Final
 from tools.harness.checkers.history import Call, RunHistory
 from tools.harness.clients import reconfig
 from tools.harness.clients.client import CheckedClient, ClientWorld
+from zkstore.consensus import membership
+from zkstore.consensus.membership import Membership
 from zkstore.model.paths import CONFIG
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import PathWatchRequest, ReconfigRequest
-from zkstore.zab import membership
-from zkstore.zab.membership import Membership
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import PathWatchRequest, ReconfigRequest
 
 VOTER: Final = "participant"
 OBSERVER: Final = "observer"

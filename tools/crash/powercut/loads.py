@@ -21,16 +21,16 @@ from tools.crash.powercut.markers import witnessed
 from tools.crash.powercut.oracle import BEGINNING
 from tools.crash.powercut.recorder import Recorder
 from tools.crash.powercut.writer import HistoryWriter
-from zkstore import system
+from zkstore.common import system
 from zkstore.errors import DiskFullError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.messages import LOST
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
 from zkstore.storage.tree_image import ImageMark
-from zkstore.wire import segment as segments_
-from zkstore.wire.messages import LOST
 
 _SMALL_MAP_BYTES: Final = 1 << 17
 """Too small for nearly everything, so that the map has to grow."""

@@ -20,12 +20,12 @@ from typing import Any, Final
 
 from tools.crash.powercut.recorder import Recorder
 from zkstore.errors import DiskFullError, StorageError
+from zkstore.protocol.messages import ENROLLED
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.log import Log
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.snapshots import Snapshots
 from zkstore.storage.store import Store
-from zkstore.wire.messages import ENROLLED
 
 _INCOMING: Final = "tree.incoming"
 

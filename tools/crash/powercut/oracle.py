@@ -15,9 +15,9 @@ from tools.crash.powercut.events import Milestone, Recording
 from zkstore.errors import InvariantError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import SessionRecord, Tree
-from zkstore.wire import segment as segments_
-from zkstore.wire.messages import FRESH
-from zkstore.wire.segment import Segment
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.messages import FRESH
+from zkstore.protocol.segment import Segment
 
 End = tuple[int, int]
 Promises = tuple[int, int, int | None]

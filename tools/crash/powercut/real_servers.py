@@ -30,14 +30,14 @@ from tools.harness.real_runs.loads import ClientLoad
 from tools.harness.servers.ensemble import ServerNetwork
 from tools.harness.servers.process import ServerProcess
 from zkstore import client
-from zkstore.configuration import config as configuration
 from zkstore.errors import ZkStoreError
 from zkstore.model import record as records
 from zkstore.model.tree import Tree
 from zkstore.net.peers.links import PeerLinks
+from zkstore.protocol.messages import Ack, EpochAck, LinkMessage, NewLeaderAck
+from zkstore.server.config import config as configuration
 from zkstore.server.process import serve
 from zkstore.server.runtime import logs
-from zkstore.wire.messages import Ack, EpochAck, LinkMessage, NewLeaderAck
 
 _ANSWER: Final = Struct(">iiqi")
 _ASKS_S_MAX: Final = 60.0

@@ -17,9 +17,9 @@ import lmdb
 
 from tools.crash.powercut.disk import Image
 from tools.crash.powercut.oracle import FoundState, content_of
-from zkstore.configuration import config as configuration
-from zkstore.configuration.config import Config
 from zkstore.errors import DamageError, StorageError, ZkStoreError
+from zkstore.server.config import config as configuration
+from zkstore.server.config.config import Config
 from zkstore.server.member import boot
 from zkstore.storage import lmdb_probe, snapshots
 from zkstore.storage.recovery import Recovered

@@ -25,8 +25,8 @@ from zkstore.model.txns import (
     Txn,
 )
 from zkstore.model.zxid import epoch_of
-from zkstore.wire import segment as segments_
-from zkstore.wire.segment import Segment
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.segment import Segment
 
 _TIME_MS: Final = 1_700_000_000_000
 _NAMES_MAX: Final = 60

@@ -14,14 +14,14 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from zkstore.apache import txns as apache_txns
-from zkstore.exchange.apache import layout
-from zkstore.exchange.apache.log_reader import LogReader
 from zkstore.model import txns
 from zkstore.model.acl import Acl
 from zkstore.model.zxid import epoch_of
+from zkstore.protocol import segment as segments
+from zkstore.storage.backup.apache import layout
+from zkstore.storage.backup.apache.log_reader import LogReader
 from zkstore.storage.directory import locate
 from zkstore.storage.log import Log
-from zkstore.wire import segment as segments
 
 CREATED: Final = "created"
 SET: Final = "set"

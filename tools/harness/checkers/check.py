@@ -14,7 +14,7 @@ from tools.harness.checkers.history import WRITES, Call, Channel, ClientSession,
 from tools.harness.checkers.local_sessions import check_local_refusal, check_local_sessions
 from tools.harness.checkers.replay import Replay
 from tools.harness.checkers.verdict import Verdict
-from zkstore.wire.opcodes import Opcode
+from zkstore.protocol.opcodes import Opcode
 
 
 @dataclass(frozen=True, slots=True)

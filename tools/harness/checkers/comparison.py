@@ -15,9 +15,9 @@ from tools.harness.checkers.verdict import Verdict
 from tools.harness.checkers.watches import Watcher
 from zkstore.model.acl import Acl
 from zkstore.model.tree import Tree
-from zkstore.wire.history import HISTORY
-from zkstore.wire.opcodes import AddWatchMode, Opcode
-from zkstore.wire.records import AddWatchRequest, PathWatchRequest, RemoveWatchesRequest, SetWatches2
+from zkstore.protocol.history import HISTORY
+from zkstore.protocol.opcodes import AddWatchMode, Opcode
+from zkstore.protocol.records import AddWatchRequest, PathWatchRequest, RemoveWatchesRequest, SetWatches2
 
 SYSTEM_FAILURE: Final = -1
 NO_WATCHER: Final = -121

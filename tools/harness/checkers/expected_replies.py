@@ -32,10 +32,10 @@ from zkstore.model.txns import (
     SetAclTxn,
     SetDataTxn,
 )
-from zkstore.wire import jute
-from zkstore.wire.multi import TERMINATOR, MultiRequest, encode_error, encode_result
-from zkstore.wire.opcodes import PLAIN_CREATES, CreateMode, Opcode
-from zkstore.wire.records import (
+from zkstore.protocol import jute
+from zkstore.protocol.multi import TERMINATOR, MultiRequest, encode_error, encode_result
+from zkstore.protocol.opcodes import PLAIN_CREATES, CreateMode, Opcode
+from zkstore.protocol.records import (
     CheckVersionRequest,
     CreateRequest,
     CreateTtlRequest,

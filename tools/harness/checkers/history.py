@@ -13,10 +13,10 @@ from typing import Final, NamedTuple, Protocol
 from zkstore.model.acl import Identity
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CloseSessionTxn, CreateSessionTxn, Txn
-from zkstore.wire import segment as segments
-from zkstore.wire.history import HISTORY
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.segment import Segment
+from zkstore.protocol import segment as segments
+from zkstore.protocol.history import HISTORY
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.segment import Segment
 
 WRITES: Final = frozenset(
     {
@@ -42,7 +42,7 @@ def name_of(opcode: int) -> str:
 
 
 class RequestRecord(Protocol):
-    """The body of a request, as in `wire.records`."""
+    """The body of a request, as in `protocol.records`."""
 
     def encode(self) -> bytes:
         """The bytes that follow the request's header."""

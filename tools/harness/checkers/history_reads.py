@@ -1,7 +1,7 @@
 """A second statement of what a server may show of the past. It judges every answer to a request for history.
 
 The tree of today is that of the answer's zxid, the tree of then any before it. A client sees a past znode if it may
-read it then and today, while it lives; the rest is the super user's. Nothing of `past.access` is used here.
+read it then and today, while it lives; the rest is the super user's. Nothing of `history.access` is used here.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from tools.harness.checkers import reconfig as members_
 from tools.harness.checkers.expected_replies import NO_AUTH, NO_NODE
 from tools.harness.checkers.history import Call, RunHistory
 from tools.harness.checkers.tree_states import States, TreeState
+from zkstore.history.walk import EVENT_TYPES, touched
 from zkstore.model import acl as acls
 from zkstore.model import record as records
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
 from zkstore.model.paths import ROOT, is_at_or_below, join, parent_of
 from zkstore.model.tree import Tree
 from zkstore.model.watches import EventType
-from zkstore.past.walk import EVENT_TYPES, touched
-from zkstore.wire.history import HistoryRequest, Kind
+from zkstore.protocol.history import HistoryRequest, Kind
 
 _NOBODY_ASKS: Final = (Kind.FACTS, Kind.RESOLVE)
 

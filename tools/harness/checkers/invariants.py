@@ -1,6 +1,6 @@
 """What must hold on all servers together, checked by an observer that sees every disk, every message and every role.
 
-`zab.invariants` names them. A count stands beside each, because a check that never came to pass proves nothing.
+`consensus.invariants` names them. A count stands beside each, because a check that never came to pass proves nothing.
 The observer is told of each step; it knows no world, so that an exhaustive exploration of small configurations can use
 it, too.
 """
@@ -11,12 +11,12 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple, Protocol
 
 from tools.harness.checkers.verdict import RECIPE_RULES, RULES
+from zkstore.consensus import invariants
+from zkstore.consensus.log_reader import BEGINNING, LogPosition, SegmentChain
+from zkstore.consensus.membership import Membership
 from zkstore.model.zxid import counter_of, epoch_of
-from zkstore.wire.messages import LOOKING, Ack, EpochAck, LinkMessage, NewEpoch, NewLeaderAck, Position, Vote
-from zkstore.wire.segment import Segment
-from zkstore.zab import invariants
-from zkstore.zab.log_reader import BEGINNING, LogPosition, SegmentChain
-from zkstore.zab.membership import Membership
+from zkstore.protocol.messages import LOOKING, Ack, EpochAck, LinkMessage, NewEpoch, NewLeaderAck, Position, Vote
+from zkstore.protocol.segment import Segment
 
 _SEEN: Final = "I1 I2 I3 I4 I5 I6 I8 I9 I11 I12 I13 I14 I15 I16 I18 I21 R2 R3 R6 R17"
 

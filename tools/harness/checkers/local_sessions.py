@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from tools.harness.checkers.history import ClientSession, RunHistory
 from tools.harness.checkers.verdict import Verdict
-from zkstore.wire.multi import MultiRequest
-from zkstore.wire.opcodes import EPHEMERAL_MODES, Opcode
-from zkstore.wire.records import CreateRequest
+from zkstore.protocol.multi import MultiRequest
+from zkstore.protocol.opcodes import EPHEMERAL_MODES, Opcode
+from zkstore.protocol.records import CreateRequest
 
 
 def check_local_refusal(history: RunHistory, life: ClientSession, clock_error: float, verdict: Verdict) -> None:

@@ -1,4 +1,4 @@
-"""What must hold where servers of different releases are one ensemble (`wire.versions`): nobody is given what only a
+"""What must hold where servers of different releases are one ensemble (`protocol.versions`): nobody is given what only a
 later release knows, and a disk says what is on it before it is there."""
 
 from __future__ import annotations
@@ -9,12 +9,12 @@ from typing import Final
 from tools.harness.checkers.history import RunHistory
 from tools.harness.checkers.invariants import Observer
 from tools.harness.checkers.outages import outages, waited_us
+from zkstore.consensus.log_reader import LogPosition
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE_OVERFLOWING, Change, MultiTxn, Txn
-from zkstore.wire import segment as segments
-from zkstore.wire.segment import Segment
-from zkstore.wire.versions import FIRST, OVERFLOWING
-from zkstore.zab.log_reader import LogPosition
+from zkstore.protocol import segment as segments
+from zkstore.protocol.segment import Segment
+from zkstore.protocol.versions import FIRST, OVERFLOWING
 
 STANDSTILL_US_MAX: Final = 1_000_000
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from zkstore.consensus.membership import Membership
 from zkstore.model.acl import Identity, digest_id
-from zkstore.wire.records import ReconfigRequest
-from zkstore.zab.membership import Membership
+from zkstore.protocol.records import ReconfigRequest
 
 CREDENTIAL: Final = b"super:secret"
 """The servers take it for the super user's."""

@@ -15,6 +15,7 @@ from tools.harness.checkers.comparison import SYSTEM_FAILURE, Comparison
 from tools.harness.checkers.expected_replies import NO_AUTH, ON_LOCAL_SESSION, answer_write, plan
 from tools.harness.checkers.history import WRITES, Call, RunHistory
 from tools.harness.checkers.verdict import Verdict
+from zkstore.consensus import membership as memberships
 from zkstore.model import apply
 from zkstore.model import record as records
 from zkstore.model.paths import parent_of
@@ -31,10 +32,9 @@ from zkstore.model.txns import (
     SetDataTxn,
     Txn,
 )
-from zkstore.wire.multi import MultiRequest
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import CreateRequest, CreateTtlRequest
-from zkstore.zab import membership as memberships
+from zkstore.protocol.multi import MultiRequest
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CreateRequest, CreateTtlRequest
 
 SESSION_EXPIRED: Final = -112
 SESSION_MOVED: Final = -118
@@ -44,7 +44,7 @@ _NUMBER: Final = re.compile(rb"\d{10}|-\d{9,10}")
 _NUMBERS: Final = 1 << 32
 _LAST_NUMBER: Final = (1 << 31) - 1
 _FEW: Final = 1 << 20
-"""So near the last number, they may begin at 0 again: before version 6 of `wire.versions` they do."""
+"""So near the last number, they may begin at 0 again: before version 6 of `protocol.versions` they do."""
 
 
 class Replay:

@@ -36,7 +36,7 @@ RULES: Final = {
     "bounds": "every queue stays within its bound",
     "final state": "at the end all servers hold everything that was acknowledged, and the same (I4, I15, I21)",
 }
-"""Every rule by its name, with the invariants that it checks (`zab.invariants`)."""
+"""Every rule by its name, with the invariants that it checks (`consensus.invariants`)."""
 
 RECIPE_RULES: Final = {
     "one holder": "no more programs believe that they hold it than the recipe allows",

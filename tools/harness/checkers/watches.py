@@ -13,7 +13,7 @@ from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.tree import Tree
 from zkstore.model.watches import EventType, WatchKind
-from zkstore.wire.records import SetWatches2
+from zkstore.protocol.records import SetWatches2
 
 
 class Watcher:

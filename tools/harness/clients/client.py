@@ -24,10 +24,10 @@ from zkstore.errors import ProtocolError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
 from zkstore.model.watches import EventType, WatchKind
-from zkstore.wire import jute
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import XID_AUTH, XID_NOTIFICATION, XID_PING, AddWatchMode, Opcode
-from zkstore.wire.records import (
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import XID_AUTH, XID_NOTIFICATION, XID_PING, AddWatchMode, Opcode
+from zkstore.protocol.records import (
     AddWatchRequest,
     AuthPacket,
     ConnectRequest,
@@ -36,7 +36,7 @@ from zkstore.wire.records import (
     RemoveWatchesRequest,
     SetWatches2,
 )
-from zkstore.wire.responses import WatcherEvent
+from zkstore.protocol.responses import WatcherEvent
 
 _NO_NODE = -101
 

@@ -13,9 +13,9 @@ from typing import Final
 from tools.harness.clients.recipes import Ask, Recipe, ask_path, create, delete, multi, set_data
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl
-from zkstore.wire.history import HISTORY, HistoryRequest, Kind
-from zkstore.wire.opcodes import CreateMode, Opcode
-from zkstore.wire.records import SetAclRequest
+from zkstore.protocol.history import HISTORY, HistoryRequest, Kind
+from zkstore.protocol.opcodes import CreateMode, Opcode
+from zkstore.protocol.records import SetAclRequest
 
 _ROOT: Final = b"/past"
 _ALICE: Final = Acl(acls.ALL, "digest", acls.digest_id(b"alice:a"))

@@ -15,10 +15,10 @@ from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import STAT, STAT_BYTES, Stat
 from zkstore.model.watches import WatchKind
-from zkstore.wire.jute import AclList, Reader
-from zkstore.wire.multi import MultiRequest, Op
-from zkstore.wire.opcodes import AddWatchMode, CreateMode, Opcode
-from zkstore.wire.records import (
+from zkstore.protocol.jute import AclList, Reader
+from zkstore.protocol.multi import MultiRequest, Op
+from zkstore.protocol.opcodes import AddWatchMode, CreateMode, Opcode
+from zkstore.protocol.records import (
     AddWatchRequest,
     CheckVersionRequest,
     CreateRequest,

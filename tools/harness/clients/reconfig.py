@@ -13,11 +13,11 @@ from typing import Final
 
 from tools.harness.checkers import reconfig as members_
 from tools.harness.clients.recipes import Ask, Recipe, Wait, get
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import ReconfigRequest
-from zkstore.zab import membership as memberships
-from zkstore.zab.membership import Membership
+from zkstore.consensus import membership as memberships
+from zkstore.consensus.membership import Membership
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import ReconfigRequest
 
 CREDENTIAL: Final = members_.CREDENTIAL
 """The servers take it for the super user's."""

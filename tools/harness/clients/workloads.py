@@ -29,7 +29,7 @@ from tools.harness.clients.recipes import (
     prying,
     sync_then_read,
 )
-from zkstore.wire.opcodes import Opcode
+from zkstore.protocol.opcodes import Opcode
 
 _HOP: Final = 0.02
 _HOP_QUIETLY: Final = 0.02

@@ -24,10 +24,10 @@ from zkstore.errors import (
 )
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
-from zkstore.wire.jute import Reader
-from zkstore.wire.multi import MultiRequest, OpRequest
-from zkstore.wire.opcodes import EPHEMERAL_MODES, CreateMode, Opcode
-from zkstore.wire.records import (
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.multi import MultiRequest, OpRequest
+from zkstore.protocol.opcodes import EPHEMERAL_MODES, CreateMode, Opcode
+from zkstore.protocol.records import (
     CheckVersionRequest,
     CreateRequest,
     CreateTtlRequest,

@@ -11,7 +11,7 @@ from tools.harness.fake_apache.ensemble import Ensemble
 from zkstore.apache import packets, txns
 from zkstore.apache.packets import Packet, PacketStream
 from zkstore.model.zxid import counter_of, epoch_of
-from zkstore.wire.opcodes import Opcode
+from zkstore.protocol.opcodes import Opcode
 
 _REQUEST: Final = Struct(">qii")
 _SESSION: Final = Struct(">qi")

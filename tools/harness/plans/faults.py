@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple, TypeAlias, get_args
 
-from zkstore.zab.effects import DiskEffect
+from zkstore.consensus.effects import DiskEffect
 
 LEADER: Final = 0
 BEFORE: Final = "before"

@@ -16,8 +16,8 @@ import trio
 
 from tools.harness.plans import faults
 from tools.harness.plans.faults import LEADER, Flap, Pause
+from zkstore.common.failpoints import FAILPOINTS
 from zkstore.errors import ConfigError
-from zkstore.failpoints import FAILPOINTS
 
 IN: Final = "in"
 OUT: Final = "out"

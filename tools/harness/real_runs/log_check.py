@@ -17,13 +17,13 @@ from tools.harness.checkers.history import WRITES, Call, Channel, ClientSession,
 from tools.harness.checkers.verdict import Verdict
 from tools.harness.servers.clock import ClockOffset
 from zkstore.errors import StorageError
-from zkstore.inspection.checking import verify
 from zkstore.model.zxid import epoch_of
+from zkstore.protocol import segment as segments
+from zkstore.protocol.segment import Segment
 from zkstore.storage.directory import locate
+from zkstore.storage.inspection.checking import verify
 from zkstore.storage.log import Log
 from zkstore.storage.store import Store
-from zkstore.wire import segment as segments
-from zkstore.wire.segment import Segment
 
 
 class SessionMove(NamedTuple):

@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Final
 
 from tools.harness.load_requests import Nodes
-from zkstore.exchange.apache import snapshot_writer
 from zkstore.model.apply import apply_segment
 from zkstore.model.sessions import SessionRecord
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CreateTxn
+from zkstore.storage.backup.apache import snapshot_writer
 from zkstore.storage.log_metadata import Epochs
 
 _EPOCH: Final = 1

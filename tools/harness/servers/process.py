@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from tools.harness.servers.fork_server import Child, Nursery
-from zkstore.failpoints import VARIABLE
+from zkstore.common.failpoints import VARIABLE
 from zkstore.testing import environment
 
 START_S_MAX: Final = 300.0

@@ -1,4 +1,4 @@
-"""All courses that a small ensemble can take: the real `zab.peer.Peer`, and around it the smallest world there is.
+"""All courses that a small ensemble can take: the real `consensus.peer.Peer`, and around it the smallest world there is.
 
 scenarios  where an exploration begins, and how much may happen in it
 explorer   breadth first through all states, each once; or one course at random

@@ -10,14 +10,14 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from tools.sim.exploration.observer import DiskView
+from zkstore.consensus import effects as fx
+from zkstore.consensus.log_reader import BEGINNING, LogPosition
+from zkstore.consensus.membership import Membership, parse
+from zkstore.consensus.settings import DurableState
 from zkstore.model.txns import ERROR, ErrorTxn
-from zkstore.wire import segment as segments
-from zkstore.wire.messages import ENROLLED
-from zkstore.wire.segment import Segment
-from zkstore.zab import effects as fx
-from zkstore.zab.log_reader import BEGINNING, LogPosition
-from zkstore.zab.membership import Membership, parse
-from zkstore.zab.settings import DurableState
+from zkstore.protocol import segment as segments
+from zkstore.protocol.messages import ENROLLED
+from zkstore.protocol.segment import Segment
 
 _CONFIG: Final = b"config"
 """The key of a snapshot's row that holds the configuration; the others are points."""

@@ -32,9 +32,9 @@ from collections.abc import Iterable
 from itertools import pairwise
 from typing import NamedTuple, NoReturn
 
+from zkstore.consensus.log_reader import BEGINNING, LogPosition
+from zkstore.consensus.quorums import Majority
 from zkstore.model.zxid import counter_of, epoch_of
-from zkstore.zab.log_reader import BEGINNING, LogPosition
-from zkstore.zab.quorums import Majority
 
 
 class InvariantBroken(AssertionError):

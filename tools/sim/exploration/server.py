@@ -13,8 +13,13 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from tools.sim.exploration.disk import SIZE_MAX, SmallDisk, new_config, new_segment
 from tools.sim.exploration.observer import DiskView
 from zkstore import limits
+from zkstore.consensus import effects as fx
+from zkstore.consensus.log_reader import BEGINNING, LogPosition
+from zkstore.consensus.membership import Membership
+from zkstore.consensus.peer import Peer
+from zkstore.consensus.settings import PeerSettings
 from zkstore.model.zxid import epoch_of, make
-from zkstore.wire.messages import (
+from zkstore.protocol.messages import (
     FOLLOWING,
     LEADING,
     LOOKING,
@@ -34,11 +39,6 @@ from zkstore.wire.messages import (
     SnapshotRows,
     Vote,
 )
-from zkstore.zab import effects as fx
-from zkstore.zab.log_reader import BEGINNING, LogPosition
-from zkstore.zab.membership import Membership
-from zkstore.zab.peer import Peer
-from zkstore.zab.settings import PeerSettings
 
 _PAUSE_MS: Final = 3_000
 """Longer than a server waits before it looks for a leader again, shorter than any time limit."""

@@ -13,8 +13,8 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from tools.sim.exploration.server import Output, ServerEvent, ServerSummary, SmallServer
-from zkstore.wire.segment import Segment
-from zkstore.zab.membership import Membership
+from zkstore.consensus.membership import Membership
+from zkstore.protocol.segment import Segment
 
 _LEFT_OUT: Final = frozenset(
     {"round", "_failures", "_dials", "settings", "_election", "_gone", "_first_choice", "_took_part", "out"}

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from tools.sim.exploration.observer import Knowledge, SmallObserver
 from tools.sim.exploration.server import DialledLink, Fact, Sent, ServerEvent
 from tools.sim.exploration.states import Servers
-from zkstore.wire.messages import LinkMessage
+from zkstore.protocol.messages import LinkMessage
 
 _END: Final = None
 """Stands in a link's queue where the other side has closed it."""

@@ -9,22 +9,22 @@ from tools.sim.known_bugs import biased_plans
 from tools.sim.known_bugs.mutant import Patches, exhibit
 from tools.sim.world.disk import CheckpointImage, SimulatedDisk
 from tools.sim.world.peer_host import BareState, PeerHost, folded
-from zkstore import quick
+from zkstore import native
+from zkstore.consensus import local_config
+from zkstore.consensus.effects import Adopt, Append, DiskEffect, Install, SetEnsembleVersion
+from zkstore.consensus.election import FastLeaderElection
+from zkstore.consensus.leading import broadcast
+from zkstore.consensus.leading.leader import SYNCING, Leader
+from zkstore.consensus.learning import learner
+from zkstore.consensus.learning.learner import Learner
+from zkstore.consensus.peer import Peer
+from zkstore.protocol.messages import ENROLLED, FORWARD, POSITION, Forward, Position, SnapshotEnd, Vote
+from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.learning import LearnerRole
 from zkstore.replica.member import StateMachine
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import UNKNOWN_TXN
-from zkstore.wire.messages import ENROLLED, FORWARD, POSITION, Forward, Position, SnapshotEnd, Vote
-from zkstore.wire.opcodes import Opcode
-from zkstore.zab import local_config
-from zkstore.zab.effects import Adopt, Append, DiskEffect, Install, SetEnsembleVersion
-from zkstore.zab.election import FastLeaderElection
-from zkstore.zab.leading import broadcast
-from zkstore.zab.leading.leader import SYNCING, Leader
-from zkstore.zab.learning import learner
-from zkstore.zab.learning.learner import Learner
-from zkstore.zab.peer import Peer
 
 # --- elections and epochs -------------------------------------------------------------------------
 
@@ -336,7 +336,7 @@ def answers_exchanged(patches: Patches) -> None:
 def carried_out_twice(patches: Patches) -> None:
     """When an answer was slow, the request was sent once more behind the client's back. Both were carried out, though
     it had asked for one."""
-    patches.set(quick, "extension", None)  # They would forward most sets themselves.
+    patches.set(native, "extension", None)  # They would forward most sets themselves.
 
     def forward(self: LearnerRole, connection: Any, session_id: int, xid: int, opcode: int, body: bytes) -> Proposal:
         """Some sets of data go twice; for the second answer nobody waits."""

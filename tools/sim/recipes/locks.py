@@ -23,10 +23,10 @@ from zkstore.client.recipes.lock import Election, Lock
 from zkstore.errors import LockLostError, LockTimeoutError, NodeExistsError, NoNodeError
 from zkstore.model.paths import parent_of
 from zkstore.model.txns import CreateTxn, DeleteTxn, SetDataTxn, Txn, parts_of, paths_of
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import XID_NOTIFICATION, Opcode
-from zkstore.wire.records import ReplyHeader
-from zkstore.wire.responses import WatcherEvent
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import XID_NOTIFICATION, Opcode
+from zkstore.protocol.records import ReplyHeader
+from zkstore.protocol.responses import WatcherEvent
 
 _GUARDED: Final = "/guarded"
 _LEASES: Final = 2

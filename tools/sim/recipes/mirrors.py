@@ -17,7 +17,7 @@ from zkstore.errors import NoChildrenForEphemeralsError, NodeExistsError, NoNode
 from zkstore.model import record as records
 from zkstore.model.paths import is_at_or_below
 from zkstore.model.txns import Txn, paths_of
-from zkstore.wire.mirror import PROBE
+from zkstore.protocol.mirror import PROBE
 
 Versions: TypeAlias = dict[str, tuple[bytes | None, int, int]]
 """What changes tell of each znode: its data, czxid and mzxid."""

@@ -32,7 +32,7 @@ from zkstore.errors import (
 )
 from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
-from zkstore.wire.opcodes import Opcode
+from zkstore.protocol.opcodes import Opcode
 
 UNANSWERED: Final = (ConnectionLossError, SessionLostError, SessionExpiredError, SessionMovedError, SystemFailureError)
 """How a plain request may fail while there are faults."""

@@ -1,6 +1,6 @@
 """Every order in which a takeover can go: zkstore's own decisions, and around them a small model of Apache's servers.
 
-What decides is the real code: `zkstore/takeover/participant_state.py` at each new server, `takeover.py` in the operator's
+What decides is the real code: `zkstore/server/takeover/participant_state.py` at each new server, `takeover.py` in the operator's
 command. Crashes, cuts, delays and late thaws come between any two of their steps.
 
 apache_model  Apache's servers: who leads, what is logged, what was acknowledged

@@ -6,8 +6,8 @@ import pickle
 from functools import lru_cache
 from typing import Any, Final
 
-from zkstore.takeover.coordinator import Coordinator
-from zkstore.takeover.participant_state import ParticipantState
+from zkstore.server.takeover.coordinator import Coordinator
+from zkstore.server.takeover.participant_state import ParticipantState
 
 Frozen = bytes
 """A `ParticipantState` or a `Coordinator`."""

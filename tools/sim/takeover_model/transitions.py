@@ -22,7 +22,7 @@ from tools.sim.takeover_model.world import (
     looking,
     place_of,
 )
-from zkstore.takeover.participant_state import TakeoverStage
+from zkstore.server.takeover.participant_state import TakeoverStage
 
 _HORIZON: Final = 2 * HOLD + 2
 """When nothing depends on the time any more."""

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from tools.sim.takeover_model import apache_model, frozen_logic
 from tools.sim.takeover_model.apache_model import ANSWER, NOBODY, QUESTION, OldEnsemble, last_zxid
 from tools.sim.takeover_model.frozen_logic import GONE, Frozen
-from zkstore.takeover.coordinator import (
+from zkstore.server.takeover.coordinator import (
     CallServer,
     Coordinator,
     KillVoter,
@@ -20,7 +20,7 @@ from zkstore.takeover.coordinator import (
     StopVoter,
     TakeoverVerb,
 )
-from zkstore.takeover.participant_state import Founding, ParticipantState, Place, TakeoverRequest, TakeoverStage
+from zkstore.server.takeover.participant_state import Founding, ParticipantState, Place, TakeoverRequest, TakeoverStage
 
 HOLD: Final = 2
 """For how long the held are stopped, at least."""

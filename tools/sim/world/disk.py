@@ -22,12 +22,7 @@ from random import Random
 from typing import Any, Final, NamedTuple, Protocol
 
 from tools.sim.world.clock import Agenda
-from zkstore.errors import DamageError
-from zkstore.wire import segment as segments_
-from zkstore.wire.messages import ENROLLED, FRESH
-from zkstore.wire.segment import Segment
-from zkstore.wire.versions import FIRST
-from zkstore.zab.effects import (
+from zkstore.consensus.effects import (
     Adopt,
     Append,
     DiskEffect,
@@ -39,7 +34,12 @@ from zkstore.zab.effects import (
     SetEnsembleVersion,
     TruncateLog,
 )
-from zkstore.zab.log_reader import BEGINNING, LogPosition
+from zkstore.consensus.log_reader import BEGINNING, LogPosition
+from zkstore.errors import DamageError
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.messages import ENROLLED, FRESH
+from zkstore.protocol.segment import Segment
+from zkstore.protocol.versions import FIRST
 
 _JOINED_MAX: Final = 64
 _TOLD_US_MAX: Final = 200
@@ -78,7 +78,7 @@ class DiskPace:
 
 
 class SimulatedLog:
-    """The durable chain of segments: a `zab.log_reader.SegmentChain`."""
+    """The durable chain of segments: a `consensus.log_reader.SegmentChain`."""
 
     def __init__(self) -> None:
         self.start: LogPosition = BEGINNING

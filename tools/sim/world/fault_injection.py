@@ -13,10 +13,10 @@ from tools.harness.plans.faults import CrashAt, Fault
 from tools.sim.world.host import SimulatedHost
 from tools.sim.world.network import Wire
 from tools.sim.world.node import Node, NodeWorld
+from zkstore.consensus import reconfiguration
+from zkstore.consensus.membership import Member, parse_member
 from zkstore.errors import ConfigError
-from zkstore.wire.messages import ENROLLED
-from zkstore.zab import reconfiguration
-from zkstore.zab.membership import Member, parse_member
+from zkstore.protocol.messages import ENROLLED
 
 _GHOST_LINK = -1
 

@@ -15,17 +15,17 @@ from tools.harness.checkers.history import RunHistory
 from tools.harness.checkers.tree_states import States, TreeState
 from tools.sim.world.disk import SimulatedDisk
 from zkstore.errors import DamageError, StorageError
+from zkstore.history import mirror_replay
+from zkstore.history.access import HistoryAccess
+from zkstore.history.files import HistoryFiles
 from zkstore.model.acl import Acl
 from zkstore.model.record import acl_of
-from zkstore.past import mirror_replay
-from zkstore.past.access import HistoryAccess
-from zkstore.past.files import HistoryFiles
+from zkstore.protocol import segment as segments
+from zkstore.protocol.segment import Segment
 from zkstore.replica.mirrors import Gap, Piece
 from zkstore.replica.replica import Replica
 from zkstore.replica.waiting import HistoryRead
 from zkstore.server.history.reader import HistoryQuery, HistoryReader, decode_query
-from zkstore.wire import segment as segments
-from zkstore.wire.segment import Segment
 
 _SEGMENT_TXNS: Final = 50
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Protocol
 
 from tools.sim.world.disk import CheckpointImage, Images, Row, Sessions
-from zkstore.wire.messages import LinkMessage, Vote
-from zkstore.zab.effects import DiskEffect, Effect
-from zkstore.zab.log_reader import LogPosition
-from zkstore.zab.membership import Membership
-from zkstore.zab.peer import Peer
+from zkstore.consensus.effects import DiskEffect, Effect
+from zkstore.consensus.log_reader import LogPosition
+from zkstore.consensus.membership import Membership
+from zkstore.consensus.peer import Peer
+from zkstore.protocol.messages import LinkMessage, Vote
 
 
 class HostImages(Images, Protocol):

@@ -17,10 +17,21 @@ from tools.sim.world.client_port import Guests
 from tools.sim.world.disk import CheckpointImage, Row, Sessions, SimulatedDisk
 from tools.sim.world.history_reads import Recollection, Remembering
 from tools.sim.world.node import Node
+from zkstore.consensus.effects import Confirmed, DiskEffect, Effect, Follow, Install, Lead, Look
+from zkstore.consensus.log_reader import LogPosition
+from zkstore.consensus.membership import Membership
+from zkstore.consensus.peer import Peer
+from zkstore.consensus.settings import DurableState, PeerSettings
 from zkstore.errors import DamageError, RequestError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.model.txns import ERROR, ErrorTxn
+from zkstore.protocol import segment as segments
+from zkstore.protocol.messages import LEADING, LinkMessage, Vote
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import ReconfigRequest
+from zkstore.protocol.segment import Segment
+from zkstore.protocol.versions import SUPPORTED_BY_0_1
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.leading.prepare import RequestContext
 from zkstore.replica.learning import LearnerRole
@@ -28,17 +39,6 @@ from zkstore.replica.member import StateMachine
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
-from zkstore.wire import segment as segments
-from zkstore.wire.messages import LEADING, LinkMessage, Vote
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import ReconfigRequest
-from zkstore.wire.segment import Segment
-from zkstore.wire.versions import SUPPORTED_BY_0_1
-from zkstore.zab.effects import Confirmed, DiskEffect, Effect, Follow, Install, Lead, Look
-from zkstore.zab.log_reader import LogPosition
-from zkstore.zab.membership import Membership
-from zkstore.zab.peer import Peer
-from zkstore.zab.settings import DurableState, PeerSettings
 
 OUTSTANDING_MAX: Final = 300
 """Few enough that a run reaches it."""

@@ -17,11 +17,11 @@ from tools.sim.world.host import SimulatedHost
 from tools.sim.world.member_host import MemberHost, ServingNode
 from tools.sim.world.network import Wire
 from tools.sim.world.node import LIFE, NodeWorld
+from zkstore.consensus.effects import Append, DiskEffect, Effect, Gossip
 from zkstore.net.peers.admission import PeerAdmission
 from zkstore.net.peers.frames import LINK
-from zkstore.wire.segment import Segment
-from zkstore.wire.versions import DEFAULT_SUPPORT, SUPPORTED_BY_0_1, VersionSupport
-from zkstore.zab.effects import Append, DiskEffect, Effect, Gossip
+from zkstore.protocol.segment import Segment
+from zkstore.protocol.versions import DEFAULT_SUPPORT, SUPPORTED_BY_0_1, VersionSupport
 
 BEFORE: Final = VersionSupport(SUPPORTED_BY_0_1)
 LATER: Final = DEFAULT_SUPPORT

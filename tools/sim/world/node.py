@@ -30,12 +30,7 @@ from tools.sim.world.disk import CheckpointImage, SimulatedDisk
 from tools.sim.world.host import HostImages, SimulatedHost
 from tools.sim.world.network import Network, Wire
 from tools.sim.world.trace import Trace, show
-from zkstore.errors import DamageError, PeerMessageError
-from zkstore.limits import PEER_VOTES_PER_SECOND_MAX
-from zkstore.wire import message_codec, messages
-from zkstore.wire.messages import LEADING, Join, LinkMessage, SnapshotBegin, SnapshotEnd, SnapshotRows, Vote
-from zkstore.wire.segment import Segment
-from zkstore.zab.effects import (
+from zkstore.consensus.effects import (
     Adopt,
     Append,
     CloseLink,
@@ -52,7 +47,12 @@ from zkstore.zab.effects import (
     SetEnsembleVersion,
     Stop,
 )
-from zkstore.zab.membership import Membership
+from zkstore.consensus.membership import Membership
+from zkstore.errors import DamageError, PeerMessageError
+from zkstore.limits import PEER_VOTES_PER_SECOND_MAX
+from zkstore.protocol import message_codec, messages
+from zkstore.protocol.messages import LEADING, Join, LinkMessage, SnapshotBegin, SnapshotEnd, SnapshotRows, Vote
+from zkstore.protocol.segment import Segment
 
 BROKEN: Final = (AssertionError, LookupError, ValueError, TypeError, AttributeError, ArithmeticError, RuntimeError)
 """What comes out of code that is wrong."""

@@ -11,14 +11,8 @@ from typing import Final
 
 from tools.harness.checkers.invariants import Observer
 from tools.sim.world.disk import CheckpointImage, Row, Sessions, SimulatedDisk
-from zkstore.errors import ConfigError
-from zkstore.model.txns import SET_DATA, SetDataTxn
-from zkstore.model.zxid import counter_of, epoch_of
-from zkstore.wire import segment as segments_
-from zkstore.wire.messages import LEADING, LinkMessage, Vote
-from zkstore.wire.segment import Segment
-from zkstore.zab import membership as memberships
-from zkstore.zab.effects import (
+from zkstore.consensus import membership as memberships
+from zkstore.consensus.effects import (
     Committed,
     Confirmed,
     DiskEffect,
@@ -32,11 +26,17 @@ from zkstore.zab.effects import (
     Relay,
     Replaced,
 )
-from zkstore.zab.log_reader import LogPosition
-from zkstore.zab.membership import Membership
-from zkstore.zab.peer import Peer
-from zkstore.zab.reconfiguration import apply_bulk, apply_incremental
-from zkstore.zab.settings import DurableState, PeerSettings
+from zkstore.consensus.log_reader import LogPosition
+from zkstore.consensus.membership import Membership
+from zkstore.consensus.peer import Peer
+from zkstore.consensus.reconfiguration import apply_bulk, apply_incremental
+from zkstore.consensus.settings import DurableState, PeerSettings
+from zkstore.errors import ConfigError
+from zkstore.model.txns import SET_DATA, SetDataTxn
+from zkstore.model.zxid import counter_of, epoch_of
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.messages import LEADING, LinkMessage, Vote
+from zkstore.protocol.segment import Segment
 
 CONFIG_PATH: Final = b"/zookeeper/config"
 

@@ -17,11 +17,11 @@ from zkstore.model.acl import OPEN_ACL
 from zkstore.model.downgrade_request import DOWNGRADE, ORDER, DowngradeRequest
 from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.model.tree import Tree
+from zkstore.protocol.multi import MultiRequest, Op
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CreateRequest, DeleteRequest
 from zkstore.replica import server_writes
 from zkstore.replica.leading.downgrade import WITHDRAW_DOWNGRADE
-from zkstore.wire.multi import MultiRequest, Op
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import CreateRequest, DeleteRequest
 
 _LOOK_US: Final = 100_000
 _PATIENCE_US: Final = 5_000_000

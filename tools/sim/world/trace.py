@@ -11,8 +11,8 @@ from hashlib import blake2b
 from struct import Struct
 from typing import Any, Final
 
-from zkstore.checksum import crc32
-from zkstore.wire.segment import Segment
+from zkstore.common.checksum import crc32
+from zkstore.protocol.segment import Segment
 
 _EVENT: Final = Struct(">qhhI")
 _LINES_MAX: Final = 200_000

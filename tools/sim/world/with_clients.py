@@ -29,6 +29,8 @@ from tools.sim.world.node import Node
 from tools.sim.world.rolling_upgrade import ManualOperator
 from tools.sim.world.world import SERVE_US_MAX, World
 from zkstore import limits
+from zkstore.consensus.effects import Follow, Lead, Look
+from zkstore.consensus.settings import PeerSettings
 from zkstore.model import apply
 from zkstore.model import record as records
 from zkstore.model.acl import digest_id
@@ -37,8 +39,6 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CreateTxn
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.testing import environment
-from zkstore.zab.effects import Follow, Lead, Look
-from zkstore.zab.settings import PeerSettings
 
 TIMEOUTS_MS: Final = (1_000, 2_000, 4_000)
 _NUMBERED: Final = (b"/queue", b"/members", b"/tree")

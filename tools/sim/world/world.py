@@ -23,11 +23,11 @@ from tools.sim.world.network import Direction, Network
 from tools.sim.world.node import Node
 from tools.sim.world.peer_host import BareImages, PeerHost
 from tools.sim.world.trace import Trace
-from zkstore.wire.messages import Ack, Commit, Ping, Pong, Propose
-from zkstore.zab import membership as memberships
-from zkstore.zab.effects import Append, Follow, Lead, Look
-from zkstore.zab.membership import Membership
-from zkstore.zab.settings import PeerSettings
+from zkstore.consensus import membership as memberships
+from zkstore.consensus.effects import Append, Follow, Lead, Look
+from zkstore.consensus.membership import Membership
+from zkstore.consensus.settings import PeerSettings
+from zkstore.protocol.messages import Ack, Commit, Ping, Pong, Propose
 
 SERVE_US_MAX: Final = 30_000_000
 """How long it may take, once all is well, until the ensemble serves and all are alike."""

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from zkstore.consensus.membership import Member, host_and_port
 from zkstore.model import zxid as zxids
 from zkstore.server.stats import EnsembleStats, LearnerStats
 from zkstore.server.view import ServerView
-from zkstore.zab.membership import Member, host_and_port
 
 _ANY: Final = "0.0.0.0"
 

@@ -37,8 +37,6 @@ from zkstore.errors import (
     StorageError,
     ZkStoreError,
 )
-from zkstore.exchange.apache import snapshot_reader
-from zkstore.exchange.apache.layout import ApacheFile
 from zkstore.model.acl import SUPER, Acl, Identity, digest_id
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, quoted, shorten
 from zkstore.model.paths import ROOT, invalid_reason, is_reserved, parent_of, text_of
@@ -51,6 +49,8 @@ from zkstore.server import transfer_files
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.runtime import memory
 from zkstore.server.view import ServerView
+from zkstore.storage.backup.apache import snapshot_reader
+from zkstore.storage.backup.apache.layout import ApacheFile
 from zkstore.storage.durable_files import owner_only_opener
 
 logger = logging.getLogger(__name__)

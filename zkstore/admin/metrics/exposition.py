@@ -18,9 +18,9 @@ from prometheus_client.registry import Collector
 from prometheus_client.samples import Sample
 
 from zkstore.admin.metrics.process import ProcessMetrics
+from zkstore.common.summary import QUANTILES
 from zkstore.server.metrics.metric import COUNTER, SUMMARY
 from zkstore.server.metrics.reading import ALWAYS_ZERO, Distribution, Reading
-from zkstore.summary import QUANTILES
 from zkstore.version import VERSION, ZOOKEEPER_VERSION
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"

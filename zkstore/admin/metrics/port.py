@@ -10,13 +10,13 @@ from contextlib import asynccontextmanager
 import trio
 
 from zkstore.admin.metrics import scraping
-from zkstore.configuration.config import Config
-from zkstore.configuration.settings import DEFAULT_METRICS_PORT
 from zkstore.errors import ConfigError
 from zkstore.net.http.routes import Route, Routes
 from zkstore.net.http.server import HttpServer
 from zkstore.net.listeners import ClientAuth, Encryption, Listener, listen
 from zkstore.net.tls.certificates import METRICS_SETTING_NAMES, Certificates, TlsSettings
+from zkstore.server.config.config import Config
+from zkstore.server.config.settings import DEFAULT_METRICS_PORT
 from zkstore.server.runtime import descriptors
 from zkstore.server.view import ServerView
 

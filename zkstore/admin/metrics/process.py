@@ -22,7 +22,7 @@ from typing import Final
 from prometheus_client import CollectorRegistry, GCCollector
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric, SummaryMetricFamily
 
-from zkstore import system
+from zkstore.common import system
 from zkstore.server.runtime import descriptors, memory
 
 

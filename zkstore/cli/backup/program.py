@@ -15,10 +15,10 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.tls_flags import tls_context
 from zkstore.errors import ConfigError, DirectoryUnusableError, StorageError
-from zkstore.exchange import backup_writer
-from zkstore.exchange.atomic_files import atomic_write
-from zkstore.exchange.backup_writer import BackupSummary
-from zkstore.inspection.source import open_source
+from zkstore.storage.backup import backup_writer
+from zkstore.storage.backup.atomic_files import atomic_write
+from zkstore.storage.backup.backup_writer import BackupSummary
+from zkstore.storage.inspection.source import open_source
 
 _EPILOG: Final = """\
 SOURCE is one of these:

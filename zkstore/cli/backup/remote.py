@@ -19,15 +19,15 @@ from zkstore.cli.common import connect_errors, credentials
 from zkstore.client import Client, connect, dial_tcp, dial_tls
 from zkstore.client.history import HistoryFacts, Slice
 from zkstore.errors import ConfigError, DamageError, NoAuthError, RequestError, StorageError, ZkStoreError
-from zkstore.exchange import backup_writer
-from zkstore.exchange.backup_writer import BackupSummary
-from zkstore.inspection.source_info import SourceInfo, ZxidRange
 from zkstore.limits import PASSWORD_BYTES
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.segment import Segment
+from zkstore.storage.backup import backup_writer
+from zkstore.storage.backup.backup_writer import BackupSummary
+from zkstore.storage.inspection.source_info import SourceInfo, ZxidRange
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd
-from zkstore.wire import segment as segments_
-from zkstore.wire.segment import Segment
 
 _TIMEOUT_MS: Final = 30_000
 _CONNECT_TIMEOUT_MS: Final = 10_000
@@ -57,7 +57,7 @@ class RemoteView:
 
 
 class RemoteSource:
-    """Presents a server's history as an `exchange.backup_writer.BackupSource`. It must be used from a worker thread.
+    """Presents a server's history as an `storage.backup.backup_writer.BackupSource`. It must be used from a worker thread.
 
     Attributes:
         info: the metadata that the server reports.

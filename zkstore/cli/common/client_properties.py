@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from zkstore.cli.common.credentials import JAVA_OPTIONS
-from zkstore.configuration import properties
-from zkstore.configuration.properties import Property
-from zkstore.configuration.setting_values import Adjusted, ciphers, tls_version, tls_versions
+from zkstore.common import decoding
 from zkstore.errors import ConfigError
-from zkstore.net import decoding
 from zkstore.net.tls.key_stores import read_password
+from zkstore.server.config import properties
+from zkstore.server.config.properties import Property
+from zkstore.server.config.setting_values import Adjusted, ciphers, tls_version, tls_versions
 
 _COMMENT: Final = re.compile(r"\s+(?:[#!]|//).*")
 _MENTIONS_TLS: Final = re.compile("ssl|tls|secure")

@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 from zkstore.cli.common import terminal
+from zkstore.common import decoding
 from zkstore.errors import AuthRequiredError, NoAuthError
-from zkstore.net import decoding
 
 VARIABLE: Final = "ZKSTORE_AUTH"
 

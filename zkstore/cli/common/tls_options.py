@@ -12,10 +12,10 @@ from typing import Final, NamedTuple
 
 from zkstore.cli.common import client_properties as client_properties_
 from zkstore.cli.common.client_properties import ClientProperties, NamedFile
-from zkstore.configuration.setting_values import TLS_VERSIONS
 from zkstore.errors import ConfigError
 from zkstore.net.tls.certificates import CLIENT_SETTING_NAMES, restrict_protocols
 from zkstore.net.tls.key_stores import KeyFile, load_identity, load_trust
+from zkstore.server.config.setting_values import TLS_VERSIONS
 
 _TERMINAL: Final = Path("/dev/tty")
 

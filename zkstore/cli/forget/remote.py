@@ -11,11 +11,11 @@ import trio
 
 from zkstore.cli.common import connect_errors
 from zkstore.client import Client, connect, connect_string, dial_tcp, dial_tls
+from zkstore.consensus import membership
 from zkstore.errors import ClientError, InvalidAclError, NoAuthError, NodeExistsError, UnimplementedError
 from zkstore.model import forget_requests
 from zkstore.model.forget_requests import FORGOTTEN, SUPER_ACL, ForgetReport
 from zkstore.model.forgetting import SCRATCH_BYTES, ForgetTarget
-from zkstore.zab import membership
 
 _POLL_INTERVAL_S: Final = 0.2
 _CONNECT_TIMEOUT_MS: Final = 10_000

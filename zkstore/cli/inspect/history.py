@@ -21,11 +21,8 @@ from zkstore.cli.common.screen import (
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.cli.inspect.summary import forgotten_text
+from zkstore.consensus.membership import parse
 from zkstore.errors import ConfigError, StorageError
-from zkstore.inspection import znode_versions
-from zkstore.inspection.origins import OriginNotes
-from zkstore.inspection.source import Source
-from zkstore.inspection.znode_versions import ChangeKind, SessionLifetime, ZnodeVersion, blame
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import Acl
 from zkstore.model.escaping import escape_line, is_text
@@ -34,7 +31,10 @@ from zkstore.model.integers import hex_text, parse_long
 from zkstore.model.origins import Origin
 from zkstore.model.paths import CONFIG
 from zkstore.model.record import data_of
-from zkstore.zab.membership import parse
+from zkstore.storage.inspection import znode_versions
+from zkstore.storage.inspection.origins import OriginNotes
+from zkstore.storage.inspection.source import Source
+from zkstore.storage.inspection.znode_versions import ChangeKind, SessionLifetime, ZnodeVersion, blame
 
 _DIFF_LINES_MAX: Final = 12
 _DIFF_BYTES_MAX: Final = 20_000

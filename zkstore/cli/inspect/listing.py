@@ -9,10 +9,10 @@ from zkstore.cli.common import parsing
 from zkstore.cli.common.screen import Screen, data_value, path_text, preview, table, time_text
 from zkstore.cli.inspect.arguments import PATH_HELP, cursor_of, path_of, record_of, view_of
 from zkstore.cli.inspect.program import print_next_page_hint
-from zkstore.inspection.source import Source
-from zkstore.inspection.view import View
 from zkstore.model import record as records_
 from zkstore.model.paths import ROOT, join
+from zkstore.storage.inspection.source import Source
+from zkstore.storage.inspection.view import View
 
 _ROWS_PER_BATCH: int = 500
 

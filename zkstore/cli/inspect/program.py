@@ -15,8 +15,8 @@ from zkstore.cli.common import parsing, terminal
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen
 from zkstore.errors import StorageError
-from zkstore.inspection import time_parsing
-from zkstore.inspection.source import Source, open_source
+from zkstore.storage.inspection import time_parsing
+from zkstore.storage.inspection.source import Source, open_source
 
 COMMANDS: Final = {
     "summary": ("zkstore.cli.inspect.summary", "a summary of the data and its history (the default)"),

@@ -9,9 +9,9 @@ from zkstore.cli.common.screen import Screen, origin_text, origin_value, path_te
 from zkstore.cli.inspect.arguments import read_progress, view_of
 from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.errors import StorageError
-from zkstore.inspection.source import Source
 from zkstore.model import record as records_
 from zkstore.model.integers import hex_text, parse_long
+from zkstore.storage.inspection.source import Source
 
 _OWNER = Struct(">44xq")
 _SHOWN = 3

@@ -9,10 +9,10 @@ from zkstore.cli.common.screen import Screen, duration_text, path_text, size_tex
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import view_of
 from zkstore.errors import StorageError
-from zkstore.inspection.source import Source
-from zkstore.inspection.source_info import ImageInfo, SourceInfo
-from zkstore.inspection.view import View
 from zkstore.model import zxid as zxids
+from zkstore.storage.inspection.source import Source
+from zkstore.storage.inspection.source_info import ImageInfo, SourceInfo
+from zkstore.storage.inspection.view import View
 from zkstore.storage.log_metadata import ErasureRecord
 from zkstore.storage.tree_image import TreeCounts
 

@@ -10,13 +10,13 @@ from zkstore.cli.common.screen import Screen, data_value, origin_text, origin_va
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.errors import RequestError, StorageError
-from zkstore.inspection import time_parsing, txn_listing
-from zkstore.inspection.source import Source
 from zkstore.model import zxid as zxids
 from zkstore.model.escaping import escape_line
 from zkstore.model.integers import hex_text, signed64
 from zkstore.model.origins import Origin
 from zkstore.model.txns import CreateTxn, SetDataTxn, Txn
+from zkstore.storage.inspection import time_parsing, txn_listing
+from zkstore.storage.inspection.source import Source
 
 
 def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import argparse
 
 from zkstore.cli.common.screen import Screen
-from zkstore.inspection.checking import check
-from zkstore.inspection.source import Source
+from zkstore.storage.inspection.checking import check
+from zkstore.storage.inspection.source import Source
 
 
 def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:

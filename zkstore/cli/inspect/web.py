@@ -15,12 +15,12 @@ import trio
 
 from zkstore.cli.common.screen import Screen
 from zkstore.errors import StorageError
-from zkstore.inspection.source import Source
 from zkstore.net.http.routes import Routes
 from zkstore.net.http.server import HttpServer
 from zkstore.net.listeners import listen
-from zkstore.page import factory
 from zkstore.server.access import owner_token
+from zkstore.storage.inspection.source import Source
+from zkstore.web import factory
 
 _HOST: Final = "127.0.0.1"
 

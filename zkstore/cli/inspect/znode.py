@@ -6,13 +6,13 @@ import argparse
 
 from zkstore.cli.common.screen import Screen, data_value, hex_lines, path_text, table, time_text
 from zkstore.cli.inspect.arguments import path_of, record_of, view_of
-from zkstore.inspection.source import Source
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.escaping import escape_line, is_text
 from zkstore.model.integers import hex_text
 from zkstore.model.stat import Stat
+from zkstore.storage.inspection.source import Source
 
 _PERMS = (("c", 4), ("d", 8), ("r", 1), ("w", 2), ("a", 16))
 

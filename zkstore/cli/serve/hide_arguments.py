@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
-from zkstore import system
+from zkstore.common import system
 
 _PROCESS: Final = system.OWN_PROCESS
 _ARGUMENTS_FIELD: Final = 48  # arg_start in /proc/PID/stat; the next field is arg_end

@@ -27,15 +27,15 @@ from typing import Final, NamedTuple
 
 import trio
 
-from zkstore import system
-from zkstore.configuration import server_lines, settings, sources
-from zkstore.configuration.ensemble_config import MY_ID_FILE
-from zkstore.configuration.sources import PREFIX
+from zkstore.common import system
+from zkstore.consensus import membership
+from zkstore.consensus.membership import Member
 from zkstore.errors import ConfigError
+from zkstore.server.config import server_lines, settings, sources
+from zkstore.server.config.ensemble_config import MY_ID_FILE
+from zkstore.server.config.sources import PREFIX
 from zkstore.server.process import UNTIL_STDIN_ENDS
 from zkstore.version import VERSION
-from zkstore.zab import membership
-from zkstore.zab.membership import Member
 
 logger = logging.getLogger(__name__)
 logger.setLevel(logging.DEBUG)  # The servers have already filtered their lines by log level.

@@ -13,20 +13,20 @@ from pathlib import Path
 
 import trio
 
-from zkstore import failpoints
 from zkstore.admin import side_services
 from zkstore.admin.four_letter_words import word_handlers
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.serve import hide_arguments
-from zkstore.configuration import config as configuration
-from zkstore.configuration import setting_values, settings
-from zkstore.configuration.config import Config
-from zkstore.configuration.setting_values import Setting
-from zkstore.configuration.sources import PREFIX
+from zkstore.common import failpoints
 from zkstore.errors import ConfigError, ZkStoreError
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.server.access import owner_token
 from zkstore.server.access.authentication import HOW_TO_LOG_IN
+from zkstore.server.config import config as configuration
+from zkstore.server.config import setting_values, settings
+from zkstore.server.config.config import Config
+from zkstore.server.config.setting_values import Setting
+from zkstore.server.config.sources import PREFIX
 from zkstore.server.process import UNTIL_STDIN_ENDS, serve, stop_on_stdin_eof
 from zkstore.server.runtime import logs
 

@@ -38,7 +38,7 @@ def from_variables(environ: Mapping[str, str]) -> Identities:
     """Return the identity from the JAAS file that the JVM options name, if there is one."""
     if not any(_FILE in environ.get(name, "") for name in JAVA_OPTIONS):
         return Identities()
-    from zkstore.configuration import properties  # Imported here because most runs have no JAAS file.
+    from zkstore.server.config import properties  # Imported here because most runs have no JAAS file.
 
     options = dict(option for name in JAVA_OPTIONS for option in properties.from_options(environ.get(name, "")))
     if _FILE not in options or options.get(_SWITCH, "").lower() == "false":
@@ -56,7 +56,7 @@ def _read(path: Path, name: str, jvm_options: Mapping[str, str]) -> bytes | None
 
     Raises ConfigError.
     """
-    from zkstore.net import decoding
+    from zkstore.common import decoding
     from zkstore.server.access import jaas
 
     try:
@@ -78,7 +78,7 @@ def _read(path: Path, name: str, jvm_options: Mapping[str, str]) -> bytes | None
 
 def _configure_kerberos(options: Mapping[str, str], jvm_options: Mapping[str, str], place: str) -> None:
     """Configure GSSAPI with the krb5.conf and the module's keytab, if they are given. Raises ConfigError."""
-    from zkstore import gssapi
+    from zkstore.common import gssapi
 
     if _KRB5_CONF in jvm_options:
         gssapi.use_configuration(Path(jvm_options[_KRB5_CONF]))

@@ -80,8 +80,8 @@ def _version(word: str) -> int:
 def _members(path: Path) -> str:
     """Read a membership file and return its lines, except `version`, which does not apply to the new membership."""
     # Imported here so that other commands start faster.
-    from zkstore.configuration import properties
-    from zkstore.net import decoding
+    from zkstore.common import decoding
+    from zkstore.server.config import properties
 
     try:
         given = properties.parse(decoding.decode(path.read_bytes()), str(path))

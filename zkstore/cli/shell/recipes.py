@@ -25,9 +25,9 @@ from zkstore.errors import NoAuthError, NoNodeError
 from zkstore.model.escaping import escape_line
 from zkstore.model.integers import hex_text
 from zkstore.model.stat import Stat
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import PathWatchRequest
-from zkstore.wire.responses import DataResponse
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import PathWatchRequest
+from zkstore.protocol.responses import DataResponse
 
 _PADDED_MAX: Final = 40
 _DEPTH_MAX: Final = 100

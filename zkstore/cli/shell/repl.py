@@ -17,8 +17,8 @@ from zkstore.cli.shell.commands import execute, is_offline, resolve_redo
 from zkstore.cli.shell.live_shell import LiveShell
 from zkstore.cli.shell.shell import INTERRUPTED, Settings
 from zkstore.cli.shell.syntax import is_comment, quote_left_open, split
+from zkstore.common import decoding
 from zkstore.errors import AuthFailedError, ClientError, ConfigError, ConnectionLossError
-from zkstore.net import decoding
 
 _NO_TIMEOUT_COMMANDS: Final = frozenset({"close", "watch"})
 """Commands that are not cancelled when the servers stay unreachable: they need no reply, or wait indefinitely."""

@@ -9,7 +9,7 @@ from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, check_path
 from zkstore.model.watches import WatchKind
-from zkstore.wire.opcodes import AddWatchMode
+from zkstore.protocol.opcodes import AddWatchMode
 
 if TYPE_CHECKING:
     from zkstore.cli.shell.live_shell import LiveShell

@@ -18,9 +18,9 @@ import trio
 
 from zkstore.cli.common import connect_errors
 from zkstore.client.connect_string import Address
+from zkstore.common.ipv6_zones import with_numeric_zone
 from zkstore.model import zxid as zxids
-from zkstore.quick import ExtensionState
-from zkstore.zones import with_numeric_zone
+from zkstore.native import ExtensionState
 
 NOT_SERVING: Final = "not serving: it has no leader, or its disk takes no writes; its log says which"
 

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 import trio
 
-from zkstore import quick
+from zkstore import native
 from zkstore.cli.common import local_servers, parsing, terminal, tls_flags
 from zkstore.cli.common.local_servers import RunningServer
 from zkstore.cli.common.parsing import Parser
@@ -22,7 +22,7 @@ from zkstore.client.connect_string import Address
 from zkstore.errors import ConfigError
 from zkstore.model import zxid as zxids
 from zkstore.net import local_sockets
-from zkstore.wire.versions import Versions
+from zkstore.protocol.versions import Versions
 
 _EPILOG: Final = """\
 Without addresses, it shows your zkstore servers on this machine, one table for each ensemble or standalone server.
@@ -235,7 +235,7 @@ def _versions(surveyed: Survey) -> Iterator[str]:
 
 def _extension(servers: Sequence[SurveyedServer]) -> Iterator[str]:
     """Yield lines on which servers use the C extension, and why others do not. Older releases do not report it."""
-    for state, meaning in quick.STATE_DESCRIPTIONS.items():
+    for state, meaning in native.STATE_DESCRIPTIONS.items():
         addresses = [server.address for server in servers if server.extension is state]
         if len(addresses) == 1:
             yield f"{addresses[0]} runs {meaning}"

@@ -1,4 +1,4 @@
-"""Executes the actions of the `zkstore.takeover.coordinator` state machine on the new servers and the old machines."""
+"""Executes the actions of the `zkstore.server.takeover.coordinator` state machine on the new servers and the old machines."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from zkstore.cli.takeover.old_machines import MachineError, OldMachine, OldServe
 from zkstore.cli.takeover.remote_script import ProcessLocator
 from zkstore.client.connect_string import Address
 from zkstore.errors import ProtocolError
-from zkstore.takeover import rpc
-from zkstore.takeover.coordinator import (
+from zkstore.server.takeover import rpc
+from zkstore.server.takeover.coordinator import (
     Action,
     CallServer,
     Coordinator,
@@ -29,7 +29,7 @@ from zkstore.takeover.coordinator import (
     StopVoter,
     TakeoverVerb,
 )
-from zkstore.takeover.participant_state import TakeoverRequest, TakeoverStage
+from zkstore.server.takeover.participant_state import TakeoverRequest, TakeoverStage
 
 _POLL_INTERVAL_S: Final = 0.01
 _COMMAND_TIMEOUT_S: Final = 5.0

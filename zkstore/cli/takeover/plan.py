@@ -14,12 +14,12 @@ from zkstore.cli.common import connect_errors
 from zkstore.cli.takeover.old_machines import OldServer
 from zkstore.client import connect, dial_tcp, dial_tls
 from zkstore.client.connect_string import Address
+from zkstore.consensus import membership
+from zkstore.consensus.membership import host_and_port
 from zkstore.errors import ConfigError, ProtocolError, ZkStoreError
 from zkstore.model.zxid import epoch_of
-from zkstore.takeover import rpc
-from zkstore.takeover.participant_state import Place, TakeoverStage
-from zkstore.zab import membership
-from zkstore.zab.membership import host_and_port
+from zkstore.server.takeover import rpc
+from zkstore.server.takeover.participant_state import Place, TakeoverStage
 
 _CALL_TIMEOUT_S: Final = 3.0
 _CONFIG: Final = "/zookeeper/config"
@@ -32,7 +32,7 @@ _HOLD_FRACTION: Final = 0.4
 
 @dataclass(slots=True)
 class NewServer:
-    """A new server's report (`takeover.participant`), or the reason why there is none."""
+    """A new server's report (`server.takeover.participant`), or the reason why there is none."""
 
     address: Address
     report: Mapping[str, Any]

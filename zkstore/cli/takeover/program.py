@@ -19,8 +19,8 @@ from zkstore.cli.takeover.plan import NewServer
 from zkstore.cli.takeover.remote_script import ProcessLocator
 from zkstore.client import connect_string
 from zkstore.errors import ZkStoreError
-from zkstore.takeover.coordinator import Step, TakeoverVerb
-from zkstore.takeover.participant_state import TakeoverStage
+from zkstore.server.takeover.coordinator import Step, TakeoverVerb
+from zkstore.server.takeover.participant_state import TakeoverStage
 
 _EPILOG: Final = """\
   plan     check the new servers and, with --run, the old machines; show what start will do. It changes nothing

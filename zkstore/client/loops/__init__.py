@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypeVar
 import anyio
 import anyio.lowlevel
 
-from zkstore.system import clock_s as clock_s
+from zkstore.common.system import clock_s as clock_s
 
 if TYPE_CHECKING:
     import socket

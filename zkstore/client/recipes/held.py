@@ -15,7 +15,7 @@ from zkstore.client.reply_errors import error_for
 from zkstore.client.transaction import Transaction
 from zkstore.errors import ConnectionLossError, LockLostError, NoNodeError, SessionExpiredError, SessionLostError
 from zkstore.model.stat import Stat
-from zkstore.wire.multi import Op
+from zkstore.protocol.multi import Op
 
 if TYPE_CHECKING:
     from zkstore.client.session_lease import SessionLease

@@ -31,8 +31,8 @@ from zkstore.errors import (
     SystemFailureError,
     ThrottledOpError,
 )
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import PathRequest
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import PathRequest
 
 if TYPE_CHECKING:
     from zkstore.client.recipes.protected import RecipeClient

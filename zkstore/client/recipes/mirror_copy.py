@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from zkstore.client.chroot import Chroot
 from zkstore.model.stat import STAT, STAT_BYTES, Stat, wrap32
-from zkstore.wire import mirror as wire
+from zkstore.protocol import mirror as wire
 
 
 class Znode(NamedTuple):

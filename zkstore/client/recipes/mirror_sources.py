@@ -35,11 +35,11 @@ from zkstore.errors import (
     UnimplementedError,
 )
 from zkstore.model.watches import EventType, WatchKind
-from zkstore.wire import mirror as wire
-from zkstore.wire.mirror import HEAD, MIRROR, MirrorRequest, Status, Verb
-from zkstore.wire.opcodes import AddWatchMode, Opcode
-from zkstore.wire.records import AddWatchRequest, PathRequest, PathWatchRequest, RemoveWatchesRequest
-from zkstore.wire.responses import ChildrenResponse, DataResponse
+from zkstore.protocol import mirror as wire
+from zkstore.protocol.mirror import HEAD, MIRROR, MirrorRequest, Status, Verb
+from zkstore.protocol.opcodes import AddWatchMode, Opcode
+from zkstore.protocol.records import AddWatchRequest, PathRequest, PathWatchRequest, RemoveWatchesRequest
+from zkstore.protocol.responses import ChildrenResponse, DataResponse
 
 if TYPE_CHECKING:
     from zkstore.client.session.session import Session
@@ -220,7 +220,7 @@ class _Source:
 
 
 class _StreamSource(_Source):
-    """Receives changes from a zkstore server (`wire.mirror`), and applies them on arrival, before any later reply."""
+    """Receives changes from a zkstore server (`protocol.mirror`), and applies them on arrival, before any later reply."""
 
     def __init__(self, link: MirrorUpdater, connection: int) -> None:
         super().__init__(link, connection)

@@ -14,9 +14,9 @@ import anyio
 from zkstore.client import loops
 from zkstore.client.connect_string import Address
 from zkstore.client.session.frames import FrameBuffer
+from zkstore.common.ipv6_zones import with_numeric_zone
 from zkstore.errors import ConnectionLossError, ZkStoreError
 from zkstore.limits import RECEIVE_BYTES
-from zkstore.zones import with_numeric_zone
 
 if TYPE_CHECKING:
     import ssl

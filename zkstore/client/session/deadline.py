@@ -22,11 +22,11 @@ from typing import TYPE_CHECKING, Final
 
 from zkstore.errors import NoAuthError, SessionExpiredError, SessionMovedError
 from zkstore.model.integers import hex_text
-from zkstore.wire import jute
-from zkstore.wire.jute import Reader
-from zkstore.wire.multi import MultiRequest, MultiResponse, Op
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import CheckVersionRequest
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.multi import MultiRequest, MultiResponse, Op
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CheckVersionRequest
 
 if TYPE_CHECKING:
     import logging

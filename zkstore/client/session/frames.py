@@ -8,10 +8,10 @@ from typing import Final, NamedTuple, Protocol
 from zkstore.errors import AuthFailedError, ConnectionLossError, ProtocolError
 from zkstore.limits import CONNECT_RESPONSE_BYTES_MAX, FRAME_BYTES_MAX
 from zkstore.model.integers import unpack_int32
-from zkstore.wire import jute
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import XID_PING, Opcode
-from zkstore.wire.records import ConnectRequest, ConnectResponse, RequestHeader
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import XID_PING, Opcode
+from zkstore.protocol.records import ConnectRequest, ConnectResponse, RequestHeader
 
 PING: Final = jute.buffer(RequestHeader(XID_PING, Opcode.PING).encode())
 PING_S_MAX: Final = 10.0

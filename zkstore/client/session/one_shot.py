@@ -29,13 +29,13 @@ from zkstore.client.session.frames import (
     connection_loss_error,
     shake_hands,
 )
+from zkstore.common.ipv6_zones import with_numeric_zone
 from zkstore.errors import AuthFailedError, ClientError, ConnectionLossError, ProtocolError
 from zkstore.limits import PASSWORD_BYTES, RECEIVE_BYTES
-from zkstore.wire import jute
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import XID_AUTH, XID_NOTIFICATION, XID_PING, Opcode
-from zkstore.wire.records import AuthPacket, ConnectRequest, ReplyHeader, RequestHeader
-from zkstore.zones import with_numeric_zone
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import XID_AUTH, XID_NOTIFICATION, XID_PING, Opcode
+from zkstore.protocol.records import AuthPacket, ConnectRequest, ReplyHeader, RequestHeader
 
 OPEN_S_MAX: Final = 1.0
 """If opening takes longer, the caller falls back to `connect`, which shows the user what is being tried."""

@@ -22,9 +22,9 @@ from zkstore.client.session.deadline import MARGIN, NO_SESSION_CODES, PROBE, PRO
 from zkstore.client.session.frames import FrameBuffer
 from zkstore.errors import ConnectionLossError, ProtocolError
 from zkstore.model.integers import unpack_int32
-from zkstore.wire import jute
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import PathWatchRequest, RequestHeader
+from zkstore.protocol import jute
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import PathWatchRequest, RequestHeader
 
 _XID: Final = 0x7FFFFFFF  # The session's own xids stay below this one.
 _OWN_REPLY_PREFIX: Final = jute.int32(_XID)

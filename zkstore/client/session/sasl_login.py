@@ -9,10 +9,10 @@ from typing import Final, TypeVar
 
 from zkstore.client.session.frames import FrameConnection, RequestSender
 from zkstore.errors import AuthFailedError, TicketError
-from zkstore.wire import jute
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import ReplyHeader, RequestHeader, SaslPacket
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import ReplyHeader, RequestHeader, SaslPacket
 
 _Result = TypeVar("_Result")
 
@@ -46,7 +46,7 @@ async def log_in(credential: bytes | None, ask: Ask, host: str) -> None:
 async def _log_in_digest(given: str, ask: Ask) -> None:
     import secrets  # Imported here, because most clients never need these.
 
-    from zkstore.wire import digest_md5
+    from zkstore.protocol import digest_md5
 
     user, _, password = given.partition(":")
     challenge = await ask(b"")
@@ -58,7 +58,7 @@ async def _log_in_digest(given: str, ask: Ask) -> None:
 
 
 async def _log_in_gssapi(server: str, ask: Ask) -> None:
-    from zkstore import gssapi
+    from zkstore.common import gssapi
 
     async def asked(token: bytes) -> bytes:
         reply = await ask(token)

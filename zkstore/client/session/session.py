@@ -66,18 +66,12 @@ from zkstore.errors import (
 )
 from zkstore.limits import PASSWORD_BYTES
 from zkstore.model.integers import hex_text
-from zkstore.wire import jute
-from zkstore.wire.jute import Reader
-from zkstore.wire.mirror import XID_MIRROR
-from zkstore.wire.opcodes import WRITES, XID_AUTH, XID_NOTIFICATION, XID_PING, XID_SET_WATCHES, Opcode
-from zkstore.wire.records import (
-    AuthPacket,
-    ConnectRequest,
-    ConnectResponse,
-    RequestHeader,
-    SaslPacket,
-)
-from zkstore.wire.responses import WatcherEvent
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.mirror import XID_MIRROR
+from zkstore.protocol.opcodes import WRITES, XID_AUTH, XID_NOTIFICATION, XID_PING, XID_SET_WATCHES, Opcode
+from zkstore.protocol.records import AuthPacket, ConnectRequest, ConnectResponse, RequestHeader, SaslPacket
+from zkstore.protocol.responses import WatcherEvent
 
 FIRST_CONNECTION_S: Final = 1.0
 """With `wait=False`, recipes still wait this long, so that they do not start with defaults while the servers are up."""

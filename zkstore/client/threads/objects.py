@@ -65,7 +65,7 @@ from zkstore.client.transaction import Transaction
 from zkstore.errors import ConnectionLossError, InvalidSettingError, LockLostError, LockTimeoutError, SessionLostError
 from zkstore.model.acl import Acl
 from zkstore.model.stat import Stat
-from zkstore.wire.opcodes import AddWatchMode
+from zkstore.protocol.opcodes import AddWatchMode
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")

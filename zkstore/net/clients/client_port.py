@@ -30,7 +30,8 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from zkstore import failpoints, limits, quick, system
+from zkstore import limits, native
+from zkstore.common import failpoints, system
 from zkstore.errors import ProtocolError
 from zkstore.model.acl import Identity
 from zkstore.model.integers import hex_text
@@ -73,7 +74,7 @@ _ENDED: Final = ConnectionState.ENDED
 _IN: Final = system.READABLE
 _OUT: Final = system.WRITABLE
 
-quick.bind(ClientSocket=ClientSocket, RECEIVE_BYTES=limits.RECEIVE_BYTES)
+native.bind(ClientSocket=ClientSocket, RECEIVE_BYTES=limits.RECEIVE_BYTES)
 
 
 class ClientPort:

@@ -11,11 +11,11 @@ from collections.abc import Sequence
 from struct import Struct
 from typing import Final
 
+from zkstore.common.summary import Summary
 from zkstore.model.record import image_end
 from zkstore.net.clients.client_socket import ClientSocket
+from zkstore.protocol.opcodes import WRITES, Opcode
 from zkstore.replica.state import ReplicaState
-from zkstore.summary import Summary
-from zkstore.wire.opcodes import WRITES, Opcode
 
 _SAMPLE_INTERVAL_S: Final = 0.05
 _HEAD: Final = Struct(">iiii")  # a frame's length, xid, opcode, and the length of its path

@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
+from zkstore.consensus.membership import PeerAddress
+from zkstore.consensus.wildcard_hosts import is_routable
 from zkstore.errors import ProtocolError
 from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.net.peers.dialler import Address
 from zkstore.net.peers.frames import ADDRESSES_MAX, GOSSIP, Hello, HelloReply, versions_of, with_highest_version
-from zkstore.wire.messages import Join, Message, Vote
-from zkstore.wire.versions import DEFAULT_SUPPORT, FIRST, VersionSupport
-from zkstore.zab.membership import PeerAddress
-from zkstore.zab.wildcard_hosts import is_routable
+from zkstore.protocol.messages import Join, Message, Vote
+from zkstore.protocol.versions import DEFAULT_SUPPORT, FIRST, VersionSupport
 
 _LINE: Final = "line"
 _HOLDS: Final = "holds"

@@ -16,15 +16,16 @@ from typing import Final
 
 import trio
 
-from zkstore import failpoints, limits, system
+from zkstore import limits
+from zkstore.common import failpoints, system
+from zkstore.consensus.membership import ClientAddress
 from zkstore.errors import ProtocolError
 from zkstore.net.peers.frames import FrameReader, frames_of, urgent_frame
 from zkstore.net.peers.handshake import IncomingHandshake, OutgoingHandshake
 from zkstore.net.peers.tls import CertificateNames, PeerTls
 from zkstore.net.tls.channel import TLS_FIRST_BYTE
-from zkstore.wire import message_codec
-from zkstore.wire.messages import COMMIT, Commit, LinkMessage, Ping, Pong
-from zkstore.zab.membership import ClientAddress
+from zkstore.protocol import message_codec
+from zkstore.protocol.messages import COMMIT, Commit, LinkMessage, Ping, Pong
 
 IN: Final = system.READABLE
 OUT: Final = system.WRITABLE

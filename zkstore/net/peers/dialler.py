@@ -16,9 +16,9 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 import trio
 
-from zkstore import failpoints, system
-from zkstore.zab.membership import ClientAddress
-from zkstore.zones import with_numeric_zone
+from zkstore.common import failpoints, system
+from zkstore.common.ipv6_zones import with_numeric_zone
+from zkstore.consensus.membership import ClientAddress
 
 Address: TypeAlias = tuple[str, int]
 """A host name or IP address, and a port."""

@@ -26,8 +26,8 @@ import msgpack
 from zkstore import limits
 from zkstore.errors import ProtocolError
 from zkstore.net.tls.channel import TLS_FIRST_BYTE
-from zkstore.wire.messages import ENSEMBLE_ID_BYTES
-from zkstore.wire.versions import SUPPORTED, Versions
+from zkstore.protocol.messages import ENSEMBLE_ID_BYTES
+from zkstore.protocol.versions import SUPPORTED, Versions
 
 _HEADER: Final = Struct(">I")
 _HEADER_BYTES: Final = _HEADER.size

@@ -12,11 +12,11 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 import trio
 
+from zkstore.consensus.wildcard_hosts import is_routable
 from zkstore.net.peers.connection import PeerConnection
 from zkstore.net.peers.dialler import Address, Backoff, Connect, Dialled, Dialler
-from zkstore.wire import message_codec
-from zkstore.wire.messages import Vote
-from zkstore.zab.wildcard_hosts import is_routable
+from zkstore.protocol import message_codec
+from zkstore.protocol.messages import Vote
 
 _GUESTS_MAX = 64
 _DIAL_TIMEOUT_S = 2.0  # long enough for the kernel to retransmit a lost SYN, which it does after one second

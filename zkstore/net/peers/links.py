@@ -28,8 +28,9 @@ from typing import Final, Protocol
 
 import trio
 
-from zkstore import failpoints, limits, system
-from zkstore.clock import monotonic_ms
+from zkstore import limits
+from zkstore.common import failpoints, system
+from zkstore.common.clock import monotonic_ms
 from zkstore.errors import ProtocolError
 from zkstore.net.acceptor import Acceptor
 from zkstore.net.listeners import Encryption, Listener
@@ -43,9 +44,9 @@ from zkstore.net.peers.gossip import Gossiper
 from zkstore.net.peers.handshake import IncomingHandshake
 from zkstore.net.peers.log import PeerLog
 from zkstore.net.tls.certificates import Certificates
-from zkstore.wire import message_codec
-from zkstore.wire.messages import LinkMessage, Vote
-from zkstore.wire.versions import DEFAULT_SUPPORT, VersionSupport
+from zkstore.protocol import message_codec
+from zkstore.protocol.messages import LinkMessage, Vote
+from zkstore.protocol.versions import DEFAULT_SUPPORT, VersionSupport
 
 logger = logging.getLogger(__name__)
 
@@ -150,7 +151,7 @@ class PeerLinks:
     def set_members(self, members: Mapping[int, Sequence[Address]]) -> None:
         """Set the ensemble's members and their addresses. This server's own entry is ignored.
 
-        Connections to former members stay open until `zab` closes them. Members that moved are dialled at the new
+        Connections to former members stay open until `consensus` closes them. Members that moved are dialled at the new
         address.
         """
         self._gossip.set_members(members)

@@ -78,7 +78,7 @@ class PeerLog:
         return False
 
     def hung_up(self, connection: PeerConnection, reason: str) -> None:
-        """Log that this server closed a link at the request of `zab`.
+        """Log that this server closed a link at the request of `consensus`.
 
         The line is throttled, because a refused learner keeps reconnecting.
         """

@@ -7,9 +7,9 @@ from typing import Final
 
 import trio
 
-from zkstore import failpoints
+from zkstore.common import failpoints
 from zkstore.net.peers.links import PeerLinks
-from zkstore.wire.messages import SNAPSHOT_END, SNAPSHOT_ROWS, SnapshotBegin, SnapshotEnd, SnapshotRows
+from zkstore.protocol.messages import SNAPSHOT_END, SNAPSHOT_ROWS, SnapshotBegin, SnapshotEnd, SnapshotRows
 
 _BATCH_BYTES: Final = 1 << 17  # small enough to encode in under a millisecond, so the event loop is not held up
 _ROW_BYTES: Final = 16  # overhead per row, so that tiny rows do not make a huge batch

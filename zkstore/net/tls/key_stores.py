@@ -15,9 +15,9 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from zkstore.common import decoding
 from zkstore.errors import ConfigError
 from zkstore.model.distinguished_name import subject_of
-from zkstore.net import decoding
 from zkstore.net.tls import pem
 from zkstore.net.tls.pem import Block
 

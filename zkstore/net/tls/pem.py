@@ -10,8 +10,7 @@ import re
 from contextlib import AbstractContextManager
 from typing import Final, NamedTuple
 
-from zkstore import system
-from zkstore.net import decoding
+from zkstore.common import decoding, system
 
 _BLOCK: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----", re.DOTALL)
 _ESCAPED_LINE_END: Final = re.compile(r"\\r\\n|\\n|\\r")
@@ -36,7 +35,7 @@ def blocks(content: bytes) -> list[Block]:
 
 
 def in_memory(text: str) -> AbstractContextManager[str]:
-    """Provide `text` under a temporary path, for a library that reads only files; see `system.secret_file`."""
+    """Provide `text` under a temporary path, for a library that reads only files; see `common.system.secret_file`."""
     return system.secret_file(text.encode("ascii", "replace"))
 
 

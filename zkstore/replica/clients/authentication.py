@@ -14,14 +14,14 @@ from zkstore.model import acl as acls
 from zkstore.model import distinguished_name
 from zkstore.model.acl import Identity
 from zkstore.model.escaping import quoted
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.messages import identities_bytes
+from zkstore.protocol.records import AuthPacket, SaslPacket
 from zkstore.replica.clients import events
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.sasl import DigestMd5Login
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
-from zkstore.wire.jute import Reader
-from zkstore.wire.messages import identities_bytes
-from zkstore.wire.records import AuthPacket, SaslPacket
 
 # --- credentials, from any interface -----------------------------------------------------------------
 

@@ -10,13 +10,13 @@ from __future__ import annotations
 from zkstore.errors import InvalidAclError, NoAuthError, RequestError, TruncatedRecordError
 from zkstore.model import acl as acls
 from zkstore.model import paths
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CreateRequest, DeleteRequest, SetAclRequest, SetDataRequest
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import UNKNOWN_TXN
 from zkstore.replica.state import ReplicaState
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import CreateRequest, DeleteRequest, SetAclRequest, SetDataRequest
 
 
 def reject_if_forbidden(

@@ -13,10 +13,10 @@ from typing import Final
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.watches import WATCH_BYTES, EventType, WatchKind
+from zkstore.protocol.responses import event_frame
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
-from zkstore.wire.responses import event_frame
 
 # The one-shot watches that each type of event consumes.
 _CONSUMED_WATCHES: Final = {

@@ -8,14 +8,14 @@ from typing import Final
 from zkstore import limits
 from zkstore.errors import AuthRequiredError, ProtocolError
 from zkstore.model.integers import INT32, unpack_int32
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import ConnectRequest
 from zkstore.replica.clients import pending_connections
 from zkstore.replica.clients.authentication import authenticate, is_authenticated, negotiate_sasl
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import ConnectRequest
 
 _HEADER: Final = Struct(">ii")
 _TLS_HELLO: Final = 0x1603  # The first two bytes of a TLS handshake record.

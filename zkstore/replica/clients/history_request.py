@@ -7,10 +7,10 @@ it. That includes pings, so `keep_alive` sends unsolicited ping replies in the m
 from __future__ import annotations
 
 from zkstore.model.acl import Identity
+from zkstore.protocol.opcodes import XID_PING
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
-from zkstore.wire.opcodes import XID_PING
 
 
 class PendingHistoryRead:

@@ -11,11 +11,11 @@ have to be established again.
 
 from __future__ import annotations
 
+from zkstore.protocol.records import ConnectRequest
 from zkstore.replica.clients import sessions
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
-from zkstore.wire.records import ConnectRequest
 
 
 def should_hold(replica: ReplicaState) -> bool:

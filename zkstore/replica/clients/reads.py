@@ -30,16 +30,12 @@ from zkstore.model.integers import pack_int32
 from zkstore.model.record import image_end, stat_bytes_of
 from zkstore.model.stat import STAT_BYTES
 from zkstore.model.watches import WATCH_BYTES, EventType
-from zkstore.replica import children_cache
-from zkstore.replica.clients import events
-from zkstore.replica.connection import ClientConnection
-from zkstore.replica.state import ReplicaState
-from zkstore.wire import jute
-from zkstore.wire.jute import Reader
-from zkstore.wire.mirror import MIRROR, PROBE
-from zkstore.wire.multi import TERMINATOR, MultiRequest, encode_error, encode_result
-from zkstore.wire.opcodes import AddWatchMode, Opcode
-from zkstore.wire.records import (
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.mirror import MIRROR, PROBE
+from zkstore.protocol.multi import TERMINATOR, MultiRequest, encode_error, encode_result
+from zkstore.protocol.opcodes import AddWatchMode, Opcode
+from zkstore.protocol.records import (
     AddWatchRequest,
     PathRequest,
     PathWatchRequest,
@@ -47,7 +43,11 @@ from zkstore.wire.records import (
     SetWatches,
     SetWatches2,
 )
-from zkstore.wire.responses import ClientInfo, WhoAmIResponse
+from zkstore.protocol.responses import ClientInfo, WhoAmIResponse
+from zkstore.replica import children_cache
+from zkstore.replica.clients import events
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.state import ReplicaState
 
 
 def exists(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:

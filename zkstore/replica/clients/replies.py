@@ -17,6 +17,9 @@ from zkstore.errors import (
     UnimplementedError,
 )
 from zkstore.model.integers import pack_int32
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.multi import MultiRequest
+from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients import events
 from zkstore.replica.clients.history_request import PendingHistoryRead
 from zkstore.replica.clients.reads import READS
@@ -24,9 +27,6 @@ from zkstore.replica.connection import REPLY, REPLY_BYTES, ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState, Deferred, PendingSync
-from zkstore.wire.jute import Reader
-from zkstore.wire.multi import MultiRequest
-from zkstore.wire.opcodes import Opcode
 
 _GET_DATA: Final = int(Opcode.GET_DATA)
 _MULTI_READ: Final = Opcode.MULTI_READ

@@ -15,6 +15,8 @@ from struct import Struct
 from typing import Final, Generic, TypeVar
 
 from zkstore.errors import ProtocolError
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients import history_request, requests
 from zkstore.replica.clients.handshake import LOGIN_OPCODES
 from zkstore.replica.clients.replies import THROTTLED, serve_read
@@ -22,8 +24,6 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.settings import RequestLimits
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState, Deferred
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import Opcode
 
 T = TypeVar("T")
 

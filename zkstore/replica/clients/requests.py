@@ -16,6 +16,10 @@ from zkstore import limits
 from zkstore.errors import ProtocolError
 from zkstore.model.integers import unpack_int32
 from zkstore.model.watches import WATCH_BYTES
+from zkstore.protocol.history import HISTORY
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.mirror import MIRROR, MirrorRequest
+from zkstore.protocol.opcodes import PLAIN_CREATES, WRITES, XID_PING, Opcode
 from zkstore.replica.clients import eager_acl_check, handshake, history_request
 from zkstore.replica.clients.authentication import authenticate, negotiate_sasl
 from zkstore.replica.clients.handshake import LOGIN_OPCODES, OPCODE_LOW_BYTE_AT, frame_length_error
@@ -24,10 +28,6 @@ from zkstore.replica.clients.replies import THROTTLED, average_write_bytes, defe
 from zkstore.replica.connection import REPLY, ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState, Deferred
-from zkstore.wire.history import HISTORY
-from zkstore.wire.jute import Reader
-from zkstore.wire.mirror import MIRROR, MirrorRequest
-from zkstore.wire.opcodes import PLAIN_CREATES, WRITES, XID_PING, Opcode
 
 _unpack_head: Final = Struct(">iiii").unpack_from
 _pack_reply: Final = REPLY.pack

@@ -11,13 +11,13 @@ from typing import Final
 
 from zkstore import limits
 from zkstore.model.sessions import negotiate
+from zkstore.protocol.jute import buffer
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import ConnectRequest, ConnectResponse
 from zkstore.replica.clients.authentication import is_authenticated
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
-from zkstore.wire.jute import buffer
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import ConnectRequest, ConnectResponse
 
 _EXPIRIES_PER_TICK: Final = 500  # Bounds the work per tick, so that a mass expiry does not stall other clients.
 _ABANDONED_MAX: Final = 8_192  # While memory is low, local sessions may outnumber connections by at most this many.

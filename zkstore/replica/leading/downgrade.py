@@ -12,12 +12,12 @@ from typing import Final
 
 from zkstore.model import downgrade_request
 from zkstore.model.downgrade_request import DOWNGRADE, ORDER
+from zkstore.protocol.multi import MultiRequest, Op
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import DeleteRequest, SetDataRequest
+from zkstore.protocol.versions import SUPPORTED_BY_0_1
 from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.state import ReplicaState
-from zkstore.wire.multi import MultiRequest, Op
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import DeleteRequest, SetDataRequest
-from zkstore.wire.versions import SUPPORTED_BY_0_1
 
 WITHDRAW_DOWNGRADE: Final = MultiRequest(
     tuple(Op(Opcode.DELETE, DeleteRequest(path, -1)) for path in (ORDER, DOWNGRADE))

@@ -28,6 +28,7 @@ from struct import error as StructError
 from typing import Final, TypeAlias, cast
 
 from zkstore import limits
+from zkstore.consensus.membership import Membership
 from zkstore.errors import (
     MarshallingError,
     PeerMessageError,
@@ -59,6 +60,33 @@ from zkstore.model.txns import (
     Txn,
     parts_of,
 )
+from zkstore.protocol import jute, segment, versions
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.messages import (
+    FORWARD_LOCAL,
+    REVALIDATED,
+    SYNCED,
+    Forward,
+    Forwards,
+    LinkMessage,
+    Pong,
+    Revalidate,
+    Revalidated,
+    Synced,
+    SyncRequest,
+)
+from zkstore.protocol.multi import TERMINATOR, MultiRequest, encode_error
+from zkstore.protocol.opcodes import PLAIN_CREATES, WRITES, CreateMode, Opcode
+from zkstore.protocol.records import (
+    ConnectRequest,
+    CreateRequest,
+    CreateTtlRequest,
+    DeleteRequest,
+    ReconfigRequest,
+    SetAclRequest,
+    SetDataRequest,
+)
+from zkstore.protocol.segment import Segment
 from zkstore.replica import local_sessions
 from zkstore.replica.clients import sessions
 from zkstore.replica.clients.replies import reply_to_sync, reply_to_syncs, reply_to_write
@@ -74,34 +102,6 @@ from zkstore.replica.proposal import OPERATION_BYTES, Proposal, RemoteRequester,
 from zkstore.replica.role import Claim, OtherServers, unclaimed
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState, PendingSync, SyncWaiter
-from zkstore.wire import jute, segment, versions
-from zkstore.wire.jute import Reader
-from zkstore.wire.messages import (
-    FORWARD_LOCAL,
-    REVALIDATED,
-    SYNCED,
-    Forward,
-    Forwards,
-    LinkMessage,
-    Pong,
-    Revalidate,
-    Revalidated,
-    Synced,
-    SyncRequest,
-)
-from zkstore.wire.multi import TERMINATOR, MultiRequest, encode_error
-from zkstore.wire.opcodes import PLAIN_CREATES, WRITES, CreateMode, Opcode
-from zkstore.wire.records import (
-    ConnectRequest,
-    CreateRequest,
-    CreateTtlRequest,
-    DeleteRequest,
-    ReconfigRequest,
-    SetAclRequest,
-    SetDataRequest,
-)
-from zkstore.wire.segment import Segment
-from zkstore.zab.membership import Membership
 
 PERSISTENT_END: Final = jute.acl(OPEN_ACL) + jute.int32(CreateMode.PERSISTENT)
 SEQUENTIAL_END: Final = jute.acl(OPEN_ACL) + jute.int32(CreateMode.PERSISTENT_SEQUENTIAL)

@@ -12,10 +12,10 @@ the ensemble can store.
 
 from __future__ import annotations
 
+from zkstore.consensus.membership import Membership
 from zkstore.replica.leading.reserve import Reserve
 from zkstore.replica.role import OtherServers
 from zkstore.replica.state import ReplicaState
-from zkstore.zab.membership import Membership
 
 
 class MemoryLimit:

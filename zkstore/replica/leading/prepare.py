@@ -53,10 +53,9 @@ from zkstore.model.txns import (
     SetAclTxn,
     SetDataTxn,
 )
-from zkstore.replica.outstanding import GONE, ChangeRecord, Outstanding, make_change_record
-from zkstore.wire.multi import MultiRequest
-from zkstore.wire.opcodes import EPHEMERAL_MODES, CreateMode, Opcode
-from zkstore.wire.records import (
+from zkstore.protocol.multi import MultiRequest
+from zkstore.protocol.opcodes import EPHEMERAL_MODES, CreateMode, Opcode
+from zkstore.protocol.records import (
     CheckVersionRequest,
     CreateRequest,
     CreateTtlRequest,
@@ -64,6 +63,7 @@ from zkstore.wire.records import (
     SetAclRequest,
     SetDataRequest,
 )
+from zkstore.replica.outstanding import GONE, ChangeRecord, Outstanding, make_change_record
 
 _MODES: Final = frozenset(CreateMode)
 _SEQUENTIAL: Final = frozenset(

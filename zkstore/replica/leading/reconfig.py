@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from zkstore.consensus import membership, reconfiguration
+from zkstore.consensus.membership import Membership
 from zkstore.errors import (
     BadArgumentsError,
     BadVersionError,
@@ -26,13 +28,11 @@ from zkstore.model.record import data_of
 from zkstore.model.stat import COUNTER_MAX
 from zkstore.model.tree import Tree
 from zkstore.model.txns import RECONFIG, ReconfigTxn
+from zkstore.protocol.records import ReconfigRequest
+from zkstore.protocol.versions import FIRST, OVERFLOWING, SUPPORTED_BY_0_1
 from zkstore.replica.leading.prepare import RequestContext, TxnPreparer
 from zkstore.replica.role import OtherServers
 from zkstore.replica.state import ReplicaState
-from zkstore.wire.records import ReconfigRequest
-from zkstore.wire.versions import FIRST, OVERFLOWING, SUPPORTED_BY_0_1
-from zkstore.zab import membership, reconfiguration
-from zkstore.zab.membership import Membership
 
 
 def members_in(tree: Tree) -> Membership | None:

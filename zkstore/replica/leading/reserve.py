@@ -20,10 +20,10 @@ from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
 from zkstore.model.record import IMAGE_OVERHEAD, image_end
 from zkstore.model.txns import CloseSessionTxn, DeleteTxn, Txn, parts_of, paths_of
+from zkstore.protocol.records import CheckVersionRequest, CreateRequest, CreateTtlRequest, SetAclRequest, SetDataRequest
 from zkstore.replica.leading.prepare import stored_acl_bytes
 from zkstore.replica.proposal import Requester
 from zkstore.replica.state import ReplicaState
-from zkstore.wire.records import CheckVersionRequest, CreateRequest, CreateTtlRequest, SetAclRequest, SetDataRequest
 
 _ZNODE_BYTES: Final = 500  # The memory of a znode and of its entry here, excluding path and data.
 _ENTRY_BYTES: Final = 200  # The memory of the entry for a setData or setACL.

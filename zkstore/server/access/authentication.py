@@ -5,10 +5,10 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from zkstore.configuration.config import Config
 from zkstore.errors import ConfigError
 from zkstore.model.acl import DEFAULT_SCHEMES
 from zkstore.replica.sasl import SaslLogin, SaslSettings
+from zkstore.server.config.config import Config
 
 if TYPE_CHECKING:
     from collections.abc import Callable

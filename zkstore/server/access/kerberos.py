@@ -13,12 +13,12 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from zkstore import gssapi
-from zkstore.configuration.config import Config
+from zkstore.common import gssapi
+from zkstore.common.gssapi import NO_SECURITY_LAYER, AcceptingContext, Credential, CredentialUse, GssError
 from zkstore.errors import AuthFailedError, ConfigError
-from zkstore.gssapi import NO_SECURITY_LAYER, AcceptingContext, Credential, CredentialUse, GssError
 from zkstore.model.kerberos_names import NameRules, parse_rules
 from zkstore.server.access.sasl_users import SaslUsers, ServerKeys
+from zkstore.server.config.config import Config
 
 logger = logging.getLogger(__name__)
 

@@ -6,9 +6,9 @@ import logging
 from collections.abc import Sequence
 from ipaddress import ip_address
 
-from zkstore.configuration.ensemble_config import EnsembleConfig
+from zkstore.consensus.membership import host_and_port
 from zkstore.net.listeners import Encryption, Listener
-from zkstore.zab.membership import host_and_port
+from zkstore.server.config.ensemble_config import EnsembleConfig
 
 logger = logging.getLogger(__name__)
 

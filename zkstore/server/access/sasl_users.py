@@ -23,8 +23,8 @@ from typing import Final, NamedTuple
 
 import trio
 
+from zkstore.common import decoding
 from zkstore.errors import ConfigError
-from zkstore.net import decoding
 from zkstore.net.file_watch import POLL_INTERVAL_S, FileWatch
 from zkstore.server.access import jaas
 

@@ -14,12 +14,12 @@ from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
 from zkstore.model.paths import CONFIG
 from zkstore.model.txns import CLOSE_SESSION, CREATE, CREATE_OVERFLOWING, DELETE, MULTI, SET_DATA
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.multi import MultiRequest
+from zkstore.protocol.opcodes import CreateMode, Opcode
+from zkstore.protocol.records import CreateRequest, CreateTtlRequest, SetAclRequest
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
-from zkstore.wire.jute import Reader
-from zkstore.wire.multi import MultiRequest
-from zkstore.wire.opcodes import CreateMode, Opcode
-from zkstore.wire.records import CreateRequest, CreateTtlRequest, SetAclRequest
 
 _MULTI: Final = int(Opcode.MULTI)
 _RECONFIG: Final = int(Opcode.RECONFIG)

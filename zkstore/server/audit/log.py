@@ -20,7 +20,6 @@ from pathlib import Path
 from queue import Queue
 from typing import Final
 
-from zkstore.configuration.config import Config
 from zkstore.errors import StorageError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
@@ -29,6 +28,7 @@ from zkstore.model.integers import hex_text
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
 from zkstore.server.audit.events import AuditEvent, FinishedWrite, events, finished_writes
+from zkstore.server.config.config import Config
 from zkstore.storage.durable_files import make_directory, owner_only_opener
 
 logger = logging.getLogger(__name__)

@@ -29,8 +29,7 @@ from zkstore.apache.adapter import (
 from zkstore.apache.converted_snapshot import ConvertedSnapshot
 from zkstore.apache.digest_check import Difference, DigestCheck
 from zkstore.apache.same_ensemble import check_same_ensemble, has_user_znodes
-from zkstore.configuration.ensemble_config import EnsembleConfig
-from zkstore.configuration.observed_ensemble import another_id
+from zkstore.consensus.effects import CloseLink, Dial, Follow, Gossip, Lead, LogLine, Look, Send, SendSnapshot
 from zkstore.errors import DamageError, PeerMessageError, ProtocolError, StorageError
 from zkstore.model.txns import Txn, paths_of
 from zkstore.model.zxid import counter_of
@@ -38,14 +37,15 @@ from zkstore.net.apache_link import ApacheLink, break_reason
 from zkstore.net.peer_stream import PeerStream
 from zkstore.net.peers.dialler import Backoff
 from zkstore.net.tls.certificates import Certificates
+from zkstore.protocol.messages import ENSEMBLE_ID_BYTES, FOLLOWING, LEADING, LOOKING, VOTE, Vote
 from zkstore.replica.member import StateMachine
 from zkstore.server.cluster.leader_search import LeaderSearch
+from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.config.observed_ensemble import another_id
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.disk_tasks import MarkEpochSettled, Task
 from zkstore.server.member.peers import AttemptLog
 from zkstore.server.member.role_metrics import RoleMetrics
-from zkstore.wire.messages import ENSEMBLE_ID_BYTES, FOLLOWING, LEADING, LOOKING, VOTE, Vote
-from zkstore.zab.effects import CloseLink, Dial, Follow, Gossip, Lead, LogLine, Look, Send, SendSnapshot
 
 logger = logging.getLogger(__name__)
 

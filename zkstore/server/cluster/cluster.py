@@ -4,7 +4,7 @@
     no ensemble                        none                                      `member.peers.NoPeers`
     a zkstore ensemble                 its other members                         `ensemble_peers`
     an Apache ensemble to observe      that ensemble's leader                    `apache_peers`
-    both                               Apache's leader until a takeover,         `takeover.participant`
+    both                               Apache's leader until a takeover,         `server.takeover.participant`
                                        then the other members
 
 A takeover replaces only the peers. The tree, the clients, the client port and the disk are kept.
@@ -22,11 +22,12 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from zkstore.configuration.config import Config
-from zkstore.configuration.ensemble_config import EnsembleConfig
+from zkstore.consensus.membership import Member
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.replica.member import StateMachine
 from zkstore.server.access.authentication import tls_settings
+from zkstore.server.config.config import Config
+from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.member import boot
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.disk_tasks import MarkLinesOutdated
@@ -34,11 +35,10 @@ from zkstore.server.member.host import Host
 from zkstore.server.member.peers import NoPeers, Peers
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
-from zkstore.zab.membership import Member
 
 if TYPE_CHECKING:
     from zkstore.net.tls.certificates import Certificates
-    from zkstore.takeover.participant import Authenticate, TakeoverParticipant
+    from zkstore.server.takeover.participant import Authenticate, TakeoverParticipant
 
 _DISK_POLL_S: Final = 0.001
 
@@ -51,7 +51,7 @@ def after_takeover(config: Config, store: Store, recovered: Recovered) -> Config
     """
     if store.log.takeover_state is None:
         return config
-    from zkstore.takeover import first_segment
+    from zkstore.server.takeover import first_segment
 
     note, ensemble = first_segment.read_record(store), config.ensemble
     if note is None or not note.has_succeeded:
@@ -170,7 +170,7 @@ class Cluster:
         ensemble = self._config.ensemble
         if ensemble is None or (ensemble.successor is None and self._store.log.takeover_state is None):
             return None
-        from zkstore.takeover.participant import TakeoverParticipant
+        from zkstore.server.takeover.participant import TakeoverParticipant
 
         if ensemble.successor is not None:
             # If the port is in use, fail now and not during the takeover.

@@ -17,13 +17,13 @@ from typing import Final
 
 import trio
 
-from zkstore.configuration import properties, settings, sources
-from zkstore.configuration.sources import MEMBER_KEY, Given
+from zkstore.common import decoding
+from zkstore.consensus.membership import ClientAddress, Member, Membership
 from zkstore.errors import ConfigError, StorageError
-from zkstore.net import decoding
 from zkstore.net.listeners import ALL_INTERFACES
+from zkstore.server.config import properties, settings, sources
+from zkstore.server.config.sources import MEMBER_KEY, Given
 from zkstore.storage.durable_files import replace_file
-from zkstore.zab.membership import ClientAddress, Member, Membership
 
 logger = logging.getLogger(__name__)
 

@@ -9,26 +9,26 @@ from typing import Any, Final
 
 import trio
 
-from zkstore import failpoints
-from zkstore.configuration.ensemble_config import EnsembleConfig
+from zkstore.common import failpoints
+from zkstore.consensus.effects import Append, CloseLink, Dial, Follow, Gossip, Lead, LogLine, Look, Send, SendSnapshot
+from zkstore.consensus.membership import Member
 from zkstore.errors import DamageError, StorageError
 from zkstore.net.listeners import Listener
 from zkstore.net.peers.links import PeerLinks, PeerLinksSettings
 from zkstore.net.peers.snapshot_sender import send_snapshot
 from zkstore.net.tls.certificates import Certificates
+from zkstore.protocol.messages import LEADING, LOOKING, SNAPSHOT_BEGIN, SnapshotBegin
 from zkstore.replica.member import StateMachine
 from zkstore.server.access import peer_access
 from zkstore.server.cluster.dynamic_config import DynamicConfigFiles
 from zkstore.server.cluster.peer_addresses import PeerAddresses
+from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.disk_tasks import Task
 from zkstore.server.member.peers import MODES, AttemptLog
 from zkstore.server.member.role_metrics import RoleMetrics
 from zkstore.storage.snapshots import OutgoingSnapshot
 from zkstore.storage.store import Store
-from zkstore.wire.messages import LEADING, LOOKING, SNAPSHOT_BEGIN, SnapshotBegin
-from zkstore.zab.effects import Append, CloseLink, Dial, Follow, Gossip, Lead, LogLine, Look, Send, SendSnapshot
-from zkstore.zab.membership import Member
 
 logger = logging.getLogger(__name__)
 

@@ -18,14 +18,14 @@ import trio
 
 from zkstore.apache.adapter import LeaderAdapter
 from zkstore.apache.quorum_auth import QuorumAuth
-from zkstore.configuration.ensemble_config import EnsembleConfig
+from zkstore.consensus.membership import Member
 from zkstore.errors import ConfigError
 from zkstore.net.apache_link import ApacheLink, Failure, NoLeaderError, QuorumCredentials, find_leader
 from zkstore.net.peers.dialler import Dialler
 from zkstore.net.tls.certificates import Certificates
 from zkstore.replica.leading.reconfig import members_in
 from zkstore.replica.state import ReplicaState
-from zkstore.zab.membership import Member
+from zkstore.server.config.ensemble_config import EnsembleConfig
 
 _NONCE_BYTES: Final = 16
 _VOTE: Final = struct.pack(">qiiqqqqi", 1 << 62, 40, 0, -1, 0, 0, 0, 1)

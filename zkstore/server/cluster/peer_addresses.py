@@ -5,14 +5,14 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from zkstore.configuration.ensemble_config import EnsembleConfig
+from zkstore.consensus.local_config import Addresses
+from zkstore.consensus.membership import Member, Membership, PeerAddress
+from zkstore.consensus.peer import Peer
+from zkstore.consensus.wildcard_hosts import has_routable_address, is_routable, parse_addresses, with_addresses
 from zkstore.errors import ConfigError
 from zkstore.net.peers.links import PeerLinks
+from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.member import boot
-from zkstore.zab.local_config import Addresses
-from zkstore.zab.membership import Member, Membership, PeerAddress
-from zkstore.zab.peer import Peer
-from zkstore.zab.wildcard_hosts import has_routable_address, is_routable, parse_addresses, with_addresses
 
 logger = logging.getLogger(__name__)
 

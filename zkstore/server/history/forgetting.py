@@ -16,13 +16,13 @@ from zkstore.errors import StorageError
 from zkstore.model import forget_requests
 from zkstore.model.forget_requests import FORGOTTEN, SUPER_ACL, ForgetReport, ForgetRequest
 from zkstore.model.paths import join
+from zkstore.protocol.opcodes import CreateMode, Opcode
+from zkstore.protocol.records import CreateRequest
 from zkstore.replica import server_writes
 from zkstore.replica.replica import Replica
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.storage.log_metadata import LastForgetRequest
 from zkstore.storage.store import Store
-from zkstore.wire.opcodes import CreateMode, Opcode
-from zkstore.wire.records import CreateRequest
 
 if TYPE_CHECKING:
     from zkstore.storage.forgetting import ForgetResult

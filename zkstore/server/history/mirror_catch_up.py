@@ -17,8 +17,8 @@ from zkstore.replica.replica import Replica
 from zkstore.server.runtime import memory
 
 if TYPE_CHECKING:
-    from zkstore.past.files import HistoryFiles
-    from zkstore.past.mirror_replay import AclHistory
+    from zkstore.history.files import HistoryFiles
+    from zkstore.history.mirror_replay import AclHistory
 
 logger = logging.getLogger(__name__)
 
@@ -83,9 +83,9 @@ class MirrorCatchUp:
 
     def _read(self, gap: Gap) -> Piece:
         # Imported lazily, to keep startup fast.
-        from zkstore.past import mirror_replay
-        from zkstore.past.access import HistoryAccess
-        from zkstore.past.files import HistoryFiles
+        from zkstore.history import mirror_replay
+        from zkstore.history.access import HistoryAccess
+        from zkstore.history.files import HistoryFiles
 
         if self._open is None:
             files = HistoryFiles(*self._directories, memory.guard, stays_open=True)

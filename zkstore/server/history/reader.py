@@ -1,7 +1,7 @@
 """Builds the replies to clients' history requests, from a `HistoryStore` and the live tree.
 
 The reader runs in a thread, one request at a time, and consults the live tree while the server keeps changing it. So a
-tightened ACL takes effect from the next row. `past.access` decides who may see what. Nothing after `end_zxid` is
+tightened ACL takes effect from the next row. `history.access` decides who may see what. Nothing after `end_zxid` is
 returned, because a member's log may contain uncommitted txns.
 """
 
@@ -21,18 +21,18 @@ from zkstore.errors import (
     StorageError,
     SystemFailureError,
 )
-from zkstore.inspection.source import Source
+from zkstore.history import tree_at, walk
+from zkstore.history.access import HistoryAccess
+from zkstore.history.copy_check import CopyCheck, FullTree
 from zkstore.model import record as records_
 from zkstore.model.paths import ROOT, join
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
-from zkstore.past import tree_at, walk
-from zkstore.past.access import HistoryAccess
-from zkstore.past.copy_check import CopyCheck, FullTree
+from zkstore.protocol.history import NEWEST, HistoryRequest, Kind
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.segment import Segment
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import HistoryRead
-from zkstore.wire.history import NEWEST, HistoryRequest, Kind
-from zkstore.wire.jute import Reader
-from zkstore.wire.segment import Segment
+from zkstore.storage.inspection.source import Source
 
 REPLY_BYTES: Final = 512 << 10
 
@@ -54,7 +54,7 @@ def decode_query(replica: ReplicaState, lookup: HistoryRead) -> HistoryQuery:
 
 
 class HistoryStore(Protocol):
-    """The interface of `past.files.HistoryFiles`, which the simulator also implements. Any method may raise StorageError."""
+    """The interface of `history.files.HistoryFiles`, which the simulator also implements. Any method may raise StorageError."""
 
     def newest(self, end_zxid: int) -> Source:
         """Return a source that reaches at least to `end_zxid`."""

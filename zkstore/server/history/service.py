@@ -13,7 +13,7 @@ from typing import Final
 import trio
 
 from zkstore.errors import MarshallingError, TruncatedRecordError
-from zkstore.past.files import HistoryFiles
+from zkstore.history.files import HistoryFiles
 from zkstore.replica.replica import Replica
 from zkstore.replica.waiting import HistoryRead
 from zkstore.server.history.reader import HistoryQuery, HistoryReader, decode_query

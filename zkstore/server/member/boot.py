@@ -11,18 +11,24 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from zkstore.configuration.config import Config
-from zkstore.configuration.ensemble_config import EnsembleConfig
+from zkstore.common.ipv6_zones import with_numeric_zone
+from zkstore.consensus import local_config
+from zkstore.consensus.membership import WILDCARDS, ClientAddress, Member, Membership, PeerAddress
+from zkstore.consensus.settings import DurableState, PeerSettings
 from zkstore.errors import ConfigError, DamageError, MisplacedError, StorageError
 from zkstore.limits import HISTORY_BYTES_MAX
 from zkstore.model import zxid as zxids
 from zkstore.model.tree import Tree
 from zkstore.net.listeners import Listener, listen_again, listen_instead
+from zkstore.protocol import versions
+from zkstore.protocol.versions import VersionSupport
 from zkstore.replica import standalone
 from zkstore.replica.leading.reconfig import members_in
 from zkstore.replica.member import StateMachine
 from zkstore.replica.replica import Replica
 from zkstore.server import transfer_files
+from zkstore.server.config.config import Config
+from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.runtime import network_interfaces
 from zkstore.storage import directory as directory_
 from zkstore.storage import quarantine
@@ -31,12 +37,6 @@ from zkstore.storage.log import Log
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
-from zkstore.wire import versions
-from zkstore.wire.versions import VersionSupport
-from zkstore.zab import local_config
-from zkstore.zab.membership import WILDCARDS, ClientAddress, Member, Membership, PeerAddress
-from zkstore.zab.settings import DurableState, PeerSettings
-from zkstore.zones import with_numeric_zone
 
 logger = logging.getLogger(__name__)
 
@@ -126,7 +126,7 @@ def record_version(store: Store, member: StateMachine, *, is_ending: bool = Fals
 
 
 def _wanted_members(ensemble: EnsembleConfig, tree: Tree, log: Log) -> Membership | None:
-    """Return the members in the server lines, or None if those lines are outdated. See `zab.local_config`."""
+    """Return the members in the server lines, or None if those lines are outdated. See `consensus.local_config`."""
     named, members_crc = ensemble.membership, ensemble.membership.members_crc
     agreed = members_in(tree) if log.ensemble_id else None
     if agreed is not None:

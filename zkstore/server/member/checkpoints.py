@@ -15,7 +15,8 @@ from typing import Final
 
 import trio
 
-from zkstore import failpoints
+from zkstore.common import failpoints
+from zkstore.common.summary import Summary
 from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageError
 from zkstore.limits import SNAPSHOT_EVERY_S
 from zkstore.model.tree import Tree
@@ -23,7 +24,6 @@ from zkstore.server.runtime import memory
 from zkstore.storage import history_archive
 from zkstore.storage.store import Store
 from zkstore.storage.tree_image import TreeCounts
-from zkstore.summary import Summary
 
 logger = logging.getLogger(__name__)
 

@@ -28,12 +28,13 @@ from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import Final, NamedTuple, cast
 
-from zkstore import limits, system
+from zkstore import limits
+from zkstore.common import system
+from zkstore.common.summary import Summary
+from zkstore.consensus.effects import Append
 from zkstore.errors import StorageError
 from zkstore.server.member.disk_tasks import Task, TaskReport, Writer
 from zkstore.storage.store import Store
-from zkstore.summary import Summary
-from zkstore.zab.effects import Append
 
 logger = logging.getLogger(__name__)
 

@@ -9,18 +9,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple, TypeAlias
 
-from zkstore import failpoints
-from zkstore.errors import ConfigError, DiskFullError, StorageError
-from zkstore.model.tree import SessionRecord
-from zkstore.replica.leading.reconfig import members_in
-from zkstore.storage.checkpoint import Checkpoint
-from zkstore.storage.directory import read_version_state
-from zkstore.storage.durable_files import out_of_memory
-from zkstore.storage.log_metadata import Epochs
-from zkstore.storage.recovery import Recovered
-from zkstore.storage.store import Store
-from zkstore.storage.tree_image import ImageMark
-from zkstore.zab.effects import (
+from zkstore.common import failpoints
+from zkstore.consensus.effects import (
     Adopt,
     Append,
     DiskEffect,
@@ -33,6 +23,16 @@ from zkstore.zab.effects import (
     SetEnsembleVersion,
     TruncateLog,
 )
+from zkstore.errors import ConfigError, DiskFullError, StorageError
+from zkstore.model.tree import SessionRecord
+from zkstore.replica.leading.reconfig import members_in
+from zkstore.storage.checkpoint import Checkpoint
+from zkstore.storage.directory import read_version_state
+from zkstore.storage.durable_files import out_of_memory
+from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.recovery import Recovered
+from zkstore.storage.store import Store
+from zkstore.storage.tree_image import ImageMark
 
 
 class Probe(NamedTuple):
@@ -40,7 +40,7 @@ class Probe(NamedTuple):
 
 
 class MarkLinesOutdated(NamedTuple):
-    """Records that the server lines with this `Membership.members_crc` are outdated. See `zab.local_config`."""
+    """Records that the server lines with this `Membership.members_crc` are outdated. See `consensus.local_config`."""
 
     members_crc: int
 

@@ -15,17 +15,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, cast
 
-from zkstore import failpoints
-from zkstore.clock import monotonic_ms
-from zkstore.errors import DiskFullError, InvariantError, StorageError
-from zkstore.replica.member import StateMachine
-from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.server.member.disk import Disk
-from zkstore.server.member.disk_tasks import MarkEpochSettled, MarkLinesOutdated, MetadataTask, Probe, Task, TaskReport
-from zkstore.server.member.peers import Peers
-from zkstore.server.runtime import memory
-from zkstore.storage.store import Store
-from zkstore.zab.effects import (
+from zkstore.common import failpoints
+from zkstore.common.clock import monotonic_ms
+from zkstore.consensus.effects import (
     Adopt,
     Append,
     DiskEffect,
@@ -40,6 +32,14 @@ from zkstore.zab.effects import (
     Stop,
     TruncateLog,
 )
+from zkstore.errors import DiskFullError, InvariantError, StorageError
+from zkstore.replica.member import StateMachine
+from zkstore.server.member.checkpoints import Checkpoints
+from zkstore.server.member.disk import Disk
+from zkstore.server.member.disk_tasks import MarkEpochSettled, MarkLinesOutdated, MetadataTask, Probe, Task, TaskReport
+from zkstore.server.member.peers import Peers
+from zkstore.server.runtime import memory
+from zkstore.storage.store import Store
 
 logger = logging.getLogger(__name__)
 

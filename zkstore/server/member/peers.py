@@ -9,10 +9,10 @@ from typing import Any, Final, Protocol
 
 import trio
 
+from zkstore.consensus.effects import Lead, Look
+from zkstore.protocol.messages import FOLLOWING, LEADING, LOOKING, OBSERVING
 from zkstore.server.member.disk_tasks import Task
 from zkstore.server.member.role_metrics import RoleMetrics
-from zkstore.wire.messages import FOLLOWING, LEADING, LOOKING, OBSERVING
-from zkstore.zab.effects import Lead, Look
 
 MODES: Final = {LOOKING: "looking", LEADING: "leader", FOLLOWING: "follower", OBSERVING: "observer"}
 """ZooKeeper's names for the roles."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zkstore.summary import Summary
+from zkstore.common.summary import Summary
 
 
 class RoleMetrics:

@@ -6,11 +6,11 @@ from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import Final, NamedTuple, TypeAlias
 
+from zkstore.common.summary import Summary
 from zkstore.server.stats import EnsembleStats, QuotaStats
 from zkstore.server.view import ServerView
 from zkstore.storage.directory import BROKEN_PREFIX
 from zkstore.storage.store import HistoryExtent
-from zkstore.summary import Summary
 
 GAUGE: Final = "gauge"
 COUNTER: Final = "counter"

@@ -9,10 +9,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from math import isnan
 from typing import Final, NamedTuple
 
+from zkstore.common.summary import Summary
 from zkstore.server.metrics.metric import Metric, Scrape, Source, Value
 from zkstore.server.metrics.table import FIRST_PLACE_IN_WEB_UI, MNTR_LINES, SECTIONS, SETTINGS
 from zkstore.server.view import ServerView
-from zkstore.summary import Summary
 from zkstore.version import ZOOKEEPER_VERSION
 
 _ALL: Final = tuple(metric for section in SECTIONS.values() for metric in section)
@@ -26,7 +26,7 @@ _PEER_STATES: Final = {"leader": "leading", "follower": "following", "observer":
 
 
 class Distribution(NamedTuple):
-    """A copy of a summary's values. `quantiles` correspond to `summary.QUANTILES`."""
+    """A copy of a summary's values. `quantiles` correspond to `common.summary.QUANTILES`."""
 
     times: int
     sum: float

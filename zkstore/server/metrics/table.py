@@ -10,9 +10,12 @@ import resource
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from zkstore import quick
+from zkstore import native
+from zkstore.common.summary import Summary
 from zkstore.model import downgrade_request
 from zkstore.model.watches import EventType
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.versions import SUPPORTED_BY_0_1
 from zkstore.server.metrics.metric import (
     COUNTER,
     GAUGE,
@@ -26,9 +29,6 @@ from zkstore.server.metrics.metric import (
     zero,
 )
 from zkstore.server.runtime import descriptors
-from zkstore.summary import Summary
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.versions import SUPPORTED_BY_0_1
 
 _DIGEST_MASK: Final = (1 << 48) - 1  # A float represents 48 bits exactly, and that is enough to rule out collisions.
 
@@ -151,8 +151,8 @@ _OWN: Final = (
     Metric("zkstore_ensemble_version", GAUGE, "the protocol version between servers; see zkstore manual upgrade",
            lambda server: server.member.members.ensemble_version),
     Metric("zkstore_can_go_back", GAUGE, "1 if the ensemble can still be downgraded", _can_go_back),
-    Metric("zkstore_extension", GAUGE, f"1 for the state of the C extension: {', '.join(quick.ExtensionState)}",
-           lambda server: {quick.state(is_wanted=server.config.compiled).value: 1}, label="state"),
+    Metric("zkstore_extension", GAUGE, f"1 for the state of the C extension: {', '.join(native.ExtensionState)}",
+           lambda server: {native.state(is_wanted=server.config.compiled).value: 1}, label="state"),
 )
 
 _CONNECTIONS: Final = (

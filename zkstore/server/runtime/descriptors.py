@@ -9,7 +9,7 @@ from __future__ import annotations
 import resource
 from typing import Final, NamedTuple
 
-from zkstore import system
+from zkstore.common import system
 
 _RESERVED: Final = 64
 """Descriptors reserved for the log, the checkpoint, a snapshot and the interpreter. About 20 are normally in use."""

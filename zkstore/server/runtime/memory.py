@@ -23,10 +23,10 @@ from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
 from zkstore import limits
+from zkstore.common.system import OWN_PROCESS, peak_resident_bytes
 from zkstore.errors import StorageError
 from zkstore.model.tree import Tree
 from zkstore.replica import connection_memory
-from zkstore.system import OWN_PROCESS, peak_resident_bytes
 
 _PROCESS: Final = OWN_PROCESS
 _RSS_FIELDS: Final = re.compile(r"^Rss(?:Anon|Shmem):\s+(\d+) kB$", re.MULTILINE)

@@ -15,10 +15,10 @@ from collections.abc import Collection, Iterable
 from ipaddress import ip_address
 from typing import NamedTuple
 
+from zkstore.consensus.membership import WILDCARDS
+from zkstore.consensus.wildcard_hosts import is_routable
 from zkstore.net.listeners import ALL_INTERFACES
 from zkstore.net.peers.dialler import SocketAddress, reason, socket_addresses
-from zkstore.zab.membership import WILDCARDS
-from zkstore.zab.wildcard_hosts import is_routable
 
 logger = logging.getLogger(__name__)
 

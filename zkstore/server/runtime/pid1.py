@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from zkstore import system
+from zkstore.common import system
 
 _INIT_PID: Final = 1
 _REAP_INTERVAL_S: Final = 1.0  # The poll interval. Code that started a child reaps it much sooner than this.

@@ -28,7 +28,7 @@ from struct import Struct
 from types import TracebackType
 from typing import Final, NamedTuple
 
-from zkstore import failpoints
+from zkstore.common import failpoints
 from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.storage import lmdb_version
 from zkstore.storage.durable_files import unreadable

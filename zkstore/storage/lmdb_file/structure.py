@@ -17,7 +17,7 @@ from pathlib import Path
 from struct import Struct
 from typing import Final
 
-from zkstore import failpoints
+from zkstore.common import failpoints
 from zkstore.errors import DamageError, StorageError
 from zkstore.storage.lmdb_file.leaves import Columns, decode_uniform_leaves
 from zkstore.storage.lmdb_file.page_file import (

@@ -19,14 +19,14 @@ import trio
 
 from zkstore.admin import side_services
 from zkstore.admin.four_letter_words import word_handlers
-from zkstore.configuration import config as configuration
-from zkstore.configuration.config import Config
-from zkstore.configuration.settings import BY_NAME
 from zkstore.errors import ConfigError, ZkStoreError
 from zkstore.model.integers import hex_text
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.server.access import authentication
 from zkstore.server.cluster.ensemble_peers import EnsemblePeers
+from zkstore.server.config import config as configuration
+from zkstore.server.config.config import Config
+from zkstore.server.config.settings import BY_NAME
 from zkstore.server.member import boot
 from zkstore.server.service import Service
 from zkstore.testing import environment

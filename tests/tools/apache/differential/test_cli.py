@@ -15,8 +15,8 @@ from tools.apache.differential.run import Pair, reference, servers, shrink
 from tools.apache.differential.script import Connect, SendRequest, Step
 from tools.harness.servers import under_test
 from zkstore.model.acl import OPEN_ACL
-from zkstore.wire.opcodes import CreateMode, Opcode
-from zkstore.wire.records import CreateRequest, CreateTtlRequest
+from zkstore.protocol.opcodes import CreateMode, Opcode
+from zkstore.protocol.records import CreateRequest, CreateTtlRequest
 
 
 @pytest.fixture(scope="module")

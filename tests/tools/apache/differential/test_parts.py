@@ -24,9 +24,9 @@ from tools.apache.differential.replies import (
 from tools.apache.differential.run import bursts, shrink
 from tools.apache.differential.script import CloseLink, Connect, SendRequest, describe, encode
 from zkstore.model.stat import Stat
-from zkstore.wire.multi import MultiResponse, Result
-from zkstore.wire.opcodes import XID_NOTIFICATION, XID_PING, Opcode
-from zkstore.wire.records import (
+from zkstore.protocol.multi import MultiResponse, Result
+from zkstore.protocol.opcodes import XID_NOTIFICATION, XID_PING, Opcode
+from zkstore.protocol.records import (
     ConnectResponse,
     DeleteRequest,
     PathWatchRequest,
@@ -34,7 +34,7 @@ from zkstore.wire.records import (
     ReplyHeader,
     SetWatches,
 )
-from zkstore.wire.responses import ChildrenResponse, CreatedResponse, DataResponse, PathResponse, WatcherEvent
+from zkstore.protocol.responses import ChildrenResponse, CreatedResponse, DataResponse, PathResponse, WatcherEvent
 
 SCALE = Scale(100, {0: "0x0", 7: "s1"}.__getitem__)
 SERVERS_OWN = {Opcode.NOTIFICATION, Opcode.CHECK, Opcode.DELETE_CONTAINER, Opcode.ERROR, Opcode.CREATE_SESSION}

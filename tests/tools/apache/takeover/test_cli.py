@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from tests.exchange.apache_server import require_apache
+from tests.storage.backup.apache_server import require_apache
 from tools.apache.takeover import cli
 from tools.apache.takeover.run import Attempt, TakeoverRound, broken_promises
 from tools.harness.real_runs.loads import COUNTER, PRESENT, WRITTEN, AcknowledgedWrites, LockHold

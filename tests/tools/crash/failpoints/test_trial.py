@@ -11,7 +11,7 @@ from tools.crash.failpoints import trial as trial_module
 from tools.crash.failpoints.loads import LOADS, Load, ensemble, later_life, life, servers_of
 from tools.crash.failpoints.trial import Play, trials
 from tools.harness.servers.fork_server import Nursery
-from zkstore.failpoints import FAILPOINTS
+from zkstore.common.failpoints import FAILPOINTS
 
 pytestmark = pytest.mark.interop
 

@@ -12,7 +12,7 @@ from tools.crash.nemesis.fault_injection import Stage, Striker
 from tools.harness.plans.faults import Pause
 from tools.harness.real_runs.faults import Damage, Fault, Kill, KillAll, Rolling
 from tools.harness.real_runs.sockets import Sockets
-from zkstore.zab.membership import Membership, parse_member
+from zkstore.consensus.membership import Membership, parse_member
 
 STEP_US = 30_000
 

@@ -10,9 +10,9 @@ import pytest
 from tools.crash.nemesis.reconfig_client import OBSERVER, VOTER, Admin
 from tools.harness.checkers.history import Call, RequestRecord, RunHistory
 from tools.harness.clients.client import CheckedClient, ClientState, ClientWorld, Ear, Transport
-from zkstore.wire import jute
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import ReconfigRequest
+from zkstore.protocol import jute
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import ReconfigRequest
 
 SPEC = "127.0.0.1:2888:3888"
 REFUSED = -13

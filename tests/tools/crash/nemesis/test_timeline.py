@@ -5,7 +5,7 @@ from __future__ import annotations
 from tools.crash.nemesis.timeline import SLICE_US, Strike, drawn_from
 from tools.harness.checkers.history import Channel, RunHistory
 from tools.harness.checkers.outages import Outage
-from zkstore.wire.opcodes import Opcode
+from zkstore.protocol.opcodes import Opcode
 
 SECOND_US = 1_000_000
 REFUSED = -112

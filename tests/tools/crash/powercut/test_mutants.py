@@ -13,7 +13,7 @@ import pytest
 
 from tools.crash.powercut import loads
 from tools.crash.powercut.campaign import Campaign
-from zkstore import system
+from zkstore.common import system
 from zkstore.errors import DiskFullError
 from zkstore.storage import checkpoint, durable_files, journal, lmdb_env, paced_io, quarantine, retention, snapshots
 from zkstore.storage.journal import Journal

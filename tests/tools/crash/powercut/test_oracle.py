@@ -7,7 +7,7 @@ from random import Random
 from tools.crash.powercut.events import Event, Milestone, Recording
 from tools.crash.powercut.oracle import BEGINNING, FoundState, Oracle, content_of
 from tools.crash.powercut.writer import HistoryWriter
-from zkstore.wire.messages import ENROLLED, FRESH
+from zkstore.protocol.messages import ENROLLED, FRESH
 
 
 class Story:

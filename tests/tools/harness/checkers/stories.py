@@ -25,11 +25,11 @@ from zkstore.model.txns import (
     SetDataTxn,
 )
 from zkstore.model.watches import EventType
-from zkstore.wire import jute, segment
-from zkstore.wire.history import Kind
-from zkstore.wire.multi import MultiRequest, Op
-from zkstore.wire.opcodes import AddWatchMode, CreateMode, Opcode
-from zkstore.wire.records import CreateRequest, DeleteRequest, SetDataRequest
+from zkstore.protocol import jute, segment
+from zkstore.protocol.history import Kind
+from zkstore.protocol.multi import MultiRequest, Op
+from zkstore.protocol.opcodes import AddWatchMode, CreateMode, Opcode
+from zkstore.protocol.records import CreateRequest, DeleteRequest, SetDataRequest
 
 CREATE_A = Op(Opcode.CREATE, CreateRequest(b"/a", b"", OPEN_ACL, 0))
 DELETE_A = Op(Opcode.DELETE, DeleteRequest(b"/a", -1))

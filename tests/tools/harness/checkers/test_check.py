@@ -9,10 +9,10 @@ from tests.tools.harness.story import TICK_US, TIMEOUT_US, Story
 from tools.harness.checkers.verdict import RULES
 from zkstore.model.txns import DELETE, DeleteTxn
 from zkstore.model.watches import EventType
-from zkstore.wire import segment
-from zkstore.wire.history import Kind
-from zkstore.wire.opcodes import AddWatchMode, CreateMode, Opcode
-from zkstore.wire.records import DeleteRequest, SetDataRequest
+from zkstore.protocol import segment
+from zkstore.protocol.history import Kind
+from zkstore.protocol.opcodes import AddWatchMode, CreateMode, Opcode
+from zkstore.protocol.records import DeleteRequest, SetDataRequest
 
 
 def test_a_story_in_which_all_is_right_breaks_no_rule_and_looks_at_each() -> None:

@@ -9,15 +9,15 @@ import pytest
 
 from tools.harness.checkers.invariants import INVARIANTS, Observer
 from tools.sim.world.disk import SimulatedLog
+from zkstore.consensus import membership as memberships
+from zkstore.consensus.log_reader import BEGINNING, LogPosition
+from zkstore.consensus.membership import Membership
 from zkstore.model.txns import SET_DATA, SetDataTxn
 from zkstore.model.zxid import make
-from zkstore.wire import messages
-from zkstore.wire import segment as segments
-from zkstore.wire.messages import LOOKING, VOTE, Ack, EpochAck, LinkMessage, NewEpoch, NewLeaderAck, Position, Vote
-from zkstore.wire.segment import Segment
-from zkstore.zab import membership as memberships
-from zkstore.zab.log_reader import BEGINNING, LogPosition
-from zkstore.zab.membership import Membership
+from zkstore.protocol import messages
+from zkstore.protocol import segment as segments
+from zkstore.protocol.messages import LOOKING, VOTE, Ack, EpochAck, LinkMessage, NewEpoch, NewLeaderAck, Position, Vote
+from zkstore.protocol.segment import Segment
 
 
 @dataclass

@@ -11,9 +11,9 @@ from tools.harness.checkers.history import ClientSession, RunHistory
 from tools.harness.checkers.verdict import Verdict
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.txns import CREATE, CREATE_SESSION, ERROR, CreateSessionTxn, CreateTxn, ErrorTxn, Txn
-from zkstore.wire import jute, segment
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import CreateRequest
+from zkstore.protocol import jute, segment
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CreateRequest
 
 TIMEOUT_US = 4_000_000
 HOME, OTHER = 1, 2

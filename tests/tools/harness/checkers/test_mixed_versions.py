@@ -7,11 +7,11 @@ import pytest
 from tools.harness.checkers.history import RunHistory
 from tools.harness.checkers.invariants import Observer
 from tools.harness.checkers.mixed_versions import Releases
+from zkstore.consensus import membership
 from zkstore.model.txns import CREATE, CREATE_OVERFLOWING, MULTI, CreateTxn, MultiTxn, Txn
-from zkstore.wire import segment as segments
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.segment import Segment
-from zkstore.zab import membership
+from zkstore.protocol import segment as segments
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.segment import Segment
 
 PLAIN = CreateTxn(CREATE, 1, 1, 0, b"/n", b"", None, 0)
 LATER = PLAIN._replace(kind=CREATE_OVERFLOWING)

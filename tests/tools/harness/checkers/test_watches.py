@@ -11,7 +11,7 @@ from zkstore.model.paths import parent_of
 from zkstore.model.stat import STAT, Stat
 from zkstore.model.tree import Tree
 from zkstore.model.watches import EventType, Watches, WatchKind
-from zkstore.wire.records import SetWatches2
+from zkstore.protocol.records import SetWatches2
 
 PATHS = (b"/", b"/a", b"/a/b", b"/a/b/c", b"/ab", b"/d")
 ME = "me"

@@ -12,10 +12,10 @@ import pytest
 from tools.harness.checkers.history import Call, RunHistory
 from tools.harness.clients.client import CheckedClient, ClientState, Ear
 from zkstore.model.watches import EventType, WatchKind
-from zkstore.wire import jute
-from zkstore.wire.jute import Reader
-from zkstore.wire.opcodes import STATE_SYNC_CONNECTED, XID_AUTH, XID_NOTIFICATION, XID_PING, AddWatchMode, Opcode
-from zkstore.wire.records import (
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import STATE_SYNC_CONNECTED, XID_AUTH, XID_NOTIFICATION, XID_PING, AddWatchMode, Opcode
+from zkstore.protocol.records import (
     AddWatchRequest,
     AuthPacket,
     ConnectRequest,
@@ -27,7 +27,7 @@ from zkstore.wire.records import (
     RequestHeader,
     SetWatches2,
 )
-from zkstore.wire.responses import WatcherEvent
+from zkstore.protocol.responses import WatcherEvent
 
 TIMEOUT_MS = 6_000
 PASSWORD = bytes(range(16))

@@ -15,14 +15,14 @@ from tools.harness.checkers.reconfig import IDENTITY, unlike
 from tools.harness.clients.reconfig import regrouped, spec
 from tools.harness.plans import plan as planning
 from tools.sim.world.with_clients import ServingWorld
+from zkstore.consensus import membership as memberships
+from zkstore.consensus import reconfiguration
+from zkstore.consensus.membership import Membership
 from zkstore.model.paths import CONFIG
 from zkstore.model.record import image_end
 from zkstore.model.txns import ERROR, RECONFIG, ErrorTxn, ReconfigTxn
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import ReconfigRequest
-from zkstore.zab import membership as memberships
-from zkstore.zab import reconfiguration
-from zkstore.zab.membership import Membership
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import ReconfigRequest
 
 ADD_THREE = ReconfigRequest(f"server.3={spec(3, is_voter=False)}", None, None, -1)
 

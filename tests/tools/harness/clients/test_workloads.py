@@ -12,7 +12,7 @@ from tools.harness.checkers.history import Call, SeenNotification
 from tools.harness.checkers.verdict import Verdict
 from zkstore.model.stat import STAT_BYTES
 from zkstore.model.watches import EventType
-from zkstore.wire.opcodes import Opcode
+from zkstore.protocol.opcodes import Opcode
 
 SEEDS = range(4)
 

@@ -14,10 +14,10 @@ from tools.harness.checkers.verdict import Verdict
 from tools.harness.real_runs.log_check import Clocks, LateHistory, Shelf, judge
 from tools.harness.servers.clock import ClockOffset
 from zkstore.model.txns import CLOSE_SESSION, CREATE, CloseSessionTxn, CreateTxn, Txn
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CreateRequest
+from zkstore.protocol.segment import Segment
 from zkstore.storage.store import Store
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import CreateRequest
-from zkstore.wire.segment import Segment
 
 BEGAN_MS = 1_700_000_000_000.0
 ALLOWANCES = Allowances(tick_us=300_000)

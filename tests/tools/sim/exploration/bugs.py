@@ -10,14 +10,14 @@ from tools.sim.exploration.disk import SmallDisk
 from tools.sim.exploration.explorer import Exploration, ExplorationReport
 from tools.sim.exploration.server import ServerEvent, SmallServer
 from tools.sim.exploration.world import Action, Spent, WorldState
-from zkstore.wire.messages import EpochAck, Join, Propose
-from zkstore.zab import effects as fx
-from zkstore.zab.core import Core
-from zkstore.zab.leading.broadcast import Broadcast
-from zkstore.zab.leading.discovery import ASKING, Discovery
-from zkstore.zab.leading.leader import Leader
-from zkstore.zab.leading.learner_handler import PLACED, LearnerHandler
-from zkstore.zab.learning.learner import Learner
+from zkstore.consensus import effects as fx
+from zkstore.consensus.core import Core
+from zkstore.consensus.leading.broadcast import Broadcast
+from zkstore.consensus.leading.discovery import ASKING, Discovery
+from zkstore.consensus.leading.leader import Leader
+from zkstore.consensus.leading.learner_handler import PLACED, LearnerHandler
+from zkstore.consensus.learning.learner import Learner
+from zkstore.protocol.messages import EpochAck, Join, Propose
 
 Patch = pytest.MonkeyPatch
 

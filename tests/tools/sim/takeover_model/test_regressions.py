@@ -9,8 +9,8 @@ import pytest
 from tools.sim.takeover_model import frozen_logic
 from tools.sim.takeover_model.transitions import Courses
 from tools.sim.takeover_model.world import Chances, Happening, Moment, Unfolding, UnsafeTakeoverError, first_moment
-from zkstore.takeover.coordinator import Step
-from zkstore.takeover.participant_state import TakeoverStage
+from zkstore.server.takeover.coordinator import Step
+from zkstore.server.takeover.participant_state import TakeoverStage
 
 VOTERS = 3
 LEADER = 2

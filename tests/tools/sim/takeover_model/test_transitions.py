@@ -18,7 +18,7 @@ from tools.sim.takeover_model.world import (
     Unfolding,
     first_moment,
 )
-from zkstore.takeover.participant_state import ParticipantState, Place, TakeoverStage
+from zkstore.server.takeover.participant_state import ParticipantState, Place, TakeoverStage
 
 Patch = pytest.MonkeyPatch
 

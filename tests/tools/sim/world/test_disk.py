@@ -8,12 +8,7 @@ import pytest
 
 from tools.sim.world.clock import Agenda
 from tools.sim.world.disk import CheckpointImage, DiskPace, Row, Sessions, SimulatedDisk
-from zkstore.errors import DamageError
-from zkstore.model.txns import SET_DATA, SetDataTxn
-from zkstore.wire import segment as segments
-from zkstore.wire.messages import ENROLLED, FRESH
-from zkstore.wire.segment import Segment
-from zkstore.zab.effects import (
+from zkstore.consensus.effects import (
     Adopt,
     Append,
     DiskEffect,
@@ -24,6 +19,11 @@ from zkstore.zab.effects import (
     SetEnsembleId,
     TruncateLog,
 )
+from zkstore.errors import DamageError
+from zkstore.model.txns import SET_DATA, SetDataTxn
+from zkstore.protocol import segment as segments
+from zkstore.protocol.messages import ENROLLED, FRESH
+from zkstore.protocol.segment import Segment
 
 
 class Owner:

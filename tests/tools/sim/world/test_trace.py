@@ -1,10 +1,10 @@
 from __future__ import annotations
 
 from tools.sim.world.trace import Trace, show
+from zkstore.consensus.effects import Append, Look
 from zkstore.model.txns import SET_DATA, SetDataTxn
-from zkstore.wire import segment as segments
-from zkstore.wire.messages import ACK, Ack
-from zkstore.zab.effects import Append, Look
+from zkstore.protocol import segment as segments
+from zkstore.protocol.messages import ACK, Ack
 
 
 def test_every_part_of_an_event_counts() -> None:

@@ -1,0 +1,54 @@
+"""Servers that hear too few others: whom they vote for, and whom they follow."""
+
+from __future__ import annotations
+
+from tests.consensus.election.voting import looking, members, told, vote
+from zkstore.consensus.election import FastLeaderElection
+from zkstore.protocol.messages import FOLLOWING, LEADING, LOOKING
+
+FIVE = members(5)
+
+
+def tick_for(election: FastLeaderElection, duration_ms: int) -> None:
+    """Let time pass in which nobody says anything."""
+    while (due_ms := election.next_due_ms) is not None and due_ms <= duration_ms:
+        election.tick(due_ms)
+
+
+def test_who_hears_no_quorum_takes_its_vote_for_itself_back_in_a_new_round() -> None:
+    election = looking(5, FIVE)
+    election.receive_vote(vote(1, 5), 10)
+    tick_for(election, 3_000)
+    said = told(election)[1]
+    assert (said.adopted_epoch, said.round, election.state) == (-1, 2, LOOKING)
+
+
+def test_it_stands_again_once_it_hears_a_quorum() -> None:
+    election = looking(5, FIVE)
+    election.receive_vote(vote(1, 5), 10)
+    tick_for(election, 3_000)
+    election.receive_vote(vote(2, 4, round=2), 3_000)
+    said = told(election)[2]
+    assert (said.leader, said.adopted_epoch, said.round) == (5, 0, 2)
+
+
+def test_who_hears_no_quorum_joins_the_round_of_others_without_standing() -> None:
+    election = looking(5, FIVE)
+    tick_for(election, 3_000)
+    election.receive_vote(vote(1, 3, round=7), 3_000)
+    assert told(election)[1].leader == 3
+
+
+def test_a_leader_whose_followers_are_not_heard_is_taken_at_its_word_after_a_while() -> None:
+    election = looking(4, FIVE)
+    election.receive_vote(vote(5, 5, state=LEADING, round=3, epoch=2), 10)
+    assert election.decision is None
+    tick_for(election, 3_000)
+    assert election.decision is not None and election.decision.leader == 5
+
+
+def test_of_a_leader_that_is_not_heard_itself_a_follower_says_nothing_that_counts() -> None:
+    election = looking(4, FIVE)
+    election.receive_vote(vote(1, 5, state=FOLLOWING, round=3, epoch=2), 10)
+    tick_for(election, 3_000)
+    assert election.decision is None

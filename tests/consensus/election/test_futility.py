@@ -1,0 +1,63 @@
+"""When a decision will not come true, and those who wait for it look again."""
+
+from __future__ import annotations
+
+from tests.consensus.election.voting import deliver, looking, members, vote
+from zkstore.consensus.election import FastLeaderElection
+from zkstore.protocol.messages import FOLLOWING, LEADING
+
+
+def decided(server_id: int) -> FastLeaderElection:
+    """One of five, of which all elected the last."""
+    elections = {n: looking(n, members(5)) for n in range(1, 6)}
+    deliver(elections, 0)
+    return elections[server_id]
+
+
+def test_a_leader_without_enough_supporters_waits_in_vain() -> None:
+    leader = decided(5)
+    assert leader.failure_reason() is None
+    leader.receive_vote(vote(1, 1, round=2), 0)
+    leader.receive_vote(vote(2, 4, state=FOLLOWING, round=1), 0)
+    leader.receive_vote(vote(3, 5, round=1), 0)
+    assert leader.failure_reason() is None
+    leader.receive_vote(vote(4, 4, state=LEADING, round=1), 0)
+    assert leader.failure_reason() == "these servers no longer vote for this one: 1, 2, 4"
+
+
+def test_a_supporter_that_comes_back_counts_again() -> None:
+    leader = decided(5)
+    for n in (1, 2, 3):
+        leader.receive_vote(vote(n, n, round=2), 0)
+    assert leader.failure_reason() is not None
+    leader.receive_vote(vote(3, 5, state=FOLLOWING, round=1), 0)
+    assert leader.failure_reason() is None
+
+
+def test_a_follower_whose_leader_looks_again_waits_in_vain() -> None:
+    follower = decided(1)
+    follower.receive_vote(vote(2, 2, round=2), 0)
+    follower.receive_vote(vote(5, 5, round=1), 0)
+    assert follower.failure_reason() is None
+    follower.receive_vote(vote(5, 5, round=2), 0)
+    assert follower.failure_reason() == "server 5 does not lead"
+
+
+def test_a_follower_whose_leader_has_found_a_better_one_waits_in_vain() -> None:
+    elections = {n: looking(n, members(3), 1, 5) for n in (1, 2)}
+    deliver(elections, 0)
+    elections[1].tick(100)
+    follower = elections[1]
+    assert follower.decision is not None and follower.decision.leader == 2
+    follower.receive_vote(vote(2, 1, epoch=1, zxid=5), 0)
+    assert follower.failure_reason() is None
+    follower.receive_vote(vote(2, 3, epoch=1, zxid=5), 0)
+    assert follower.failure_reason() == "server 2 does not lead"
+
+
+def test_who_is_established_or_looks_waits_for_nobody() -> None:
+    follower = decided(1)
+    follower.establish(1)
+    follower.receive_vote(vote(5, 5, round=2), 0)
+    assert follower.failure_reason() is None
+    assert looking(1, members(5)).failure_reason() is None

@@ -1,0 +1,120 @@
+"""How those who come late learn who leads, and whose word counts for that."""
+
+from __future__ import annotations
+
+from tests.consensus.election.voting import deliver, looking, members, told, vote
+from zkstore.protocol.messages import FOLLOWING, LEADING, OBSERVING
+
+
+def test_who_comes_late_joins_a_leader_whose_followers_name_other_rounds_and_zxids() -> None:
+    election = looking(1, members(5), 0, 99)
+    election.receive_vote(vote(2, 2, state=LEADING, round=4, epoch=7), 0)
+    assert election.decision is None
+    election.receive_vote(vote(3, 2, state=FOLLOWING, round=9, epoch=7, zxid=3), 0)
+    assert election.decision is not None and election.decision.leader == 2
+    assert election.round == 4
+
+
+def test_followers_of_another_epoch_of_that_leader_do_not_count() -> None:
+    election = looking(1, members(5))
+    election.receive_vote(vote(2, 2, state=LEADING, round=4, epoch=7), 0)
+    election.receive_vote(vote(3, 2, state=FOLLOWING, round=4, epoch=6), 0)
+    election.receive_vote(vote(4, 2, state=FOLLOWING, round=4, epoch=6), 0)
+    assert election.decision is None
+
+
+def test_who_comes_late_counts_itself() -> None:
+    election = looking(1, members(2))
+    election.receive_vote(vote(2, 2, state=LEADING, round=4), 0)
+    assert election.decision is not None and election.decision.leader == 2
+    observer = looking(4, members(3, 1))
+    observer.receive_vote(vote(2, 2, state=LEADING, round=4), 0)
+    assert observer.decision is None
+
+
+def test_a_voter_that_began_as_an_observer_vouches_for_its_leader() -> None:
+    promoted = looking(3, members(2, 1))
+    promoted.receive_vote(vote(2, 2, state=LEADING, epoch=1), 0)
+    promoted.receive_vote(vote(1, 2, state=FOLLOWING, epoch=1), 0)
+    promoted.establish(1)
+    promoted.configure(members(3))
+    told(promoted)
+    election = looking(1, members(4), 1, 9)
+    told(election)
+    promoted.receive_vote(vote(1, 1, epoch=1, zxid=9), 0)
+    election.receive_vote(told(promoted)[1], 0)
+    election.receive_vote(vote(2, 2, state=LEADING, epoch=1), 0)
+    assert election.decision is not None and election.decision.leader == 2
+
+
+def test_a_server_that_has_lost_its_vote_vouches_for_its_leader_to_who_does_not_know() -> None:
+    election = looking(1, members(3), 1, 9)
+    election.receive_vote(vote(3, 2, state=OBSERVING, epoch=1), 0)
+    assert election.decision is None
+    election = looking(1, members(5), 1, 9)
+    election.receive_vote(vote(2, 2, state=LEADING, epoch=1), 0)
+    election.receive_vote(vote(3, 2, state=OBSERVING, epoch=1), 0)
+    assert election.decision is not None and election.decision.leader == 2
+
+
+def test_a_leader_is_not_joined_before_it_says_so_itself() -> None:
+    election = looking(1, members(3))
+    election.receive_vote(vote(3, 2, state=FOLLOWING, round=4, epoch=7), 0)
+    election.receive_vote(vote(2, 3, state=FOLLOWING, round=4, epoch=7), 0)
+    assert election.decision is None
+    election.receive_vote(vote(2, 2, state=LEADING, round=4, epoch=7), 0)
+    assert election.decision is not None
+
+
+def test_a_server_that_restarted_does_not_lead_on_the_word_of_its_old_followers() -> None:
+    election = looking(1, members(3))
+    election.receive_vote(vote(2, 1, state=FOLLOWING, round=4, epoch=7), 0)
+    election.receive_vote(vote(3, 1, state=FOLLOWING, round=4, epoch=7), 0)
+    assert election.decision is None
+
+
+def test_a_follower_that_looks_again_does_not_vouch_for_its_leader_any_more() -> None:
+    election = looking(1, members(5))
+    election.receive_vote(vote(3, 2, state=FOLLOWING, round=4, epoch=7), 0)
+    election.receive_vote(vote(3, 3, round=1), 0)
+    election.receive_vote(vote(2, 2, state=LEADING, round=4, epoch=7), 0)
+    assert election.decision is None
+
+
+def test_what_leaders_followers_say_is_not_a_vote_of_this_round() -> None:
+    election = looking(1, members(5))
+    election.start(0, 0, 0)
+    for sender in (2, 3, 4):
+        election.receive_vote(vote(sender, 1, state=FOLLOWING, round=1), 0)
+    assert election.next_due_ms == 200 + 200 // 16
+    assert election.decision is None
+
+
+def test_servers_that_decided_in_this_round_count_in_it() -> None:
+    election = looking(1, members(3))
+    election.receive_vote(vote(2, 3, state=FOLLOWING), 0)
+    assert told(election)[3].leader == 3
+    election.receive_vote(vote(3, 3, state=LEADING), 0)
+    assert election.decision is not None and election.decision.leader == 3
+
+
+def test_an_older_epoch_of_the_same_choice_that_was_overtaken_is_passed_over() -> None:
+    election = looking(1, members(5))
+    election.receive_vote(vote(3, 3, state=LEADING, round=4, epoch=7), 0)
+    election.receive_vote(vote(3, 3, state=LEADING, round=4, epoch=6), 0)
+    election.receive_vote(vote(2, 3, state=FOLLOWING, round=4, epoch=7), 0)
+    assert election.decision is not None
+
+
+def test_who_has_a_leader_tells_those_who_look() -> None:
+    elections = {n: looking(n, members(3)) for n in (1, 2, 3)}
+    deliver(elections, 0)
+    leader = elections[3]
+    leader.receive_vote(vote(2, 2, round=9, epoch=9), 0)
+    assert told(leader) == {2: vote(3, 3, state=LEADING)}
+    leader.establish(4)
+    told(leader)
+    leader.receive_vote(vote(2, 2, round=9, epoch=9), 0)
+    leader.receive_vote(vote(1, 3, state=FOLLOWING, epoch=4), 0)
+    assert told(leader) == {2: vote(3, 3, state=LEADING, epoch=4)}
+    assert leader.next_due_ms is None

@@ -1,0 +1,138 @@
+"""Finding an epoch: who counts, which one it is, and what ends the wish to lead."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.consensus.harness import make_chain, members
+from tests.consensus.script import ENSEMBLE, LeaderScript, kinds, leading
+from zkstore.consensus import effects as fx
+from zkstore.protocol import messages as m
+
+E1 = 1 << 32
+
+
+def test_the_epoch_is_above_all_promises_of_a_quorum_and_on_disk_before_it_is_told() -> None:
+    script = LeaderScript(promised=3).begin()
+    assert script.take() == []
+    script.join(2, promised=7)
+    assert script.take() == [fx.Promise(8)]
+    script.join(3, promised=2)
+    script.take()
+    script.disk.carry_out(script.asked.popleft())
+    script.core.finish(fx.Promise(8))
+    script.role.done(fx.Promise(8))
+    told = m.NewEpoch(m.NEW_EPOCH, 8, ENSEMBLE)
+    assert script.take() == [fx.Send(20, told), fx.Send(30, told)]
+
+
+def test_observers_and_strangers_make_no_quorum() -> None:
+    script = LeaderScript(config=members(1, 2, 3, observers=(4,))).begin()
+    script.join(4)
+    script.join(9)
+    assert script.all(fx.Promise) == []
+    script.join(3)
+    assert script.all(fx.Promise) == [fx.Promise(1)]
+
+
+def test_a_learner_with_a_more_recent_history_ends_the_wish_to_lead() -> None:
+    for adopted, zxid, ends in ((1, E1 + 1, False), (1, E1 + 2, True), (2, 0, True), (-1, E1 + 9, False)):
+        script = LeaderScript(*make_chain(E1 + 1), promised=1, adopted=1).begin()
+        script.join(2)
+        script.disk_all()
+        script.ack_epoch(2, adopted, zxid)
+        if ends:
+            assert "more recent history" in (script.core.leaving or "")
+        else:
+            assert "more recent" not in (script.core.leaving or "")
+        assert bool(script.all(fx.Adopt)) == (adopted == 1 and not ends)
+
+
+def test_what_only_a_server_without_weight_holds_does_not_end_the_wish_to_lead() -> None:
+    config = members(1, 2, 3, more="group.1=1:2:3\nweight.3=0")
+    script = LeaderScript(config=config).begin()
+    script.join(2)
+    script.join(3)
+    script.disk_all()
+    script.ack_epoch(3, 0, 9, 9)
+    assert script.core.leaving is None and script.all(fx.Adopt) == []
+    script.ack_epoch(2)
+    assert script.all(fx.Adopt) == [fx.Adopt(1)]
+
+
+def test_a_promise_made_before_does_not_count_and_a_new_epoch_is_sought() -> None:
+    script = LeaderScript().begin()
+    script.join(2)
+    script.join(3, promised=1)
+    script.disk_all()
+    script.ack_epoch(3, -1)
+    assert script.core.leaving is None and script.all(fx.Adopt) == []
+    script.ack_epoch(2, -1)
+    assert "the next attempt uses a later one" in (script.core.leaving or "")
+
+
+@pytest.mark.parametrize(("server_id", "leaves"), [(3, True), (9, False)])
+def test_a_member_that_promised_a_later_epoch_makes_a_new_one_necessary(server_id: int, leaves: bool) -> None:
+    script = leading(2)
+    script.join(server_id, promised=6)
+    assert ("has promised epoch 6" in (script.core.leaving or "")) == leaves
+    assert (script.hung_up(server_id * 10) is None) == leaves
+
+
+def test_the_epoch_is_adopted_on_disk_before_anything_is_sent_of_the_history() -> None:
+    script = LeaderScript().begin()
+    script.join(2)
+    script.disk_all()
+    assert script.ack_epoch(2) == []
+    assert script.disk_step() == fx.Adopt(1)
+    assert kinds(script.sent(20)) == ["NewLeader"]
+
+
+def test_an_epoch_ack_of_another_epoch_or_out_of_turn_is_refused() -> None:
+    script = LeaderScript().begin()
+    script.join(2)
+    script.disk_all()
+    script.receive(2, m.EpochAck(m.EPOCH_ACK, 9, 0, 0, 0))
+    assert "is unexpected at stage" in (script.hung_up(20) or "")
+    script = leading(2)
+    script.ack_epoch(2)
+    assert "is unexpected at stage" in (script.hung_up(20) or "")
+
+
+def test_discovery_without_a_quorum_ends_after_its_limit() -> None:
+    script = LeaderScript().begin()
+    script.pass_ms(19_999)
+    assert script.core.leaving is None
+    script.pass_ms(1)
+    assert script.core.leaving == "no quorum took part in discovery within 20000 ms"
+
+
+@pytest.mark.parametrize(
+    ("own", "theirs", "chosen"),
+    [
+        (ENSEMBLE, b"", ENSEMBLE),
+        (None, b"", b"f" * 16),
+        (None, b"x" * 16, b"x" * 16),
+        (ENSEMBLE, b"x" * 16, b"x" * 16),
+    ],
+)
+def test_an_ensemble_keeps_the_id_of_the_highest_promise(own: bytes | None, theirs: bytes, chosen: bytes) -> None:
+    script = LeaderScript(ensemble_id=own).begin()
+    script.join(2, promised=1 if theirs else 0, ensemble_id=theirs)
+    script.disk_all()
+    assert script.disk.ensemble_id == chosen
+    assert fx.Send(20, m.NewEpoch(m.NEW_EPOCH, script.role.epoch, chosen)) in script.taken
+
+
+def test_a_leader_that_has_adopted_an_epoch_keeps_its_ensembles_id() -> None:
+    script = LeaderScript(promised=1, adopted=1).begin()
+    script.join(2, promised=5, ensemble_id=b"x" * 16)
+    script.disk_all()
+    assert script.disk.ensemble_id == ENSEMBLE
+
+
+def test_the_last_epoch_stops_the_server() -> None:
+    script = LeaderScript().begin()
+    script.join(2, promised=0x7FFFFFFF)
+    assert [stop.invariant for stop in script.all(fx.Stop)] == ["I2"]
+    assert script.all(fx.Promise) == []

@@ -1,0 +1,58 @@
+"""Who is alive, and whether a quorum still follows."""
+
+from __future__ import annotations
+
+from tests.consensus.script import leading
+from zkstore.consensus import effects as fx
+from zkstore.protocol import messages as m
+
+
+def test_learners_are_pinged_every_half_tick_with_what_is_committed_and_sent() -> None:
+    script = leading(2)
+    script.pass_ms(1_000)
+    assert script.sent(20) == [m.Ping(m.PING, 1, 0)]
+    script.pass_ms(999)
+    assert script.sent(20) == []
+    script.pass_ms(1)
+    assert script.sent(20) == [m.Ping(m.PING, 2, 0)]
+
+
+def test_a_leader_without_a_quorum_of_living_voters_steps_down() -> None:
+    script = leading(2, 3)
+    for probe in range(1, 12):
+        script.pass_ms(1_000)
+        script.receive(3, m.Pong(m.PONG, probe, 0, ()))
+    assert script.hung_up(20) == "server 2 was silent for 10000 ms" and script.core.leaving is None
+    for _ in range(10):
+        script.pass_ms(1_000)
+    assert "no quorum" in (script.core.leaving or "")
+
+
+def test_broken_links_end_leadership_within_a_tick() -> None:
+    script = leading(2)
+    script.role.on_link_broken(20)
+    script.pass_ms(1_900)
+    assert script.core.leaving is None
+    script.pass_ms(100)
+    assert "no quorum" in (script.core.leaving or "")
+
+
+def test_a_confirmation_needs_a_quorum_that_echoes_a_later_ping() -> None:
+    script = leading(2, 3)
+    script.pass_ms(1_000)
+    script.take()
+    assert script.role.confirm() == 1
+    assert script.sent(20) == [m.Ping(m.PING, 2, 0)]
+    assert script.role.confirm() == 2
+    script.receive(2, m.Pong(m.PONG, 1, 0, ()))
+    assert script.all(fx.Confirmed) == [], "that ping was older than the question"
+    script.receive(2, m.Pong(m.PONG, 2, 0, ()))
+    assert script.all(fx.Confirmed) == [fx.Confirmed(1)], "the second question came after this ping"
+    script.receive(3, m.Pong(m.PONG, 3, 0, ()))
+    assert script.all(fx.Confirmed) == [fx.Confirmed(1), fx.Confirmed(2)]
+
+
+def test_an_echo_of_a_ping_that_was_never_sent_is_refused() -> None:
+    script = leading(2)
+    script.receive(2, m.Pong(m.PONG, 99, 0, ()))
+    assert "is unexpected at stage" in (script.hung_up(20) or "")

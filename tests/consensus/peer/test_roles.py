@@ -1,0 +1,178 @@
+"""From role to role: who waits for whom, and how leadership is passed on."""
+
+from __future__ import annotations
+
+from tests.consensus.harness import World, members, started
+from zkstore.consensus import effects as fx
+from zkstore.protocol import messages
+
+EPOCH = 1 << 32
+
+
+def test_a_learner_that_dials_before_the_leader_knows_waits_and_is_served() -> None:
+    world = World(members(1, 2, 3))
+    node = world[3]
+    node.disk.enrolment = messages.ENROLLED
+    node.boot()
+    join = messages.Join(messages.JOIN, messages.VERSION, 2, b"", 0, 0)
+    node.call("accepted", 5)
+    node.call("received", 5, join)
+    vote = messages.Vote(messages.VOTE, 2, messages.LOOKING, 1, 3, 0, 0, 0)
+    node.call("heard", vote)
+    node.call("heard", vote._replace(sender=1))
+    assert node.peer.leader_id == 3 and node.disk.promised == 1
+
+
+def test_a_waiting_learner_that_says_more_or_waits_too_long_is_hung_up() -> None:
+    world = World(members(1, 2, 3))
+    node = world[3]
+    node.boot()
+    node.call("accepted", 5)
+    node.call("received", 5, messages.Ack(messages.ACK, 1))
+    assert any(isinstance(effect, fx.CloseLink) and effect.link == 5 for effect in node.story)
+    node.call("accepted", 6)
+    node.call("received", 99, messages.Ack(messages.ACK, 1))
+    world.run(20_000, step_ms=1_000)
+    assert fx.CloseLink(6, "server 3 has no leader yet") in node.story
+    for link in range(100, 165):
+        node.call("accepted", link)
+    assert fx.CloseLink(164, "64 learners are already waiting") in node.story
+    node.call("broke", 100)
+    node.call("accepted", 165)
+    assert not any(isinstance(effect, fx.CloseLink) and effect.link == 165 for effect in node.story)
+
+
+def test_who_follows_turns_learners_away() -> None:
+    world = started()
+    follower = next(node for node in world.nodes.values() if node is not world.leader())
+    follower.call("accepted", 77)
+    reason = f"server {follower.server_id} follows server {world.leader().server_id}"
+    assert follower.story[-1] == fx.CloseLink(77, reason)
+
+
+def test_a_vote_with_this_servers_id_is_noted() -> None:
+    world = started()
+    node = world.leader()
+    node.call("heard", messages.Vote(messages.VOTE, node.server_id, messages.LOOKING, 1, 1, 0, 0, 0))
+    assert "with this server's id" in node.notes[-1]
+
+
+def test_leadership_is_handed_over_without_waiting() -> None:
+    world = started()
+    old = world.leader()
+    old.propose()
+    world.run()
+    old.call("hand_over")
+    world.run(200)
+    new = world.leader()
+    assert new is not old
+    world.run(2_000)
+    world.check_agreement()
+
+
+def test_a_confirmation_comes_from_a_quorum_and_at_once_to_a_server_alone() -> None:
+    world = started()
+    leader = world.leader()
+    ticket = leader.peer.confirm()
+    world.take(leader)
+    assert leader.confirmed == 0
+    world.run()
+    assert leader.confirmed == ticket
+    alone = World(members(1))
+    alone.start()
+    assert alone[1].peer.confirm() == 1
+    alone.take(alone[1])
+    assert alone[1].confirmed == 1
+
+
+def test_an_ensemble_of_one_has_epochs_and_goes_on_when_somebody_joins() -> None:
+    world = World(members(1))
+    world.start()
+    world[1].propose()
+    assert world[1].applied == EPOCH + 1 and world[1].disk.ensemble_id == bytes([1]) * 16
+    world[1].call("accepted", 9)
+    world[1].call("received", 9, messages.Join(messages.JOIN, messages.VERSION, 2, b"", 0, 0))
+    world.run(200)
+    assert world[1].peer.role == messages.LEADING and world[1].peer.epoch == 1
+    world[1].propose()
+    assert world[1].applied == EPOCH + 2
+
+
+def test_a_reconfiguration_brings_a_server_in_and_the_leader_out() -> None:
+    world = started(1, 2, 3, observers=(4,))
+    old = world.leader()
+    keep = [n for n in (1, 2, 3) if n != old.server_id]
+    new = members(*keep, 4, observers=(old.server_id,), version=EPOCH + 1)
+    old.propose(new_config=new)
+    for node in world.nodes.values():
+        if node is not old:
+            node.call("config_logged", new, EPOCH + 1)
+    world.run(3_000)
+    world.check_agreement()
+    assert world.leader() is not old
+    assert all(node.peer.config == new for node in world.nodes.values())
+    assert old.peer.role == messages.OBSERVING and world[4].peer.role in (messages.FOLLOWING, messages.LEADING)
+
+
+def test_the_status_of_learners_is_known_to_the_leader_only() -> None:
+    world = started()
+    leader = world.leader()
+    leader.propose()
+    world.run()
+    others = [n for n in (1, 2, 3) if n != leader.server_id]
+    status = leader.peer.learners()
+    assert sorted(one.server_id for one in status) == others
+    assert all(one.votes and one.is_up_to_date and one.acked_zxid == EPOCH + 1 for one in status)
+    assert world[others[0]].peer.learners() == []
+
+
+def test_what_the_owner_may_ask() -> None:
+    world = started()
+    peer = world.leader().peer
+    assert (peer.epoch, peer.promised_epoch, peer.adopted_epoch) == (1, 1, 1)
+    assert peer.ensemble_id == bytes([world.leader().server_id]) * 16
+    assert peer.leader_id == world.leader().server_id and peer.in_flight_count == 0 and peer.backlog_bytes == 0
+    assert peer.pending_config is None and peer.config == world.config and not peer.is_stopped
+    assert peer.committed_zxid == peer.logged_zxid == 0 and not peer.has_lost_data
+    assert peer.next_due_ms is not None and peer.next_due_ms - world.now_ms <= 1_000
+    for node in world.nodes.values():
+        assert node.peer.leader_id == peer.leader_id
+        assert node.peer.next_due_ms is not None
+
+
+def test_a_leader_that_retires_is_succeeded_without_its_vote() -> None:
+    world = started()
+    world[3].peer.hand_over(retires=True)
+    world.take(world[3])
+    world.deliver()
+    assert world[1].peer.role == messages.LEADING, "no time has passed, and nobody has waited for the old one"
+    assert world[3].peer.role == messages.LOOKING and not world[3].peer._is_electing
+    world.run(10_000)
+    assert world[3].peer.role == messages.LOOKING
+    assert [world[n].peer.leader_id for n in (1, 2)] == [1, 1]
+
+
+def test_the_last_of_three_does_not_count_on_a_leader_that_has_retired() -> None:
+    world = started()
+    world.crash(1)
+    world.run(100)
+    world[3].peer.hand_over(retires=True)
+    world.take(world[3])
+    world.deliver()
+    assert world[2].peer.role == messages.LOOKING and world[2].peer.leader_id is None, "it looks, and wishes nothing"
+    world.crash(3)
+    world.run(1_000)
+    assert world[2].peer.leader_id is None
+    world.start(1)
+    world.run(1_000)
+    assert world.leader().server_id in (1, 2)
+
+
+def test_a_leader_that_is_slow_to_answer_gets_more_time_after_each_failure() -> None:
+    world = World(members(1, 2, 3))
+    world.dial = lambda me, link, server_id: None  # type: ignore[method-assign]
+    world.start()
+    world.run(60_000, 500)
+    reasons = [effect.reason for effect in world[1].story if isinstance(effect, fx.Look)]
+    limits_ms = [int(reason.split()[-2]) for reason in reasons if "could not be reached within" in reason]
+    assert limits_ms == sorted(limits_ms) and (limits_ms[0], limits_ms[-1]) == (2_000, 20_000)

@@ -1,0 +1,91 @@
+"""Which of a server's own lines and the agreed members says where the servers are."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from zkstore.consensus import local_config
+from zkstore.consensus.membership import Membership, parse
+
+
+def members(places: dict[int, str], version: int = 0) -> Membership:
+    """Servers by number, each on a host."""
+    return parse("\n".join(f"server.{n}={host}:2888:3888" for n, host in places.items()) + f"\nversion={version:x}")
+
+
+HERE = members({1: "a", 2: "b", 3: "c"}, version=7)
+
+places = st.dictionaries(st.integers(1, 5), st.sampled_from("abcdefgh"), min_size=1).filter(
+    lambda found: len(set(found.values())) == len(found)
+)
+
+
+@given(places, places)
+def test_a_copy_of_the_data_never_calls_where_it_comes_from(named: dict[int, str], agreed: dict[int, str]) -> None:
+    has_moved = {n: f"new-{host}" for n, host in named.items()}
+    found = local_config.addresses(members(has_moved), members(agreed, version=1), members(agreed, version=2))
+    if named.keys() & agreed.keys():
+        assert found == {n: [(host, 2888)] for n, host in has_moved.items()}
+
+
+@given(places, places)
+def test_where_lines_say_a_server_is_it_is_looked_for_first(named: dict[int, str], agreed: dict[int, str]) -> None:
+    found = local_config.addresses(members(named), members(agreed, version=1), None)
+    assert all(found[n][0] == (host, 2888) for n, host in named.items())
+    assert local_config.addresses(None, members(agreed, version=1), None) == {
+        n: [(host, 2888)] for n, host in agreed.items()
+    }
+
+
+def test_while_some_have_moved_both_places_are_tried() -> None:
+    named = members({1: "a", 2: "b", 3: "new", 4: "d"})
+    assert local_config.addresses(named, HERE, None) == {
+        1: [("a", 2888)],
+        2: [("b", 2888)],
+        3: [("new", 2888), ("c", 2888)],
+        4: [("d", 2888)],
+    }
+
+
+def test_a_change_under_way_is_prepared_for() -> None:
+    found = local_config.addresses(None, HERE, members({1: "a", 2: "new", 5: "e"}, version=8))
+    assert found[2] == [("new", 2888), ("b", 2888)]
+    assert found[3] == [("c", 2888)]
+    assert found[5] == [("e", 2888)]
+
+
+def test_a_server_listens_where_its_lines_say_or_where_was_agreed_on() -> None:
+    named = members({1: "new", 4: "d"})
+    assert local_config.line_of(1, named, HERE) == named.by_id[1]
+    assert local_config.line_of(2, named, HERE) == HERE.by_id[2]
+    assert local_config.line_of(1, None, HERE) == HERE.by_id[1]
+    assert local_config.line_of(4, None, HERE) is None
+
+
+@pytest.mark.parametrize(
+    ("named", "before", "now", "clients_decide", "settled"),
+    [
+        (HERE, HERE, replace(HERE, version=9), False, True),
+        (replace(HERE, version=0), replace(HERE, version=0), replace(HERE, version=0), True, False),
+        (members({1: "a", 2: "b"}), HERE, members({1: "a", 2: "b", 4: "d"}, 9), False, False),
+        (members({1: "a", 2: "b"}), HERE, members({1: "a", 2: "b", 4: "d"}, 9), True, True),
+        (members({1: "a", 2: "b"}), HERE, HERE, True, False),
+        (members({1: "x", 2: "y", 3: "z"}), HERE, members({1: "a", 2: "b"}, 9), True, False),
+    ],
+    ids=[
+        "agreed on",
+        "nothing agreed yet",
+        "another change",
+        "a client's",
+        "no change",
+        "a client's, at the old place",
+    ],
+)
+def test_lines_count_until_the_ensemble_knows_better(
+    named: Membership, before: Membership, now: Membership, clients_decide: bool, settled: bool
+) -> None:
+    assert local_config.is_superseded(named, before, now, clients_decide=clients_decide) is settled

@@ -1,0 +1,76 @@
+"""Server lines that do not say where a server is found, and what takes their place."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from zkstore.consensus import local_config, wildcard_hosts
+from zkstore.consensus.membership import Membership, parse
+
+WILDCARDS = ("0.0.0.0", "[::]", "[0:0::0]")
+LOOPBACKS = ("127.0.0.1", "127.0.1.1", "localhost", "LocalHost.", "[::1]", "[::1%lo]", "ip6-localhost")
+
+nowhere = st.sampled_from(WILDCARDS + LOOPBACKS)
+somewhere = st.one_of(
+    st.ip_addresses(v=4).filter(lambda found: not found.is_loopback and int(found)).map(str),
+    st.ip_addresses(v=6).filter(lambda found: not found.is_loopback and int(found)).map("[{}]".format),
+    st.from_regex(r"[a-z]{1,5}(-[0-9])?(\.[a-z]{2,5}){0,3}", fullmatch=True),
+)
+ports = st.integers(1, 30_000)
+
+
+def members(hosts: dict[int, str], version: int = 0) -> Membership:
+    """Servers by number, each with a port of its own."""
+    lines = "".join(f"server.{n}={host}:{2888 + n}:{3888 + n}\n" for n, host in hosts.items())
+    return parse(f"{lines}version={version:x}")
+
+
+@given(st.dictionaries(st.integers(1, 9), nowhere, min_size=2))
+def test_servers_without_a_place_are_at_one_machine(hosts: dict[int, str]) -> None:
+    found = wildcard_hosts.on_one_machine(members(hosts))
+    for n, host in hosts.items():
+        expected = "127.0.0.1" if host in WILDCARDS else members({n: host}).by_id[n].addresses[0].host
+        assert found.by_id[n].addresses[0].host == expected
+        assert not wildcard_hosts.lacks_routable_address(found, n)
+
+
+@given(st.dictionaries(st.integers(1, 9), st.one_of(nowhere, somewhere), min_size=1), st.integers(10, 12), somewhere)
+def test_among_others_who_is_nowhere_is_lost(hosts: dict[int, str], other: int, place: str) -> None:
+    named = members({**hosts, other: place})
+    assert wildcard_hosts.on_one_machine(named) == named
+    assert {n for n in named.by_id if wildcard_hosts.lacks_routable_address(named, n)} == {
+        n for n, host in hosts.items() if host in WILDCARDS + LOOPBACKS
+    }
+
+
+@given(nowhere, st.dictionaries(st.integers(2, 9), somewhere, min_size=1), st.lists(somewhere, min_size=1, max_size=3))
+def test_a_lost_server_is_where_others_say(own: str, others: dict[int, str], found: list[str]) -> None:
+    named, said = members({1: own, **others}), "|".join(f"{host}:1{n}:2{n}" for n, host in enumerate(found))
+    corrected = wildcard_hosts.with_addresses(named, 1, wildcard_hosts.parse_addresses(said))
+    assert corrected == parse("\n".join([f"server.1={said}", *list(named.lines())[1:]]))
+
+
+@pytest.mark.parametrize(
+    "said", ["", "zk1", "zk1:2888", "0.0.0.0:2888:3888", "localhost:2888:3888", "zk1:0:3888", "x" * 300 + ":1:2 :3"]
+)
+def test_what_others_say_that_makes_no_sense_is_passed_over(said: str) -> None:
+    assert wildcard_hosts.parse_addresses(said) == ()
+
+
+def test_what_was_agreed_on_says_where_a_lost_server_is() -> None:
+    agreed = members({1: "zk1", 2: "zk2", 3: "zk3"}, version=1)
+    named = members({1: "0.0.0.0", 2: "zk2", 3: "zk3"})
+    assert local_config.with_own_address(named, 1, agreed).has_same_members(agreed)
+
+    copied = members({1: "0.0.0.0", 2: "staging2", 3: "staging3"})
+    assert local_config.with_own_address(copied, 1, agreed) == copied, "the data comes from elsewhere"
+    assert local_config.with_own_address(agreed, 1, members({1: "old", 2: "zk2", 3: "zk3"})) == agreed
+
+
+@given(st.dictionaries(st.integers(1, 5), st.one_of(nowhere, somewhere), min_size=1))
+def test_nobody_is_dialled_at_all_interfaces(hosts: dict[int, str]) -> None:
+    found = local_config.addresses(None, members(hosts, version=1), None)
+    assert found.keys() == hosts.keys()
+    assert all(bool(found[n]) == (host not in WILDCARDS) for n, host in hosts.items())

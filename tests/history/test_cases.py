@@ -1,0 +1,241 @@
+"""Who, then, now: what a caller sees of the past. Every row holds for a client's history requests and for the page."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import AsyncIterator, Awaitable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+
+from tests.web.pages import Browser, live_page
+from zkstore.client import OPEN_ACL, Acl, Client, connect
+from zkstore.errors import RequestError
+from zkstore.model import acl as acls
+
+pytestmark = pytest.mark.trio
+
+HASH = acls.digest_id(b"alice:pw").partition(":")[2]
+OPEN = OPEN_ACL
+ALICE = (Acl(acls.ALL, "digest", f"alice:{HASH}"),)
+READABLE = (*ALICE, Acl(acls.READ, "world", "anyone"))
+SHARED = (*ALICE, *OPEN)
+GONE, ANEW = "gone", "made anew"
+SHOWN, CLOSED, ABSENT = "shown", "NoAuth", "NoNode"
+
+
+class Ways(NamedTuple):
+    """One caller at both ways in, and the super user's client, which writes the history."""
+
+    client: Client
+    browser: Browser
+    writer: Client
+
+    async def moment(self) -> int:
+        return (await self.writer.history.facts()).end_zxid
+
+    async def events(self, path: str) -> list[tuple[int, str]]:
+        found = [each async for portion, _ in self.client.history.events(path, 0) for each in portion]
+        return [(each.zxid, each.path) for each in found]
+
+    async def txns(self, path: str) -> list[tuple[int, str]]:
+        """As `events`, by the page. A watch reports no setACL."""
+        found = reversed((await self.browser.ask("txns", path=path))["txns"])
+        return [(int(txn["zxid"], 16), path) for txn in found for kind, path in txn["changes"] if kind != "setACL"]
+
+    async def export(self, path: str, at: str) -> str:
+        response = await self.browser.send("GET", "/api/export", {"path": path, "at": at}, b"")
+        content: Any = response.content
+        return (content if isinstance(content, bytes) else b"".join(content)).decode()
+
+    async def copy(self, zxid: int) -> str:
+        return str([each.rows async for each in self.client.history.slices(zxid)])
+
+
+@asynccontextmanager
+async def ways_of(who: str, directory: Path) -> AsyncIterator[Ways]:
+    settings = {"history_enabled": True, "super_digest": acls.digest_id(b"super:pw"), "skip_acl": who == "skipACL"}
+    async with live_page(directory, **settings) as live, connect(f"127.0.0.1:{live.port}") as client:
+        browser = live.browser()
+        await live.client.add_auth("digest", b"super:pw")
+        if who in ("alice", "super"):
+            await client.add_auth("digest", f"{who}:pw".encode())
+            await browser.order("login", scheme="digest", user=who, password="pw")
+        await live.client.create("/app")
+        yield Ways(client, browser, live.client)
+
+
+async def outcome(reply: Awaitable[Any]) -> Any:
+    try:
+        return await reply
+    except RequestError as error:
+        return error.name
+
+
+@pytest.mark.parametrize(
+    ("who", "then", "now", "sees"),
+    [
+        ("anybody", OPEN, OPEN, SHOWN),
+        ("anybody", OPEN, ALICE, CLOSED),
+        ("anybody", ALICE, OPEN, CLOSED),
+        ("anybody", ALICE, ALICE, CLOSED),
+        ("anybody", OPEN, GONE, ABSENT),
+        ("anybody", ALICE, GONE, ABSENT),
+        ("anybody", OPEN, ANEW, ABSENT),
+        ("anybody", ALICE, ANEW, ABSENT),
+        ("alice", OPEN, ALICE, SHOWN),
+        ("alice", ALICE, OPEN, SHOWN),
+        ("alice", ALICE, GONE, ABSENT),
+        ("alice", ALICE, ANEW, ABSENT),
+        ("skipACL", ALICE, ALICE, SHOWN),
+        ("skipACL", OPEN, GONE, ABSENT),
+        ("skipACL", OPEN, ANEW, ABSENT),
+        ("super", ALICE, ALICE, SHOWN),
+        ("super", ALICE, GONE, SHOWN),
+        ("super", ALICE, ANEW, SHOWN),
+    ],
+)
+async def test_a_past_value_is_shown_by_the_acls_of_then_and_now(
+    who: str, then: Any, now: Any, sees: str, tmp_path: Path
+) -> None:
+    async with ways_of(who, tmp_path) as ways:
+        writer, history, ask = ways.writer, ways.client.history, ways.browser.ask
+        await writer.create("/app/key", b"secret", acl=then)
+        zxid = await ways.moment()
+        at = hex(zxid)
+        await writer.set("/app/key", b"later")
+        if now in (GONE, ANEW):
+            await writer.delete("/app/key")
+        if now == ANEW:
+            await writer.create("/app/key")
+        elif now != GONE:
+            await writer.set_acl("/app/key", now)
+
+        by_client = await outcome(history.get_at("/app/key", zxid))
+        assert (by_client if isinstance(by_client, str) else SHOWN) == sees
+        assert (await ask("znode", path="/app/key", at=at)).get("kind").replace("persistent", SHOWN) == sees
+
+        names = [] if sees == ABSENT else ["key"]
+        assert (await history.children_at("/app", zxid))[0] == names
+        assert [row["name"] for row in (await ask("children", path="/app", at=at))["rows"]] == names
+
+        encoded = base64.b64encode(b"secret").decode()
+        shows = {
+            "copy": "secret" in await outcome(ways.copy(zxid)),
+            "events": (zxid, "/app/key") in await ways.events("/app"),
+            "txns": (zxid, "/app/key") in await ways.txns("/app"),
+            "export": "secret" in await ways.export("/app", at),
+            "search": bool((await ask("search", text="secret", values="true", at=at))[-1]["found"]),
+            "versions": encoded in json.dumps(await ask("versions", path="/app/key")),
+            "changes": bool((await ask("changes", path="/app", since=at, until=hex(zxid + 1)))["changes"]),
+            "undo since": encoded in json.dumps(await ask("plan", what="since", path="/app", at=at)),
+            "undo a txn": encoded in json.dumps(await ask("plan", what="txn", at=hex(zxid + 1))),
+        }
+        assert shows == dict.fromkeys(shows, sees == SHOWN)
+
+
+@pytest.mark.parametrize(
+    ("who", "then", "now", "is_named"),
+    [
+        ("anybody", OPEN, OPEN, True),
+        ("anybody", OPEN, ALICE, False),
+        ("anybody", ALICE, OPEN, False),
+        ("alice", ALICE, ALICE, True),
+    ],
+)
+async def test_a_name_is_shown_by_the_acls_of_its_parent(
+    who: str, then: Any, now: Any, is_named: bool, tmp_path: Path
+) -> None:
+    async with ways_of(who, tmp_path) as ways:
+        writer, ask = ways.writer, ways.browser.ask
+        await writer.create("/app/dir", acl=then)
+        await writer.create("/app/dir/child", b"1")
+        zxid = await ways.moment()
+        at = hex(zxid)
+        await writer.set("/app/dir/child", b"2")
+        await writer.set_acl("/app/dir", now)
+
+        replies = {
+            "children_at": await outcome(ways.client.history.children_at("/app/dir", zxid)),
+            "events": await ways.events("/app"),
+            "children": (await ask("children", path="/app/dir", at=at)).get("rows"),
+            "txns": await ways.txns("/app"),
+            "export": await ways.export("/app", at),
+            "search": await ask("search", text="child", at=at),
+            "changes": (await ask("changes", path="/app", since=hex(zxid - 1), until=at))["changes"],
+            "undo since": await ask("plan", what="since", path="/app", at=at),
+            "undo a txn": await ask("plan", what="txn", at=hex(zxid + 1)),
+        }
+        shows = {way: "child'" in str(reply).replace('"', "'") for way, reply in replies.items()}
+        assert shows == dict.fromkeys(shows, is_named)
+        # A caller that knows the name needs no right to the parent, as with getData.
+        assert (await ways.client.history.get_at("/app/dir/child", zxid))[0] == b"1"
+        assert (await ask("znode", path="/app/dir/child", at=at))["size"] == 1
+        assert (await ask("plan", what="since", path="/app/dir/child", at=at))["count"] == 1
+
+
+@pytest.mark.parametrize(
+    ("who", "then", "now", "is_shown"),
+    [
+        ("anybody", SHARED, OPEN, True),
+        ("anybody", SHARED, acls.READ_ACL, False),
+        ("anybody", READABLE, OPEN, False),
+        ("alice", READABLE, ALICE, True),
+        ("super", ALICE, acls.READ_ACL, True),
+    ],
+)
+async def test_a_digest_in_a_past_acl_is_shown_to_admins_of_then_and_now(
+    who: str, then: Any, now: Any, is_shown: bool, tmp_path: Path
+) -> None:
+    async with ways_of(who, tmp_path) as ways:
+        await ways.writer.create("/app/key", acl=then)
+        zxid = await ways.moment()
+        await ways.writer.set_acl("/app/key", now)
+
+        replies = {
+            "copy": await outcome(ways.copy(zxid)),
+            "znode": await ways.browser.ask("znode", path="/app/key", at=hex(zxid)),
+            "export": await ways.export("/app", hex(zxid)),
+            "undo": await ways.browser.ask("plan", what="since", path="/app", at=hex(zxid)),
+        }
+        shows = {way: HASH in str(reply) for way, reply in replies.items()}
+        assert shows == dict.fromkeys(shows, is_shown)
+
+
+async def test_an_export_of_today_shows_digests_as_get_acl_does(tmp_path: Path) -> None:
+    async with ways_of("anybody", tmp_path) as ways:
+        for path, acl in (("/readable", READABLE), ("/shared", SHARED)):
+            await ways.writer.create(path, b"value", acl=acl)
+            exported = await ways.export(path, "")
+            assert "value" in exported
+            assert (HASH in exported) == (HASH in str(await ways.client.get_acl(path))) == (acl == SHARED)
+
+
+async def test_an_earlier_znode_stays_hidden_where_one_txn_replaces_it(tmp_path: Path) -> None:
+    async with ways_of("anybody", tmp_path) as ways:
+        await ways.writer.create("/app/key", acl=ALICE)
+        await ways.writer.transaction().set("/app/key", b"last").delete("/app/key").create("/app/key").commit()
+        created = [(await ways.moment(), "/app/key")]
+        assert await ways.events("/app/key") == created
+        assert await ways.txns("/app/key") == created
+
+
+@pytest.mark.parametrize(
+    ("question", "query"),
+    [("znode", {}), ("children", {}), ("versions", {}), ("plan", {"what": "since"}), ("plan", {"what": "gone"})],
+)
+async def test_a_refusal_does_not_show_that_a_znode_was_there(
+    question: str, query: dict[str, str], tmp_path: Path
+) -> None:
+    async with ways_of("anybody", tmp_path) as ways:
+        await ways.writer.create("/app/once")
+        zxid = await ways.moment()
+        await ways.writer.delete("/app/once")
+        for path in ("/app/once", "/app/never"):
+            assert await outcome(ways.client.history.get_at(path, zxid)) == ABSENT
+            refusal = await ways.browser.ask(question, path=path, at=hex(zxid), **query)
+            assert refusal == {"kind": ABSENT, "error": f"there is no {path}"}
+        assert "once" not in str(await ways.browser.ask(question, path="/app", at=hex(zxid), **query))

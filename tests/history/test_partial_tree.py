@@ -1,0 +1,185 @@
+"""A few znodes of the past, found without the whole tree, are what the whole tree has."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.web.pages import Live, live_page
+from zkstore.client import Acl, Client, connect
+from zkstore.errors import RequestError, StorageError
+from zkstore.history.files import HistoryFiles
+from zkstore.history.partial_tree import ChildCreationIndex, PartialTree, ZnodeTracer, base_zxid_for
+from zkstore.history.tree_at import TreeAt
+from zkstore.history.trees import TreeHistory, TreeInMemory
+from zkstore.model import record as records
+from zkstore.protocol.segment import Segment
+from zkstore.storage.inspection.source import Source
+
+pytestmark = pytest.mark.trio
+
+NAMES = ("a", "b", "c")
+PATHS = ["/" + "/".join(names) for names in [(one,) for one in NAMES] + [(one, two) for one in NAMES for two in NAMES]]
+
+
+async def change(client: Client, luck: random.Random) -> None:
+    """One write, which may be refused."""
+    path = luck.choice(PATHS)
+    match luck.randrange(6):
+        case 0 | 1:
+            await client.create(path, b"new", ephemeral="/" in path[1:] and luck.random() < 0.3)
+        case 2:
+            await client.set(path, luck.randbytes(3))
+        case 3:
+            await client.delete(path)
+        case 4:
+            await client.set_acl(path, (Acl(luck.randrange(16, 32), "world", "anyone"),))
+        case _:
+            await client.transaction().create(path).create(f"{path}/a", b"below").set(path, b"twice").commit()
+
+
+async def fill(directory: Path, rounds: int = 25) -> None:
+    """Some hundred changes by sessions that end, and a second server that leads on from the first one's checkpoint."""
+    luck = random.Random(7)
+    for _ in range(2):
+        async with live_page(directory) as live:
+            for _ in range(4):
+                async with connect(f"127.0.0.1:{live.port}") as client:
+                    for _ in range(rounds):
+                        try:
+                            await change(client, luck)
+                        except RequestError:
+                            continue
+
+
+def refuse() -> TreeAt:
+    """In place of the whole tree."""
+    raise AssertionError("the whole tree was asked for")
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("children_max", [0, 1000])
+async def test_a_quick_tree_is_what_the_whole_tree_has(
+    children_max: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    luck = random.Random(8)
+    await fill(tmp_path / "data")
+    trees, files = TreeHistory(tmp_path / "data", None, None), HistoryFiles(tmp_path / "data", None)
+    growth, trails = ChildCreationIndex(children_max), {}
+    try:
+        found = 0
+        zxids = list(range(1, trees.end_zxid, 3))
+        luck.shuffle(zxids)
+        for zxid in zxids:
+            base_zxid = base_zxid_for(trees.source().info, zxid)
+            base = trees.at(f"{base_zxid:#x}")
+            trail = trails.setdefault(base_zxid, ZnodeTracer(lambda base=base: base, files.segments))
+            whole, quick = trees.at(f"{zxid:#x}"), PartialTree(zxid, trees.current, refuse, growth, trail)
+            for path in luck.sample([b"/", *map(str.encode, PATHS)], 6):
+                if luck.random() < 0.5:
+                    assert quick.get(path) == whole.get(path), (zxid, path)
+                assert quick.names(path) == whole.names(path), (zxid, path)
+                assert quick.get(path) == whole.get(path), (zxid, path)
+                found += whole.get(path) is not None
+        assert found > 50
+    finally:
+        files.close()
+        trees.close()
+
+
+async def test_the_past_of_a_quota_is_not_what_is_counted_today(tmp_path: Path) -> None:
+    stats = "/zookeeper/quota/app/zookeeper_stats"
+    async with live_page(tmp_path / "data") as live, connect(f"127.0.0.1:{live.port}") as client:
+        for path in ("/app", "/zookeeper/quota/app", "/zookeeper/quota/app/zookeeper_limits"):
+            await client.create(path, b"count=10,bytes=-1")
+        await client.create(stats, b"count=1,bytes=0")
+        counted, stat = await client.get(stats)
+        await client.create("/app/one")
+        assert (await client.get(stats))[0] != counted
+    trees = TreeHistory(tmp_path / "data", None, None)
+    try:
+        then, path = trees.partial_at(f"{stat.czxid:#x}"), stats.encode()
+        assert records.data_of(then.get(path)) == counted
+        assert then.names(b"/zookeeper/quota/app") == [b"zookeeper_limits", b"zookeeper_stats"]
+        assert then.names(b"/app") == []
+    finally:
+        trees.close()
+
+
+async def with_two_children(live: Live) -> str:
+    """The moment at which /app has `one` and `two`; `three` comes later."""
+    for path in ("/app", "/app/one", "/app/two"):
+        await live.client.create(path)
+    then = f"{live.opened.page.trees.end_zxid:#x}"
+    await live.client.create("/app/three")
+    return then
+
+
+async def test_what_is_deleted_while_somebody_looks_at_the_past_stays_in_it(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        then, trees = await with_two_children(live), live.opened.page.trees
+        assert records.stat_of(trees.partial_at(then).get(b"/app")).num_children == 2
+        await live.client.delete("/app/one")
+        assert trees.partial_at(then).names(b"/app") == [b"one", b"two"]
+
+
+async def test_children_that_go_while_they_are_counted_are_counted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with live_page(tmp_path / "data") as live:
+        then, trees = await with_two_children(live), live.opened.page.trees
+        children = TreeInMemory.children
+        monkeypatch.setattr(TreeInMemory, "children", lambda tree, path: list(children(tree, path))[1:])
+        assert trees.partial_at(then).get(b"/app") == trees.at(then).get(b"/app")
+
+
+async def test_a_trail_begins_anew_after_the_log_could_not_be_read(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        trees, files = live.opened.page.trees, HistoryFiles(tmp_path / "data", None)
+        await live.client.create("/app", b"old")
+        then = trees.end_zxid
+        await live.client.delete("/app")
+        await live.client.create("/app", b"new")
+        is_readable = iter([True, False, True, True])
+
+        def segments(after_zxid: int, end_zxid: int) -> Iterator[Segment]:
+            if not next(is_readable):
+                raise StorageError("not now")
+            return files.segments(after_zxid, end_zxid)
+
+        trail = ZnodeTracer(lambda: trees.at("0x0"), segments)
+        trail.trace([b"/app"], then)
+        with pytest.raises(StorageError, match="not now"):
+            trail.trace([b"/app"], trees.end_zxid)
+        trail.trace([], trees.end_zxid)
+        trail.trace([b"/app"], trees.end_zxid)
+        assert trail.record(b"/app", then) == trees.at(f"{then:#x}").get(b"/app")
+        files.close()
+
+
+async def test_where_history_was_dropped_meanwhile_the_whole_tree_is_asked(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with live_page(tmp_path / "data", checkpoint_txns=10, history_bytes_max=0) as live:
+        trees, files = live.opened.page.trees, HistoryFiles(tmp_path / "data", None)
+        dropped = trees.at(f"{trees.end_zxid:#x}")
+        while trees.first_zxid <= dropped.zxid:
+            await live.client.set("/", b"")
+        then = await with_two_children(live)
+        await live.client.delete("/app/one")
+
+        def unreadable() -> TreeAt:
+            raise StorageError("it is not kept any more")
+
+        whole, kept = trees.at(then), trees.at(f"{trees.first_zxid:#x}")
+        for number, base in enumerate((unreadable, lambda: dropped, lambda: kept)):
+            if number == 2:  # its end goes while the log is read
+                monkeypatch.setattr(Source, "segments", lambda *_: ())
+            trail = ZnodeTracer(base, files.segments)
+            quick = PartialTree(whole.zxid, trees.current, lambda: whole, ChildCreationIndex(0), trail)
+            assert quick.names(b"/app") == [b"one", b"two"]
+            assert quick.get(b"/") == whole.get(b"/")
+        files.close()

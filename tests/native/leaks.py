@@ -1,0 +1,38 @@
+"""A program that prints how many objects, and how many references to shared ones, a round of plays leaves behind.
+
+These counts belong to a whole process. In pytest's, the threads and the garbage of other tests move them.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+from array import array
+from itertools import product
+
+from tests.native.play import Play
+from zkstore import native
+from zkstore.model.acl import OPEN_ACL
+from zkstore.model.paths import ROOT
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.proposal import Proposal
+from zkstore.replica.role import UNKNOWN_TXN
+
+SHARED = None, True, False, 0, 1, 5, b"", (), ROOT, OPEN_ACL, UNKNOWN_TXN, Proposal, ClientConnection
+
+
+def play_and_count(counts: array[int]) -> None:
+    """An array holds no objects, so the counts do not count themselves."""
+    for seed, has_learner in product(range(3), (False, True)):
+        list(Play(seed, has_learner=has_learner, oddness=0.1).steps(50))
+    sys._clear_type_cache()
+    gc.collect()
+    counts[:] = array("q", [sys.getallocatedblocks(), *map(sys.getrefcount, SHARED)])
+
+
+if __name__ == "__main__":
+    assert native.extension is not None
+    before, after = array("q", [0]), array("q", [0])
+    for counts in (before, after) * 3:  # The interpreter fills its caches in the first rounds.
+        play_and_count(counts)
+    sys.stdout.write(" ".join(str(late - early) for early, late in zip(before, after, strict=True)))

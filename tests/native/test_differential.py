@@ -1,0 +1,113 @@
+"""Two replicas get the same bytes and the same clock, one with the compiled passes and one without. After every step
+they hold the same and have said the same."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from hypothesis import Phase, given, settings
+from hypothesis import strategies as st
+
+from tests.native.likeness import Excuses, UnlikeError, assert_alike
+from tests.native.play import Play
+from tests.trials import IN_CI
+from zkstore import limits
+from zkstore.replica import compiled, learning
+from zkstore.replica.clients import requests
+from zkstore.replica.leading.leader import LeaderRole
+from zkstore.replica.replica import Replica
+
+EXCUSES: Excuses = {
+    # The switch itself.
+    "ReplicaState.passes": lambda _: None,
+    "Replica._serve_all": lambda _: None,
+    "ReplicaState.settings": lambda chosen: repr(replace(chosen, compiled=False)),
+    # The same bytes go out, however they are cut into pieces.
+    "Conversation.out": b"".join,
+    # Python counts a run of children in their parent at its end. A checkpoint takes the paths in any order.
+    "Tree._dirty": lambda records: sorted(records.items()),
+    # Equal latencies are counted in runs, which end at other places.
+    "Summary._new": lambda counts: sorted(counts.items()),
+}
+
+KINDS: dict[str, dict[str, Any]] = {
+    "usual": {},
+    "overloaded": {"outstanding_max": 12, "frame_bytes_max": 8_180},
+    "audited": {"audits": True},
+    "enforcing quotas": {"enforce_quota": True},
+    "with local sessions": {"local_sessions": True, "local_sessions_upgrading": True},
+}
+
+
+@contextmanager
+def low_limits() -> Iterator[None]:
+    """A few short requests reach them."""
+    try:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(requests, "SOFT_UNSENT_BYTES", 700)
+            patch.setattr(requests, "HEAVY_WRITES_BYTES", 600)
+            patch.setattr(requests, "BACKPRESSURE_INTERVAL", 4)
+            patch.setattr(limits, "DEFERRED_BYTES_MAX", 250)
+            patch.setattr(limits, "WAITING_REQUESTS_MAX", 14)
+            patch.setattr(learning, "FORWARD_BATCH_BYTES", 200)
+            compiled.bind(Replica)
+            yield
+    finally:
+        compiled.bind(Replica)
+
+
+def play_twins(seed: int | str, count: int = 50, **how: Any) -> None:
+    quick, plain = Play(seed, compiled=True, **how), Play(seed, compiled=False, **how)
+    assert quick.leader.extension is not None and plain.leader.extension is None
+    for number, (step, _) in enumerate(zip(quick.steps(count), plain.steps(count), strict=True)):
+        try:
+            assert_alike(quick.state(), plain.state(), EXCUSES)
+        except UnlikeError as error:
+            error.add_note(f"after step {number}, {step}; the compiled side is named first")
+            raise
+
+
+@pytest.mark.parametrize("has_learner", [False, True], ids=["alone", "with a learner"])
+@pytest.mark.parametrize("kind", KINDS)
+@settings(max_examples=8 if IN_CI else 2, phases=[Phase.generate])
+@given(seed=st.integers(0, 1 << 32))
+def test_both_ways_leave_the_same_after_every_step(kind: str, has_learner: bool, seed: int) -> None:
+    play_twins(f"{kind} {seed}", has_learner=has_learner, oddness=(0.15, 0.05, 0.3)[seed % 3], **KINDS[kind])
+
+
+@pytest.mark.parametrize("has_learner", [False, True], ids=["alone", "with a learner"])
+@settings(max_examples=12 if IN_CI else 3, phases=[Phase.generate])
+@given(seed=st.integers(0, 1 << 32))
+def test_both_ways_pause_at_the_same_request(has_learner: bool, seed: int) -> None:
+    with low_limits():
+        play_twins(seed, has_learner=has_learner, oddness=(0.03, 0.15)[seed % 2])
+
+
+@pytest.mark.parametrize("has_learner", [False, True], ids=["alone", "with a learner"])
+def test_the_passes_do_much_of_the_work_in_these_plays(monkeypatch: pytest.MonkeyPatch, has_learner: bool) -> None:
+    in_python: Counter[bool] = Counter()
+    propose_set = LeaderRole.propose_set
+
+    def counting(leading: LeaderRole, *arguments: Any) -> Any:
+        in_python[leading.replica.settings.compiled] += 1
+        return propose_set(leading, *arguments)
+
+    monkeypatch.setattr(LeaderRole, "propose_set", counting)
+    for seed in range(5):
+        for is_compiled in (True, False):
+            list(Play(seed, has_learner=has_learner, oddness=0.05, compiled=is_compiled).steps(50))
+    assert in_python[True] < 0.7 * in_python[False]
+
+
+def test_the_comparison_finds_a_difference_deep_inside() -> None:
+    one, other = (Play(1, has_learner=False, oddness=0.0) for _ in range(2))
+    list(one.steps(10)), list(other.steps(10))
+    assert_alike(one.state(), other.state(), EXCUSES)
+    next(iter(other.leader.tracker._sessions.values())).touched_ms += 1
+    with pytest.raises(UnlikeError, match="touched_ms"):
+        assert_alike(one.state(), other.state(), EXCUSES)

@@ -1,0 +1,347 @@
+"""What a member of an ensemble is told, from every source."""
+
+import ssl
+from pathlib import Path
+
+import pytest
+
+from zkstore.consensus import membership
+from zkstore.errors import ConfigError
+from zkstore.net.listeners import Encryption
+from zkstore.net.peers.authentication import EnsembleSecret
+from zkstore.net.tls.certificates import PEER_SETTING_NAMES
+from zkstore.server.access import authentication
+from zkstore.server.config.config import Config, load
+from zkstore.server.config.ensemble_config import EnsembleConfig, find_server_id
+from zkstore.server.service import replica_settings
+
+THREE = ("server.1=zk1:2888:3888;2181", "server.2=zk2:2888:3888;2182", "server.3=zk3:2888:3888;2183")
+SECRET = "0123456789abcdef"
+
+
+def write_cfg(directory: Path, *lines: str, my_id: str | None = "2") -> Path:
+    if my_id is not None:
+        (directory / "myid").write_text(my_id, encoding="utf-8")
+    path = directory / "zoo.cfg"
+    path.write_text("\n".join((f"dataDir={directory}", *lines)) + "\n", encoding="utf-8")
+    return path
+
+
+def load_lines(directory: Path, *lines: str, my_id: str | None = "2") -> tuple[Config, list[str]]:
+    return load(write_cfg(directory, *lines, my_id=my_id), {}, {})
+
+
+def ensemble_of(directory: Path, *lines: str) -> EnsembleConfig:
+    config, warnings = load_lines(directory, *lines)
+    assert warnings == []
+    assert config.ensemble is not None
+    return config.ensemble
+
+
+def refusal(directory: Path, *lines: str, my_id: str | None = "2") -> str:
+    with pytest.raises(ConfigError) as caught:
+        load_lines(directory, *lines, my_id=my_id)
+    return str(caught.value).replace(str(directory), "")
+
+
+def test_three_server_lines_make_a_member_of_an_ensemble(tmp_path: Path) -> None:
+    config, warnings = load_lines(tmp_path, "initLimit=7", "syncLimit=3", "electionAlg=3", *THREE, my_id=" 2\n")
+
+    assert warnings == []
+    assert config.client_port == 2182
+    assert config.ensemble == EnsembleConfig(2, membership.parse("\n".join(THREE)), init_limit=7, sync_limit=3)
+    assert config.ensemble.me.addresses == (("zk2", 2888, 3888),)
+
+
+def test_one_port_for_clients_and_for_servers_is_told(tmp_path: Path) -> None:
+    lines = ("server.1=zk1:2888:3888", "server.2=zk2:2181:3888", "server.3=zk3:2888:3888")
+    [warning] = load_lines(tmp_path, "clientPort=2181", *lines)[1]
+    assert "server.2 uses port 2181 both for other servers and for clients" in warning
+    assert load_lines(tmp_path, "clientPort=2181", *lines, my_id="1")[1] == []
+
+
+def test_a_server_without_lines_stands_alone(tmp_path: Path) -> None:
+    assert load_lines(tmp_path, "standaloneEnabled=false")[0].ensemble is None
+    assert load_lines(tmp_path, THREE[0], my_id=None)[0].ensemble is None
+    assert load_lines(tmp_path, THREE[0], "group.1=1", "weight.1=1")[0].ensemble is None
+
+
+def test_one_line_makes_an_ensemble_where_standing_alone_is_switched_off(tmp_path: Path) -> None:
+    ensemble = ensemble_of(tmp_path, "standaloneEnabled=false", THREE[1])
+
+    assert ensemble.membership.voters == {2}
+
+
+@pytest.mark.parametrize("is_enabled", [True, False])
+def test_a_member_may_be_the_last_one_where_standing_alone_is_switched_off(tmp_path: Path, is_enabled: bool) -> None:
+    config, _ = load_lines(tmp_path, f"standaloneEnabled={str(is_enabled).lower()}", *THREE)
+
+    assert replica_settings(config, authentication.load(config)).standalone_enabled is is_enabled
+
+
+def test_groups_weights_and_observers_are_read(tmp_path: Path) -> None:
+    ensemble = ensemble_of(
+        tmp_path, *THREE, "server.4=zk4:2888:3888:observer", "group.1=1:2:3", "weight.1=0", "peerType=participant"
+    )
+
+    assert (ensemble.membership.voters, ensemble.membership.observers) == ({1, 2, 3}, {4})
+    assert ensemble.membership.weights == ((1, 0), (2, 1), (3, 1))
+
+
+def test_the_container_image_says_who_is_who_by_variables(tmp_path: Path) -> None:
+    environ = {"ZOO_MY_ID": "3", "ZOO_SERVERS": " ".join(THREE), "ZOO_DATA_DIR": str(tmp_path), "ZOO_INIT_LIMIT": "4"}
+
+    config, warnings = load(None, {}, environ)
+
+    assert config.ensemble is not None
+    assert (config.ensemble.server_id, config.ensemble.init_limit, config.client_port) == (3, 4, 2183)
+    assert warnings == []
+
+
+def test_the_lines_of_one_source_count_and_flags_still_say_where_to_listen(tmp_path: Path) -> None:
+    path = write_cfg(tmp_path, *THREE)
+    environ = {"ZOO_SERVERS": "server.8=old:2888:3888;2188 server.9=old:2889:3889;2189"}
+
+    config, [warning] = load(path, {"client_port": "2200", "my_id": "2"}, environ)
+
+    assert warning == f"ZOO_SERVERS: {path} names servers too, and overrides these"
+    assert config.ensemble is not None
+    assert config.ensemble.membership.voters == {1, 2, 3}
+    assert config.client_port == 2200
+
+
+def test_toml_tables_name_servers_too(tmp_path: Path) -> None:
+    path = tmp_path / "zk.toml"
+    lines = "\n".join(line.replace("=", '="', 1).partition(".")[2] + '"' for line in THREE)
+    path.write_text(f'data_dir = "{tmp_path}"\nmy_id = 1\n[server]\n{lines}\n', encoding="utf-8")
+
+    config, warnings = load(path, {}, {})
+
+    assert config.ensemble is not None
+    assert (config.ensemble.server_id, config.ensemble.membership.voters) == (1, {1, 2, 3})
+    assert warnings == []
+
+
+def test_members_may_stand_in_a_file_of_their_own_whose_version_does_not_count(tmp_path: Path) -> None:
+    dynamic = tmp_path / "zoo.cfg.dynamic.100000000"
+    dynamic.write_text("\n".join((*THREE, "version=100000000")), encoding="utf-8")
+
+    config, _ = load_lines(tmp_path, f"dynamicConfigFile={dynamic}", "clientPort=2182")
+
+    assert config.ensemble is not None
+    assert (config.ensemble.membership.voters, config.ensemble.membership.version) == ({1, 2, 3}, 0)
+
+
+@pytest.mark.parametrize(
+    ("lines", "complaint"),
+    [
+        (THREE[:1], "dynamicConfigFile names a file of such lines; write this one into"),
+        ((), "there is no server.7"),
+    ],
+)
+def test_a_file_of_members_must_fit_the_rest(tmp_path: Path, lines: tuple[str, ...], complaint: str) -> None:
+    (tmp_path / "dynamic").write_text("\n".join(THREE), encoding="utf-8")
+
+    assert complaint in refusal(tmp_path, f"dynamicConfigFile={tmp_path}/dynamic", *lines, my_id="7")
+
+
+def test_a_file_of_members_names_members_only(tmp_path: Path) -> None:
+    (tmp_path / "dynamic").write_text("clientPort=2181", encoding="utf-8")
+    assert refusal(tmp_path, f"dynamicConfigFile={tmp_path}/dynamic").startswith(
+        "/dynamic:1: clientPort: only server.N"
+    )
+
+    (tmp_path / "dynamic").write_text("weight.1=1", encoding="utf-8")
+    assert "/dynamic names no server" in refusal(tmp_path, f"dynamicConfigFile={tmp_path}/dynamic")
+    assert "dynamicConfigFile=: give the path of a file" in refusal(tmp_path, "dynamicConfigFile=")
+    assert "$CONF is not replaced here" in refusal(tmp_path, "dynamicConfigFile=$CONF/dynamic")
+
+
+@pytest.mark.parametrize(
+    ("lines", "complaint"),
+    [
+        ((*THREE, "server.3=zk4:2888:3888"), "/zoo.cfg:5: server.3: server.3 is given twice"),
+        ((*THREE, "server.4=zk1:2888:3889"), "/zoo.cfg:5: server.4: server.1 and server.4 both use zk1:2888"),
+        ((*THREE, f"server.{2**63}=zk4:2888:3888"), f"/zoo.cfg:5: server.{2**63}: 'server.{2**63}' needs a number"),
+        (
+            (*THREE, "server.4=0.0.0.0:2888:3888", "server.5=0.0.0.0:2888:3888"),
+            "/zoo.cfg:6: server.5: server.4 and server.5 both use 0.0.0.0:2888",
+        ),
+        (
+            ("server.1=127.0.0.1:2888:3888", "server.2=0.0.0.0:2888:3888"),
+            "/zoo.cfg:3: server.2: server.1 and server.2 both use 127.0.0.1:2888",
+        ),
+        ((*THREE, "server.4=zk4:2888"), "/zoo.cfg:5: server.4: 'zk4:2888' does not name a server"),
+        ((*THREE, "server.x=zk4:2888:3888"), "/zoo.cfg:5: server.x: a number must follow 'server.'"),
+        (("server.x=zk4:2888:3888",), "/zoo.cfg:2: server.x: a number must follow 'server.'"),
+        ((*THREE, "weight.1=2"), "/zoo.cfg: weights count in groups only"),
+        ((*THREE, "group.1=1:2"), "/zoo.cfg: server 3 votes and is in no group"),
+        (("server.1=a:1:2:observer", "server.2=b:1:2:observer"), "/zoo.cfg: no server votes"),
+        ((*THREE, "initLimit=0"), "/zoo.cfg:5: initLimit=0: give a whole number from 1"),
+        ((*THREE, "electionAlg=0"), "/zoo.cfg:5: electionAlg=0: zkstore has only one election algorithm"),
+        ((*THREE, "quorum.auth.enableSasl=true"), "give zkstore.ensembleSecretFile or sslQuorum=true, too"),
+        (
+            (*THREE, "quorum.auth.enableSasl=false", "quorum.auth.serverRequireSasl=true"),
+            "/zoo.cfg:6: quorum.auth.serverRequireSasl=true: zkstore servers use a secret or certificates",
+        ),
+        ((*THREE, "ssl.quorum.context.supplier.class=x"), "it may be meant to protect"),
+        ((*THREE, "sslQuorum=true"), "sslQuorum and portUnification need ssl.quorum.keyStore.location"),
+        ((*THREE, "portUnification=true", "ssl.quorum.keyStore.location=/a"), "need ssl.quorum.trustStore.location"),
+        ((*THREE, "zkstore.ensembleSecret=short"), "/zoo.cfg:5: zkstore.ensembleSecret: give at least 16 characters"),
+        ((*THREE, f"zkstore.ensembleSecret={SECRET},short"), "/zoo.cfg:5: zkstore.ensembleSecret: give at least"),
+        (
+            (*THREE, "zkstore.ensembleSecretFile=/nowhere"),
+            "zkstore.ensembleSecretFile=/nowhere: cannot be read (No such",
+        ),
+        ((*THREE, "zkstore.ensembleSecretFile=/dev/null"), "ensembleSecretFile=/dev/null: write into it at least 16"),
+        (
+            (*THREE, "zkstore.ensembleSecretFile=/dev/null", f"zkstore.ensembleSecret={SECRET}"),
+            "are both given; leave one of them out",
+        ),
+        (
+            (*THREE, "zkstore.ensembleSecretOptional=true"),
+            "needs a secret: give zkstore.ensembleSecret",
+        ),
+        ((*THREE, "clientPort=2181"), "/zoo.cfg:5: clientPort=2181: /zoo.cfg:3: server.2 says 2182"),
+    ],
+)
+def test_what_makes_no_ensemble_is_named_with_its_line(tmp_path: Path, lines: tuple[str, ...], complaint: str) -> None:
+    assert complaint in refusal(tmp_path, *lines)
+
+
+def test_a_member_must_know_who_it_is(tmp_path: Path) -> None:
+    missing = refusal(tmp_path, *THREE, my_id=None)
+    assert missing.startswith("/myid: no such file")
+    assert "--my-id" in missing
+    for text in ("two", "", "-1", str(2**63), "1 2", "٣", "\xb9"):
+        assert "is not a server's number" in refusal(tmp_path, *THREE, my_id=text)
+    assert refusal(tmp_path, *THREE, my_id="4") == (
+        "/zoo.cfg: there is no server.4, but /myid gives that number; there are 1, 2, 3"
+    )
+
+
+@pytest.mark.parametrize("text", [" 2", "2\r\n", "02", "\n2\n", "2\n# the second", "2 # the second", '"2"'])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le"])
+def test_a_file_myid_may_come_from_any_editor(tmp_path: Path, text: str, encoding: str) -> None:
+    (tmp_path / "myid").write_bytes(text.encode(encoding))
+    assert find_server_id(tmp_path, None, "") == 2
+
+
+def test_a_member_takes_requests_as_long_as_a_server_alone(tmp_path: Path) -> None:
+    config, warnings = load(write_cfg(tmp_path, *THREE, "jute.maxbuffer=52428800"), {}, {})
+    assert (config.frame_bytes_max, warnings) == (50 << 20, [])
+
+
+def test_a_member_must_not_use_the_data_of_another_one(tmp_path: Path) -> None:
+    path = write_cfg(tmp_path, *THREE)
+
+    with pytest.raises(ConfigError, match=r"ZKSTORE_MY_ID=3: .*belongs to server 2"):
+        load(path, {}, {"ZKSTORE_MY_ID": "3"})
+
+    assert load(path, {"my_id": "2"}, {"ZKSTORE_MY_ID": "3"})[0].ensemble is not None
+
+
+def test_a_file_myid_of_another_user_is_to_be_made_readable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(path: Path) -> bytes:
+        raise PermissionError(13, "Permission denied", str(path))
+
+    monkeypatch.setattr(Path, "read_bytes", refuse)
+    with pytest.raises(
+        ConfigError, match=r"myid: cannot be read \(Permission denied\); make it readable for this user$"
+    ):
+        find_server_id(tmp_path, None, "")
+
+
+def test_a_file_myid_that_cannot_be_read_is_named(tmp_path: Path) -> None:
+    (tmp_path / "myid").mkdir()
+
+    assert refusal(tmp_path, *THREE, my_id=None).startswith("/myid: cannot be read (")
+
+
+@pytest.mark.parametrize(
+    ("lines", "warning"),
+    [
+        (THREE[:2], "zoo.cfg: two voters tolerate no failure; make it three"),
+        ((*THREE, "server.4=zk4:2888:3888"), "zoo.cfg: 4 voters tolerate as few failures as 3 would, 1"),
+        ((*THREE, "peerType=observer"), "peerType=observer: the line server.2 overrides it with participant"),
+        ((*THREE, "leaderServes=no"), "leaderServes=no: the leader always serves clients"),
+        ((*THREE, "ssl.quorum.trustStore.location=/ca"), "without sslQuorum=true nothing is encrypted"),
+        ((*THREE, "localSessionsUpgradingEnabled=true"), "without localSessionsEnabled=true no session is local"),
+    ],
+)
+def test_what_a_member_does_not_do_as_asked_is_said(tmp_path: Path, lines: tuple[str, ...], warning: str) -> None:
+    config, warnings = load_lines(tmp_path, *lines)
+
+    assert config.ensemble is not None
+    assert len(warnings) == 1
+    assert warning in warnings[0]
+
+
+def test_a_member_may_have_local_sessions(tmp_path: Path) -> None:
+    config, warnings = load_lines(tmp_path, *THREE, "localSessionsEnabled=true", "localSessionsUpgradingEnabled=TRUE")
+    assert warnings == []
+    assert config.local_sessions and config.local_sessions_upgrading
+    config, _ = load_lines(tmp_path, *THREE)
+    assert not config.local_sessions and not config.local_sessions_upgrading
+
+
+def test_servers_talk_by_tls_where_it_is_asked_for(tmp_path: Path) -> None:
+    tls = (
+        "ssl.quorum.keyStore.location=/tls/me.pem",
+        "ssl.quorum.keyStore.password=secret",
+        "ssl.quorum.trustStore.location=/tls/ca.pem",
+        "ssl.quorum.protocol=TLSv1.3",
+        "ssl.quorum.hostnameVerification=false",
+        "ssl.quorum.clientAuth=need",
+    )
+
+    ensemble = ensemble_of(tmp_path, *THREE, "sslQuorum=true", *tls)
+    assert (ensemble.encryption, ensemble.dials_tls) == (Encryption.TLS, True)
+    assert ensemble.tls is not None
+    assert ensemble.tls.files == [Path("/tls/me.pem"), Path("/tls/ca.pem")]
+    assert (ensemble.tls.versions, ensemble.tls.checks_names) == ({ssl.TLSVersion.TLSv1_3}, False)
+    assert ensemble.tls.names is PEER_SETTING_NAMES
+    assert "secret" not in repr(ensemble)
+
+    changing = ensemble_of(tmp_path, *THREE, "portUnification=true", *tls[:3])
+    assert (changing.encryption, changing.dials_tls) == (Encryption.EITHER, False)
+    assert changing.tls is not None
+    assert changing.tls.checks_names
+
+
+def test_the_peer_port_is_where_the_own_line_says_or_everywhere(tmp_path: Path) -> None:
+    lines = (*THREE[:2], "server.3=a:2888:3888|b:2888:3889")
+
+    here = ensemble_of(tmp_path, *lines)
+    everywhere = ensemble_of(tmp_path, *lines, "quorumListenOnAllIPs=true")
+
+    assert here.listen_addresses(here.me) == [("zk2", 2888)]
+    assert here.listen_addresses(here.membership.by_id[3]) == [("a", 2888), ("b", 2888)]
+    assert everywhere.listen_addresses(everywhere.membership.by_id[3]) == [("0.0.0.0", 2888)]
+
+
+def test_the_ensemble_s_secret_comes_from_a_line_a_variable_or_a_file(tmp_path: Path) -> None:
+    file = tmp_path / "secret"
+    file.write_text(f"{SECRET}\n{SECRET[::-1]}\n", encoding="utf-8")
+    environ = {"ZKSTORE_ENSEMBLE_SECRET": SECRET, "ZKSTORE_ENSEMBLE_SECRET_OPTIONAL": "true"}
+
+    in_line = ensemble_of(tmp_path, *THREE, f"zkstore.ensembleSecret={SECRET}")
+    in_file = ensemble_of(tmp_path, *THREE, f"zkstore.ensembleSecretFile={file}")
+    in_variable = load(write_cfg(tmp_path, *THREE), {}, environ)[0].ensemble
+
+    assert in_line.secret == EnsembleSecret((SECRET,))
+    assert in_file.secret == EnsembleSecret((SECRET, SECRET[::-1]))
+    assert in_variable is not None
+    assert in_variable.secret == EnsembleSecret((SECRET,), is_optional=True)
+    assert SECRET not in f"{in_line}{in_line.secret}"
+    assert ensemble_of(tmp_path, *THREE).secret is None
+
+
+def test_servers_that_must_prove_themselves_may_do_so_by_a_secret(tmp_path: Path) -> None:
+    lines = ("quorum.auth.enableSasl=true", "quorum.auth.serverRequireSasl=true", "quorum.auth.learnerRequireSasl=true")
+    secret = f"zkstore.ensembleSecret={'s' * 20}"
+    config, warnings = load(write_cfg(tmp_path, *THREE, *lines, secret), {}, {})
+    assert config.ensemble is not None and config.ensemble.has_proof
+    assert warnings == []
+    with pytest.raises(ConfigError, match="servers use a secret"):
+        load(write_cfg(tmp_path, *THREE, *lines, secret, "zkstore.ensembleSecretOptional=true"), {}, {})

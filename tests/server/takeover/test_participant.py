@@ -1,0 +1,235 @@
+"""Three servers that follow a make-believe leader of Apache's, and take its ensemble's place, or not."""
+
+from __future__ import annotations
+
+import math
+import socket
+import ssl
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from tests.authority import Authority
+from tests.server.cluster.test_apache_peers import Voter, records
+from tests.waiting import wait_until
+from tools.harness.fake_apache.ensemble import MEMBERS, Ensemble
+from zkstore.cli.common import local_servers
+from zkstore.cli.takeover import plan
+from zkstore.cli.takeover.driver import NewServers
+from zkstore.client.connect_string import Address
+from zkstore.errors import ProtocolError
+from zkstore.model.paths import CONFIG
+from zkstore.protocol.segment import Segment
+from zkstore.server.takeover import first_segment as foundings
+from zkstore.server.takeover import participant, rpc
+from zkstore.server.takeover.participant_state import Founding, Place, TakeoverRequest
+from zkstore.storage.store import Store
+from zkstore.testing.ports import free_ports
+from zkstore.testing.servers.server import Server
+
+pytestmark = pytest.mark.heavy
+
+NAME = "0123456789abcdef" * 2
+HOLD_MS = 60_000
+
+
+class Heirs:
+    """The new servers, the leader that each hears, and the election ports of the others."""
+
+    def __init__(self, path: Path, stack: ExitStack, *, speak_tls: bool = False) -> None:
+        self.ensemble = Ensemble(11)
+        self.ensemble.run(40)
+        self.voters = [Voter(self.ensemble) for _ in range(3)]
+        for voter in self.voters:
+            voter.lock = self.voters[0].lock
+            stack.callback(voter.close)
+        self.held = [socket.create_server(("127.0.0.1", 0), backlog=1 << 10) for _ in range(2)]
+        for listener in self.held:
+            stack.callback(listener.close)
+        ports = free_ports(9)
+        lines = [
+            f"server.{number}=127.0.0.1:{ports[number - 1]}:{ports[number + 2]}"
+            + ("" if speak_tls else f";127.0.0.1:{ports[number + 5]}")
+            for number in (1, 2, 3)
+        ]
+        settings: dict[str, object] = {}
+        self.tls: ssl.SSLContext | None = None
+        if speak_tls:
+            authority = Authority(path / "tls")
+            settings = {
+                "client_port": -1,
+                "secure_client_port": 0,
+                "tls_certificate_file": authority.server_file,
+                "tls_ca_file": authority.ca_file,
+            }
+            self.tls = ssl.create_default_context(cafile=str(authority.ca_file))
+            self.tls.load_cert_chain(authority.client("operator"))
+        self.servers = [
+            stack.enter_context(
+                Server(
+                    path / str(number),
+                    server_id=number,
+                    lines=lines,
+                    observe=voter.address,
+                    tick_ms=3_000,
+                    **settings,
+                )
+            )
+            for number, voter in enumerate(self.voters, 1)
+        ]
+        places: tuple[Place, ...] = tuple(("127.0.0.1", each.getsockname()[1]) for each in self.held)
+        clients: tuple[Place, ...] = tuple(("127.0.0.1", each.port) for each in self.servers)
+        self.order = TakeoverRequest(NAME, self.ensemble.epoch, places, HOLD_MS, 1_700_000_000_000, clients)
+
+    def tell(self, server: Server, verb: str, **fields: Any) -> Mapping[str, Any]:
+        """What it reports then."""
+        message = {"verb": verb, "name": NAME, "tokens": [server.run(lambda service: service.token)], **fields}
+        return trio.run(partial(rpc.call, "127.0.0.1", server.port, message, self.tls))
+
+    def reach(self, stage: str) -> list[Mapping[str, Any]]:
+        """All come so far, and say so."""
+        wait_until(lambda: all(self.tell(each, "status")["stage"] == stage for each in self.servers))
+        return [self.tell(each, "status") for each in self.servers]
+
+    def arm(self) -> int:
+        """Up to where nobody has to be told more; the end of the old history."""
+        for server in self.servers:
+            assert self.tell(server, "prepare", order=self.order)["stage"] == "prepared"
+        wait_until(lambda: all(self.tell(each, "status")["sees"] == 2 for each in self.servers))
+        for voter in self.voters:
+            voter.are_stopped = True
+        with self.voters[0].lock:
+            self.ensemble.run(5)
+        for server in self.servers:
+            self.tell(server, "ask")
+        end_zxid = min(report["barrier_zxid"] for report in self.reach("passed"))
+        for server in self.servers:
+            self.tell(server, "arm", after_zxid=end_zxid)
+        self.reach("armed")
+        return int(end_zxid)
+
+
+@pytest.fixture
+def heirs(tmp_path: Path) -> Iterator[Heirs]:
+    with ExitStack() as stack:
+        yield Heirs(tmp_path, stack)
+
+
+def test_they_take_over_by_themselves_once_the_others_have_ended(heirs: Heirs) -> None:
+    end_zxid = heirs.arm()
+    with heirs.voters[0].lock:
+        newest = max(path for path in heirs.ensemble.trees[-1].nodes if not path.startswith(b"/zookeeper"))
+    for listener in heirs.held:
+        listener.close()
+    heirs.reach("succeeded")
+    wait_until(lambda: sorted(server.mode for server in heirs.servers) == ["follower", "follower", "leader"])
+
+    wait_until(lambda: all(b"server.3=127.0.0.1" in records(server)[CONFIG] for server in heirs.servers))
+    for server in heirs.servers:
+        assert newest in records(server)
+        assert server.run(lambda service: service.replica.settings.server_id) == server.server_id
+    assert end_zxid < heirs.servers[0].run(lambda service: service.replica.tree.zxid)
+
+    heirs.servers[1].restart()
+    assert heirs.tell(heirs.servers[1], "status")["stage"] == "succeeded"
+
+
+def test_voters_that_came_by_the_old_servers_files_are_known(heirs: Heirs) -> None:
+    """No txn says so: /zookeeper/config stays as it was when the new servers first came."""
+    addresses = [Address("127.0.0.1", server.port) for server in heirs.servers]
+    with heirs.voters[0].lock:
+        heirs.ensemble.members = MEMBERS + b"\nserver.4=127.0.0.4:1:2:participant\nserver.5=127.0.0.5:1:2:participant"
+        heirs.ensemble.epoch += 1
+        heirs.ensemble.run(1)
+        for voter in heirs.voters:
+            voter.hangs_up = True
+    wait_until(lambda: all(heirs.tell(each, "status")["epoch"] == 2 for each in heirs.servers))
+
+    old = trio.run(plan.old_servers, trio.run(plan.fetch_reports, addresses, None), (), None)
+
+    assert [each.server_id for each in old] == [1, 2, 3, 4, 5]
+
+
+def test_no_checkpoint_is_written_before_the_new_log_has_begun(heirs: Heirs, monkeypatch: pytest.MonkeyPatch) -> None:
+    def write_slowly(
+        store: Store,
+        segment: Segment,
+        founding: Founding,
+        once: Callable[[Store, Segment, Founding], None] = foundings.write,
+    ) -> None:
+        time.sleep(1)
+        once(store, segment, founding)
+
+    monkeypatch.setattr(foundings, "write", write_slowly)
+    heirs.arm()
+    for listener in heirs.held:
+        listener.close()
+    wait_until(lambda: sorted(server.mode for server in heirs.servers) == ["follower", "follower", "leader"])
+
+
+def test_they_follow_as_before_if_the_old_ensemble_goes_on(heirs: Heirs) -> None:
+    heirs.arm()
+    for voter in heirs.voters:
+        voter.are_stopped = False
+    with heirs.voters[0].lock:
+        heirs.ensemble.run(3)
+    reports = heirs.reach("following")
+    assert all("the old ensemble goes on" in report["reason"] for report in reports)
+    heirs.servers[0].restart()
+    assert heirs.tell(heirs.servers[0], "status")["stage"] == "following"
+
+
+@pytest.mark.parametrize("speak_tls", [False, True])
+def test_who_did_not_see_how_it_ended_asks_the_others(
+    speak_tls: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with ExitStack() as stack:
+        heirs = Heirs(tmp_path, stack, speak_tls=speak_tls)
+        heirs.arm()
+        now_ms = participant.monotonic_ms
+        monkeypatch.setattr(participant, "monotonic_ms", lambda: now_ms() + HOLD_MS)
+        heirs.tell(heirs.servers[0], "succeed")  # the others never see that the old voters have gone
+        heirs.reach("succeeded")
+
+
+def test_an_order_that_makes_no_sense_changes_nothing(heirs: Heirs) -> None:
+    server = heirs.servers[0]
+    token = server.run(lambda service: service.token)
+    endless = {"verb": "arm", "name": NAME, "after_zxid": math.inf}
+    for fields in ({"verb": "dance"}, {"verb": "prepare"}, {"verb": "prepare", "order": [1]}, {"verb": "ask"}, endless):
+        report = trio.run(partial(rpc.call, "127.0.0.1", server.port, {**fields, "tokens": [token]}))
+        assert report["stage"] == "following"
+        assert report["reason"] not in ("", rpc.NOT_AUTHORISED)
+    wrong = {"auth": [["digest", 5], [[], {}]]}
+    assert not server.run(lambda service: service.cluster.takeover._is_authorised(wrong, "192.0.2.1"))
+
+
+def test_an_order_from_loopback_needs_the_token_which_the_command_finds(heirs: Heirs) -> None:
+    server, other = heirs.servers[:2]
+    for tokens in ([], [""], [other.run(lambda service: service.token)], 5):
+        report = heirs.tell(server, "prepare", order=heirs.order, tokens=tokens)
+        assert (report["stage"], report["reason"]) == ("following", rpc.NOT_AUTHORISED)
+    found = local_servers.tokens_at("127.0.0.1", server.port)
+    assert not server.run(lambda service: service.cluster.takeover._is_authorised({"tokens": found}, "192.0.2.1"))
+    assert heirs.tell(server, "prepare", order=heirs.order, tokens=found)["stage"] == "prepared"
+
+
+def test_what_is_nested_too_deeply_is_no_order() -> None:
+    text = b"[" * 60_000
+    with pytest.raises(ProtocolError, match="is not a takeover message"):
+        rpc.decode(len(text).to_bytes(4) + text)
+
+
+def test_a_plan_finds_out_whether_orders_would_be_taken(heirs: Heirs, monkeypatch: pytest.MonkeyPatch) -> None:
+    addresses = [Address("127.0.0.1", each.port) for each in heirs.servers]
+    assert trio.run(NewServers(addresses, [], None).problems) == []
+    monkeypatch.setattr(local_servers, "tokens_at", lambda host, port: [])
+    refusals = trio.run(NewServers(addresses, [], None).problems)
+    assert ["--auth-file" in each for each in refusals] == [True] * 3
+    assert [each["reason"] for each in heirs.reach("following")] == [""] * 3

@@ -1,0 +1,66 @@
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tools.harness.fake_apache import written
+from zkstore.errors import DamageError
+from zkstore.storage.backup.apache import layout, recovery
+from zkstore.storage.backup.apache.log_reader import REPEATED
+from zkstore.storage.backup.apache.recovery import Recovery
+
+BODIES = [
+    written.body(1, written.CREATE, written.create("/a", b"", written.OPEN, 1)),
+    *(written.body(zxid, written.SET_DATA, written.set_data("/a", b"%d" % zxid, zxid - 1)) for zxid in range(2, 13)),
+]
+
+
+def recovered(root: Path, snapshot_zxid: int, logs: dict[str, list[int]], up_to: int | None = None) -> Recovery:
+    """From a snapshot that holds /a as of its zxid, and these txns in files of these names."""
+    nodes = [written.node(""), written.node("/zookeeper")]
+    if snapshot_zxid:
+        nodes.append(written.node("/a", b"", persisted=written.stat(1, version=snapshot_zxid - 1)))
+    files = {f"snapshot.{snapshot_zxid:x}": written.snapshot(nodes)}
+    files |= {name: written.log([BODIES[zxid - 1] for zxid in zxids]) for name, zxids in logs.items()}
+    return recovery.recover(layout.find(written.place(root, files)), lambda _: None, up_to_zxid=up_to)
+
+
+SENT_TWICE = {
+    "log.1": [1, 2, 3, 4, 5, 6],
+    "log.3": [3, 4, 5, 6, 7, 8, 9],
+    "log.7": [7, 8, 1, 2],  # where the connection broke, and all came once more
+    "log.a": [10, 11, 12],
+}
+
+
+@pytest.mark.parametrize("snapshot_zxid", [0, 2, 6, 9])
+def test_what_a_server_was_sent_and_logged_twice_counts_once_and_in_its_order(
+    tmp_path: Path, snapshot_zxid: int
+) -> None:
+    found = recovered(tmp_path, snapshot_zxid, SENT_TWICE)
+    assert (found.zxid, found.txns) == (12, 12 - snapshot_zxid)
+    assert found.tree.nodes[b"/a"].startswith(b"\0\0\0\x0212")
+    assert found.notes.count(REPEATED) == (snapshot_zxid < 6)
+
+
+def test_up_to_a_zxid_they_count_as_well(tmp_path: Path) -> None:
+    found = recovered(tmp_path, 6, SENT_TWICE, up_to=9)
+    assert (found.zxid, [file.path.name for file in found.logs]) == (9, ["log.7", "log.3"])
+
+
+def test_what_is_in_no_file_is_missing_and_whoever_names_a_last_txn_does_without(tmp_path: Path) -> None:
+    logs = {"log.1": [1, 2, 3], "log.6": [6, 7]}
+    with pytest.raises(DamageError, match=r"log\.6: the txns 0x4 to 0x5 are missing before this, .*--up-to 0x3"):
+        recovered(tmp_path, 0, logs)
+    assert [recovered(tmp_path, 0, logs, up_to=zxid).zxid for zxid in (4, 5)] == [3, 3]
+
+
+def test_two_txns_of_one_zxid_are_refused(tmp_path: Path) -> None:
+    files = {
+        "snapshot.0": written.snapshot(),
+        "log.1": written.log(BODIES[:4]),
+        "log.3": written.log([written.body(3, written.DELETE, written.delete("/a"))]),
+    }
+    with pytest.raises(DamageError, match=r"log\.3: there are two txns 0x3, .* at byte 16\. .*--up-to 0x2 "):
+        recovery.recover(layout.find(written.place(tmp_path, files)), lambda _: None)

@@ -1,0 +1,51 @@
+"""The log read beside a server that writes it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.storage.histories import History, flip
+from zkstore.storage import journal
+from zkstore.storage.inspection.stored_log import StoredLog
+from zkstore.storage.log import Log
+
+BIG = bytes(200_000)  # some four of these fill a journal
+
+
+@pytest.fixture
+def history() -> History:
+    return History()
+
+
+def test_a_journal_that_is_written_while_it_is_read_is_no_damage(
+    tmp_path: Path, history: History, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    log = Log(tmp_path)
+    log.append(history.fill(1, BIG))
+    while log.unflushed:  # until the table takes all, and the journal is written from its beginning again
+        before = journal.read(log.path / "journal")
+        log.append(history.fill(1, BIG))
+    for _ in range(3):
+        log.append(history.fill(1, BIG))
+    overtaken = before[:300_000] + journal.read(log.path / "journal")[300_000:]
+    replies, read = [overtaken], journal.read
+    monkeypatch.setattr(journal, "read", lambda path: replies.pop() if replies else read(path))
+    stored = StoredLog(tmp_path)
+    assert (stored.problems, stored.end.zxid, len(stored.unflushed)) == ([], history.tree.zxid, 3)
+    stored.close()
+    log.close()
+
+
+def test_damage_in_the_journal_is_told_once(tmp_path: Path, history: History) -> None:
+    log = Log(tmp_path)
+    log.append(history.fill(3))
+    log.abandon()
+    file = tmp_path / "journal"
+    file.write_bytes(flip(file.read_bytes(), 5000))
+    stored = StoredLog(tmp_path)
+    [trouble] = stored.problems
+    assert "do not match their checksum" in trouble
+    assert stored.end.zxid == 0
+    stored.close()

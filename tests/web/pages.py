@@ -1,0 +1,111 @@
+"""A page over a server in this process, asked without a browser and without a socket."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import trio
+
+from zkstore.admin.four_letter_words import word_handlers
+from zkstore.client import Client, connect
+from zkstore.net.http.messages import Request, Response
+from zkstore.net.http.routes import Routes
+from zkstore.net.locality import Locality
+from zkstore.server.config.config import Config
+from zkstore.server.service import open_service
+from zkstore.server.view import ServerView
+from zkstore.web import factory
+
+OWNER = {"scheme": "owner"}
+
+
+class Browser:
+    """A caller that keeps its cookie."""
+
+    def __init__(self, opened: factory.WebUi, address: str = "127.0.0.1") -> None:
+        self._routes = Routes(opened.routes)
+        self._address = address
+        self.cookie = ""
+        near = Locality.OWNER if opened.sessions is None else Locality.LOCAL  # Files are for their owner alone.
+        self.locality = near if address == "127.0.0.1" else Locality.UNTRUSTED
+
+    async def ask(self, question: str, /, **query: Any) -> Any:
+        """The value of an answer to a question, or of the error."""
+        return await self._value("GET", question, {key: str(value) for key, value in query.items()}, b"")
+
+    async def order(self, order: str, /, **body: Any) -> Any:
+        """The same of an order. `data` is encoded here. From this machine, a log-in as owner shows the token."""
+        if body == OWNER and self.locality is Locality.LOCAL:
+            self.locality = Locality.OWNER
+            try:
+                return await self.order(order, **body)
+            finally:
+                self.locality = Locality.LOCAL
+        if isinstance(body.get("data"), bytes):
+            body["data"] = base64.b64encode(body["data"]).decode()
+        return await self._value("POST", order, {}, json.dumps(body).encode())
+
+    async def send(self, method: str, path: str, query: dict[str, str], body: bytes) -> Response:
+        """Any request."""
+
+        async def pieces() -> AsyncIterator[bytes]:
+            yield body
+
+        headers = {"cookie": self.cookie, "host": "127.0.0.1"}
+        request = Request(method, path, query, headers, pieces(), self._address, port=1, locality=self.locality)
+        route = self._routes.find(method, path)
+        assert len(body) <= route.body_bytes_max, "the server would refuse it"
+        response = await route.handle(request)
+        self.cookie = response.headers.get("Set-Cookie", self.cookie).partition(";")[0]
+        return response
+
+    async def _value(self, method: str, name: str, query: dict[str, str], body: bytes) -> Any:
+        response = await self.send(method, f"/api/{name}", query, body)
+        content = response.content
+        if callable(content):
+            pieces: list[bytes] = []
+
+            async def take(piece: bytes) -> None:
+                pieces.append(piece)
+
+            await content(take)
+            return [json.loads(line) for line in b"".join(pieces).splitlines()]
+        return json.loads(content if isinstance(content, bytes) else b"".join(content))
+
+
+class Live:
+    """A running server, its page, and a client of its own."""
+
+    def __init__(
+        self, opened: factory.WebUi, client: Client, port: int, view: ServerView, stop: Callable[[], None]
+    ) -> None:
+        self.opened = opened
+        self.view = view
+        self.client = client
+        self.port = port
+        self.stop = stop
+
+    def browser(self, address: str = "127.0.0.1") -> Browser:
+        """A new caller, without a cookie."""
+        return Browser(self.opened, address)
+
+
+@asynccontextmanager
+async def live_page(directory: Path, **settings: Any) -> AsyncIterator[Live]:
+    """A server with its page."""
+    config = Config(data_dir=directory, client_port=0, **settings)
+    async with open_service(config, partial(word_handlers, config)) as service, trio.open_nursery() as nursery:
+        await nursery.start(service.run)
+        opened = factory.for_server(service)
+        assert opened.sessions is not None
+        await nursery.start(opened.sessions.run)
+        port = service.address[1]
+        async with connect(f"127.0.0.1:{port}") as client:
+            yield Live(opened, client, port, service.view, service.stop)
+        nursery.cancel_scope.cancel()

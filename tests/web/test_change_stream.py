@@ -1,0 +1,132 @@
+"""What a page hears of changes, and how long it counts as open."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+import trio
+
+from tests.waiting import DEADLINE_S
+from tests.web.pages import Browser, Live, live_page
+from zkstore.history.access import HistoryAccess
+from zkstore.model import apply
+from zkstore.model.acl import ALL, Acl
+from zkstore.model.tree import Tree
+from zkstore.model.txns import CREATE, CreateTxn
+from zkstore.net.http.events import ServerSentEvent
+from zkstore.web import values, writing
+from zkstore.web.change_stream import ChangeStream
+from zkstore.web.reading import UserView
+
+pytestmark = pytest.mark.trio
+
+
+async def listen(browser: Browser, nursery: trio.Nursery, name: str = "me") -> trio.MemoryReceiveChannel[bytes]:
+    """Open a page's stream; its pieces, once it has begun."""
+    response = await browser.send("GET", "/api/live", {"id": name}, b"")
+    assert callable(response.content)
+    sender, receiver = trio.open_memory_channel[bytes](1000)
+    nursery.start_soon(response.content, sender.send)
+    while not (await receiver.receive()).startswith(b"event: facts"):
+        pass
+    return receiver
+
+
+async def next_change(pieces: trio.MemoryReceiveChannel[bytes]) -> object:
+    """What is told next."""
+    with trio.fail_after(DEADLINE_S):
+        async for piece in pieces:
+            if piece.startswith(b"event: change"):
+                return json.loads(piece.split(b"data: ")[1])
+    raise AssertionError("nothing more was told")
+
+
+def stream_of(live: Live) -> ChangeStream:
+    """A stranger's, which looks only when the test says so."""
+    return ChangeStream(UserView(live.opened.page.trees, HistoryAccess(()), sees_sessions=False), str)
+
+
+async def told_at_once(stream: ChangeStream) -> list[object]:
+    """The changes that its next look tells of."""
+    events: list[ServerSentEvent] = []
+
+    async def give(event: ServerSentEvent) -> None:
+        events.append(event)
+        if event.name == "facts":
+            looking.cancel()
+
+    with trio.CancelScope() as looking:
+        await stream.feed(give)
+    return [json.loads(event.data) for event in events[:-1]]
+
+
+async def test_a_page_hears_on_after_its_server_has_taken_over_a_whole_tree(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live, trio.open_nursery() as nursery:
+        browser = live.browser()
+        pieces = await listen(browser, nursery)
+        await browser.order("show", id="me", znodes={"/a": None})
+        assert live.opened.page.live is not None
+        replica = live.opened.page.live.replica
+        tree = Tree.new()
+        replica.tree = tree  # as a follower does that was away for long
+        apply.create(tree, 1000, CreateTxn(CREATE, 0, 0, 0, b"/a", b"", None, 0))
+        tree.zxid = 1000
+        assert await next_change(pieces) == {"path": "/a", "what": "created"}
+        nursery.cancel_scope.cancel()
+
+
+async def test_what_a_page_said_before_does_not_count_when_it_arrives_later(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live, trio.open_nursery() as nursery:
+        browser = live.browser()
+        pieces = await listen(browser, nursery)
+        await browser.order("show", id="me", znodes={"/b": None}, turn=2)
+        await browser.order("show", id="me", znodes={"/a": None}, turn=1)
+        for path in ("/a", "/b"):
+            await live.client.create(path)
+        assert await next_change(pieces) == {"path": "/b", "what": "created"}
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_change_is_told_though_one_part_of_the_page_has_read_it_already(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        stream = stream_of(live)
+        stream.show({"/a": None})
+        await live.client.create("/a")
+        stream.show({"/a": values.mark(live.opened.page.trees.current().get(b"/a"))})
+        assert await told_at_once(stream) == [{"path": "/a", "what": "created"}]
+
+
+async def test_a_closed_znode_stays_secret_when_the_page_turns_away_from_it(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        await live.client.create("/closed", acl=(Acl(ALL, "ip", "192.0.2.1"),))
+        stream = stream_of(live)
+        stream.show({"/closed": None})
+        stream.show({})
+        assert await told_at_once(stream) == []
+
+
+async def test_an_ephemeral_made_by_a_page_lives_as_long_as_that_is_open(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(writing, "_LINGER_S", 0.5)
+    monkeypatch.setattr(writing, "_IDLE_CHECK_S", 0.05)
+    async with live_page(tmp_path / "data") as live, trio.open_nursery() as nursery:
+        browser = live.browser()
+        await listen(browser, nursery)
+        await browser.order("create", path="/mine", data=b"", mode="ephemeral")
+        await browser.order("show", id="me", znodes={})
+        await trio.sleep(1)
+        assert await live.client.exists("/mine") is not None
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_write_after_the_end_of_its_session_begins_another(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        browser = live.browser()
+        await browser.order("create", path="/a", data=b"")
+        assert live.opened.sessions is not None
+        (client,) = live.opened.sessions._clients.values()
+        await client.close()
+        assert await browser.order("create", path="/b", data=b"") == {"path": "/b"}

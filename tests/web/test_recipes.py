@@ -1,0 +1,61 @@
+"""What the page shows of locks and services, and to whom."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.web.pages import OWNER, live_page
+from zkstore.client import Acl
+
+pytestmark = pytest.mark.trio
+
+CLOSED = (Acl(31, "ip", "192.0.2.99"),)
+
+
+def states(response: Any) -> list[tuple[str | None, str]]:
+    return [(row.get("name"), row["state"]) for row in response["use"]["rows"]]
+
+
+async def test_each_visitor_sees_of_a_line_what_it_sees_of_its_znodes(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data", history_enabled=True) as live:
+        client, owner, stranger = live.client, live.browser(), live.browser("192.0.2.1")
+        await owner.order("login", **OWNER)
+        await client.ensure_path("/lock")
+        await client.ensure_path("/hidden/lock")
+        await client.create("/hidden/lock/a__lock__", ephemeral=True, sequential=True)
+        await client.set_acl("/hidden", CLOSED)
+        first = await client.create("/lock/a__lock__", b"a", ephemeral=True, sequential=True)
+        await client.create("/lock/b__lock__", b"b", acl=CLOSED, ephemeral=True, sequential=True)
+        await client.create("/lock/c__lock__", b"c", ephemeral=True, sequential=True)
+
+        now, strangers = await owner.ask("recipe", path="/lock"), await stranger.ask("recipe", path="/lock")
+        assert states(now) == [("a", "holds"), ("b", "waits"), ("c", "waits")]
+        assert states(strangers) == [("a", "holds"), (None, "waits"), ("c", "waits")]
+        row = now["use"]["rows"][0]
+        assert (row["session"], int(row["fence"])) == (hex(client.session_id), (await client.get(first))[1].czxid)
+        assert row["address"].startswith("127.0.0.1:") and not strangers["use"]["rows"][0]["address"]
+        assert [use["path"] for use in (await owner.ask("recipes"))["uses"]] == ["/hidden/lock", "/lock"]
+        assert [use["path"] for use in (await stranger.ask("recipes"))["uses"]] == ["/lock"]
+        cut = (await owner.ask("recipe", path="/lock", count=1))["use"]
+        assert (len(cut["rows"]), cut["total"], cut["summary"]) == (1, 3, "1 holds, 2 wait")
+
+        await client.delete(first)
+        assert await owner.ask("recipe", path="/lock", at=now["zxid"]) == now
+        # The holder of then is hidden from the stranger, and the next in line must not pass for it.
+        then = await stranger.ask("recipe", path="/lock", at=now["zxid"])
+        assert (states(then), then["use"]["summary"]) == ([(None, ""), ("c", "")], "")
+        assert not then["use"]["rows"][1]["address"]
+
+
+async def test_the_empty_writes_of_a_holder_are_neither_changes_nor_marks_on_the_timeline(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        browser, zxids = live.browser(), []
+        for name in "ab":
+            zxids.append(hex((await live.client.create_with_stat(f"/{name}"))[1].czxid))
+            for _ in range(3):
+                await live.client.transaction().check("/", version=-1).commit()
+        assert [txn["zxid"] for txn in (await browser.ask("txns"))["txns"]] == zxids[::-1]
+        assert [zxid for zxid, _ in (await browser.ask("reach"))["ticks"][1:-1]] == zxids

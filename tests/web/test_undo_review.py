@@ -1,0 +1,36 @@
+"""What an undo on the page asks of the server."""
+
+from __future__ import annotations
+
+import base64
+
+import pytest
+
+from zkstore.client.restoring import planner
+from zkstore.client.restoring.planner import StepVerb, SubtreeWrite
+from zkstore.history.undo import Undo
+from zkstore.web import undo_review
+
+
+def test_an_undo_takes_as_many_requests_as_its_bytes_need_and_not_its_letters() -> None:
+    steps = [SubtreeWrite(StepVerb.DELETE, f"/{'ж' * 500}{number}") for number in range(1_100)]
+    assert not undo_review.value(Undo(planner.Plan([], steps), 1))["is_at_once"]
+
+
+@pytest.mark.parametrize(
+    ("was", "to", "shown"),
+    [
+        (b"x=1\n" * 2_000 + b"end=1", b"x=1\n" * 2_000 + b"end=2", ("end=1", "end=2")),
+        (("ж" * 3_000 + "1").encode(), ("ж" * 3_000 + "2").encode(), ("ж" * 100 + "1", "ж" * 100 + "2")),
+        (("a" + "ж" * 3_000 + "1").encode(), ("a" + "ж" * 3_000).encode(), ("ж" * 100 + "1", "ж" * 100)),
+        (b"1" + b"x" * 3_000, b"2" + b"x" * 3_000, ("1" + "x" * 1_999, "2" + "x" * 1_999)),
+        (b"x\n" * 3_000, b"x\n" * 3_000 + b"y", ("", "y")),
+        (None, b"x" * 3_000, ("", "x" * 2_000)),
+    ],
+)
+def test_an_undo_shows_the_part_of_long_data_that_it_changes(
+    was: bytes | None, to: bytes, shown: tuple[str, str]
+) -> None:
+    [step] = undo_review.value(Undo(planner.Plan([], [SubtreeWrite(StepVerb.SET, "/a", to, was=was)]), 1))["steps"]
+    assert tuple(base64.b64decode(step[name]["data"]).decode() for name in ("was", "to")) == shown
+    assert not step["to"]["is_whole"]

@@ -1,0 +1,230 @@
+"""Writes of a page meet what others have done since it was read."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from tests.waiting import DEADLINE_S
+from tests.web.pages import OWNER, live_page
+from zkstore.client import OPEN_ACL, Acl, Client
+from zkstore.client.session.state import SessionState
+from zkstore.errors import BadVersionError
+from zkstore.history.access import HistoryAccess
+from zkstore.history.undo import LiveUndo
+from zkstore.model.acl import SUPER
+from zkstore.net.http import memory
+from zkstore.net.http.messages import HttpError
+from zkstore.web import undo_review, writing
+
+pytestmark = [pytest.mark.trio, pytest.mark.thorough]
+
+READERS = [{"scheme": "world", "id": "anyone", "may": ["read", "admin"]}]
+
+
+async def test_a_znode_that_was_made_anew_is_not_taken_for_the_one_that_was_read(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        browser, client = live.browser(), live.client
+        await client.create("/a", b"read")
+        seen = (await browser.ask("znode", path="/a"))["stat"]
+        await client.delete("/a")
+        await client.create("/a", b"somebody else's")  # of the same version
+
+        known = {"path": "/a", "version": seen["version"], "czxid": seen["czxid"]}
+        assert (await browser.order("set", **known, data=b"mine"))["kind"] == "BadVersion"
+        assert (await browser.order("delete", **known, count=1))["kind"] == "BadVersion"
+        assert (await browser.order("acl", **known, acl=READERS))["kind"] == "BadVersion"
+
+        assert (await client.get("/a"))[0] == b"somebody else's"
+        assert (await client.get_acl("/a"))[0] == OPEN_ACL
+
+
+async def test_acls_of_a_subtree_are_changed_only_if_nobody_was_quicker(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        browser, client = live.browser(), live.client
+        for path in ("/a", "/a/b"):
+            await client.create(path)
+        theirs = (Acl(31, "ip", "127.0.0.1"),)
+        await client.set_acl("/a", theirs)
+
+        order = {"path": "/a", "acl": READERS, "with_subtree": True}
+        assert (await browser.order("acl", **order, version=0))["kind"] == "BadVersion"
+        assert [(await client.get_acl(path))[0] for path in ("/a", "/a/b")] == [theirs, OPEN_ACL]
+        assert await browser.order("acl", **order, version=1) == {"count": 2}
+
+
+async def test_a_copy_is_of_the_same_kind(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        browser, client = live.browser(), live.client
+        await client.create("/box", b"", container=True)
+        await client.create("/box/soon", b"", ttl_ms=60_000)
+        for target, moves in (("/copied", False), ("/moved", True)):
+            assert (await browser.order("copy", path="/box", target=target, moves=moves))["count"] == 2
+            kinds = [await browser.ask("znode", path=path) for path in (target, f"{target}/soon")]
+            assert [(each["kind"], each.get("ttl_ms")) for each in kinds] == [("container", None), ("ttl", 60_000)]
+
+
+async def test_a_copy_for_which_there_is_no_memory_is_refused(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        await live.client.create("/large", bytes(100_000))
+        await live.client.create("/small", b"x")
+        browser = live.browser()
+        empty = SimpleNamespace(lend=lambda _: False, take_back=lambda _: None)
+        with memory.borrowing(empty), pytest.raises(HttpError, match=r"503.*no memory for this request"):
+            await browser.order("copy", path="/large", target="/a")
+        with memory.borrowing(empty):
+            assert (await browser.order("copy", path="/small", target="/b"))["count"] == 1
+        assert await live.client.children("/") == ["b", "large", "small", "zookeeper"]
+
+
+async def test_the_whole_tree_is_not_copied_into_itself(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        await live.client.create("/a")
+        browser = live.browser()
+        await browser.order("login", **OWNER)
+        assert "is below it" in (await browser.order("copy", path="/", target="/x"))["error"]
+        assert await live.client.children("/") == ["a", "zookeeper"]
+
+
+async def test_no_part_of_a_long_undo_overwrites_what_somebody_has_changed_since(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        client, trees = live.client, live.opened.page.trees
+        paths = [f"/n{number:03}" for number in range(300)]
+        for first in range(0, 300, 100):
+            transaction = client.transaction()
+            for path in paths[first : first + 100]:
+                transaction.create(path, b"x" * 4000)
+            await transaction.commit()
+        before = hex(trees.end_zxid)
+        for path in paths:
+            await client.set(path, b"")
+        plan = await trio.to_thread.run_sync(LiveUndo(trees, HistoryAccess((SUPER,)), b"/").since, before)
+        await client.set(paths[-1], b"somebody else's")
+
+        with pytest.raises(BadVersionError):
+            await undo_review.carry_out(client, plan)
+
+        assert (await client.get(paths[-1]))[0] == b"somebody else's"
+
+
+async def test_a_copy_that_no_request_can_carry_goes_in_several(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        for path in ("/a", "/a/b", "/a/c"):
+            await live.client.create(path, b"x" * 500_000)
+        assert (await live.browser().order("copy", path="/a", target="/y"))["count"] == 3
+        assert (await live.client.get("/y/c"))[0] == b"x" * 500_000
+        name = "ж" * 5_000
+        for number in range(60):
+            await live.client.create(f"/{name}" if not number else f"/{name}/{name}{number}")
+        assert (await live.browser().order("copy", path=f"/{name}", target=f"/{name}z"))["count"] == 60
+        assert len(await live.client.children(f"/{name}z")) == 59
+
+
+async def test_new_sequential_names_come_after_those_that_were_made_again(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        browser, client, trees = live.browser(), live.client, live.opened.page.trees
+        await browser.order("login", **OWNER)
+        await client.create("/queue")
+        for _ in range(9):
+            await client.create("/queue/n-", sequential=True)
+        for number in range(7):
+            await client.delete(f"/queue/n-{number:010}")
+        assert (await browser.order("copy", path="/queue", target="/copy", moves=False))["count"] == 3
+        assert await client.create("/copy/n-", sequential=True) == "/copy/n-0000000009"
+
+        export = await browser.send("GET", "/api/export", {"path": "/queue"}, b"")
+        assert not callable(export.content)
+        await browser.send("POST", "/api/import", {"path": "/brought"}, b"".join(export.content))
+        assert await client.create("/brought/n-", sequential=True) == "/brought/n-0000000009"
+
+        before = hex(trees.end_zxid)
+        for number in (7, 8):
+            await client.delete(f"/queue/n-{number:010}")
+        await client.delete("/queue")
+        plan = await browser.ask("plan", what="gone", path="/queue", at=before)
+        assert await browser.order("take-back", what="gone", path="/queue", at=before, mark=plan["mark"]) == {
+            "count": 3
+        }
+        assert await client.create("/queue/n-", sequential=True) == "/queue/n-0000000009"
+
+
+async def test_what_the_client_port_takes_is_taken_here(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data", frame_bytes_max=4_000_000) as live:
+        data = b"x" * 3_900_000
+        await live.browser().order("create", path="/large", data=data)
+        assert (await live.client.get("/large"))[1].data_length == len(data)
+
+
+async def test_a_subtree_with_long_names_is_deleted(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        client, top = live.client, "/" + "ж" * 1_500
+        await client.create(top)
+        for first in (0, 200):
+            transaction = client.transaction()
+            for number in range(first, first + 200):
+                transaction.create(f"{top}/{number}")
+            await transaction.commit()
+        known = {"path": top, "version": 0, "count": 401}
+        assert await live.browser().order("delete", **known) == {"count": 401}
+
+
+async def test_a_quota_is_undone_as_it_was_set(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        browser, client, limits = live.browser(), live.client, "/zookeeper/quota/a/zookeeper_limits"
+        await browser.order("login", **OWNER)
+        for path, data in (("/a", b""), ("/zookeeper/quota/a", b""), (limits, b"count=1,bytes=-1")):
+            await client.create(path, data)
+        which = {"what": "txn", "at": hex((await client.set(limits, b"count=2,bytes=-1")).mzxid)}
+        mark = (await browser.ask("plan", **which))["mark"]
+        assert await browser.order("take-back", **which, mark=mark) == {"count": 1}
+        assert (await client.get(limits))[0] == b"count=1,bytes=-1"
+
+
+async def test_thousands_of_children_are_counted_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with live_page(tmp_path / "data") as live:
+        transaction = live.client.transaction().create("/many")
+        for number in range(2_000):
+            transaction.create(f"/many/{number}")
+        await transaction.create("/many/7/below").commit()
+        asked, children = [], Client.children
+
+        async def counted(client: Client, path: str) -> list[str]:
+            asked.append(path)
+            return await children(client, path)
+
+        monkeypatch.setattr(Client, "children", counted)
+        assert await live.browser().order("count", path="/many") == {"count": 2_002}
+        assert asked == ["/many", "/many/7"]
+
+
+async def test_a_session_stays_until_a_long_order_is_done(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(writing, "_LINGER_S", 0.2)
+    monkeypatch.setattr(writing, "_IDLE_CHECK_S", 0.02)
+    async with live_page(tmp_path / "data") as live:
+        page = live.opened.page
+        assert live.opened.sessions is not None
+        client = await live.opened.sessions.client(page.visitors.create(), ("127.0.0.1", 1))
+        with page.keep_session_open(client):
+            await trio.sleep(0.5)
+            assert await client.exists("/") is not None
+        with trio.fail_after(DEADLINE_S):
+            while client.state is not SessionState.CLOSED:
+                await trio.sleep(0.01)
+
+
+async def test_acls_of_a_long_list_are_copied_and_changed(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        transaction = live.client.transaction().create("/a")
+        for number in range(300):
+            transaction.create(f"/a/{number}", b"%d" % number, acl=(Acl(1 + 2 * (number % 2), "world", "anyone"),))
+        await transaction.commit()
+        browser = live.browser()
+        assert (await browser.order("copy", path="/a", target="/b", moves=False))["count"] == 301
+        for number, may in ((8, 1), (299, 3)):
+            assert (await live.client.get(f"/b/{number}"))[0] == b"%d" % number
+            assert (await live.client.get_acl(f"/b/{number}"))[0] == (Acl(may, "world", "anyone"),)
+        order = {"path": "/a", "acl": READERS, "version": 0, "with_subtree": True}
+        assert (await browser.order("acl", **order))["kind"] == "NoAuth"

@@ -1,0 +1,377 @@
+"""The state that all roles share: the disk queue, the configuration, the commit point and the pending effects.
+
+Disk effects form a single queue, and they are carried out even if the role that requested them has ended. So `end` is
+where the log will end once the queue is drained, and `durable` is where it ends on disk now. A new role starts only
+when the queue is empty, so that a vote or a promise describes a log that is on disk.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping, Set
+from dataclasses import replace
+from functools import partial
+from itertools import chain
+from typing import Final
+
+from zkstore.consensus import enrolment, local_config
+from zkstore.consensus.effects import (
+    Adopt,
+    Append,
+    CloseLink,
+    Committed,
+    DiskEffect,
+    Dropped,
+    Effect,
+    Install,
+    InstallAll,
+    InstallBegin,
+    InstallRows,
+    LogLine,
+    Promise,
+    Replaced,
+    RowSlices,
+    Send,
+    SetEnsembleId,
+    Stop,
+    TruncateLog,
+)
+from zkstore.consensus.log_reader import BEGINNING, LogPosition, SegmentChain
+from zkstore.consensus.membership import Membership, PeerAddress
+from zkstore.consensus.settings import DurableState, PeerSettings
+from zkstore.consensus.wildcard_hosts import has_routable_address, with_addresses
+from zkstore.model.zxid import epoch_of
+from zkstore.protocol.messages import ENROLLED, FRESH, LinkMessage
+from zkstore.protocol.segment import Segment
+from zkstore.protocol.versions import VersionSupport
+
+# Every write creates these effects. This is twice as fast as calling the NamedTuple's class.
+_make_send: Final = partial(tuple.__new__, Send)
+_make_append: Final = partial(tuple.__new__, Append)
+_make_committed: Final = partial(tuple.__new__, Committed)
+
+
+class Core:
+    """The state of a peer that outlives its roles.
+
+    Attributes:
+        effects: The effects that the owner has not taken yet.
+        promised_epoch, adopted_epoch, ensemble_id: The values on disk.
+        enrolment: FRESH, LOST or ENROLLED, as on disk.
+        end: The end of the log once the disk queue is drained.
+        durable: The end of the log on disk.
+        known_committed: The highest zxid known to be committed. It never exceeds what a leader has announced.
+        committed_zxid: The commit point reported to the state machine. It is also on this server's disk.
+        config: The committed configuration.
+        pending: The (zxid, configuration) of a reconfiguration that is logged but not known to be committed.
+        local_members: The members in the local configuration while that applies (see `local_config`), else None.
+        given_up_zxid: Reconfigurations up to this zxid are ignored. `force_members` sets it.
+        leaving: The reason to end the current role after the current event, or None.
+        first_choice: The server to vote for first in the next election.
+        gone: The servers whose votes the next election need not wait for.
+        znode_count: The size of the tree, set by the owner.
+        established_peers: The other servers that already belong to an ensemble, set by the owner.
+        abilities: The protocol versions of the other servers by id, set by the owner.
+    """
+
+    def __init__(
+        self, settings: PeerSettings, config: Membership, state: DurableState, history: SegmentChain, now_ms: int
+    ) -> None:
+        self.settings = settings
+        self.server_id = settings.server_id
+        self.history = history
+        self.now_ms = now_ms
+        self.effects: list[Effect] = []
+        self.promised_epoch = state.promised_epoch
+        self.adopted_epoch = state.adopted_epoch
+        self.ensemble_id = state.ensemble_id
+        self.enrolment = state.enrolment
+        self.end: LogPosition = (state.last_zxid, state.last_crc)
+        self.durable = self.end
+        self.known_committed = self.committed_zxid = state.committed_zxid
+        self.config = config
+        self.pending: tuple[int, Membership] | None = None
+        self.local_members = settings.local_members
+        self.given_up_zxid = -1
+        self.config_changes = 0
+        self.leaving: str | None = None
+        self.first_choice: int | None = None
+        self.gone: frozenset[int] = frozenset()
+        self.established_peers: Set[int] = frozenset()
+        self.abilities: Mapping[int, VersionSupport] = {}
+        self.is_stopped = False
+        self.backlog_bytes = self.znode_count = 0
+        self.disk_asked_ms = now_ms
+        self._disk: deque[tuple[DiskEffect, LogPosition | None, int]] = deque()
+        self._ends: deque[int] = deque()
+
+    # --- effects ----------------------------------------------------------------------------------
+
+    def send(self, link: int, message: LinkMessage) -> None:
+        """Send a message on a link."""
+        self.effects.append(_make_send((link, message)))
+
+    def close_link(self, link: int, reason: str) -> None:
+        """Close a link."""
+        self.effects.append(CloseLink(link, reason))
+
+    def log(self, text: str) -> None:
+        """Write a line to the server's diagnostic log."""
+        self.effects.append(LogLine(text))
+
+    def stop(self, invariant: str, zxid: int, text: str) -> None:
+        """Stop this peer permanently because an invariant is violated."""
+        if not self.is_stopped:
+            self.is_stopped = True
+            self.effects.append(Stop(invariant, zxid, text))
+
+    def leave(self, reason: str, *, first_choice: int | None = None, gone: frozenset[int] = frozenset()) -> None:
+        """End the current role after this event. Only the first reason is kept."""
+        if self.leaving is None:
+            self.leaving = reason
+            self.first_choice = first_choice
+            self.gone = gone
+
+    # --- the disk ---------------------------------------------------------------------------------
+
+    @property
+    def is_disk_idle(self) -> bool:
+        """Whether the disk queue is empty."""
+        return not self._disk
+
+    def _enqueue(self, effect: DiskEffect, point: LogPosition | None = None, size: int = 0) -> None:
+        if not self._disk:
+            self.disk_asked_ms = self.now_ms
+        self._disk.append((effect, point, size))
+        self.backlog_bytes += size
+        self.effects.append(effect)
+
+    def promise(self, epoch: int) -> None:
+        """Persist the promise never to follow a leader of a lower epoch."""
+        assert epoch > self.promised_epoch, "promises only grow"
+        self._enqueue(Promise(epoch))
+
+    def adopt(self, epoch: int, *, enrols: bool = False) -> None:
+        """Persist that the log continues this epoch's history and, with `enrols`, that this server may vote.
+
+        A standalone server makes no separate promise. Adopting the epoch also records it as promised.
+        """
+        is_promised = epoch <= self.promised_epoch or self.settings.is_standalone
+        assert self.adopted_epoch <= epoch and is_promised, "an epoch is promised before it is adopted"
+        self._enqueue(Adopt(epoch, enrols, settles=self.settings.is_standalone))
+
+    def set_ensemble_id(self, ensemble_id: bytes) -> None:
+        """Persist the id of the ensemble that this server belongs to."""
+        self._enqueue(SetEnsembleId(ensemble_id))
+
+    def append(self, segment: Segment) -> None:
+        """Append a segment to the log. The caller has checked that it follows the current end."""
+        self.end = (segment.last_zxid, segment.crc)
+        self._ends.append(segment.last_zxid)
+        self._enqueue(_make_append((segment,)), self.end, len(segment.data))
+
+    def truncate(self, point: LogPosition) -> None:
+        """Truncate the log to the end of a segment."""
+        self.end = point
+        while self._ends and self._ends[-1] > point[0]:
+            self._ends.pop()
+        self._enqueue(TruncateLog(point[0]), point)
+
+    def install_begin(self, zxid: int, crc: int, digest: int) -> None:
+        """Start installing a snapshot from the leader."""
+        self._enqueue(InstallBegin(zxid, crc, digest))
+
+    def install_rows(self, rows: tuple[tuple[bytes, bytes], ...]) -> None:
+        """Write a part of a snapshot to the disk."""
+        self._enqueue(InstallRows(rows), size=sum(map(len, chain.from_iterable(rows))))
+
+    def install_all(self, slices: RowSlices) -> None:
+        """Write a whole snapshot that is already in memory, and therefore adds nothing to the backlog."""
+        self._enqueue(InstallAll(slices))
+
+    def install(self, point: LogPosition, sessions: tuple[tuple[int, int, bytes], ...]) -> None:
+        """Finish installing a snapshot. The tree and the log restart at `point`."""
+        self.end = point
+        self._ends.clear()
+        self._enqueue(Install(point[0], sessions), point)
+
+    def finish(self, effect: DiskEffect) -> None:
+        """Record that the oldest queued disk effect is durable."""
+        assert self._disk and self._disk[0][0] == effect, f"{effect!r:.60} is not what the disk was to do next"
+        asked, point, size = self._disk.popleft()
+        self.backlog_bytes -= size
+        self.disk_asked_ms = self.now_ms
+        if point is not None:
+            self.durable = point
+            if isinstance(asked, Append):
+                if self.committed_zxid < self.known_committed:
+                    self._report_committed()
+            elif isinstance(asked, TruncateLog):
+                self._drop(point[0])
+            else:
+                self.known_committed = self.committed_zxid = point[0]
+                if self.pending:
+                    # The reconfiguration was in the discarded log. The snapshot shows whether it was committed.
+                    self.pending = None
+                    self.config_changes += 1
+                self.effects.append(Replaced(point[0]))
+        elif isinstance(asked, Promise):
+            self.promised_epoch = asked.epoch
+        elif isinstance(asked, Adopt):
+            self.adopted_epoch = asked.epoch
+            self.promised_epoch = max(self.promised_epoch, asked.epoch)
+            if asked.enrols:
+                self.enrolment = ENROLLED
+        elif isinstance(asked, SetEnsembleId):
+            self.ensemble_id = asked.ensemble_id
+
+    def fail(self, effect: DiskEffect) -> None:
+        """Record that the oldest queued disk effect failed, and discard it and all later ones."""
+        assert self._disk and self._disk[0][0] == effect, f"{effect!r:.60} is not what the disk was to do next"
+        was_appending = any(isinstance(effect, Append) for effect, _, _ in self._disk)
+        self._disk.clear()
+        self.backlog_bytes = 0
+        self.end = self.durable
+        self._ends.clear()  # `is_end` now queries the log, which may still hold segments that were to be truncated.
+        if was_appending:
+            self._drop(self.durable[0])
+
+    def _drop(self, zxid: int) -> None:
+        self.effects.append(Dropped(zxid))
+        if self.pending and self.pending[0] > zxid:
+            self.pending = None
+            self.config_changes += 1
+
+    # --- the commit point -------------------------------------------------------------------------
+
+    def is_end(self, zxid: int) -> bool:
+        """Return whether a segment of this log ends at `zxid`, or the log starts there."""
+        ends = self._ends
+        if ends and ends[0] <= zxid:
+            return zxid in ends
+        if zxid > self.durable[0]:
+            return False
+        point = self.history.end_at_or_before(zxid)
+        return point is not None and point[0] == zxid
+
+    def commit_to(self, zxid: int) -> None:
+        """Advance the commit point to `zxid`, which must be the end of a segment in this log."""
+        if zxid > self.known_committed:
+            assert zxid <= self.end[0], "what is not in the log cannot be committed in it"
+            self.known_committed = zxid
+            if self.pending and self.pending[0] <= zxid:
+                self._commit_config(self.pending[1])
+                self.pending = None
+            self._report_committed()
+
+    def _report_committed(self) -> None:
+        """Report commits only up to the durable end, so that a checkpoint is never ahead of the log."""
+        zxid = min(self.known_committed, self.durable[0])
+        if zxid > self.committed_zxid:
+            self.committed_zxid = zxid
+            ends = self._ends
+            while ends and ends[0] <= zxid:
+                ends.popleft()
+            self.effects.append(_make_committed((zxid,)))
+
+    # --- the configuration ------------------------------------------------------------------------
+
+    def has_quorum(self, ids: set[int]) -> bool:
+        """Return whether these servers are a quorum of the committed configuration and of the pending one, if any."""
+        return self.config.has_quorum(ids) and (self.pending is None or self.pending[1].has_quorum(ids))
+
+    @property
+    def declared_enrolment(self) -> int:
+        """The enrolment state that this server reports to others."""
+        return enrolment.declared(
+            self.enrolment, is_of_ensemble=self.ensemble_id is not None, has_history=self.end != BEGINNING
+        )
+
+    @property
+    def is_enrolled(self) -> bool:
+        """Whether this server's promises and acknowledgements count."""
+        return self.enrolment == ENROLLED
+
+    @property
+    def voters(self) -> frozenset[int]:
+        """The voters of the committed configuration and of a pending one."""
+        return self.config.voters if self.pending is None else self.config.voters | self.pending[1].voters
+
+    def is_voter(self, server_id: int) -> bool:
+        """Return whether the server votes in the committed or the pending configuration."""
+        return server_id in self.config.voters or (self.pending is not None and server_id in self.pending[1].voters)
+
+    def has_weight(self, server_id: int) -> bool:
+        """Return whether the server's acknowledgement adds to a quorum. A server without weight cannot be elected."""
+        return self.config.weight(server_id) > 0 or (self.pending is not None and self.pending[1].weight(server_id) > 0)
+
+    def is_member(self, server_id: int) -> bool:
+        """Return whether the server is in the committed or the pending configuration."""
+        configs = [self.config] if self.pending is None else [self.config, self.pending[1]]
+        return any(server_id in config.voters or server_id in config.observers for config in configs)
+
+    def config_logged(self, membership: Membership, zxid: int) -> None:
+        """Record that a reconfiguration is in the log. Until it commits, quorums of both configurations are needed."""
+        if zxid <= self.known_committed:
+            self.config_committed(membership)
+            return
+        if self.pending and self.pending[0] < zxid:
+            # A leader proposes one reconfiguration at a time, so the previous one must be committed.
+            self._commit_config(self.pending[1])
+        self.pending = (zxid, membership)
+        self.config_changes += 1
+
+    def config_committed(self, membership: Membership) -> None:
+        """Record a reconfiguration that was applied, or that arrived in a snapshot."""
+        if membership.version >= self.config.version and membership.version > self.given_up_zxid:
+            self._commit_config(membership)
+            if self.pending and self.pending[1].version <= membership.version:
+                self.pending = None
+
+    def _commit_config(self, membership: Membership) -> None:
+        before, self.config = self.config, membership
+        self.config_changes += 1
+        clients_decide = self.settings.reconfig_enabled
+        if self.local_members and local_config.is_superseded(
+            self.local_members, before, membership, clients_decide=clients_decide
+        ):
+            self.local_members = None
+
+    def set_own_addresses(self, addresses: tuple[PeerAddress, ...]) -> None:
+        """Record the addresses at which peers reach this server, where its own `server.N` line lacks them."""
+        if not self.config.version:
+            self.config = with_addresses(self.config, self.server_id, addresses)
+        mine = self.config.by_id.get(self.server_id)
+        if self.local_members is None and mine is not None and not has_routable_address(mine):
+            self.local_members = self.config  # Peers can now reach this server, so its line must be corrected.
+        if self.local_members is not None:
+            self.local_members = with_addresses(self.local_members, self.server_id, addresses)
+            if self.config.version and self.config.has_same_members(self.local_members):
+                self.local_members = None
+
+    def version_with(self, server_id: int) -> int:
+        """Return the highest protocol version that both this server and the given one speak."""
+        own_versions, ability = self.settings.ability.versions, self.abilities.get(server_id)
+        return own_versions.least if ability is None else own_versions.common(ability.versions) or own_versions.least
+
+    def force_members(self, members: Membership) -> None:
+        """Replace the committed configuration without consensus, because too many of its voters are gone."""
+        gone = ", ".join(map(str, sorted(self.voters - members.by_id.keys())))
+        self.log(
+            f"this server continues without servers {gone}, which have no server.N line here and cannot be reached"
+        )
+        reached = self.config.ensemble_version
+        self.config, self.pending = replace(members, version=0, ensemble_version=reached), None
+        self.given_up_zxid = self.end[0]
+        self.config_changes += 1
+        if self.enrolment == ENROLLED:
+            self.enrolment = FRESH
+
+    @property
+    def local_members_crc(self) -> int:
+        """The CRC of the locally configured members, for a Join; 0 if there are none."""
+        return self.local_members.members_crc if self.local_members is not None else 0
+
+    def epoch_of_log(self) -> int:
+        """Return the epoch of the last segment on disk."""
+        return epoch_of(self.durable[0])

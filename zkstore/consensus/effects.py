@@ -1,0 +1,259 @@
+"""The effects that consensus requests from its owner. A `Peer` appends them to `effects`, to be taken in order.
+
+The owner carries out disk effects one at a time in that order, though it may combine consecutive appends. It reports
+each through `Peer.on_disk_done` only once it is durable. All other effects are carried out at once and never wait for the disk.
+"""
+
+# `from __future__ import annotations` is omitted: every NamedTuple would compile its annotations at each start.
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple, TypeAlias
+
+from zkstore.protocol.messages import LinkMessage, Vote
+from zkstore.protocol.segment import Segment
+
+# --- the network ----------------------------------------------------------------------------------
+
+
+class Gossip(NamedTuple):
+    """Send a vote to a server, best effort. A newer vote replaces an older one that is still unsent."""
+
+    to: int
+    vote: Vote
+
+
+class Dial(NamedTuple):
+    """Open a link to a server's peer port. The owner reports the result with `Peer.on_dialled` or `Peer.on_link_broken`."""
+
+    link: int
+    server_id: int
+
+
+class Send(NamedTuple):
+    """Send a message on a link, in order."""
+
+    link: int
+    message: LinkMessage
+
+
+class CloseLink(NamedTuple):
+    """Close a link, and report no further events for it. `reason` is for the diagnostic log."""
+
+    link: int
+    reason: str
+
+
+class SendSnapshot(NamedTuple):
+    """Stream the newest checkpoint on a link, in the background and at the link's pace.
+
+    The owner sends SnapshotBegin, SnapshotRows and SnapshotEnd, then calls `Peer.on_snapshot_sent` with the checkpoint's
+    zxid and CRC. If the checkpoint is older than `after_zxid`, the owner must write a new one first. It should also do
+    so if the checkpoint is older than `recent_zxid`, but may send the old one if it cannot.
+    """
+
+    link: int
+    after_zxid: int = 0
+    recent_zxid: int = 0
+
+
+# --- the disk -------------------------------------------------------------------------------------
+
+
+class Promise(NamedTuple):
+    """Persist the promise not to follow a leader of a lower epoch. This is ZooKeeper's acceptedEpoch."""
+
+    epoch: int
+
+
+class Adopt(NamedTuple):
+    """Persist that this server has adopted the history of the epoch's leader. This is ZooKeeper's currentEpoch.
+
+    With `enrols`, also persist that this server may vote from now on (ENROLLED in `protocol.messages`). With `settles`,
+    persist that every write of the epoch is committed, because this server decides on its own.
+    """
+
+    epoch: int
+    enrols: bool = False
+    settles: bool = False
+
+
+class SetEnsembleId(NamedTuple):
+    """Persist the id of the ensemble that this server belongs to."""
+
+    ensemble_id: bytes
+
+
+class Append(NamedTuple):
+    """Append a segment to the log."""
+
+    segment: Segment
+
+
+class TruncateLog(NamedTuple):
+    """Remove every segment that ends after `zxid` from the log."""
+
+    zxid: int
+
+
+class InstallBegin(NamedTuple):
+    """Prepare to receive a snapshot next to the current state, and discard any incomplete earlier one."""
+
+    zxid: int
+    crc: int
+    digest: int
+
+
+class InstallRows(NamedTuple):
+    """Write rows of the incoming snapshot as they were sent."""
+
+    rows: tuple[tuple[bytes, bytes], ...]
+
+
+RowSlices: TypeAlias = Callable[[], Iterable[Sequence[tuple[bytes, bytes]]]]
+"""A function that yields all znodes of a tree as (path, record), in batches."""
+
+
+class InstallAll(NamedTuple):
+    """Write all rows of a snapshot that is already in memory. `slices` yields them in batches."""
+
+    slices: RowSlices
+
+
+class Install(NamedTuple):
+    """Verify the received snapshot's digest, then atomically replace the checkpoint, snapshots and log with it.
+
+    If the digest does not match, the old state is kept and the owner calls `Peer.on_disk_failed`.
+    """
+
+    zxid: int
+    sessions: tuple[tuple[int, int, bytes], ...]
+
+
+DiskEffect: TypeAlias = (
+    Promise | Adopt | SetEnsembleId | Append | TruncateLog | InstallBegin | InstallRows | InstallAll | Install
+)
+
+# --- the state machine ----------------------------------------------------------------------------
+
+
+class Learned(NamedTuple):
+    """A segment was added to the log, directly after the previous one. It is not committed yet.
+
+    `claims` is described in `protocol.messages.Propose`.
+    """
+
+    segment: Segment
+    claims: tuple[tuple[int, int, int, bytes], ...]
+
+
+class Committed(NamedTuple):
+    """Everything up to `zxid`, the end of a segment, is committed and must be applied."""
+
+    zxid: int
+
+
+class Dropped(NamedTuple):
+    """The txns after `zxid` were never committed and have been discarded."""
+
+    zxid: int
+
+
+class Replaced(NamedTuple):
+    """The installed snapshot is now the state. Everything learned before it is discarded."""
+
+    zxid: int
+
+
+class Lead(NamedTuple):
+    """A quorum has adopted this server's epoch, so it may propose and serve clients.
+
+    A `Committed` for the whole initial history precedes this effect.
+    """
+
+    epoch: int
+
+
+class Follow(NamedTuple):
+    """This server is in sync with the leader, so it may serve clients and forward writes on `link`.
+
+    `votes` is False for an observer.
+    """
+
+    epoch: int
+    leader: int
+    link: int
+    votes: bool
+
+
+class Look(NamedTuple):
+    """This server neither leads nor follows: stop serving clients and abort outstanding work. `reason` is logged."""
+
+    reason: str
+
+
+class SetEnsembleVersion(NamedTuple):
+    """Record the ensemble's new version where an older release checks it, before any later write.
+
+    The log contains, or is about to contain, the switch to this version. For `overflowed_zxid`, see `model.tree`.
+    """
+
+    version: int
+    overflowed_zxid: int = 0
+
+
+class Relay(NamedTuple):
+    """A message for the `replica` layer from its counterpart on server `server_id`.
+
+    A leader gets Forward, Forwards, Revalidate, SyncRequest and Pong. A learner gets Revalidated and Synced.
+    """
+
+    link: int
+    server_id: int
+    message: LinkMessage
+
+
+class ProposeNoop(NamedTuple):
+    """Propose a no-op txn if there is nothing else to propose, because a server is waiting for the next commit."""
+
+
+class Confirmed(NamedTuple):
+    """A quorum has confirmed this leader since `Peer.confirm` returned `ticket`. Syncs up to it may complete."""
+
+    ticket: int
+
+
+class LogLine(NamedTuple):
+    """A line for the server's diagnostic log, such as a step of an election."""
+
+    text: str
+
+
+class Stop(NamedTuple):
+    """An invariant is violated at `zxid`, and this server must stop. `invariant` is a key in `invariants`."""
+
+    invariant: str
+    zxid: int
+    text: str
+
+
+Effect: TypeAlias = (
+    Gossip
+    | Dial
+    | Send
+    | CloseLink
+    | SendSnapshot
+    | DiskEffect
+    | Learned
+    | Committed
+    | Dropped
+    | Replaced
+    | Lead
+    | Follow
+    | Look
+    | Relay
+    | SetEnsembleVersion
+    | ProposeNoop
+    | Confirmed
+    | LogLine
+    | Stop
+)

@@ -1,0 +1,59 @@
+"""Enrolment: a server that may have lost its promises or acknowledgements cannot vote until a leader has synced it.
+
+A new server and a wiped one both have an empty disk, and a wiped server's vote could lose writes that it has
+acknowledged (ZOOKEEPER-261). So a server is trusted only once its disk records that it is *enrolled*:
+
+    FRESH      a new or wiped server, or one whose data never belonged to an ensemble
+    LEARNING   like FRESH, but an ensemble's history has started to arrive (only reported, never stored)
+    LOST       the server's data was corrupt and has been set aside
+    ENROLLED   the server has everything that it has promised and acknowledged since its enrolment
+
+Discovery starts with one of three kinds of quorum, and only the servers in it count:
+
+1. A quorum of enrolled servers.
+2. All voters, unless one is LOST. No other disk has more data, so nothing is overlooked.
+3. Founding: a quorum of FRESH servers, after the others have had time to respond. This is ruled out if one of the
+   others already belongs to an ensemble, which must then admit the new servers.
+
+In cases 2 and 3, every participant is enrolled when the epoch is adopted. Every voter has promised this epoch, so lost
+promises no longer matter.
+
+In case 1, the remaining servers are enrolled later, when no leader of another epoch can still use a promise that they
+have lost. That is the case once a quorum of other servers holds something that started after the server joined: an
+epoch chosen after its Join, or a txn proposed after its Join. Any other would-be leader needs a member of that quorum,
+finds that member's history more recent than its own, and gives up.
+
+One risk remains. Founding cannot distinguish a first start with one slow server from an ensemble whose only server with
+data is down, while all running servers are new or wiped. It then starts a new ensemble, logs that, and picks a new
+ensemble id, so that no data is mixed when the old server returns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from zkstore.protocol.messages import FRESH, LEARNING, LOST
+
+QUORUM: Final = "a quorum of servers that have a vote"
+EVERYBODY: Final = "all voters"
+FOUNDING: Final = "servers that are all new"
+
+
+def declared(enrolment: int, *, is_of_ensemble: bool, has_history: bool) -> int:
+    """Return the enrolment state that a server reports in its Join."""
+    return LEARNING if enrolment == FRESH and is_of_ensemble and has_history else enrolment
+
+
+def describe_unenrolled(enrolments: Mapping[int, int]) -> str:
+    """Describe which participants cannot vote, and why. Return "" if all of them can."""
+    reasons = {
+        FRESH: "their data directories were empty",
+        LEARNING: "they have not caught up with a leader yet",
+        LOST: "their data was damaged and set aside; to discard it, empty their data directories",
+    }
+    named = {
+        enrolment: ", ".join(str(server_id) for server_id in sorted(enrolments) if enrolments[server_id] == enrolment)
+        for enrolment in reasons
+    }
+    return "; ".join(f"without a vote: servers {ids} ({reasons[key]})" for key, ids in named.items() if ids)

@@ -1,0 +1,150 @@
+"""Broadcast (Zab's phase 3): tracks the leader's proposals, their acknowledgements and the commit point.
+
+A segment is committed once a quorum of voters has acknowledged it. Acknowledgements are cumulative, and the leader's
+own counts once its disk has the segment. From a pending reconfiguration on, quorums of both the old and the new
+configuration are needed. A standalone server uses the same code, with itself as the quorum.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+
+from zkstore.consensus.core import Core
+from zkstore.consensus.leading.learner_handler import LearnerHandler
+from zkstore.consensus.log_reader import LogPosition
+from zkstore.consensus.membership import Membership
+from zkstore.consensus.quorums import agreed_point
+from zkstore.model.zxid import counter_of, epoch_of, make
+from zkstore.protocol.segment import Segment
+
+
+class Broadcast:
+    """The segments in flight: proposed, but not yet both committed and on the leader's disk.
+
+    Attributes:
+        acked: For each server id, the zxid up to which that server has everything on disk.
+        in_flight: The segments, oldest first.
+        in_flight_bytes: Their total size.
+    """
+
+    def __init__(self, core: Core) -> None:
+        self.acked: dict[int, int] = {}
+        self.in_flight_bytes = 0
+        self._core = core
+        self._epoch = 0
+        self.in_flight: deque[Segment] = deque()
+        self._by_prev_zxid: dict[int, Segment] = {}
+
+    def __len__(self) -> int:
+        return len(self.in_flight)
+
+    @property
+    def has_room(self) -> bool:
+        """Whether another segment may be proposed."""
+        settings = self._core.settings
+        return (
+            len(self.in_flight) < settings.in_flight_segments_max
+            and self.in_flight_bytes < settings.in_flight_bytes_max
+        )
+
+    @property
+    def is_epoch_full(self) -> bool:
+        """Whether the epoch has run out of zxids. A high counter left by the previous epoch does not count."""
+        zxid = self._core.end[0]
+        is_own = not self._epoch or epoch_of(zxid) == self._epoch
+        return is_own and counter_of(zxid) >= self._core.settings.epoch_counter_max
+
+    def begin(self, epoch: int) -> None:
+        """Start broadcasting in an established epoch, which is 0 for a standalone server."""
+        self._epoch = epoch
+        self.acked[self._core.server_id] = self._core.durable[0]
+
+    def propose(self, segment: Segment, new_config: Membership | None) -> None:
+        """Append a segment to the log. If it is a reconfiguration, `new_config` is the resulting membership."""
+        core, epoch = self._core, self._epoch
+        assert (segment.prev_zxid, segment.prev_crc) == core.end, "a proposal follows the one before"
+        first = core.end[0] + 1 if not epoch or epoch_of(core.end[0]) == epoch else make(epoch, 1)
+        assert segment.first_zxid == first, f"the next zxid is {first:#x}, not {segment.first_zxid:#x}"
+        if new_config is not None:
+            assert core.pending is None, "one reconfiguration at a time"
+            assert segment.first_zxid == segment.last_zxid, "a reconfiguration stands alone in its segment"
+            core.config_logged(new_config, segment.last_zxid)
+        self.add(segment)
+        core.append(segment)
+
+    def add(self, segment: Segment) -> None:
+        """Count a segment as in flight."""
+        self.in_flight.append(segment)
+        self._by_prev_zxid[segment.prev_zxid] = segment
+        self.in_flight_bytes += len(segment.data)
+
+    def count(self, handle: LearnerHandler) -> None:
+        """Count a learner's acknowledgement, provided that it has adopted the epoch and may vote."""
+        if handle.has_adopted and handle.has_vote:
+            before = self.acked.get(handle.server_id, 0)
+            self.acked[handle.server_id] = max(before, handle.acked_zxid)
+
+    def clear(self) -> None:
+        """Discard all segments in flight, because they are lost."""
+        self.in_flight.clear()
+        self._by_prev_zxid.clear()
+        self.in_flight_bytes = 0
+
+    def after(self, zxid: int) -> Segment | None:
+        """Return the in-flight segment that follows the one ending at `zxid`, if any."""
+        return self._by_prev_zxid.get(zxid)
+
+    def end_at_or_before(self, zxid: int) -> LogPosition | None:
+        """Return the last end of an in-flight segment at or before `zxid`, if any."""
+        for segment in reversed(self.in_flight):
+            if segment.last_zxid <= zxid:
+                return segment.last_zxid, segment.crc
+        return None
+
+    def agreed_zxid(self) -> int:
+        """Return the highest zxid up to which a quorum has everything on disk, or 0 if there is none."""
+        core = self._core
+        if core.pending is None:
+            config = core.config
+            if len(config.voters) == 1 and core.server_id in config.voters:
+                return self.acked[core.server_id]
+            return self._agreed(config)
+        zxid, pending = core.pending
+        old = self._agreed(core.config)
+        if old < zxid:
+            return old
+        both = min(old, self._agreed(pending))
+        # Txns before the reconfiguration need only the old quorum. A reconfiguration has its own segment.
+        return both if both >= zxid else zxid - 1
+
+    def _agreed(self, config: Membership) -> int:
+        return agreed_point(config.quorums, self.acked) or 0
+
+    def commit(self) -> None:
+        """Commit what a quorum has acknowledged. Repeat if that activates a new configuration."""
+        core = self._core
+        zxid = self.committed_end()
+        while zxid is not None:
+            decided_by = core.config
+            core.commit_to(zxid)
+            zxid = self.committed_end() if core.config is not decided_by else None
+        self.trim()
+
+    def committed_end(self) -> int | None:
+        """Return the last end of an in-flight segment that a quorum has, or None if the commit point cannot advance."""
+        if self._core.known_committed == self._core.end[0]:
+            return None
+        agreed, end = self.agreed_zxid(), 0
+        for segment in self.in_flight:
+            if segment.last_zxid > agreed:
+                break
+            end = segment.last_zxid
+        return end if end > self._core.known_committed else None
+
+    def trim(self) -> None:
+        """Drop the segments that are committed and on this server's disk. They can be read from the log."""
+        core, in_flight = self._core, self.in_flight
+        while in_flight and (zxid := in_flight[0].last_zxid) <= core.known_committed and zxid <= core.durable[0]:
+            segment = in_flight.popleft()
+            del self._by_prev_zxid[segment.prev_zxid]
+            self.in_flight_bytes -= len(segment.data)

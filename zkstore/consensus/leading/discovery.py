@@ -1,0 +1,219 @@
+"""Discovery (Zab's phase 1): the leader gets a quorum to promise a new epoch, and checks that its history is newest.
+
+    GATHERING    learners join; with a quorum, the new epoch is the highest promised one plus 1
+    PROMISING    the leader writes its own promise to disk
+    ASKING       NewEpoch was sent; the phase ends with EpochAcks from a quorum
+    ADOPTING     the leader adopts the epoch on disk; its current log is the initial history
+
+A learner that had already promised this epoch does not count, because it may have promised it to another leader.
+Neither does a learner that may have lost its promises; see `consensus.enrolment`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from zkstore import limits
+from zkstore.consensus import enrolment
+from zkstore.consensus.core import Core
+from zkstore.consensus.enrolment import EVERYBODY, FOUNDING, QUORUM
+from zkstore.consensus.leading.learner_handler import ASKED, BEFORE_ALL, JOINED, PLACED, LearnerHandler
+from zkstore.protocol.messages import ENROLLED, FRESH, LOST, NEW_EPOCH, REFUSAL, EpochAck, Join, NewEpoch, Refusal
+
+GATHERING: Final = 0
+PROMISING: Final = 1
+ASKING: Final = 2
+ADOPTING: Final = 3
+
+
+class Discovery:
+    """The leader's state during discovery.
+
+    Attributes:
+        epoch: The new epoch, or 0 until it is chosen.
+        phase: One of the phases above.
+        kind: The kind of quorum: QUORUM, EVERYBODY or FOUNDING from `consensus.enrolment`. None until the epoch is chosen.
+    """
+
+    def __init__(self, core: Core, handles: dict[int, LearnerHandler]) -> None:
+        self.phase = GATHERING
+        self.epoch = 0
+        self.kind: str | None = None
+        self._since_ms = core.now_ms
+        self._core = core
+        self._handles = handles
+        self._ensemble_id = b""
+        self._needed: set[int] = set()
+        self._acks: set[int] = set()
+        self._took_part: dict[int, int] = {}  # only for diagnostics
+
+    def gather(self) -> None:
+        """Choose the epoch if a quorum has joined. Call this whenever a learner joins."""
+        core = self._core
+        if self.phase != GATHERING:
+            return
+        self.kind = self._kind()
+        if self.kind is None:
+            self._took_part.update(self._enrolments())
+            return
+        joins = []
+        for handle in self._handles.values():
+            if handle.join is not None:
+                handle.enrol_above = BEFORE_ALL
+                handle.has_vote = handle.join.enrolment == ENROLLED or self.kind != QUORUM
+                joins.append(handle.join)
+        if self.kind != QUORUM:
+            enrolments = self._enrolments()
+            self._needed = set(enrolments)
+            what = "a new ensemble begins" if set(enrolments.values()) == {FRESH} else "a new epoch begins"
+            core.log(f"{what} with {self.kind}: {', '.join(map(str, sorted(self._needed)))}")
+        self.epoch = max([core.promised_epoch, *(join.promised_epoch for join in joins)]) + 1
+        if self.epoch > limits.EPOCH_MAX:
+            core.stop("I2", core.end[0], f"epoch {self.epoch} is above {limits.EPOCH_MAX}: no epochs are left")
+            return
+        self.phase = PROMISING
+        # As with a ballot's value in Paxos, the ensemble id that came with the highest promise wins.
+        known = [(core.promised_epoch, core.ensemble_id or b"")]
+        if core.adopted_epoch == 0 or core.ensemble_id is None:
+            known += [(join.promised_epoch, join.ensemble_id) for join in joins]
+        newest_id = max(((epoch, ensemble_id) for epoch, ensemble_id in known if ensemble_id), default=(0, b""))[1]
+        self._ensemble_id = newest_id or core.settings.fresh_ensemble_id
+        if self._ensemble_id != core.ensemble_id:
+            core.set_ensemble_id(self._ensemble_id)
+        core.promise(self.epoch)
+
+    def tick(self) -> None:
+        """Check whether a founding quorum has waited long enough, and give up after `init_ms`."""
+        core = self._core
+        if core.now_ms - self._since_ms < core.settings.init_ms:
+            self.gather()
+            return
+        reason = f"no quorum took part in discovery within {core.settings.init_ms} ms"
+        core.leave("; ".join(filter(None, [reason, self._obstacle()])))
+
+    def _kind(self) -> str | None:
+        """Return the kind of quorum that has joined, or None if there is none yet."""
+        core, enrolments = self._core, self._enrolments()
+        if core.has_quorum({server_id for server_id, known in enrolments.items() if known == ENROLLED}):
+            return QUORUM
+        known = set(enrolments.values())
+        if core.voters <= enrolments.keys() and LOST not in known:
+            return EVERYBODY
+        has_waited = core.now_ms - self._since_ms >= core.settings.founding_ms
+        if known == {FRESH} and has_waited and not core.established_peers and core.has_quorum(set(enrolments)):
+            return FOUNDING
+        return None
+
+    def _enrolments(self) -> dict[int, int]:
+        """Return the enrolment state that each participating voter reports."""
+        core = self._core
+        joined = [(handle.server_id, handle.join) for handle in self._handles.values()]
+        enrolments = {server_id: join.enrolment for server_id, join in joined if join and core.is_voter(server_id)}
+        if core.is_voter(core.server_id):
+            enrolments[core.server_id] = core.declared_enrolment
+        return enrolments
+
+    def _obstacle(self) -> str:
+        """Describe the participants that do not count, for the diagnostic log. Return "" if there are none.
+
+        Servers that have just left are included, because their timeout expires at about the same time as ours.
+        """
+        took_part = {**self._took_part, **self._enrolments()}
+        if set(took_part.values()) == {FRESH} and self._core.established_peers:
+            ids = ", ".join(map(str, sorted(self._core.established_peers)))
+            return f"no new ensemble begins, because servers {ids} already have one; they have to add this server"
+        return enrolment.describe_unenrolled(took_part)
+
+    def refusal_reason(self, join: Join) -> str | None:
+        """Return why a server cannot follow this leader in any epoch, or None if it can."""
+        core = self._core
+        spoken = core.settings.ability.versions
+        if not spoken.least <= join.version <= spoken.most:
+            return f"server {join.server_id} speaks version {join.version} between servers; this one speaks {spoken}"
+        if join.server_id == core.server_id:
+            return f"another server also has the id {core.server_id}; give it an id of its own"
+        if join.config_version > max(core.config.version, core.pending[1].version if core.pending else 0):
+            return f"server {join.server_id} has a newer configuration (version {join.config_version:#x})"
+        return None
+
+    def needs(self, server_id: int) -> bool:
+        """Return whether the epoch was chosen with this server, which may vote only for that reason."""
+        return server_id in self._needed
+
+    @property
+    def has_own_vote(self) -> bool:
+        """Whether this server's own promise counts."""
+        return self._core.is_enrolled or self.kind != QUORUM
+
+    def send_new_epoch(self, handle: LearnerHandler) -> str | None:
+        """Send NewEpoch to a learner, if the epoch is on our disk and the learner's promise allows it.
+
+        Return the reason to close the link, or None.
+        """
+        core, join = self._core, handle.join
+        assert join is not None, "a learner joins first"
+        if join.promised_epoch > self.epoch:
+            reason = f"server {join.server_id} has promised epoch {join.promised_epoch}, above {self.epoch}"
+            if not core.is_member(join.server_id):
+                core.send(handle.link, Refusal(REFUSAL, reason))
+                return reason
+            # This member can never follow our epoch, so a new one is needed.
+            core.leave(reason)
+        elif self.phase >= ASKING:
+            handle.stage = ASKED
+            handle.epoch = self.epoch
+            core.send(handle.link, NewEpoch(NEW_EPOCH, self.epoch, self._ensemble_id))
+        return None
+
+    def promised(self) -> None:
+        """Send NewEpoch to the learners, now that our own promise is on disk."""
+        self.phase = ASKING
+        if self.has_own_vote:
+            self._acks.add(self._core.server_id)
+        for handle in list(self._handles.values()):
+            if handle.stage == JOINED:
+                self.send_new_epoch(handle)
+        self._count()
+
+    def resume(self) -> None:
+        """Retry after the disk had no space for the promise or for the epoch's adoption."""
+        if self._core.promised_epoch < self.epoch:
+            self._core.promise(self.epoch)
+        else:
+            self.promised()
+
+    def acked(self, handle: LearnerHandler, ack: EpochAck) -> None:
+        """Process an EpochAck, in which a learner confirms its promise and reports the end of its log."""
+        core = self._core
+        handle.stage = PLACED
+        handle.point = (ack.last_zxid, ack.last_crc)
+        if self.phase != ASKING:
+            return
+        # Txns that only zero-weight servers hold were never committed, and such servers cannot be elected.
+        if ack.adopted_epoch >= 0 and handle.has_vote:
+            is_ahead = (ack.adopted_epoch, ack.last_zxid) > (core.adopted_epoch, core.end[0])
+            if core.has_weight(handle.server_id) and is_ahead:
+                core.leave(
+                    f"server {handle.server_id} has a more recent history: epoch {ack.adopted_epoch}, zxid"
+                    f" {ack.last_zxid:#x}; this server has epoch {core.adopted_epoch}, zxid {core.end[0]:#x}"
+                )
+                return
+            self._acks.add(handle.server_id)
+        self._count()
+
+    def _count(self) -> None:
+        core = self._core
+        if self._is_enough(self._acks):
+            self.phase = ADOPTING
+            core.adopt(self.epoch)
+            return
+        joined = [handle for handle in self._handles.values() if handle.join is not None]
+        answered = {handle.server_id for handle in joined if handle.stage != ASKED}
+        if len(answered) == len(joined) and self._is_enough({core.server_id} | answered):
+            core.leave(
+                f"epoch {self.epoch} was already promised by too many servers; the next attempt uses a later one"
+            )
+
+    def _is_enough(self, ids: set[int]) -> bool:
+        core = self._core
+        return ids >= core.voters if self.kind == EVERYBODY else core.has_quorum(ids)

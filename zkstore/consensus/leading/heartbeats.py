@@ -1,0 +1,94 @@
+"""The leader's heartbeats, which show which learners are alive and whether a quorum still follows.
+
+The leader sends a numbered Ping every half tick. A learner that echoes the number has not followed another leader in
+the meantime. So when a quorum echoes a Ping that was sent after a request, no other server led at the time of that
+request.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+
+from zkstore.consensus.core import Core
+from zkstore.consensus.effects import Confirmed
+from zkstore.consensus.leading.learner_handler import WAITING, LearnerHandler
+from zkstore.protocol.messages import PING, Ping
+
+
+class Heartbeats:
+    """Sends Pings to learners and tracks their Pongs. `due_ms` is the time of the next round."""
+
+    def __init__(self, core: Core, handles: dict[int, LearnerHandler]) -> None:
+        self.due_ms = core.now_ms
+        self._core = core
+        self._handles = handles
+        self._heard_ms: dict[int, int] = {}
+        self._probe = 0
+        self._echoes: dict[int, int] = {}
+        self._ticket = self._asked_ticket = 0
+        # (Ping number, the confirmation ticket that it covers), oldest first.
+        self._probes: deque[tuple[int, int]] = deque()
+
+    # --- liveness ---------------------------------------------------------------------------------
+
+    def mark_alive(self, server_id: int) -> None:
+        """Record that a message has arrived from the server."""
+        self._heard_ms[server_id] = self._core.now_ms
+
+    def link_lost(self, server_id: int) -> None:
+        """Record that the server's link broke. It counts as alive for one more tick, because it may be reconnecting."""
+        settings = self._core.settings
+        still_ms = self._core.now_ms - settings.sync_ms + settings.tick_ms
+        self._heard_ms[server_id] = min(self._heard_ms.get(server_id, still_ms), still_ms)
+
+    def alive(self) -> set[int]:
+        """Return this server and all servers heard from within `sync_ms`."""
+        core = self._core
+        since_ms = core.now_ms - core.settings.sync_ms
+        return {core.server_id} | {server_id for server_id, heard in self._heard_ms.items() if heard > since_ms}
+
+    # --- pings ------------------------------------------------------------------------------------
+
+    def ping(self) -> None:
+        """Send a Ping with the commit point to every learner that has joined."""
+        core = self._core
+        self.due_ms = core.now_ms + core.settings.tick_ms // 2
+        self._probe += 1
+        settled_ticket = self._probes[-1][1] if self._probes else self._ticket
+        if self._asked_ticket > settled_ticket:
+            self._probes.append((self._probe, self._asked_ticket))
+        for handle in self._handles.values():
+            if handle.stage != WAITING:
+                committed = min(core.known_committed, handle.committed_limit)
+                handle.told_committed = max(handle.told_committed, committed)
+                core.send(handle.link, Ping(PING, self._probe, committed))
+
+    def was_sent(self, probe: int) -> bool:
+        """Return whether a Ping with this number has been sent."""
+        return probe <= self._probe
+
+    def record_pong(self, server_id: int, probe: int) -> None:
+        """Record a Pong from a learner that has adopted the epoch, and confirm the tickets that now have a quorum."""
+        self._echoes[server_id] = max(self._echoes.get(server_id, 0), probe)
+        core = self._core
+        while self._probes:
+            wanted, ticket = self._probes[0]
+            echoing = {other for other, echo in self._echoes.items() if echo >= wanted}
+            if not core.has_quorum({core.server_id} | echoing):
+                return
+            self._probes.popleft()
+            self._ticket = ticket
+            core.effects.append(Confirmed(ticket))
+        if self._asked_ticket > self._ticket:
+            self.ping()
+
+    def confirm(self) -> int:
+        """Return a ticket for a leadership check. A Ping is sent at once, unless a check is already in flight."""
+        core = self._core
+        self._asked_ticket += 1
+        if core.has_quorum({core.server_id}):
+            self._ticket = self._asked_ticket
+            core.effects.append(Confirmed(self._ticket))
+        elif not self._probes:
+            self.ping()
+        return self._asked_ticket

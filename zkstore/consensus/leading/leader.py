@@ -1,0 +1,533 @@
+"""The leader role, from the election to the end of the epoch: the leader's side of Zab's phases 1 to 3.
+
+    DISCOVERING  a quorum promises a new epoch (see `discovery`), and the leader adopts it on disk
+    SYNCING      learners receive the initial history; NewLeaderAcks from a quorum commit it
+    ACTIVE       the epoch is established, and the leader proposes
+
+An acknowledgement means that the data is on the learner's disk, so it still counts after the link breaks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from zkstore import limits
+from zkstore.consensus.core import Core
+from zkstore.consensus.effects import Adopt, Append, DiskEffect, Lead, Promise, ProposeNoop, Relay
+from zkstore.consensus.leading.broadcast import Broadcast
+from zkstore.consensus.leading.discovery import GATHERING, Discovery
+from zkstore.consensus.leading.heartbeats import Heartbeats
+from zkstore.consensus.leading.learner_handler import PLACED, Claims, LearnerHandler
+from zkstore.consensus.leading.synchronisation import Synchronisation
+from zkstore.consensus.membership import Membership
+from zkstore.protocol.messages import (
+    ENROL,
+    HAND_OVER,
+    REFUSAL,
+    UP_TO_DATE,
+    Ack,
+    Enrol,
+    EpochAck,
+    Forward,
+    Forwards,
+    HandOver,
+    Join,
+    LinkMessage,
+    NewLeaderAck,
+    Pong,
+    Position,
+    Refusal,
+    Revalidate,
+    SyncRequest,
+    UpToDate,
+)
+from zkstore.protocol.segment import Segment
+
+DISCOVERING: Final = 0
+SYNCING: Final = 1
+ACTIVE: Final = 2
+
+
+class _Handover:
+    """A graceful transfer of leadership, started by `begin`.
+
+    The leader stops proposing. Once nothing is in flight, it picks a follower that has the whole log as its successor.
+    It announces the successor to all learners, which vote for it first.
+    """
+
+    def __init__(self, core: Core, broadcast: Broadcast, handles: dict[int, LearnerHandler]) -> None:
+        self.is_in_progress = False
+        self._until_ms = 0
+        self._core = core
+        self._broadcast = broadcast
+        self._handles = handles
+
+    def begin(self) -> None:
+        """Start the handover. Leadership ends as soon as possible, and after `sync_ms` at the latest."""
+        if not self.is_in_progress:
+            self.is_in_progress = True
+            self._until_ms = self._core.now_ms + self._core.settings.sync_ms
+            self.advance()
+
+    def tick(self) -> None:
+        """Step down if a successor is ready or the handover has timed out."""
+        if self._core.now_ms >= self._until_ms:
+            self._core.leave("this server stepped down, although no other server was ready to take over")
+        else:
+            self.advance()
+
+    def advance(self) -> None:
+        """Step down if nothing is in flight, and either a successor is ready or there is no other voter."""
+        core = self._core
+        if core.leaving is not None or len(self._broadcast):
+            return
+        others = core.config.voters - {core.server_id}
+        successor = min((handle.server_id for handle in self._handles.values() if self._is_ready(handle)), default=None)
+        if successor is not None:
+            for handle in self._handles.values():
+                if handle.is_up_to_date:
+                    core.send(handle.link, HandOver(HAND_OVER, successor))
+            core.leave("leadership was handed over", first_choice=successor)
+        elif not others:
+            core.leave("this server has stopped leading")
+
+    def _is_ready(self, handle: LearnerHandler) -> bool:
+        """Return whether the learner could lead at once: it has the whole log and can be elected."""
+        core, server_id = self._core, handle.server_id
+        return (
+            server_id in core.config.voters
+            and handle.is_up_to_date
+            and handle.has_vote
+            and core.config.weight(server_id) > 0
+            and self._broadcast.acked.get(server_id, 0) >= core.end[0]
+        )
+
+
+class Leader:
+    """The role of a server that leads, or has been elected to lead.
+
+    Attributes:
+        phase: One of the phases above.
+        broadcast: The proposals in flight.
+        is_standalone: Whether the server is standalone.
+        is_read_only: Whether the server is the only voter and has no disk space to record the epoch. Clients can
+            read, but nothing can be proposed until `disk_ok`.
+    """
+
+    def __init__(self, core: Core) -> None:
+        self.core = core
+        self.phase = DISCOVERING
+        self.broadcast = Broadcast(core)
+        self.is_standalone = self.is_read_only = self._is_epoch_asked = False
+        self._handles: dict[int, LearnerHandler] = {}
+        self._discovery = Discovery(core, self._handles)
+        self._sync: Synchronisation | None = None
+        self._handover = _Handover(core, self.broadcast, self._handles)
+        self._heartbeats = Heartbeats(core, self._handles)
+
+    # --- beginning --------------------------------------------------------------------------------
+
+    def begin(self) -> None:
+        """Wait for learners, or proceed at once if this server is a quorum by itself."""
+        self._discovery.gather()
+
+    def begin_standalone(self, epoch: int) -> None:
+        """Start leading as a standalone server.
+
+        The epoch is persisted just before its first write, so that serving reads needs no disk space. Epoch 0 is for
+        data that never had an epoch, and is not persisted.
+        """
+        if epoch > limits.EPOCH_MAX:
+            self.core.stop("I2", self.core.end[0], f"epoch {epoch} is above {limits.EPOCH_MAX}: no epochs are left")
+            return
+        self.is_standalone = True
+        self._discovery.epoch = epoch
+        self.phase = ACTIVE
+        self._establish()
+
+    def _establish(self) -> None:
+        """Commit the initial history and start leading the epoch."""
+        core = self.core
+        if self.is_read_only:
+            self.is_read_only = False
+            return
+        if not core.is_enrolled and not self.is_standalone:
+            # The quorum that adopted the epoch either excludes this server or consists of all participants.
+            core.adopt(self.epoch, enrols=True)
+        self.broadcast.begin(self.epoch)
+        core.commit_to(core.end[0])
+        core.effects.append(Lead(self.epoch))
+
+    @property
+    def epoch(self) -> int:
+        """The epoch chosen in discovery. It is 0 before that, and for standalone data that never had an epoch."""
+        return self._discovery.epoch
+
+    @property
+    def is_established(self) -> bool:
+        """Whether this server has established its epoch."""
+        return self.phase == ACTIVE or self.is_read_only
+
+    @property
+    def next_due_ms(self) -> int | None:
+        """The latest time at which `tick` must be called."""
+        return None if self.is_standalone else self._heartbeats.due_ms
+
+    # --- links ------------------------------------------------------------------------------------
+
+    def accept(self, link: int) -> None:
+        """Accept a link from a learner."""
+        assert link not in self._handles, f"link {link} is already open"
+        if len(self._handles) >= limits.LEARNERS_MAX:
+            self._refuse(link, f"server {self.core.server_id} has {limits.LEARNERS_MAX} learners, which is the limit")
+            return
+        self._handles[link] = LearnerHandler(link, self.core.now_ms)
+
+    def on_link_broken(self, link: int) -> None:
+        """Remove a broken link. Its server counts as alive for one more tick, because it may be reconnecting."""
+        handle = self._handles.pop(link, None)
+        if handle is not None and handle.has_vote:
+            self._heartbeats.link_lost(handle.server_id)
+
+    def _drop(self, handle: LearnerHandler, reason: str) -> None:
+        self.on_link_broken(handle.link)
+        self.core.close_link(handle.link, reason)
+
+    def _refuse(self, link: int, reason: str) -> None:
+        self.core.send(link, Refusal(REFUSAL, reason))
+        self.core.close_link(link, reason)
+
+    def end(self, reason: str) -> None:
+        """End the role, and send every learner the reason."""
+        for link in self._handles:
+            self._refuse(link, reason)
+        self._handles.clear()
+
+    def received(self, link: int, message: LinkMessage) -> None:
+        """Process a message from a learner. An unexpected message closes the link instead of raising."""
+        handle = self._handles.get(link)
+        if handle is None:
+            return  # The learner sent this before it saw the link close.
+        handle.heard_ms = self.core.now_ms
+        if handle.has_vote:
+            self._heartbeats.mark_alive(handle.server_id)
+        problem = self._dispatch(handle, message) if handle.expects(message) else self._unexpected(handle, message)
+        if problem is not None and link in self._handles:
+            self._drop(handle, problem)
+
+    def _dispatch(self, handle: LearnerHandler, message: LinkMessage) -> str | None:
+        """Dispatch an expected message. Return the reason to close the link, or None."""
+        match message:
+            case Ack():
+                return self._acked(handle, message.zxid)
+            case Forward() | Forwards() | Revalidate() | SyncRequest():
+                self.core.effects.append(Relay(handle.link, handle.server_id, message))
+                return None
+            case Pong():
+                return self._ponged(handle, message)
+            case Join():
+                return self._joined(handle, message)
+            case EpochAck():
+                self._discovery.acked(handle, message)
+                return self._sync.place(handle, handle.point) if self._sync is not None else None
+            case Position():
+                assert self._sync is not None, "nobody is told to change its log before the epoch is adopted here"
+                return self._sync.place(handle, (message.last_zxid, message.last_crc))
+            case NewLeaderAck():
+                return self._epoch_adopted(handle)
+            case _:
+                return self._unexpected(handle, message)
+
+    def _unexpected(self, handle: LearnerHandler, message: LinkMessage) -> str:
+        reason = f"server {handle.server_id} sent {message!r:.120}, which is unexpected at stage {handle.stage}"
+        self.core.log(reason)
+        return reason
+
+    # --- synchronising learners -------------------------------------------------------------------
+
+    def _joined(self, handle: LearnerHandler, join: Join) -> str | None:
+        core = self.core
+        reason = self._discovery.refusal_reason(join)
+        if reason is not None:
+            core.send(handle.link, Refusal(REFUSAL, reason))
+            return reason
+        for former in [former for former in self._handles.values() if former.server_id == join.server_id]:
+            self._drop(former, f"server {join.server_id} has connected again")
+        handle.joined(join)
+        if handle.has_vote:
+            self._heartbeats.mark_alive(join.server_id)
+        elif self.phase != ACTIVE and self._discovery.needs(join.server_id):
+            core.leave(f"server {join.server_id} has come back without a vote, and this epoch needs its vote")
+            return None
+        else:
+            handle.enrol_above = core.end[0]
+        if self._discovery.phase == GATHERING:
+            self._discovery.gather()
+            return None
+        return self._discovery.send_new_epoch(handle)
+
+    def _own_adopted(self) -> None:
+        """Start synchronisation. The epoch is adopted on our disk, so its initial history is fixed."""
+        core = self.core
+        self.phase = SYNCING
+        self._sync = Synchronisation(core, self._handles, self.broadcast, self.epoch)
+        if self._discovery.has_own_vote:
+            self._sync.adopted.add(core.server_id)
+        for handle in [handle for handle in self._handles.values() if handle.stage == PLACED]:
+            problem = self._sync.place(handle, handle.point)
+            if problem is not None:
+                self._drop(handle, problem)
+        self._activate()
+
+    def snapshot_sent(self, link: int, zxid: int, crc: int) -> None:
+        """Record that a snapshot has been sent completely."""
+        handle = self._handles.get(link)
+        if handle is not None and self._sync is not None:
+            problem = self._sync.snapshot_sent(handle, (zxid, crc))
+            if problem is not None:
+                self._drop(handle, problem)
+
+    def _epoch_adopted(self, handle: LearnerHandler) -> str | None:
+        """Process a NewLeaderAck: the learner has adopted the epoch on disk."""
+        assert self._sync is not None, "NewLeader is sent in synchronisation"
+        self._sync.epoch_adopted(handle)
+        self.broadcast.count(handle)
+        if self.phase == ACTIVE:
+            self._commit()  # This learner's log may complete a quorum, and no further Ack may ever arrive.
+            return self._catch_up(handle)
+        self._activate()
+        return None
+
+    def _activate(self) -> None:
+        """Establish the epoch if a quorum has adopted it."""
+        if self.phase != SYNCING or self._sync is None or not self._sync.is_complete:
+            return
+        self.phase = ACTIVE
+        self._establish()
+        for handle in list(self._handles.values()):
+            self._feed(handle)
+        self._hand_over_if_not_voter()
+
+    def _catch_up(self, handle: LearnerHandler) -> str | None:
+        """Send a learner the segments that it lacks. Return the reason to close the link, or None."""
+        assert self._sync is not None, "learners are fed in synchronisation"
+        if handle.is_up_to_date:
+            return self._sync.feed(handle)
+        self._send_up_to_date(handle)
+        problem = self._sync.feed(handle)
+        if problem is None:
+            self._send_up_to_date(handle)
+        return problem
+
+    def _send_up_to_date(self, handle: LearnerHandler) -> None:
+        """Send UpToDate once the learner has been sent everything that was committed when it adopted the epoch.
+
+        Otherwise clients could read a tree that is hours old from a server that is still catching up.
+        """
+        is_here = handle.has_adopted and handle.committed_limit >= handle.serve_from_zxid
+        if self.phase != ACTIVE or handle.is_up_to_date or not is_here:
+            return
+        handle.is_up_to_date = True
+        committed = min(self.core.known_committed, handle.committed_limit)
+        handle.told_committed = max(handle.told_committed, committed)
+        self.core.send(handle.link, UpToDate(UP_TO_DATE, self.epoch, committed))
+        self.core.log(f"server {handle.server_id} is in sync")
+        self._enrol(handle)
+
+    def _enrol(self, handle: LearnerHandler) -> None:
+        """Let a synced learner vote, once a quorum of other servers holds something that started after it joined."""
+        core, join = self.core, handle.join
+        if join is None or handle.is_enrolled or not handle.is_up_to_date:
+            return
+        if core.known_committed > handle.enrol_above:
+            handle.is_enrolled = handle.has_vote = True
+            self._heartbeats.mark_alive(handle.server_id)
+            core.send(handle.link, Enrol(ENROL, self.epoch))
+            self.broadcast.count(handle)
+        elif core.end[0] <= handle.enrol_above:
+            core.effects.append(ProposeNoop())
+
+    # --- broadcast --------------------------------------------------------------------------------
+
+    @property
+    def can_propose(self) -> bool:
+        """Whether another segment may be proposed now."""
+        return (
+            self.phase == ACTIVE
+            and not self._handover.is_in_progress
+            and self.broadcast.has_room
+            and (not self._discovery.epoch or not self.broadcast.is_epoch_full)
+        )
+
+    def propose(self, segment: Segment, claims: Mapping[int, Claims] | None, new_config: Membership | None) -> None:
+        """Log a segment, and send it to every voter that has been sent all earlier ones."""
+        assert self.phase == ACTIVE and not self._handover.is_in_progress, "only an established leader proposes"
+        if self.is_standalone and self.core.adopted_epoch < self._discovery.epoch and not self._is_epoch_asked:
+            self._is_epoch_asked = True
+            self.core.adopt(self.epoch)
+        self.broadcast.propose(segment, new_config)
+        if not self._handles:
+            return
+        if claims:
+            for link, replies in claims.items():
+                if link in self._handles:
+                    self._handles[link].claims[segment.last_zxid] = replies
+        for handle in list(self._handles.values()):
+            self._feed(handle)
+
+    def discard_in_flight(self, reason: str) -> bool:
+        """Try to keep leading after the in-flight segments were lost, and return whether that is possible.
+
+        Reusing their zxids is safe only if this server is the only voter and no learner has seen them. Learners are
+        disconnected, because some may be waiting for the result of a lost write.
+        """
+        core = self.core
+        decides = core.is_enrolled and core.voters == {core.server_id}
+        if self.phase != ACTIVE and decides:
+            self._serve_read_only()
+            return True
+        is_unseen = self._sync is not None and self._sync.sent_zxid <= core.end[0]
+        if not self.is_standalone and not (decides and is_unseen and not self._handover.is_in_progress):
+            return False
+        self._is_epoch_asked = False
+        self.broadcast.clear()
+        self.end(reason)
+        return True
+
+    def _serve_read_only(self) -> None:
+        """Serve reads although the epoch is not on disk.
+
+        No other server can lead, so the reads are current. Learners must wait until the epoch is persisted.
+        """
+        if not self.is_read_only:
+            self._establish()
+            self.is_read_only = True
+
+    def disk_ok(self) -> None:
+        """Resume, now that the disk accepts writes again."""
+        if self.is_read_only:
+            self._discovery.resume()
+
+    def _feed(self, handle: LearnerHandler) -> None:
+        if self._sync is not None:
+            problem = self._catch_up(handle)
+            if problem is not None:
+                self._drop(handle, problem)
+
+    def _acked(self, handle: LearnerHandler, zxid: int) -> str | None:
+        assert self._sync is not None, "what is acknowledged was sent"
+        self._sync.acked(handle, zxid)
+        self.broadcast.count(handle)
+        self._commit()
+        lacks_nothing = handle.is_up_to_date and handle.sent == self.core.end
+        return None if lacks_nothing or handle.link not in self._handles else self._catch_up(handle)
+
+    def _commit(self) -> None:
+        """Commit what a quorum has acknowledged, notify the learners, and continue any handover."""
+        core = self.core
+        if self.phase != ACTIVE:
+            return
+        before, config = core.known_committed, core.config
+        self.broadcast.commit()
+        if self._handles and core.known_committed > before:
+            for handle in list(self._handles.values()):
+                self._feed(handle)
+                if not handle.is_enrolled:
+                    self._enrol(handle)
+        if core.config is not config:
+            self._hand_over_if_not_voter()
+        if self._handover.is_in_progress:
+            self._handover.advance()
+
+    def done(self, effect: DiskEffect) -> None:
+        """Handle the completion of a disk effect that this role requested."""
+        if isinstance(effect, Append):
+            self.broadcast.acked[self.core.server_id] = self.core.durable[0]
+            self._commit()
+        elif isinstance(effect, Promise):
+            self._discovery.promised()
+        elif isinstance(effect, Adopt) and self.phase == DISCOVERING:
+            self._own_adopted()
+
+    def _hand_over_if_not_voter(self) -> None:
+        """Hand over leadership if this server is not a voter in the committed configuration."""
+        core = self.core
+        if core.pending is None and core.server_id not in core.config.voters and not self.is_standalone:
+            self.hand_over()
+
+    # --- timers and liveness ----------------------------------------------------------------------
+
+    def tick(self) -> None:
+        """Send heartbeats and check the timeouts."""
+        core = self.core
+        if self.is_standalone:
+            self._check_counter()
+            return
+        if core.now_ms >= self._heartbeats.due_ms:
+            self._heartbeats.ping()
+        self._drop_silent()
+        if self.phase == DISCOVERING:
+            if not self.is_read_only:
+                self._discovery.tick()
+            return
+        alive = self._heartbeats.alive()
+        if not core.has_quorum(alive):
+            core.leave(f"no quorum: of the voters, only {', '.join(map(str, sorted(alive)))} can be reached")
+        elif self._is_disk_stuck():
+            core.leave(f"the disk has made no progress for {core.settings.sync_ms} ms")
+        elif self.phase == SYNCING and self._sync is not None and not self._sync.makes_progress:
+            core.leave(f"no quorum adopted epoch {self.epoch}; no progress for {core.settings.init_ms} ms")
+        elif self._handover.is_in_progress:
+            self._handover.tick()
+        else:
+            self._check_counter()
+
+    def _is_disk_stuck(self) -> bool:
+        """Return whether the disk has stalled for `sync_ms` while another server could lead."""
+        core = self.core
+        waits_ms = 0 if core.is_disk_idle else core.now_ms - core.disk_asked_ms
+        return waits_ms >= core.settings.sync_ms and core.voters != {core.server_id}
+
+    def _check_counter(self) -> None:
+        core = self.core
+        is_at_rest = core.known_committed == core.end[0] == core.durable[0]
+        if self.phase == ACTIVE and self.broadcast.is_epoch_full and is_at_rest:
+            core.leave(f"the zxids of epoch {self.epoch} are exhausted; a new epoch must begin")
+
+    def _drop_silent(self) -> None:
+        core = self.core
+        for handle in list(self._handles.values()):
+            if core.now_ms - handle.heard_ms >= core.settings.sync_ms:
+                self._drop(handle, f"server {handle.server_id} was silent for {core.settings.sync_ms} ms")
+
+    def _ponged(self, handle: LearnerHandler, pong: Pong) -> str | None:
+        if not self._heartbeats.was_sent(pong.probe):
+            return self._unexpected(handle, pong)
+        if handle.has_adopted and handle.has_vote:
+            self._heartbeats.record_pong(handle.server_id, pong.probe)
+        if handle.is_up_to_date:
+            self.core.effects.append(Relay(handle.link, handle.server_id, pong))
+        return None
+
+    def confirm(self) -> int:
+        """Ask a quorum to confirm that this server still leads, and return the ticket of that check."""
+        return self._heartbeats.confirm()
+
+    def hand_over(self) -> None:
+        """Stop proposing, and transfer leadership once nothing is in flight."""
+        if self.phase == ACTIVE:
+            self._handover.begin()
+        else:
+            self.core.leave("leadership was to be handed over before it began")
+
+    # --- calls from the owner ---------------------------------------------------------------------
+
+    def relay(self, link: int, message: LinkMessage) -> None:
+        """Send a message from the state machine, if the link is still open."""
+        if link in self._handles:
+            self.core.send(link, message)
+
+    def handlers(self) -> list[LearnerHandler]:
+        """Return the handlers of the learners that have joined."""
+        return [handle for handle in self._handles.values() if handle.join is not None]

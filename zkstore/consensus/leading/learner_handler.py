@@ -1,0 +1,157 @@
+"""The leader's state for one connected learner, which passes through these stages:
+
+    WAITING      the learner's Join has not arrived
+    JOINED       there is no epoch to send yet
+    ASKED        NewEpoch was sent
+    PLACED       EpochAck has arrived, so the end of the learner's log is known
+    TRUNCATING   Truncate was sent; waiting for Position
+    SNAPSHOT     a snapshot is being sent
+    INSTALLING   the snapshot was sent; waiting for Position
+    FEEDING      the logs match up to a common point; missing segments and new proposals are being sent
+
+`LearnerHandler.expects` defines which messages are valid at each stage.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final
+
+from zkstore.common.summary import Summary
+from zkstore.consensus.log_reader import LogPosition
+from zkstore.protocol.messages import (
+    ENROLLED,
+    Ack,
+    EpochAck,
+    Forward,
+    Forwards,
+    Join,
+    LinkMessage,
+    NewLeaderAck,
+    Pong,
+    Position,
+    Revalidate,
+    SyncRequest,
+)
+
+Claims = tuple[tuple[int, int, int, bytes], ...]
+"""The txns of a segment that result from a learner's forwarded requests. See `protocol.messages.Propose`."""
+
+WAITING: Final = 0
+JOINED: Final = 1
+ASKED: Final = 2
+PLACED: Final = 3
+TRUNCATING: Final = 4
+SNAPSHOT: Final = 5
+INSTALLING: Final = 6
+FEEDING: Final = 7
+
+BEFORE_ALL: Final = -1
+
+
+class LearnerHandler:
+    """The leader's state for one learner's link, like ZooKeeper's class of the same name.
+
+    Attributes:
+        server_id: The learner's id, or -1 until it has joined.
+        stage: One of the stages above.
+        heard_ms: When its last message arrived.
+        epoch: The epoch sent in NewEpoch, or 0 before that.
+        point: The end of its log, as last reported in EpochAck or Position.
+        sent: The end of the last segment sent to it.
+        told_committed: The last commit point sent to it.
+        acked_zxid: It has everything up to this zxid on disk.
+        new_leader: The position sent in NewLeader, or None before that.
+        has_adopted: Whether its NewLeaderAck has arrived.
+        serve_from_zxid: The commit point at that time. It may serve clients once it has been sent that much.
+        is_up_to_date: Whether UpToDate was sent.
+        has_vote: Whether its promises and acknowledgements count, provided that it is a voter.
+        is_enrolled: Whether it knows that it may vote, from its own disk or from an Enrol.
+        enrol_above: It may vote once a later zxid is committed. BEFORE_ALL if it joined before the epoch was chosen.
+        claims: The claims to send with each segment, by the segment's last zxid.
+        unacked: The (last zxid, size) of each unacknowledged segment, oldest first.
+        unacked_since_ms: When each of those segments was sent.
+        acks_ms: The acknowledgement latencies, for metrics.
+    """
+
+    def __init__(self, link: int, now_ms: int) -> None:
+        self.link = link
+        self.server_id = -1
+        self.join: Join | None = None
+        self.stage = WAITING
+        self.heard_ms = now_ms
+        self.epoch = 0
+        self.point: LogPosition = (0, 0)
+        self.sent: LogPosition = (0, 0)
+        self.told_committed = 0
+        self.acked_zxid = 0
+        self.new_leader: LogPosition | None = None
+        self.has_adopted = False
+        self.serve_from_zxid = 0
+        self.is_up_to_date = False
+        self.has_vote = False
+        self.is_enrolled = False
+        self.enrol_above = BEFORE_ALL
+        self.claims: dict[int, Claims] = {}
+        self.unacked: deque[tuple[int, int]] = deque()
+        self.unacked_bytes = 0
+        self.unacked_since_ms: deque[int] = deque()
+        self.acks_ms = Summary()
+
+    def expects(self, message: LinkMessage) -> bool:
+        """Return whether the message is valid at this stage."""
+        match message:
+            case Ack():
+                # Late Acks can arrive during a snapshot, if the log was purged while the learner was catching up.
+                if self.stage not in (FEEDING, SNAPSHOT, INSTALLING) or message.zxid > self.sent[0]:
+                    return False
+                # It may acknowledge txns of this epoch only after it has adopted the epoch.
+                return self.new_leader is None or self.has_adopted or message.zxid <= self.new_leader[0]
+            case Forward() | Forwards() | Revalidate() | SyncRequest():
+                return self.is_up_to_date
+            case Pong():
+                return self.stage != WAITING
+            case Join():
+                return self.stage == WAITING
+            case EpochAck():
+                return self.stage == ASKED and message.epoch == self.epoch
+            case Position():
+                # Each Truncate must shorten the log, or the exchange would never end.
+                is_lower = message.last_zxid < self.point[0]
+                return self.stage in (SNAPSHOT, INSTALLING) or (self.stage == TRUNCATING and is_lower)
+            case NewLeaderAck():
+                return self.new_leader is not None and not self.has_adopted and message.epoch == self.epoch
+            case _:
+                return False
+
+    def joined(self, join: Join) -> None:
+        """Record the learner's Join. An enrolled server may vote at once; for the others, see `consensus.enrolment`."""
+        self.join = join
+        self.server_id = join.server_id
+        self.stage = JOINED
+        self.has_vote = self.is_enrolled = join.enrolment == ENROLLED
+
+    def send(self, zxid: int, size: int, now_ms: int) -> None:
+        """Record that a segment of `size` bytes, ending at `zxid`, has been sent."""
+        self.unacked.append((zxid, size))
+        self.unacked_bytes += size
+        self.unacked_since_ms.append(now_ms)
+
+    def clear_unacked(self) -> None:
+        """Clear the send window, because its segments will be sent again."""
+        self.unacked.clear()
+        self.unacked_bytes = 0
+        self.unacked_since_ms.clear()
+
+    def ack(self, zxid: int, now_ms: int) -> None:
+        """Record that the learner has everything up to `zxid` on disk."""
+        if zxid > self.acked_zxid:
+            self.acked_zxid = zxid
+        while self.unacked and self.unacked[0][0] <= zxid:
+            self.unacked_bytes -= self.unacked.popleft()[1]
+            self.acks_ms.add(now_ms - self.unacked_since_ms.popleft())
+
+    @property
+    def committed_limit(self) -> int:
+        """The highest commit point that the learner may be told: the end of what it has been sent."""
+        return self.sent[0] if self.stage == FEEDING else 0

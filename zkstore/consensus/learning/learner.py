@@ -1,0 +1,416 @@
+"""The learner role, for followers and observers: the learner's side of Zab's phases 1 to 3.
+
+    DIALLING     connecting to the leader's peer port, with retries
+    JOINING      Join was sent
+    PROMISING    writing the promise of the leader's epoch to disk; EpochAck follows
+    SYNCING      EpochAck was sent; the leader is synchronising the log
+    CUTTING      truncating the log; Position follows
+    RECEIVING    receiving a snapshot
+    INSTALLING   replacing the local state with the snapshot; Position follows
+    ADOPTING     NewLeader has arrived after the whole history; writing the adopted epoch to disk
+    ADOPTED      NewLeaderAck was sent
+    SERVING      UpToDate has arrived; `Follow` is emitted once its commit point is reached
+
+Messages arrive in order, and the disk works in order. So a segment appended after NewLeader reaches the disk after the
+epoch that it belongs to.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from zkstore.consensus.core import Core
+from zkstore.consensus.effects import (
+    Adopt,
+    Append,
+    Dial,
+    DiskEffect,
+    Follow,
+    Install,
+    Learned,
+    Promise,
+    Relay,
+    RowSlices,
+    Send,
+    SetEnsembleId,
+    TruncateLog,
+)
+from zkstore.consensus.learning import validation
+from zkstore.consensus.log_reader import LogPosition
+from zkstore.errors import DamageError, FormatTooNewError
+from zkstore.model.zxid import epoch_of
+from zkstore.protocol import segment as segments
+from zkstore.protocol.messages import (
+    ACK,
+    EPOCH_ACK,
+    JOIN,
+    NEW_LEADER_ACK,
+    PONG,
+    POSITION,
+    Ack,
+    Commit,
+    Enrol,
+    EpochAck,
+    HandOver,
+    Join,
+    LinkMessage,
+    NewEpoch,
+    NewLeader,
+    NewLeaderAck,
+    Ping,
+    Pong,
+    Position,
+    Propose,
+    Refusal,
+    Revalidated,
+    SnapshotBegin,
+    SnapshotEnd,
+    SnapshotRows,
+    Synced,
+    Truncate,
+    UpToDate,
+)
+from zkstore.protocol.segment import Segment
+
+DIALLING: Final = 0
+JOINING: Final = 1
+PROMISING: Final = 2
+SYNCING: Final = 3
+CUTTING: Final = 4
+RECEIVING: Final = 5
+INSTALLING: Final = 6
+ADOPTING: Final = 7
+ADOPTED: Final = 8
+SERVING: Final = 9
+_FEEDABLE: Final = frozenset({SYNCING, ADOPTING, ADOPTED, SERVING})
+_DIAL_AGAIN_MS: Final = 50
+
+
+class Learner:
+    """The role of a server that follows `leader`, or is trying to. Connecting may take up to `dial_ms`.
+
+    Attributes:
+        epoch: The leader's epoch, once it is known.
+        link: The link to the leader, or None between connection attempts.
+        stage: One of the stages above.
+        is_established: Whether `Follow` has been emitted.
+    """
+
+    def __init__(self, core: Core, leader: int, first_link: int, dial_ms: int) -> None:
+        self.core = core
+        self.leader = leader
+        self.epoch = 0
+        self.link: int | None = None
+        self.stage = DIALLING
+        self.is_established = False
+        self.next_link = first_link
+        self._dial_ms = dial_ms
+        self._began_ms = self._heard_ms = core.now_ms
+        self._dial_at_ms: int | None = None
+        self._dials = 0
+        self._acked_epoch = -1
+        self._arriving: LogPosition = (0, 0)
+        self._serve_from_zxid = 0
+
+    # --- the link ---------------------------------------------------------------------------------
+
+    def begin(self) -> None:
+        """Dial the leader."""
+        self._dial()
+
+    def _dial(self) -> None:
+        self._dial_at_ms = None
+        self._dials += 1
+        self.link = self.next_link
+        self.next_link -= 1
+        self.core.effects.append(Dial(self.link, self.leader))
+
+    def dialled(self, link: int, server_id: int) -> None:
+        """Send Join, now that the link to the leader is open."""
+        core = self.core
+        if link != self.link or self.stage != DIALLING:
+            return  # This attempt was abandoned in the meantime.
+        if server_id != self.leader:
+            self._hang_up(f"server {server_id} answered where server {self.leader} was dialled")
+            return
+        self.stage = JOINING
+        self._heard_ms = core.now_ms
+        version, wish = core.config.version, core.local_members_crc
+        ensemble_id = core.ensemble_id or b""
+        spoken = core.version_with(self.leader)
+        join = Join(
+            JOIN, spoken, core.server_id, ensemble_id, core.promised_epoch, version, core.declared_enrolment, wish
+        )
+        core.send(link, join)
+
+    def on_link_broken(self, link: int) -> None:
+        """Handle a broken link. A failed dial is retried for a while, because the leader may still be starting."""
+        if link != self.link:
+            return
+        self.link = None
+        if self.stage == DIALLING:
+            self._dial_at_ms = self.core.now_ms + _DIAL_AGAIN_MS * self._dials
+        else:
+            reason = f"the link to the leader, server {self.leader}, broke"
+            self.core.leave(reason, gone=frozenset({self.leader}))
+
+    def _hang_up(self, reason: str) -> None:
+        """End the link and the role."""
+        if self.link is not None:
+            self.core.close_link(self.link, reason)
+            self.link = None
+        self.core.leave(reason)
+
+    def end(self) -> None:
+        """End the role and its link."""
+        if self.link is not None:
+            self.core.close_link(self.link, "this server has stopped following")
+            self.link = None
+
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether this server is catching up with the leader."""
+        return self.stage >= SYNCING and not self.is_established
+
+    @property
+    def next_due_ms(self) -> int | None:
+        """The latest time at which `tick` must be called."""
+        settings = self.core.settings
+        if self._dial_at_ms is not None:
+            return self._dial_at_ms
+        if self.stage == DIALLING:
+            return self._began_ms + self._dial_ms
+        silent_ms = self._heard_ms + settings.sync_ms
+        return min(silent_ms, self._began_ms + settings.init_ms) if self.stage < SYNCING else silent_ms
+
+    def tick(self) -> None:
+        """Check the timeouts, and dial again if a retry is due."""
+        core, settings = self.core, self.core.settings
+        if self.stage == DIALLING and core.now_ms - self._began_ms >= self._dial_ms:
+            self._hang_up(f"server {self.leader} could not be reached within {self._dial_ms} ms")
+        elif self.stage < SYNCING and core.now_ms - self._began_ms >= settings.init_ms:
+            self._hang_up(f"server {self.leader} sent no epoch within {settings.init_ms} ms")
+        elif self.stage > DIALLING and core.now_ms - self._heard_ms >= settings.sync_ms:
+            self._hang_up(f"the leader, server {self.leader}, was silent for {settings.sync_ms} ms")
+        elif self._dial_at_ms is not None and core.now_ms >= self._dial_at_ms:
+            self._dial()
+
+    # --- messages ---------------------------------------------------------------------------------
+
+    def received(self, link: int, message: LinkMessage) -> None:
+        """Process a message from the leader. An unexpected message ends the link and the role."""
+        if link != self.link or self.stage == DIALLING:
+            return  # The message belongs to an earlier link.
+        self._heard_ms = self.core.now_ms
+        problem = self._dispatch(message)
+        if problem is not None:
+            self.core.log(problem)
+            self._hang_up(problem)
+
+    def on_snapshot_rows(self, link: int, slices: RowSlices) -> None:
+        """Install the rows of the incoming snapshot from memory, rather than from the link."""
+        if link == self.link and self.stage == RECEIVING:
+            self.core.install_all(slices)
+
+    def _dispatch(self, message: LinkMessage) -> str | None:
+        """Dispatch a message. Return the reason to close the link, or None."""
+        core = self.core
+        match message:
+            case Propose():
+                return self._proposed(message)
+            case Commit():
+                return self._committed(message.zxid)
+            case Ping():
+                return self._pinged(message)
+            case NewEpoch() if self.stage == JOINING:
+                return self._new_epoch(message)
+            case Truncate() if self.stage == SYNCING:
+                return self._truncate(message)
+            case SnapshotBegin() | SnapshotRows() | SnapshotEnd():
+                return self._snapshot(message)
+            case NewLeader() if self.stage == SYNCING and message.epoch == self.epoch:
+                return self._new_leader(message)
+            case UpToDate() if self.stage == ADOPTED and message.epoch == self.epoch:
+                return self._up_to_date(message)
+            case Enrol() if self.stage == SERVING and message.epoch == self.epoch:
+                if not core.is_enrolled:
+                    if core.is_voter(core.server_id):
+                        core.log(f"this server has a vote from now on: server {self.leader} has synchronised it")
+                    core.adopt(self.epoch, enrols=True)
+                return None
+            case Revalidated() | Synced() if self.is_established:
+                core.effects.append(Relay(link=self.link or 0, server_id=self.leader, message=message))
+                return None
+            case HandOver() if self.stage == SERVING:
+                reason = f"server {self.leader} hands leadership to server {message.designated}"
+                # The old leader is about to stop or has lost its vote, so the election does not wait for it.
+                core.leave(reason, first_choice=message.designated, gone=frozenset({self.leader}))
+                return None
+            case Refusal():
+                self._hang_up(f"server {self.leader}: {message.reason}")
+                return None
+            case _:
+                return self._unexpected(message)
+
+    def _unexpected(self, message: LinkMessage) -> str:
+        return f"server {self.leader} sent {message!r:.120}, which is unexpected at stage {self.stage}"
+
+    def _reply(self, message: LinkMessage) -> None:
+        if self.link is not None:
+            self.core.send(self.link, message)
+
+    # --- discovery --------------------------------------------------------------------------------
+
+    def _new_epoch(self, message: NewEpoch) -> str | None:
+        core = self.core
+        problem = validation.check_new_epoch(core, self.leader, message)
+        if problem is not None:
+            return problem
+        if core.ensemble_id != message.ensemble_id:
+            core.set_ensemble_id(message.ensemble_id)
+        self.epoch = message.epoch
+        self.stage = PROMISING
+        if message.epoch > core.promised_epoch:
+            self._acked_epoch = core.adopted_epoch
+            core.promise(message.epoch)
+        elif core.is_disk_idle:
+            self._ack_epoch()
+        return None
+
+    def _ack_epoch(self) -> None:
+        """Send EpochAck, now that the promise and the reported log are both on disk."""
+        assert self.core.durable == self.core.end, "no role begins before the disk is idle"
+        self.stage = SYNCING
+        self._reply(EpochAck(EPOCH_ACK, self.epoch, self._acked_epoch, *self.core.durable))
+
+    # --- synchronisation --------------------------------------------------------------------------
+
+    def _truncate(self, message: Truncate) -> str | None:
+        core = self.core
+        if message.zxid >= core.end[0] or not core.is_disk_idle:
+            return self._unexpected(message)
+        point = validation.truncation_point(core, self.leader, self.epoch, message.zxid)
+        if point is not None:
+            self.stage = CUTTING
+            core.truncate(point)
+        return None
+
+    def _snapshot(self, message: SnapshotBegin | SnapshotRows | SnapshotEnd) -> str | None:
+        core = self.core
+        if isinstance(message, SnapshotBegin) and self.stage == SYNCING:
+            if validation.stop_if_snapshot_is_stale(core, self.leader, self.epoch, message.zxid):
+                return None
+            self.stage = RECEIVING
+            self._arriving = (message.zxid, message.crc)
+            core.install_begin(message.zxid, message.crc, message.digest)
+        elif isinstance(message, SnapshotRows) and self.stage == RECEIVING:
+            core.install_rows(message.rows)
+        elif isinstance(message, SnapshotEnd) and self.stage == RECEIVING:
+            self.stage = INSTALLING
+            core.install(self._arriving, message.sessions)
+        else:
+            return self._unexpected(message)
+        return None
+
+    def _proposed(self, message: Propose) -> str | None:
+        core = self.core
+        if self.stage not in _FEEDABLE:
+            return self._unexpected(message)
+        try:
+            segment = segments.decode(message.segment)
+        except DamageError as error:
+            return f"server {self.leader} sent a segment that is damaged: {error}"
+        except FormatTooNewError as error:
+            return f"server {self.leader} sent what this server cannot read: {error}"
+        problem = self._check(segment)
+        if problem is not None:
+            return problem
+        # `Learned` comes first, because it may cause a `SetEnsembleVersion` that must precede the append.
+        core.effects.append(Learned(segment, message.claims))
+        core.append(segment)
+        return self._committed(message.committed_zxid)
+
+    def _check(self, segment: Segment) -> str | None:
+        """Return why the segment is invalid here, or None. Segments of the leader's epoch must follow NewLeader."""
+        problem = validation.check_segment(self.core, self.leader, segment)
+        if problem is not None:
+            return problem
+        epoch = epoch_of(segment.first_zxid)
+        if (epoch == self.epoch) != (self.stage >= ADOPTING) or epoch > self.epoch:
+            return f"server {self.leader} of epoch {self.epoch} sent zxid {segment.first_zxid:#x} at stage {self.stage}"
+        return None
+
+    def _new_leader(self, message: NewLeader) -> str | None:
+        problem = validation.check_new_leader(self.core, self.leader, message)
+        if problem is None:
+            self.stage = ADOPTING
+            self.core.adopt(self.epoch)
+        return problem
+
+    # --- broadcast --------------------------------------------------------------------------------
+
+    def _up_to_date(self, message: UpToDate) -> str | None:
+        self.stage = SERVING
+        self._serve_from_zxid = message.committed_zxid
+        problem = self._committed(message.committed_zxid)
+        if problem is None:
+            self._serve()
+        return problem
+
+    def _serve(self) -> None:
+        """Emit `Follow` once everything that was committed at the time of UpToDate is here."""
+        core = self.core
+        if self.stage == SERVING and not self.is_established and core.committed_zxid >= self._serve_from_zxid:
+            self.is_established = True
+            assert self.link is not None
+            core.effects.append(Follow(self.epoch, self.leader, self.link, core.is_voter(core.server_id)))
+
+    def _committed(self, zxid: int) -> str | None:
+        """Advance the commit point to the leader's. Return the reason to close the link, or None."""
+        core = self.core
+        if zxid <= core.known_committed:
+            return None
+        if self.stage not in _FEEDABLE or not core.is_end(zxid):
+            return f"server {self.leader} says that {zxid:#x} is committed; no segment here ends there"
+        core.commit_to(zxid)
+        self._serve()
+        return None
+
+    def _pinged(self, message: Ping) -> str | None:
+        problem = self._committed(message.committed_zxid)
+        if problem is None:
+            self._reply(Pong(PONG, message.probe, self.core.committed_zxid, ()))
+        return problem
+
+    def done(self, effect: DiskEffect) -> None:
+        """Handle the completion of a disk effect that this role requested."""
+        core = self.core
+        match effect:
+            case Append():
+                self._ack(core.durable[0])
+                self._serve()
+            case Promise():
+                self._ack_epoch()
+            case SetEnsembleId() if self.stage == PROMISING and core.promised_epoch == self.epoch:
+                self._ack_epoch()
+            case TruncateLog() | Install() if self.stage in (CUTTING, INSTALLING):
+                self.stage = SYNCING
+                self._reply(Position(POSITION, *core.durable))
+            case Adopt() if self.stage == ADOPTING:
+                self.stage = ADOPTED
+                self._reply(NewLeaderAck(NEW_LEADER_ACK, self.epoch))
+
+    def _ack(self, zxid: int) -> None:
+        """Send an Ack. Acks are cumulative, so it replaces one that the owner has not taken yet."""
+        effects = self.core.effects
+        last = effects[-1] if effects else None
+        if isinstance(last, Send) and last.link == self.link and isinstance(last.message, Ack):
+            effects.pop()
+        self._reply(Ack(ACK, zxid))
+
+    # --- calls from the owner ---------------------------------------------------------------------
+
+    def relay(self, link: int, message: LinkMessage) -> None:
+        """Send a message from the state machine, if the link is still open."""
+        if link == self.link and self.is_established:
+            self.core.send(link, message)

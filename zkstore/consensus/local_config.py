@@ -1,0 +1,75 @@
+"""Decides between a server's local configuration (its `server.N` lines) and the committed membership.
+
+The operator wrote the local lines for this start, so their addresses apply at once. Data that was copied, restored or
+moved must not dial the old addresses, where the original ensemble may still be running. The lines do not decide who
+votes: a leader proposes that change once a quorum has been started with the same lines.
+
+The local lines apply until the ensemble has committed exactly these members. After that, later reconfigurations take
+precedence.
+
+The lines may omit so many voters that the rest are not a quorum of the committed membership, because hosts were lost or
+this is a copy with fewer servers. Such a change could never be committed. So if none of the omitted servers can be
+reached, the lines also decide the voters (see `Peer`). All voters in the lines must then take part in the first epoch,
+so that the most recent log is among them.
+"""
+
+from __future__ import annotations
+
+from typing import TypeAlias
+
+from zkstore.consensus.membership import WILDCARDS, Member, Membership
+from zkstore.consensus.wildcard_hosts import lacks_routable_address, with_addresses
+
+Addresses: TypeAlias = dict[int, list[tuple[str, int]]]
+"""The (host, port) pairs to dial for each server id, in the order in which they are tried."""
+
+
+def is_superseded(named: Membership, before: Membership, now: Membership, *, clients_decide: bool) -> bool:
+    """Return whether the local lines stop applying, now that the membership has changed to `now`.
+
+    With `clients_decide`, clients may reconfigure the ensemble, and their changes are newer than the lines.
+    """
+    if not now.version:
+        return False
+    is_news = now.version > before.version
+    return now.has_same_members(named) or (clients_decide and is_news and not all_addresses_differ(named, now))
+
+
+def all_addresses_differ(named: Membership, agreed: Membership) -> bool:
+    """Return whether every server's local address differs from its committed one, as after a move or a copy."""
+    shared = agreed.by_id.keys() & named.by_id.keys()
+    return all(agreed.by_id[one].addresses != named.by_id[one].addresses for one in shared)
+
+
+def addresses(named: Membership | None, agreed: Membership, pending: Membership | None) -> Addresses:
+    """Return the addresses to dial. `named` is the local configuration if it applies, else None.
+
+    While only some servers have moved, both the old and the new address are tried. Wildcards are skipped.
+    """
+    sources = [named, pending, agreed]
+    if named is not None and all_addresses_differ(named, agreed):
+        sources = [named]
+    by_server: Addresses = {}
+    for source in sources:
+        for server_id, member in source.by_id.items() if source is not None else ():
+            places = by_server.setdefault(server_id, [])
+            places += [
+                place
+                for one in member.addresses
+                if one.host not in WILDCARDS and (place := (one.host, one.peer_port)) not in places
+            ]
+    return by_server
+
+
+def with_own_address(named: Membership, server_id: int, agreed: Membership) -> Membership:
+    """Fill in this server's committed address if its local line has no usable one, unless all servers have moved."""
+    mine = agreed.by_id.get(server_id)
+    if mine is None or not lacks_routable_address(named, server_id) or all_addresses_differ(named, agreed):
+        return named
+    return with_addresses(named, server_id, mine.addresses)
+
+
+def line_of(server_id: int, named: Membership | None, agreed: Membership) -> Member | None:
+    """Return the line that determines where a server listens, or None if there is none."""
+    member = None if named is None else named.by_id.get(server_id)
+    return member or agreed.by_id.get(server_id)

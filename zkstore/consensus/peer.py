@@ -1,0 +1,661 @@
+"""One server's consensus state machine, like ZooKeeper's QuorumPeer. It elects a leader, then leads or follows.
+
+    looking     wait until the disk queue is empty, then run an election
+    leading     `leading.leader.Leader`, on the elected server
+    following   `learning.learner.Learner`, on all other servers, including observers
+
+A role ends as soon as anything puts it in doubt, and the server starts looking again. Only what a role wrote to disk
+outlives it. Events are method calls, and the owner takes the `effects` after each one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence, Set
+from typing import Final, NamedTuple
+
+from zkstore import limits
+from zkstore.common.summary import Summary
+from zkstore.consensus import local_config
+from zkstore.consensus.core import Core
+from zkstore.consensus.effects import DiskEffect, Effect, Look, RowSlices
+from zkstore.consensus.election import FastLeaderElection
+from zkstore.consensus.leading.leader import Leader
+from zkstore.consensus.leading.learner_handler import Claims
+from zkstore.consensus.learning.learner import Learner
+from zkstore.consensus.local_config import Addresses
+from zkstore.consensus.log_reader import SegmentChain
+from zkstore.consensus.membership import Member, Membership, PeerAddress
+from zkstore.consensus.settings import DurableState, PeerSettings
+from zkstore.model.zxid import epoch_of
+from zkstore.protocol.messages import (
+    FOLLOWING,
+    LEADING,
+    LOOKING,
+    LOST,
+    OBSERVING,
+    REFUSAL,
+    Join,
+    LinkMessage,
+    Refusal,
+    Vote,
+)
+from zkstore.protocol.segment import Segment
+from zkstore.protocol.versions import VersionSupport
+
+_RETRY_MS: Final = 50
+
+
+class LearnerStatus(NamedTuple):
+    """A leader's view of one learner.
+
+    A learner that is not enrolled may have lost its promises and does not count (see `enrolment`). `local_members_crc` comes from
+    its Join, and `acks_ms` holds its acknowledgement latencies.
+    """
+
+    server_id: int
+    link: int
+    votes: bool
+    is_up_to_date: bool
+    acked_zxid: int
+    silent_ms: int
+    is_enrolled: bool = True
+    local_members_crc: int = 0
+    acks_ms: Summary | None = None
+
+
+class Peer:
+    """One server's election and the role that follows it. All calls are cheap, and none blocks.
+
+    The owner sets `now_ms` from a monotonic clock before each call. It calls `tick` at `next_due_ms`, or every tenth of
+    a tick. The state machine must start with the log after `DurableState.committed_zxid` already learned, because no
+    effect reports those segments.
+
+    Outgoing links get negative numbers, counting down. Links passed to `on_accepted` need unique positive numbers.
+    """
+
+    def __init__(
+        self, settings: PeerSettings, config: Membership, state: DurableState, history: SegmentChain, now_ms: int
+    ) -> None:
+        self.settings = settings
+        self._core = Core(settings, config, state, history, now_ms)
+        self._election = FastLeaderElection(settings.server_id, settings.election)
+        self._election.configure(config)
+        self._config_changes = 0
+        self._leader: Leader | None = None
+        self._learner: Learner | None = None
+        self._is_started = self._is_electing = self._is_established = False
+        self._is_disk_ok = True
+        self._is_retired = False
+        self._has_left_epoch_0 = False
+        self._next_link = -1
+        self._waiting: dict[int, tuple[int, Join | None]] = {}
+        self._failures = 0
+        self._retry_at_ms = self._leaderless_since_ms = now_ms
+        self._first_choice: int | None = None
+        self._gone: frozenset[int] = frozenset()
+
+    # --- state ------------------------------------------------------------------------------------
+
+    @property
+    def effects(self) -> list[Effect]:
+        """The pending effects, in order. The owner clears the list."""
+        return self._core.effects
+
+    @effects.setter
+    def effects(self, effects: list[Effect]) -> None:
+        self._core.effects = effects
+
+    def take_effects(self) -> Sequence[Effect]:
+        """Remove and return the pending effects, in order."""
+        effects = self._core.effects
+        if not effects:
+            return ()
+        self._core.effects = []
+        return effects
+
+    @property
+    def now_ms(self) -> int:
+        """The current time, set by the owner."""
+        return self._core.now_ms
+
+    @now_ms.setter
+    def now_ms(self, now_ms: int) -> None:
+        self._core.now_ms = now_ms
+
+    @property
+    def znode_count(self) -> int:
+        """The size of the tree, set by the owner. It decides whether a learner gets txns or a snapshot."""
+        return self._core.znode_count
+
+    @znode_count.setter
+    def znode_count(self, count: int) -> None:
+        self._core.znode_count = count
+
+    @property
+    def abilities(self) -> Mapping[int, VersionSupport]:
+        """The protocol versions of the other servers by id, set by the owner."""
+        return self._core.abilities
+
+    @abilities.setter
+    def abilities(self, abilities: Mapping[int, VersionSupport]) -> None:
+        self._core.abilities = abilities
+
+    @property
+    def established_peers(self) -> Set[int]:
+        """The other servers that already belong to an ensemble, set by the owner. They prevent founding a new one."""
+        return self._core.established_peers
+
+    @established_peers.setter
+    def established_peers(self, elders: Set[int]) -> None:
+        self._core.established_peers = elders
+
+    @property
+    def role(self) -> int:
+        """LEADING, FOLLOWING or OBSERVING once `Lead` or `Follow` has been emitted, and LOOKING otherwise."""
+        if not self._is_established:
+            return LOOKING
+        if self._leader is not None:
+            return LEADING
+        return FOLLOWING if self._core.is_voter(self.settings.server_id) else OBSERVING
+
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether this server is catching up with a leader. Meanwhile `config` may be long out of date."""
+        return self._learner is not None and self._learner.is_catching_up
+
+    @property
+    def epoch(self) -> int:
+        """The current leader's epoch if it is known, else the last adopted epoch."""
+        role = self._leader or self._learner
+        return role.epoch if role is not None and role.epoch else self._core.adopted_epoch
+
+    @property
+    def leader_id(self) -> int | None:
+        """The server that this one follows or is trying to follow, or its own id if it leads."""
+        if self._leader is not None:
+            return self.settings.server_id
+        return self._learner.leader if self._learner is not None else None
+
+    @property
+    def promised_epoch(self) -> int:
+        """The highest epoch that this server has durably promised to follow (ZooKeeper's acceptedEpoch)."""
+        return self._core.promised_epoch
+
+    @property
+    def adopted_epoch(self) -> int:
+        """The epoch whose initial history this server has on disk (ZooKeeper's currentEpoch)."""
+        return self._core.adopted_epoch
+
+    @property
+    def ensemble_id(self) -> bytes | None:
+        """The ensemble id on disk, or None if this server has not joined an ensemble."""
+        return self._core.ensemble_id
+
+    @property
+    def is_enrolled(self) -> bool:
+        """Whether the disk records that this server may vote, provided that it is a voter."""
+        return self._core.is_enrolled
+
+    @property
+    def has_lost_data(self) -> bool:
+        """Whether this server's data was corrupt and set aside, and has not been replaced yet."""
+        return self._core.enrolment == LOST
+
+    @property
+    def committed_zxid(self) -> int:
+        """The commit point that has been reported to the state machine."""
+        return self._core.committed_zxid
+
+    @property
+    def logged_zxid(self) -> int:
+        """The end of the log on disk."""
+        return self._core.durable[0]
+
+    @property
+    def config(self) -> Membership:
+        """The configuration that is known to be committed."""
+        return self._core.config
+
+    @property
+    def pending_config(self) -> Membership | None:
+        """The configuration that is logged but not known to be committed, if any."""
+        return self._core.pending[1] if self._core.pending else None
+
+    @property
+    def required_version(self) -> int:
+        """The version that a joining server must speak: the ensemble's, or the one that it is switching to."""
+        return max(config.ensemble_version for config in (self.config, self.pending_config) if config is not None)
+
+    @property
+    def local_members(self) -> Membership | None:
+        """The members in the local configuration while that applies, else None."""
+        return self._core.local_members
+
+    @property
+    def addresses(self) -> Addresses:
+        """The addresses at which this server dials its peers."""
+        return local_config.addresses(self.local_members, self.config, self.pending_config)
+
+    @property
+    def own_line(self) -> Member | None:
+        """The `server.N` line that determines where this server listens, or None if it is not a member."""
+        return local_config.line_of(self.settings.server_id, self.local_members, self.config)
+
+    @property
+    def can_propose(self) -> bool:
+        """Whether `propose` may be called now."""
+        return self._leader is not None and not self._core.is_stopped and self._leader.can_propose
+
+    @property
+    def is_read_only(self) -> bool:
+        """Whether this server leads but cannot propose, because its disk has no space to record the epoch."""
+        return self._leader is not None and self._leader.is_read_only
+
+    @property
+    def in_flight_count(self) -> int:
+        """Segments proposed and not yet both committed and on this server's disk."""
+        return len(self._leader.broadcast.in_flight) if self._leader is not None else 0
+
+    @property
+    def backlog_bytes(self) -> int:
+        """The bytes queued for the disk. While this is large, the owner should stop reading from the leader."""
+        return self._core.backlog_bytes
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether an invariant was violated. All calls are ignored from then on."""
+        return self._core.is_stopped
+
+    @property
+    def takes_part(self) -> bool:
+        """Whether this server takes part in consensus: it is not shutting down, and its disk accepts writes."""
+        return self._is_disk_ok and not self._is_retired and not self._core.is_stopped
+
+    @property
+    def next_due_ms(self) -> int | None:
+        """The latest time at which `tick` must be called, or None if no timer is running."""
+        dues = [self._election.next_due_ms if self._is_electing else None]
+        dues.append(self._retry_at_ms if self._is_looking and not self._is_electing else None)
+        dues.append(self._leader.next_due_ms if self._leader is not None else None)
+        dues.append(self._learner.next_due_ms if self._learner is not None else None)
+        return min((due for due in dues if due is not None), default=None)
+
+    def learners(self) -> list[LearnerStatus]:
+        """Return the status of each learner, or an empty list if this server does not lead."""
+        if self._leader is None:
+            return []
+        return [
+            LearnerStatus(
+                handle.server_id,
+                handle.link,
+                self._core.is_voter(handle.server_id),
+                handle.is_up_to_date,
+                handle.acked_zxid,
+                self.now_ms - handle.heard_ms,
+                handle.is_enrolled,
+                handle.join.local_members_crc if handle.join is not None else 0,
+                handle.acks_ms,
+            )
+            for handle in self._leader.handlers()
+        ]
+
+    @property
+    def _is_looking(self) -> bool:
+        return self._leader is None and self._learner is None
+
+    # --- network, disk and clock events -----------------------------------------------------------
+
+    def start(self) -> None:
+        """Validate the state read from disk, and start looking for a leader."""
+        core = self._core
+        self._is_started = True
+        self._leaderless_since_ms = core.now_ms
+        if core.adopted_epoch > core.promised_epoch:
+            core.stop(
+                "I2", core.end[0], f"epoch {core.adopted_epoch} is adopted, but only {core.promised_epoch} promised"
+            )
+        elif core.committed_zxid > core.end[0]:
+            core.stop("I16", core.committed_zxid, f"the log ends at {core.end[0]:#x}, before what is committed")
+        core.effects.append(Look("the server is starting"))
+        self._advance()
+
+    def tick(self) -> None:
+        """Run the timers that are due at `now_ms`."""
+        core = self._core
+        if core.is_stopped or not self._is_started:
+            return
+        if not self._is_established:
+            self._force_local_members()
+        if self._leader is not None:
+            self._leader.tick()
+        elif self._learner is not None:
+            self._learner.tick()
+        elif self._is_electing:
+            self._election.tick(core.now_ms)
+        for link, (since_ms, _) in list(self._waiting.items()):
+            if core.now_ms - since_ms >= self.settings.init_ms:
+                del self._waiting[link]
+                core.close_link(link, f"server {self.settings.server_id} has no leader yet")
+        self._advance()
+
+    def set_own_addresses(self, addresses: tuple[PeerAddress, ...]) -> None:
+        """Record the addresses at which peers reach this server, where its own `server.N` line lacks them."""
+        self._core.set_own_addresses(addresses)
+
+    def on_vote(self, vote: Vote) -> None:
+        """Process a vote from another server."""
+        core = self._core
+        # Between two roles the server does not reply, because its last vote is out of date.
+        if core.is_stopped or not (self._is_electing or not self._is_looking):
+            return
+        wrong = self._election.receive_vote(vote, core.now_ms)
+        if wrong is not None:
+            core.log(wrong)
+        if not self._is_looking:
+            futile = self._election.failure_reason()
+            if futile is not None:
+                core.leave(futile)
+        self._advance()
+
+    def on_dialled(self, link: int, server_id: int) -> None:
+        """Report that a `Dial` has succeeded. `server_id` is the server that responded."""
+        if self._learner is not None and not self._core.is_stopped:
+            self._learner.dialled(link, server_id)
+            self._advance()
+
+    def on_accepted(self, link: int) -> None:
+        """Report that another server has dialled this one."""
+        core = self._core
+        if core.is_stopped:
+            return
+        if self._leader is not None:
+            self._leader.accept(link)
+        elif self._learner is not None:
+            self._refuse_learner(link)
+        elif len(self._waiting) < limits.WAITING_LINKS_MAX:
+            # The learner may have finished its election first. Keep the link until we know whether we lead.
+            self._waiting[link] = (core.now_ms, None)
+        else:
+            core.close_link(link, f"{limits.WAITING_LINKS_MAX} learners are already waiting")
+        self._advance()
+
+    def on_message(self, link: int, message: LinkMessage) -> None:
+        """Process a message from a link."""
+        core = self._core
+        if core.is_stopped:
+            return
+        if self._learner is not None:
+            self._learner.received(link, message)
+        elif self._leader is not None:
+            self._leader.received(link, message)
+        elif link in self._waiting:
+            since_ms, join = self._waiting[link]
+            if join is None and isinstance(message, Join):
+                self._waiting[link] = (since_ms, message)
+            else:
+                del self._waiting[link]
+                core.close_link(link, f"a learner sent {message!r:.60} before a leader was elected")
+        self._advance()
+
+    def on_snapshot_rows(self, link: int, slices: RowSlices) -> None:
+        """Supply, from memory, all rows of the snapshot that has begun on the link."""
+        if self._learner is not None and not self._core.is_stopped:
+            self._learner.on_snapshot_rows(link, slices)
+            self._advance()
+
+    def on_link_broken(self, link: int) -> None:
+        """Report that a link has broken, or that a `Dial` has failed."""
+        if self._core.is_stopped:
+            return
+        self._waiting.pop(link, None)
+        if self._learner is not None:
+            self._learner.on_link_broken(link)
+        elif self._leader is not None:
+            self._leader.on_link_broken(link)
+        self._advance()
+
+    def on_disk_done(self, effect: DiskEffect) -> None:
+        """Report that the oldest outstanding disk effect is durable."""
+        core = self._core
+        if core.is_stopped:
+            return
+        core.finish(effect)
+        if self._leader is not None:
+            self._leader.done(effect)
+        elif self._learner is not None:
+            self._learner.done(effect)
+        self._advance()
+
+    def on_disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
+        """Report that a disk effect has failed. Neither it nor any later one has reached the disk, or ever will.
+
+        The role ends, and the server does not lead, follow or vote until `on_disk_ok`. The exception is a sole voter whose
+        disk is merely full: it keeps leading, and once its epoch is on disk, each proposal tries the disk again.
+        """
+        core = self._core
+        if core.is_stopped:
+            return
+        core.fail(effect)
+        reason = f"the disk is full: {text}" if is_full else f"disk error: {text}"
+        if is_full and self._leader is not None and self._leader.discard_in_flight(reason):
+            self._is_disk_ok = not self._leader.is_read_only
+            self._advance()
+            return
+        self._is_disk_ok = False
+        if self._is_looking:
+            self._is_electing = False
+            core.log(reason)
+        core.leave(reason)
+        self._advance()
+
+    def on_disk_ok(self) -> None:
+        """Report that the disk accepts writes again."""
+        core = self._core
+        if core.is_stopped or self._is_disk_ok:
+            return
+        if core.history.end != core.durable:
+            end = core.history.end
+            core.stop(
+                "I16",
+                end[0],
+                f"after a failure the log ends at {end[0]:#x}; it was reported up to {core.durable[0]:#x}",
+            )
+            return
+        self._is_disk_ok = True
+        if self._leader is not None:
+            self._leader.disk_ok()
+        self._advance()
+
+    def on_snapshot_sent(self, link: int, zxid: int, crc: int) -> None:
+        """Report that a `SendSnapshot` is complete. It held the tree at the log position (`zxid`, `crc`)."""
+        if self._leader is not None and not self._core.is_stopped:
+            self._leader.snapshot_sent(link, zxid, crc)
+            self._advance()
+
+    # --- calls from the state machine -------------------------------------------------------------
+
+    def config_logged(self, membership: Membership, zxid: int) -> None:
+        """Report a reconfiguration in a learned segment, or in the log's tail at startup.
+
+        Quorums of both configurations are needed from now on. Do not call this for segments passed to `propose`.
+        """
+        self._core.config_logged(membership, zxid)
+        self._advance()
+
+    def config_committed(self, membership: Membership) -> None:
+        """Report a reconfiguration that was applied, or that arrived in a snapshot."""
+        self._core.config_committed(membership)
+        self._advance()
+
+    def propose(
+        self, segment: Segment, claims: Mapping[int, Claims] | None = None, new_config: Membership | None = None
+    ) -> None:
+        """Propose the next segment. Call this only while `can_propose` is true.
+
+        Args:
+            claims: The claims by link, as named in `Relay`, and not by server. Forwarding tickets are numbered per
+                link, so a ticket from a server's earlier link must not be claimed on a later one.
+            new_config: The resulting configuration, if the segment's only txn is a reconfiguration.
+        """
+        assert self._leader is not None, "only a leader proposes"
+        self._leader.propose(segment, claims, new_config)
+        if new_config is not None:
+            self._advance()
+
+    def confirm(self) -> int:
+        """Ask a quorum to confirm leadership (R17). Success is a `Confirmed` with this ticket or a later one."""
+        assert self._leader is not None and self._leader.is_established, "only a leader is confirmed"
+        ticket = self._leader.confirm()
+        self._advance()
+        return ticket
+
+    def hand_over(self, *, retires: bool = False) -> None:
+        """Transfer leadership if this server leads. A `Look` effect signals completion.
+
+        Pass `retires` before a graceful shutdown. The server then stays out of elections, where the others would count
+        its vote and wait for it after it has gone.
+        """
+        self._is_retired = self._is_retired or retires
+        if self._leader is not None and not self._core.is_stopped:
+            self._leader.hand_over()
+            self._advance()
+
+    def relay(self, link: int, message: LinkMessage) -> None:
+        """Send a message from the state machine on a link from `Relay` or `Follow`. Drop it if the link is closed."""
+        if self._leader is not None:
+            self._leader.relay(link, message)
+        elif self._learner is not None:
+            self._learner.relay(link, message)
+
+    # --- role changes -----------------------------------------------------------------------------
+
+    def _advance(self) -> None:
+        """Make the role changes that follow from the event just processed."""
+        core = self._core
+        if self._is_established and core.leaving is None and core.config_changes == self._config_changes:
+            # This is by far the most common case. At most there are votes to send.
+            if self._election.gossip:
+                self._flush_gossip()
+            return
+        while not core.is_stopped and self._is_started:
+            if core.leaving is not None:
+                self._end_role(core.leaving)
+            elif self._is_looking and not self._is_electing:
+                is_ready = self._is_disk_ok and core.is_disk_idle and not self._is_retired
+                if not is_ready or core.now_ms < self._retry_at_ms:
+                    break
+                self._elect()
+            elif self._is_electing and self._election.decision is not None:
+                self._take_role(self._election.decision.leader, self._election.decision.reason)
+            else:
+                break
+        if core.config_changes != self._config_changes:
+            self._config_changes = core.config_changes
+            self._election.configure(core.config, core.pending[1] if core.pending else None)
+        if not self._is_established and not core.is_stopped:
+            role = self._leader or self._learner
+            if role is not None and role.is_established:
+                self._is_established = True
+                self._failures = 0
+                self._election.establish(role.epoch)
+        self._flush_gossip()
+
+    def _force_local_members(self) -> None:
+        """Force the locally configured members if they omit voters without which no quorum is possible.
+
+        This happens at once if all addresses have changed. Otherwise the omitted voters must have been unreachable for
+        `init_ms`.
+        """
+        core, wanted = self._core, self._core.local_members
+        if self.is_catching_up:
+            return  # Old txns may name members that are gone, but the leader that sends them is reachable.
+        if wanted is None or not core.config.version or core.has_quorum(set(wanted.by_id)):
+            return
+        if not local_config.all_addresses_differ(wanted, core.config):
+            is_early = core.now_ms - self._leaderless_since_ms < self.settings.init_ms
+            if is_early or core.established_peers & (core.voters - wanted.by_id.keys()):
+                return
+        core.force_members(wanted)
+        self._config_changes = core.config_changes
+        self._election.configure(core.config)
+        self._is_electing = False
+        if not self._is_looking:
+            core.leave("the set of voters has changed")
+
+    def _flush_gossip(self) -> None:
+        self._core.effects += self._election.gossip
+        self._election.gossip.clear()
+
+    def _elect(self) -> None:
+        """Start an election. The disk is idle, so the vote describes the durable log."""
+        core = self._core
+        epoch = epoch_of(core.durable[0])
+        if epoch > core.promised_epoch:
+            core.stop("I2", core.durable[0], f"the log is of epoch {epoch}, but only {core.promised_epoch} is promised")
+        elif epoch > core.adopted_epoch:
+            # A synchronisation was interrupted. Its segments came in order, so they are a prefix of that epoch.
+            core.adopt(epoch)
+        else:
+            self._is_electing = True
+            self._election.start(
+                core.now_ms, core.adopted_epoch, core.durable[0], first_choice=self._first_choice, gone=self._gone
+            )
+
+    def _standalone_epoch(self) -> int:
+        """Return the epoch for a standalone server: 0 until the data has had an epoch or its zxids have run out."""
+        core = self._core
+        needs_none = core.promised_epoch == 0 and core.ensemble_id is None and not self._has_left_epoch_0
+        return 0 if needs_none else core.promised_epoch + 1
+
+    def _take_role(self, leader: int, reason: str) -> None:
+        core = self._core
+        self._is_electing = False
+        waiting, self._waiting = self._waiting, {}
+        if self.settings.is_standalone:
+            core.log("running standalone")
+            self._leader = Leader(core)
+            self._leader.begin_standalone(self._standalone_epoch())
+        elif leader == self.settings.server_id:
+            core.log(f"this server was elected leader: {reason}")
+            self._leader = Leader(core)
+            self._leader.begin()
+            for link, (_, join) in waiting.items():
+                self._leader.accept(link)
+                if join is not None:
+                    self._leader.received(link, join)
+        else:
+            core.log(f"server {leader} was elected leader: {reason}")
+            # One tick is usually enough to connect. Overloaded machines need longer, so double it on each failure.
+            dial_ms = min(self.settings.tick_ms << min(self._failures, 10), self.settings.init_ms)
+            self._learner = Learner(core, leader, self._next_link, dial_ms)
+            self._learner.begin()
+            for link in waiting:
+                self._refuse_learner(link)
+
+    def _refuse_learner(self, link: int) -> None:
+        """Refuse a learner, because this server follows another leader."""
+        reason = f"server {self.settings.server_id} follows server {self.leader_id}"
+        self._core.send(link, Refusal(REFUSAL, reason))
+        self._core.close_link(link, reason)
+
+    def _end_role(self, reason: str) -> None:
+        core = self._core
+        core.leaving = None
+        if self._is_established:
+            self._leaderless_since_ms = core.now_ms
+        self._first_choice, core.first_choice = core.first_choice, None
+        self._gone, core.gone = core.gone, frozenset()
+        if self._leader is not None:
+            self._has_left_epoch_0 = self._has_left_epoch_0 or (self._leader.is_standalone and not self._leader.epoch)
+            self._leader.end(reason)
+        elif self._learner is not None:
+            self._next_link = self._learner.next_link
+            self._learner.end()
+        if not self._is_looking:
+            core.effects.append(Look(reason))
+            # Retry at once after the first failure. Back off after repeated ones, such as refusals by a leader.
+            self._failures = 0 if self._is_established else self._failures + 1
+            pause_ms = _RETRY_MS * ((1 << min(self._failures - 1, 10)) - 1) if self._failures else 0
+            self._retry_at_ms = core.now_ms + min(pause_ms, self.settings.tick_ms)
+        self._leader = self._learner = None
+        self._is_established = self._is_electing = False

@@ -1,0 +1,94 @@
+"""A peer's settings, and the state that it reads from disk at startup."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from zkstore import limits
+from zkstore.consensus.election import ElectionSettings
+from zkstore.consensus.membership import Membership
+from zkstore.protocol.messages import FRESH
+from zkstore.protocol.versions import DEFAULT_SUPPORT, VersionSupport
+
+INIT_LIMIT_TICKS: Final = 10
+SYNC_LIMIT_TICKS: Final = 5
+"""Defaults of initLimit and syncLimit, as in Apache's sample configuration."""
+
+FOUNDING_TICKS: Final = 2
+"""Long enough for servers that start together, and short enough if only two of three are started."""
+
+
+class PeerSettings(NamedTuple):
+    """The settings of one peer. Durations are in milliseconds and sizes in bytes.
+
+    Attributes:
+        server_id: This server's id.
+        is_standalone: Whether the server is standalone. It then leads at once and never has learners.
+        fresh_ensemble_id: 16 random bytes. They become the ensemble's id if this server is its first leader.
+        tick_ms: The unit of the two limits.
+        init_limit: The ticks that discovery may take.
+        sync_limit: The ticks after which a silent server counts as gone.
+        window_bytes: The most unacknowledged bytes sent to one learner. It covers a fast network's bandwidth-delay
+            product. A slower learner is served from the log.
+        founding_ticks: How long a quorum of new servers waits for the others before it founds an ensemble.
+        in_flight_bytes_max, in_flight_segments_max: The limits for proposals that are not yet committed and on the
+            leader's disk. Beyond them, `Peer.can_propose` is False.
+        election: The timing of elections.
+        local_members: The members in the local configuration if that applies (see `local_config`), else None. A leader
+            proposes them once a quorum has the same ones.
+        reconfig_enabled: Whether clients may change the membership.
+        ability: The protocol versions that this server speaks, and whether it pins the ensemble's version.
+        epoch_counter_max: The zxid counter at which a leader starts a new epoch. It leaves room for pending txns.
+    """
+
+    server_id: int
+    fresh_ensemble_id: bytes = b"\0" * 16
+    tick_ms: int = limits.TICK_MS
+    init_limit: int = INIT_LIMIT_TICKS
+    sync_limit: int = SYNC_LIMIT_TICKS
+    founding_ticks: int = FOUNDING_TICKS
+    window_bytes: int = limits.LEARNER_WINDOW_BYTES
+    in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
+    in_flight_segments_max: int = limits.IN_FLIGHT_SEGMENTS_MAX
+    local_members: Membership | None = None
+    reconfig_enabled: bool = False
+    is_standalone: bool = False
+    ability: VersionSupport = DEFAULT_SUPPORT
+    epoch_counter_max: int = limits.EPOCH_COUNTER_MAX
+    election: ElectionSettings = ElectionSettings()
+
+    @property
+    def init_ms(self) -> int:
+        """How long discovery may take."""
+        return self.init_limit * self.tick_ms
+
+    @property
+    def founding_ms(self) -> int:
+        """How long a quorum of new servers waits for the others. Founding must complete within `init_ms`."""
+        return min(self.founding_ticks * self.tick_ms, self.init_ms // 2)
+
+    @property
+    def sync_ms(self) -> int:
+        """How long a server may be silent."""
+        return self.sync_limit * self.tick_ms
+
+
+class DurableState(NamedTuple):
+    """The consensus state on disk when a server starts.
+
+    Attributes:
+        promised_epoch: The server follows no leader of a lower epoch.
+        adopted_epoch: The last epoch whose leader's history it adopted.
+        last_zxid, last_crc: The end of the log.
+        committed_zxid: The known commit point: the newest digest zxid in a segment, or the checkpoint's zxid.
+        ensemble_id: The ensemble's id, or None if the server has not joined one.
+        enrolment: FRESH, LOST or ENROLLED from `protocol.messages`.
+    """
+
+    promised_epoch: int = 0
+    adopted_epoch: int = 0
+    last_zxid: int = 0
+    last_crc: int = 0
+    committed_zxid: int = 0
+    ensemble_id: bytes | None = None
+    enrolment: int = FRESH

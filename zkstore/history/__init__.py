@@ -1,0 +1,14 @@
+"""Queries about the tree's history, shared by the client protocol, the web UI and the command line.
+
+    access          which past values a caller may see
+    copy_check      whether a caller may copy a whole past tree
+    undo            the writes that would undo a change
+    walk            scans of the log, forwards or backwards
+    mirror_replay   the changes that a reconnecting mirror has missed
+    partial_tree    a few past znodes, found without rebuilding the whole tree
+    trees           the tree at any point in time, from memory or from files
+    tree_at         the interface of those trees
+    files           the files of a data directory, kept open between queries
+
+`storage.inspection` reads the files, `server.history` replies to clients, and `web` makes JSON for the browser.
+"""

@@ -1,0 +1,197 @@
+"""Access control for history. Every interface to history applies these rules.
+
+    a value           needs READ in both the znode's past and its current ACL, so restricting a znode hides its past too
+    an ACL's digest   needs ADMIN in both ACLs
+    a child's name    needs READ in both ACLs of each ancestor, up to the znode that the caller named
+    a deleted znode   is visible to super only, even if it was re-created, because no current ACL covers it
+
+A resuming mirror is the only exception to the last rule. Its mirror ticket proves that it was connected, so it receives
+what it would have received had it stayed, including deleted znodes. Znodes that it may not read now remain hidden. A
+ticket that could have been computed from a slice of history proves nothing and gives no such right (`protocol.mirror`).
+
+An error never reveals that a znode once existed, and names only the path that the caller gave. With skipACL no ACL is
+checked, but deleted znodes remain hidden.
+
+The parameters `then` and `today` are a znode's past and current record (`model.record`), or None if it does not exist.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum
+from typing import NamedTuple
+
+from zkstore.errors import NoAuthError, NoNodeError
+from zkstore.history.tree_at import RecordOf, TreeAt
+from zkstore.model import acl as acls
+from zkstore.model.acl import Acl, Identity
+from zkstore.model.paths import ROOT, parent_of
+from zkstore.model.record import acl_of, czxid_of, stat_of
+
+
+class Visibility(Enum):
+    """How a past znode appears to a caller."""
+
+    VISIBLE = 0
+    FORBIDDEN = 1
+    ABSENT = 2
+
+
+class HistoryAccess(NamedTuple):
+    """One caller's rights to history. `skips_acls` and `any_sasl_user` are server settings (`model.acl`)."""
+
+    identities: tuple[Identity, ...]
+    skips_acls: bool = False
+    any_sasl_user: str | None = None
+
+    @property
+    def is_super(self) -> bool:
+        """Whether the caller may see everything, including deleted znodes, session passwords and the raw log."""
+        return acls.has_super(self.identities)
+
+    def has_permission(self, permission: int, *acls_: tuple[Acl, ...]) -> bool:
+        """Return whether every one of these ACLs grants the permission."""
+        return self.skips_acls or all(
+            acls.allows(acl, permission, self.identities, self.any_sasl_user) for acl in acls_
+        )
+
+    def check_readable(self, path: bytes, today: bytes | None) -> None:
+        """Raise NoAuthError if the znode exists now and the caller may not read it."""
+        if today is not None and not self.has_permission(acls.READ, acl_of(today)):
+            raise NoAuthError(path)
+
+    # --- values -------------------------------------------------------------------------------------
+
+    def visibility(self, zxid: int, then: bytes | None, today: bytes | None) -> Visibility:
+        """Return how a znode that the caller has named appears to it at `zxid`."""
+        if self.is_super:
+            return Visibility.ABSENT if then is None else Visibility.VISIBLE
+        if today is None:
+            return Visibility.ABSENT
+        if not self.has_permission(acls.READ, acl_of(today)):
+            # This also covers a znode created after `zxid`, so that the reply reveals nothing about an earlier one.
+            return Visibility.FORBIDDEN
+        if then is None or not has_existed_since(zxid, today):
+            return Visibility.ABSENT
+        return Visibility.VISIBLE if self.has_permission(acls.READ, acl_of(then)) else Visibility.FORBIDDEN
+
+    def visible_record(self, path: bytes, zxid: int, then: bytes | None, today: bytes | None) -> bytes:
+        """Return `then` if the caller may see it. Otherwise raise NoAuthError or NoNodeError."""
+        sight = self.visibility(zxid, then, today)
+        if sight is Visibility.FORBIDDEN:
+            raise NoAuthError(path)
+        if sight is Visibility.ABSENT or then is None:
+            raise NoNodeError(path)
+        return then
+
+    def read_record(self, tree: TreeAt, path: bytes, today_of: RecordOf) -> bytes:
+        """Like `visible_record`, but read the record from `tree`, which may be the current tree."""
+        record = tree.get(path)
+        if not tree.is_now:
+            return self.visible_record(path, tree.zxid, record, today_of(path))
+        if record is None:
+            raise NoNodeError(path)
+        self.check_readable(path, record)
+        return record
+
+    def may_see_version(self, czxid: int, today: bytes | None, *acls_then: tuple[Acl, ...]) -> bool:
+        """Return whether a past version is visible, given only its czxid and its ACLs."""
+        if self.is_super:
+            return True
+        return (
+            today is not None and czxid_of(today) == czxid and self.has_permission(acls.READ, acl_of(today), *acls_then)
+        )
+
+    def may_see_change(self, before: bytes | None, after: bytes | None, today: bytes | None) -> bool:
+        """Return whether the caller may see the znode both before and after a change, as far as it existed."""
+        sides = (record for record in (before, after) if record is not None)
+        return self.is_super or all(self.may_see_version(czxid_of(side), today, acl_of(side)) for side in sides)
+
+    def may_resume(self, path: bytes, top: bytes, today_of: RecordOf) -> bool:
+        """Return whether a mirror of `top` may receive a missed value that the past ACLs allowed it to read."""
+        while (today := today_of(path)) is None or self.has_permission(acls.READ, acl_of(today)):
+            if path in (top, ROOT):
+                return True
+            path = parent_of(path)
+        return False
+
+    # --- digests ------------------------------------------------------------------------------------
+
+    def visible_acl(self, then: bytes, today: bytes | None) -> tuple[Acl, ...]:
+        """Return the ACL of a visible znode, with its digests redacted unless the caller may see them."""
+        acl = acl_of(then)
+        return acl if self._has_admin(acl, today) else acls.redact(acl)
+
+    def may_copy(self, zxid: int, then: bytes, today: bytes | None) -> bool:
+        """Return whether the caller may see the entire znode, including the digests in its ACL."""
+        if self.visibility(zxid, then, today) is not Visibility.VISIBLE:
+            return False
+        acl = acl_of(then)
+        return not any(entry.scheme == "digest" for entry in acl) or self._has_admin(acl, today)
+
+    def _has_admin(self, acl_then: tuple[Acl, ...], today: bytes | None) -> bool:
+        return self.is_super or (today is not None and self.has_permission(acls.ADMIN, acl_then, acl_of(today)))
+
+    # --- names --------------------------------------------------------------------------------------
+
+    def may_list_child(self, zxid: int, today: bytes | None) -> bool:
+        """Return whether a child that existed at `zxid` may be listed under its visible parent."""
+        return self.is_super or has_existed_since(zxid, today)
+
+    def may_discover(
+        self, tree: TreeAt, path: bytes, today_of: RecordOf, open_parents: dict[bytes, bool], top: bytes = ROOT
+    ) -> bool:
+        """Return whether the caller could find `path` by listing children from `top` downwards.
+
+        `open_parents` caches results, and is valid for one tree and one `top`.
+        """
+        passed: list[bytes] = []  # These parents are readable if all the remaining ancestors are.
+        is_found = True
+        while is_found and path not in (top, ROOT):
+            if not tree.is_now and not self.may_list_child(tree.zxid, today_of(path)):
+                is_found = False
+                break
+            path = parent_of(path)
+            if path in open_parents:
+                is_found = open_parents[path]
+                break
+            passed.append(path)
+            try:
+                self.read_record(tree, path, today_of)
+            except (NoNodeError, NoAuthError):
+                is_found = False
+        open_parents.update(dict.fromkeys(passed, is_found))
+        return is_found
+
+    def may_see_event(
+        self,
+        zxid: int,
+        path: bytes,
+        top: bytes,
+        today_of: RecordOf,
+        acl_then: Callable[[bytes], tuple[Acl, ...] | None],
+    ) -> bool:
+        """Return whether the caller may learn that txn `zxid` changed `path`, which is at or below `top`.
+
+        `acl_then` returns a znode's ACL at that txn, or None if it has not changed since. It may be slow, so it is
+        called last.
+        """
+        if self.is_super:
+            return True
+        today = today_of(path)
+        if not has_existed_since(zxid, today):
+            return False
+        while today is not None and self.has_permission(acls.READ, acl_of(today)):
+            then = acl_then(path) if stat_of(today).aversion else None
+            if then is not None and not self.has_permission(acls.READ, then):
+                return False
+            if path in (top, ROOT):
+                return True
+            path = parent_of(path)
+            today = today_of(path)
+        return False
+
+
+def has_existed_since(zxid: int, today: bytes | None) -> bool:
+    """Return whether the current znode already existed at `zxid`, and so has not been re-created since."""
+    return today is not None and czxid_of(today) <= zxid

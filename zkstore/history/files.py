@@ -1,0 +1,163 @@
+"""Reads past trees and log segments from a data directory while its server is running.
+
+Sources and views stay open between requests, because a client usually walks through a tree in many of them.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextvars import copy_context
+from pathlib import Path
+from typing import Final
+
+from zkstore.errors import DamageError, StorageError
+from zkstore.protocol.segment import Segment
+from zkstore.storage.inspection.overlay import GUARD
+from zkstore.storage.inspection.source import Source, open_source
+from zkstore.storage.inspection.view import View
+
+Guard = Callable[[str, str], Callable[..., None]]
+"""The type of `server.runtime.memory.guard`, which aborts building a view before it exhausts memory."""
+
+_VIEWS_MAX: Final = 4  # Each open view holds files and memory, so only a few are cached.
+_ATTEMPTS: Final = 10  # How often to reopen the files while waiting for a txn to appear in them.
+_PAUSE_S: Final = 0.01
+_SOURCE_S_MAX: Final = 5.0  # A source is reopened at this age, so that it reflects the current files.
+
+
+class HistoryFiles:
+    """The open sources and views of one data directory, snapshot or backup."""
+
+    def __init__(
+        self, data_dir: Path, log_directory: Path | None, guard: Guard | None = None, *, stays_open: bool = False
+    ) -> None:
+        """With `stays_open`, a source that was replaced by a newer one remains readable until `close_replaced`."""
+        self._guard = guard
+        self._data_dir = data_dir
+        self._log_directory = log_directory
+        self._source: Source | None = None
+        self._stays_open = stays_open
+        self._replaced: list[Source] = []
+        self._opened_s = 0.0
+        self._views: dict[int, tuple[Source, View]] = {}
+
+    def close(self) -> None:
+        """Close all files. The next query reopens them."""
+        self.close_replaced()
+        for source, _ in self._views.values():
+            source.close()
+        self._views.clear()
+        if self._source is not None:
+            self._source.close()
+            self._source = None
+
+    def close_replaced(self) -> None:
+        """Close the sources that were replaced. Call this only when nothing is reading them."""
+        for source in self._replaced:
+            source.close()
+        self._replaced.clear()
+
+    def source_up_to(self, end_zxid: int) -> Source:
+        """Return a source that reaches at least `end_zxid`."""
+        source, now_s = self._source, time.monotonic()
+        if source is not None and (source.info.end.zxid < end_zxid or now_s - self._opened_s > _SOURCE_S_MAX):
+            self._replaced.append(source)
+            source = self._source = None
+            if not self._stays_open:
+                self.close_replaced()
+        if source is None:
+            source = self._source = self._open_source(end_zxid)
+            self._opened_s = now_s
+        return source
+
+    def _open_source(self, zxid: int) -> Source:
+        """Open a source that reaches `zxid`, which is on disk or about to be.
+
+        This retries, because a reader can lag slightly behind the writer.
+        """
+        for attempt in range(_ATTEMPTS):
+            time.sleep(_PAUSE_S * attempt)
+            source = open_source(self._data_dir, log_directory=self._log_directory)
+            source.info.pasts = []  # Do not reveal this machine's directory names to clients.
+            if source.info.end.zxid >= zxid:
+                return source
+            source.close()
+        raise DamageError(f"the log cannot be read up to {zxid:#x}")
+
+    def view(self, zxid: int) -> View:
+        """Return the tree at `zxid`. A zxid between two epochs gives the last tree of the earlier one."""
+        found = self._views.pop(zxid, None) or self._open_view(zxid)
+        self._views[found[1].zxid] = found  # Reinserting keeps the dict in LRU order.
+        while len(self._views) > _VIEWS_MAX:
+            self._views.pop(next(iter(self._views)))[0].close()
+        _check_intact(found[0])
+        return found[1]
+
+    def _open_view(self, zxid: int) -> tuple[Source, View]:
+        """Open a view. If it turns out to be the same tree as an open view, return that one instead."""
+        source = self._open_source(zxid)
+        try:
+            view = copy_context().run(self._guarded_view, source, zxid)
+            _check_intact(source)
+            if view.zxid != zxid and _last_zxid_up_to(source, zxid) > view.zxid:
+                raise DamageError(f"the log only reaches {view.zxid:#x}")
+        except BaseException:
+            source.close()
+            raise
+        same = self._views.pop(view.zxid, None)
+        if same is None:
+            return source, view
+        source.close()
+        return same
+
+    def _guarded_view(self, source: Source, zxid: int) -> View:
+        """Build a view under the memory guard: it holds every znode changed since a snapshot, which may not fit."""
+        if self._guard is not None:
+            GUARD.set(self._guard("the tree at that point in time", "Run the command on a copy of the data directory"))
+        return source.view(zxid)
+
+    def check_intact(self, view: View) -> None:
+        """Raise DamageError if what was read from the view may be incomplete."""
+        _check_intact(self._views[view.zxid][0])
+
+    def crc_at(self, view: View) -> int:
+        """Return the CRC of the segment that ends at the view's zxid, or 0 if no such segment is known."""
+        source, zxid = self._views[view.zxid][0], view.zxid
+        last = next(source.segments(zxid - 1, zxid), None)
+        if last is not None and last.last_zxid == zxid:
+            return last.crc
+        facts = source.info
+        images = [image for image in (facts.checkpoint, *facts.snapshots) if image is not None]
+        known = {image.zxid: image.crc for image in images} | {link.zxid: link.crc for link in (facts.start, facts.end)}
+        return known.get(zxid, 0)
+
+    def segments(self, after_zxid: int, end_zxid: int) -> Iterator[Segment]:
+        """Yield the segments between two zxids, without gaps. Raise StorageError if some are no longer kept."""
+        if after_zxid >= end_zxid:
+            return
+        source = self.source_up_to(end_zxid)
+        if after_zxid < source.info.start.zxid:
+            start = source.info.start.zxid
+            raise StorageError(f"the log after {after_zxid:#x} is not kept: history begins at {start:#x}")
+        previous: int | None = None
+        for segment in source.segments(after_zxid, end_zxid):
+            if segment.prev_zxid != previous and (previous is not None or segment.prev_zxid > after_zxid):
+                _check_intact(source)
+                raise StorageError(f"the log after {after_zxid:#x} is not kept any more")
+            previous = segment.last_zxid
+            yield segment
+        _check_intact(source)
+        if (after_zxid if previous is None else previous) < _last_zxid_up_to(source, end_zxid):
+            raise StorageError(f"the log after {after_zxid:#x} was dropped while it was read")
+
+
+def _check_intact(source: Source) -> None:
+    if source.damage:
+        raise source.damage[0]
+
+
+def _last_zxid_up_to(source: Source, zxid: int) -> int:
+    """Return the last zxid in the log that is not after `zxid`, or 0 if there is none."""
+    last = next(source.segments_back(zxid), None)
+    return 0 if last is None else min(last.last_zxid, zxid)

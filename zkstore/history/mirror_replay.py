@@ -1,0 +1,150 @@
+"""Replays from the log the changes that a mirror missed while it was disconnected (`protocol.mirror`).
+
+The client receives exactly what it would have received had it stayed, or nothing. `HistoryAccess.may_resume` decides
+which.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Sequence
+from functools import cache, partial
+from hmac import compare_digest
+from operator import itemgetter
+from typing import Any, Final
+
+import msgpack
+
+from zkstore.errors import MovedOnError, StorageError
+from zkstore.history.access import HistoryAccess, has_existed_since
+from zkstore.history.files import HistoryFiles
+from zkstore.history.partial_tree import base_zxid_for
+from zkstore.history.tree_at import RecordOf
+from zkstore.model import acl as acls
+from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.forgetting import placeholder
+from zkstore.model.paths import CONFIG, is_at_or_below
+from zkstore.model.record import acl_of, stat_of
+from zkstore.model.txns import MULTI, SET_ACL
+from zkstore.protocol import mirror
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.segment import Segment
+from zkstore.replica import mirror_entries
+from zkstore.replica.mirror_entries import CREATES, Entry, EntryBuilder, MayRead, Step
+from zkstore.replica.mirrors import Gap, Piece
+
+_PIECE_BYTES: Final = 1 << 20  # A piece ends after this many bytes of segments that concern the mirror.
+_SCAN_BYTES_MAX: Final = 16 << 20  # It also ends after this many bytes of log, to bound the time it takes.
+_RECORDED_ACLS_MAX: Final = 250_000  # Bounds the memory for recorded ACLs.
+
+
+def next_piece(files: HistoryFiles, past_acls: AclHistory, gap: Gap, access: HistoryAccess, today: RecordOf) -> Piece:
+    """Return the first part of a gap, up to the end of a segment. Raise StorageError if it cannot be replayed."""
+    steps: list[Step] = []
+    last: Segment | None = None
+    size = scanned = 0
+    for segment in files.segments(gap.after_zxid, gap.end_zxid):
+        if last is None:
+            _check_ticket(gap, segment)
+        last = segment
+        if found := _steps(segment, gap.top):
+            steps += found
+            size += len(segment.data)
+        scanned += len(segment.data)
+        if size > _PIECE_BYTES or scanned > _SCAN_BYTES_MAX:
+            break
+    if last is None or last.last_zxid > gap.end_zxid:
+        raise StorageError(f"the log does not lead from {gap.after_zxid:#x} to {gap.end_zxid:#x}")
+    may_read = cache(partial(access.has_permission, acls.READ))
+    builder = EntryBuilder(gap.top, partial(past_acls.acl_before, gap, today, may_read), may_read)
+    entries = builder.entries(steps)
+    if builder.opened:
+        raise StorageError("a new ACL has opened znodes to the client")
+    values = [entry for entry in entries if entry[0] in (mirror.CREATED, mirror.SET)]
+    if any(entry[3] and entry[3] == placeholder(entry[3]) for entry in values):
+        raise StorageError("values were forgotten")
+    checked = values if gap.is_trusted else entries
+    if not (gap.is_trusted or access.is_super or all(_znode_still_exists(entry, today) for entry in checked)):
+        raise StorageError("znodes are gone since, and with history enabled only this server's own tickets show those")
+    if not all(access.may_resume(path, gap.top, today) for path in {entry[2] for entry in checked}):
+        raise StorageError("znodes were closed to the client since")
+    return Piece(msgpack.packb(entries), last.last_zxid, last.crc)
+
+
+def _znode_still_exists(entry: Entry, today: RecordOf) -> bool:
+    # Deletions never pass: a multi can re-create a znode, and then the czxid cannot distinguish old from new.
+    return entry[0] != mirror.DELETED and has_existed_since(entry[1], today(entry[2]))
+
+
+def _check_ticket(gap: Gap, first: Segment) -> None:
+    right = mirror_entries.ticket(mirror_entries.viewpoint(gap.top, gap.identities), first.prev_zxid, first.prev_crc)
+    # If the log starts without a CRC, anybody could compute the ticket.
+    if not first.prev_crc or first.prev_zxid != gap.after_zxid or not compare_digest(gap.ticket, right):
+        raise StorageError("its copy is of another history, or was made with other identities")
+
+
+def _steps(segment: Segment, top: bytes) -> list[Step]:
+    if top not in segment.data and not is_at_or_below(CONFIG, top):
+        return []
+    return mirror_entries.steps_by_top(segment.first_zxid, segments_.fields(segment), (top,)).get(top, [])
+
+
+class AclHistory:
+    """Finds a znode's past ACL without rebuilding the whole past tree, which takes seconds.
+
+    It reads the log once for all mirrors, starting at a checkpoint or snapshot, and records each ACL that is set. It
+    skips znodes that are created with the open ACL, which nearly all are.
+    """
+
+    def __init__(self, files: HistoryFiles) -> None:
+        self._files = files
+        self._base_zxid = self._read_to = -1
+        self._recorded: dict[bytes, list[tuple[int, tuple[Acl, ...]]]] = {}
+        self._count = 0
+
+    def acl_before(self, gap: Gap, today: RecordOf, may_read: MayRead, path: bytes) -> tuple[Acl, ...]:
+        """Return an ACL that lets the client read a znode if and only if it could at the start of the gap.
+
+        Raises StorageError.
+        """
+        zxid, record = gap.after_zxid, today(path)
+        if record is not None and (stat := stat_of(record)).czxid <= zxid and not stat.aversion:
+            return acl_of(record)
+        if not self._base_zxid <= zxid <= self._read_to:
+            self._scan_log(gap)
+        recorded = self._recorded.get(path, ())
+        if at := bisect_right(recorded, zxid, key=itemgetter(0)):
+            return recorded[at - 1][1]
+        try:
+            record = self._files.view(self._base_zxid).get(path)
+        except StorageError as error:
+            raise MovedOnError(f"the tree as of {self._base_zxid:#x} is not kept any more") from error
+        if record is None or may_read(acl_of(record)):
+            return OPEN_ACL
+        # It was unreadable at the base, but may have been re-created with the open ACL since.
+        record = self._files.view(zxid).get(path)
+        if record is None:
+            raise StorageError(f"the tree as of {zxid:#x} does not fit the log")
+        return acl_of(record)
+
+    def _scan_log(self, gap: Gap) -> None:
+        base_zxid = base_zxid_for(self._files.source_up_to(gap.end_zxid).info, gap.after_zxid)
+        if base_zxid is None:
+            raise StorageError(f"the tree as of {gap.after_zxid:#x} is not kept")
+        if not self._base_zxid <= base_zxid <= self._read_to or self._count > _RECORDED_ACLS_MAX:
+            self._base_zxid = self._read_to = base_zxid
+            self._recorded, self._count = {}, 0
+        for segment in self._files.segments(self._read_to, gap.after_zxid):
+            for zxid, txn in enumerate(segments_.fields(segment), segment.first_zxid):
+                for part in txn[4] if txn[0] == MULTI else (txn,):
+                    if part[0] == SET_ACL or (
+                        part[0] in CREATES and (part[6] is not None or part[4] in self._recorded)
+                    ):
+                        self._record(zxid, part)
+            self._read_to = segment.last_zxid
+            if self._count > _RECORDED_ACLS_MAX:
+                raise StorageError("too many ACLs were set since the last snapshot")
+
+    def _record(self, zxid: int, part: Sequence[Any]) -> None:
+        self._recorded.setdefault(part[4], []).append((zxid, mirror_entries.acl_set_by(part)))
+        self._count += 1

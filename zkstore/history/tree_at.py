@@ -1,0 +1,57 @@
+"""The interface of a tree at one point in time, and the conversion of a point in time to a zxid."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Protocol
+
+from zkstore.errors import StorageError
+from zkstore.storage.inspection import time_parsing
+from zkstore.storage.inspection.source import Source
+from zkstore.storage.lmdb_file.page_file import Rows
+
+RecordOf = Callable[[bytes], bytes | None]
+"""Returns the record at a path, or None if there is no such znode."""
+
+
+class TreeAt(Protocol):
+    """A read-only tree at one point in time."""
+
+    @property
+    def zxid(self) -> int:
+        """The zxid of the last txn that it includes."""
+
+    @property
+    def is_now(self) -> bool:
+        """Whether this is the current tree, to which only the current ACLs apply."""
+
+    def prefetch(self, paths: Iterable[bytes]) -> None:
+        """Announce the znodes that will be requested next, so that the tree can fetch them in one batch."""
+
+    def get(self, path: bytes) -> bytes | None:
+        """Return a znode's record, or None."""
+
+    def names(self, path: bytes) -> list[bytes]:
+        """Return the sorted names of a znode's children."""
+
+    def children(self, path: bytes) -> Iterable[tuple[bytes, bytes]]:
+        """Return (name, record) for each child of a znode, in any order."""
+
+    def slices(self, below: bytes) -> Iterator[Rows]:
+        """Yield (path, record) for a znode and its descendants, in batches."""
+
+
+def zxid_of(moment: str, end_zxid: int, source: Callable[[], Source]) -> int:
+    """Resolve a point in time (`storage.inspection.time_parsing`) to a zxid, or raise StorageError. Only times need `source`.
+
+    The result is never after `end_zxid`, because the log of an ensemble member may contain uncommitted txns.
+    """
+    zxid = time_parsing.zxid_of(moment)
+    return min(source().resolve(moment), end_zxid) if zxid is None else check_in_history(zxid, end_zxid)
+
+
+def check_in_history(zxid: int, end_zxid: int) -> int:
+    """Return `zxid`, or raise StorageError if it is beyond the end of history."""
+    if not 0 <= zxid <= end_zxid:
+        raise StorageError(f"there is no {zxid:#x} yet: history ends at {end_zxid:#x}")
+    return zxid

@@ -1,0 +1,267 @@
+"""The tree at any point in time: the current one from a running server's memory, and all others from files.
+
+Worker threads call this while the server keeps running. So the in-memory tree is read only in steps that are atomic
+under the GIL, and only one thread at a time reads files (`TreeHistory.file_lock`).
+"""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import Final
+
+from zkstore.history.files import Guard, HistoryFiles
+from zkstore.history.partial_tree import KEPT_BYTES_MAX, ChildCreationIndex, PartialTree, ZnodeTracer, base_zxid_for
+from zkstore.history.tree_at import TreeAt, zxid_of
+from zkstore.model import record as records_
+from zkstore.model.paths import ROOT
+from zkstore.model.tree import Tree
+from zkstore.storage.inspection.source import Source
+from zkstore.storage.inspection.view import View
+from zkstore.storage.lmdb_file.page_file import Rows
+from zkstore.storage.log_metadata import ErasureRecord
+
+_BATCH_SIZE: Final = 1000  # The number of znodes in a batch. Lists of names are cached above this length.
+_LISTS_MAX: Final = 32  # The number of cached lists of names.
+_TIME_MS: Final = re.compile("@[0-9]{1,19}")
+_PARTIAL_TREES_MAX: Final = 8
+_CHILDREN_IN_FILES_MAX: Final = 3_000  # How many children one query may read, in files and in memory.
+_CHILDREN_IN_MEMORY_MAX: Final = 1_000_000
+
+
+class TreeInMemory:
+    """A running server's in-memory tree, which keeps changing while it is read."""
+
+    is_now = True
+
+    def __init__(self, tree: Tree, known: dict[bytes, tuple[tuple[int, ...], list[bytes]]]) -> None:
+        """`known` caches the most recent long lists of names, each with the Stat fields for which it is valid."""
+        self._tree = tree
+        self._known = known
+
+    @property
+    def zxid(self) -> int:
+        """The zxid of the last txn applied."""
+        return self._tree.zxid
+
+    def prefetch(self, paths: Iterable[bytes]) -> None:
+        """Do nothing: batching does not speed up lookups in memory."""
+
+    def get(self, path: bytes) -> bytes | None:
+        """Return a znode's record, or None."""
+        return self._tree.records.get(path)
+
+    def names(self, path: bytes) -> list[bytes]:
+        """Return the sorted names of a znode's children. A long list is cached until the children change."""
+        record = self._tree.records.get(path)
+        if record is None:
+            return []
+        stat = records_.stat_of(record)
+        version = (stat.czxid, stat.pzxid, stat.cversion, stat.num_children)
+        known = self._known.get(path)
+        if known is not None and known[0] == version:
+            return known[1]
+        start = 1 if path == ROOT else len(path) + 1
+        names = sorted(child[start:] for child in list(self._tree.children.get(path, ())))
+        if len(names) > _BATCH_SIZE:
+            self._known.pop(path, None)
+            self._known[path] = version, names
+            while len(self._known) > _LISTS_MAX:
+                self._known.pop(next(iter(self._known)))
+        return names
+
+    def children(self, path: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield (name, record) for each child of a znode. Each record is read when it is yielded."""
+        start = 1 if path == ROOT else len(path) + 1
+        records = self._tree.records
+        for child in list(self._tree.children.get(path, ())):
+            if (record := records.get(child)) is not None:
+                yield child[start:], record
+
+    def slices(self, below: bytes) -> Iterator[Rows]:
+        """Yield the subtree's znodes that existed at the start. Each record is read when its batch is yielded."""
+        records = self._tree.records
+        paths = list(records)
+        prefix = below + b"/"
+        if below != ROOT:
+            paths = [path for path in paths if path.startswith(prefix) or path == below]
+        for first in range(0, len(paths), _BATCH_SIZE):
+            yield [
+                (path, record)
+                for path in paths[first : first + _BATCH_SIZE]
+                if (record := records.get(path)) is not None
+            ]
+
+
+class TreeInFiles:
+    """The tree at one zxid, rebuilt from checkpoints, snapshots and the log."""
+
+    def __init__(self, view: View, known: dict[tuple[int, bytes], list[bytes]], *, is_now: bool) -> None:
+        self._view = view
+        self._known = known
+        self.zxid = view.zxid
+        self.is_now = is_now
+        self._prefetched: dict[bytes, bytes | None] = {}
+
+    def prefetch(self, paths: Iterable[bytes]) -> None:
+        """Read these znodes in storage order, and cache them."""
+        self._prefetched = self._view.get_many(sorted(paths))
+
+    def get(self, path: bytes) -> bytes | None:
+        """Return a znode's record, or None."""
+        return self._prefetched[path] if path in self._prefetched else self._view.get(path)
+
+    def names(self, path: bytes) -> list[bytes]:
+        """Return the sorted names of a znode's children."""
+        key = self.zxid, path
+        if key not in self._known:
+            self._known[key] = [name for name, _ in self._view.children(path)]
+            while len(self._known) > _LISTS_MAX:
+                self._known.pop(next(iter(self._known)))
+        return self._known[key]
+
+    def children(self, path: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield (name, record) for each child of a znode, in order."""
+        return self._view.children(path)
+
+    def slices(self, below: bytes) -> Iterator[Rows]:
+        """Yield a znode and its descendants in path order."""
+        return self._view.slices(below)
+
+
+class TreeHistory:
+    """Gives access to every tree that a data directory, snapshot or backup contains.
+
+    Attributes:
+        file_lock: must be held to read anything except the in-memory tree.
+        is_live: whether a running server owns `place`.
+        times_ms: a cache of txns' timestamps by zxid, maintained by `web.history.reach`.
+    """
+
+    def __init__(
+        self, place: Path, log_directory: Path | None, today: Callable[[], Tree] | None, guard: Guard | None = None
+    ) -> None:
+        """`current_record` returns the running server's in-memory tree, and is None if there is no server."""
+        self.file_lock = threading.Lock()
+        self.is_live = today is not None
+        self.times_ms: dict[int, int] = {}
+        self.place = place
+        self._today = today
+        self._files = HistoryFiles(place, log_directory, guard, stays_open=True)  # A long query can outlive its source.
+        self._is_stale = False
+        self._forgotten: list[ErasureRecord] = []
+        self._names_now: dict[bytes, tuple[tuple[int, ...], list[bytes]]] = {}
+        self._names_then: dict[tuple[int, bytes], list[bytes]] = {}
+        self._partial_trees: dict[int, PartialTree] = {}
+        self._tracers: dict[int, ZnodeTracer] = {}
+        self._child_index = ChildCreationIndex(_CHILDREN_IN_FILES_MAX if today is None else _CHILDREN_IN_MEMORY_MAX)
+        self._resolved: dict[str, int] = {}
+
+    @property
+    def end_zxid(self) -> int:
+        """The zxid of the newest tree."""
+        return self._files.source_up_to(0).info.end.zxid if self._today is None else self._today().zxid
+
+    def current(self) -> TreeAt:
+        """Return the newest tree."""
+        if self._today is not None:
+            return TreeInMemory(self._today(), self._names_now)
+        return TreeInFiles(self._files.view(self.end_zxid), self._names_then, is_now=True)
+
+    def at(self, moment: str) -> TreeAt:
+        """Return the tree at a point in time (see `resolve`), or the newest one for "". Raises StorageError."""
+        if not moment:
+            return self.current()
+        return self._full_tree(self.resolve(moment))
+
+    def partial_at(self, moment: str) -> TreeAt:
+        """Like `at`, but much faster if only a few znodes are read. Raises StorageError."""
+        if not moment:
+            return self.current()
+        zxid = self.resolve(moment)
+        if zxid not in self._partial_trees:
+            base_zxid = base_zxid_for(self.source().info, zxid)
+            if base_zxid is None:
+                return self._full_tree(zxid)  # Its error says which zxids are available.
+            trail = self._tracer(base_zxid)
+            self._partial_trees[zxid] = PartialTree(
+                zxid, self.current, lambda: self._full_tree(zxid), self._child_index, trail
+            )
+            while len(self._partial_trees) > _PARTIAL_TREES_MAX:
+                del self._partial_trees[next(iter(self._partial_trees))]
+        return self._partial_trees[zxid]
+
+    def _tracer(self, base_zxid: int) -> ZnodeTracer:
+        trail = self._tracers.pop(base_zxid, None) or ZnodeTracer(
+            lambda: self._full_tree(base_zxid), self._files.segments
+        )
+        self._tracers[base_zxid] = trail
+        while len(self._tracers) > 1 and sum(each.kept_bytes for each in self._tracers.values()) > KEPT_BYTES_MAX:
+            del self._tracers[next(iter(self._tracers))]
+        return trail
+
+    def _full_tree(self, zxid: int) -> TreeAt:
+        return TreeInFiles(self._files.view(zxid), self._names_then, is_now=False)
+
+    def current_record(self, path: bytes) -> bytes | None:
+        """Return a znode's current record, which decides who may see its history."""
+        return self.current().get(path)
+
+    def source(self) -> Source:
+        """Return a source that reaches at least `end_zxid`."""
+        return self._files.source_up_to(0 if self._today is None else self.end_zxid)
+
+    def resolve(self, moment: str) -> int:
+        """Convert a point in time to a zxid, or raise StorageError.
+
+        `moment` is a zxid, `@` followed by milliseconds since 1970, or anything else that `zkstore inspect` accepts.
+        """
+        if moment in self._resolved:
+            return self._resolved[moment]
+        end = self.end_zxid
+        if _TIME_MS.fullmatch(moment):
+            if not end:  # Nothing has been written yet, so there are no timestamps.
+                return end
+            found = self.source().zxid_at(int(moment[1:]))
+            if found is None:
+                found = self.first_zxid
+            elif found < end:  # Future txns cannot change this result.
+                self._cache_resolved(moment, found)
+            return min(found, end)
+        return zxid_of(moment, end, self.source)
+
+    def _cache_resolved(self, moment: str, zxid: int) -> None:
+        """Cache a result. The web UI sends several queries per point in time, and searching the log dominates them."""
+        self._resolved[moment] = zxid
+        while len(self._resolved) > _PARTIAL_TREES_MAX:
+            del self._resolved[next(iter(self._resolved))]
+
+    @property
+    def first_zxid(self) -> int:
+        """The oldest zxid from which on every tree is available."""
+        reach = self.source().info.reach
+        return reach[-1].first_zxid if reach else self.end_zxid
+
+    def invalidate(self) -> None:
+        """Make the next `refresh` drop all cached data, because `forget` has erased values."""
+        self._is_stale = True
+
+    def refresh(self) -> None:
+        """Drop cached data that is out of date. Call this before reading files."""
+        self._files.close_replaced()
+        if not self.is_live:  # There is no server to call `invalidate` after `zkstore forget`.
+            forgotten = self.source().info.forgotten
+            self._is_stale, self._forgotten = forgotten != self._forgotten, forgotten
+        if self._is_stale:
+            self._is_stale = False
+            self.close()
+
+    def close(self) -> None:
+        """Close all files, and drop what was cached from them."""
+        self._files.close()
+        self._names_then.clear()
+        self._partial_trees.clear()
+        self._tracers.clear()
+        self._resolved.clear()

@@ -1,0 +1,171 @@
+"""Plans the writes that undo one txn, or all changes to a subtree since a point in time.
+
+This module finds the znodes that differ, and `client.restoring` turns them into writes. The command line uses `of_txn`
+and `since`: it has only files, and compares with the server later. The web UI uses `LiveUndo`: it has the current tree,
+and must check the caller's rights.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from zkstore.client.restoring import planner
+from zkstore.client.restoring.planner import RecordChange
+from zkstore.errors import NoAuthError, StorageError
+from zkstore.history import walk
+from zkstore.history.access import HistoryAccess
+from zkstore.history.tree_at import TreeAt
+from zkstore.history.trees import TreeHistory
+from zkstore.model import quota_paths
+from zkstore.model import zxid as zxids
+from zkstore.model.paths import CONFIG, parent_of, text_of
+from zkstore.model.record import acl_of, czxid_of
+from zkstore.model.txns import paths_of
+from zkstore.storage.inspection import diff, txn_listing
+from zkstore.storage.inspection.source import Source
+from zkstore.storage.inspection.view import View
+
+_NO_LOG_ADVICE: Final = "Name a data directory, or a backup taken with --history"
+
+
+class Undo(NamedTuple):
+    """The writes that restore some znodes to their state at `back_to_zxid`."""
+
+    plan: planner.Plan
+    back_to_zxid: int
+
+
+def of_txn(source: Source, zxid: int) -> Undo:
+    """Plan to undo one txn, starting from the tree right after it. Raises StorageError."""
+    paths = _paths_of_txn(source, zxid)
+    return Undo(planner.plan(_changes(source.view(zxid), source.view(zxid - 1), paths)), zxid - 1)
+
+
+def since(source: Source, top: bytes, zxid: int) -> Undo:
+    """Plan to undo all changes to a subtree after `zxid`. Raises StorageError.
+
+    This compares two trees, so it needs no log.
+    """
+    now, then = source.view(), source.view(zxid)
+    _check_exists(top, now, then, zxid)
+    # Compare Stats too: they hold the sequence counters, and reveal the parents of created and deleted znodes.
+    differences = diff.differences(now.slices(top), then.slices(top), has_stats=True, has_ephemerals=True)
+    changes = (RecordChange(each.path, each.before, each.after) for each in differences)
+    return Undo(planner.plan(filter(_needs_undo, changes)), zxid)
+
+
+class LiveUndo(NamedTuple):
+    """Plans undos against the current tree, for a caller that has named the znode `top`.
+
+    Each method may raise StorageError. It raises NoNodeError or NoAuthError unless the caller may see every change.
+    """
+
+    trees: TreeHistory
+    asker: HistoryAccess
+    top: bytes
+
+    def of_txn(self, moment: str) -> Undo:
+        """Plan to undo one txn."""
+        zxid = self.trees.resolve(moment)
+        paths = _paths_of_txn(self.trees.source(), zxid)
+        return self._undo(self.trees.at(zxids.text(zxid - 1)), paths)
+
+    def since(self, moment: str) -> Undo:
+        """Plan to undo all changes at and below `top`. This reads the log, which is faster than comparing big trees."""
+        trees = self.trees
+        now, then = trees.current(), trees.at(moment)
+        if not self.asker.is_super:
+            self.asker.read_record(now, self.top, trees.current_record)
+        _check_exists(self.top, now, then, then.zxid)
+        if then.zxid < trees.source().info.start.zxid:
+            raise StorageError("the log does not reach back to that moment; choose a later moment")
+        paths = walk.touched_paths(trees.source(), self.top, then.zxid, trees.end_zxid)
+        return self._undo(then, paths, {parent_of(path) for path in paths if path != self.top} - paths)
+
+    def of_deletion(self, moment: str) -> Undo:
+        """Plan to restore `top` and all its former descendants."""
+        then = self.trees.at(moment)
+        self.asker.read_record(then, self.top, self.trees.current_record)
+        return self._undo(then, [path for rows in then.slices(self.top) for path, _ in rows])
+
+    def _undo(self, then: TreeAt, paths: Iterable[bytes], parents: Iterable[bytes] = ()) -> Undo:
+        """Plan to restore `paths`. `parents` stay unchanged, but the plan may open their ACLs to write below them."""
+        now = self.trees.current()
+        changes = {
+            path: RecordChange(path, record, record) for path in parents if (record := now.get(path)) is not None
+        }
+        undone = _changes(now, then, _with_missing_parents(now, then, paths))
+        if not self.asker.is_super:
+            self._check_visible(now, then, undone)
+        changes.update((change.path, change) for change in undone)
+        plan = planner.plan(sorted(changes.values(), key=_order_of_creation))
+        planner.check_childless(plan.changes)
+        return Undo(plan, then.zxid)
+
+    def _check_visible(self, now: TreeAt, then: TreeAt, changes: list[RecordChange]) -> None:
+        """Raise NoAuthError unless the caller may see what the plan reveals: names, values and the ACLs it sets."""
+        access = self.asker
+        open_parents: dict[bool, dict[bytes, bool]] = {False: {}, True: {}}
+        for path, today, old in changes:
+            tree = now if old is None else then
+            sets_acl = old is not None and today is not None and acl_of(old) != acl_of(today)
+            if (
+                not access.may_see_change(old, today, today)
+                or not access.may_discover(tree, path, self.trees.current_record, open_parents[tree.is_now], self.top)
+                or (old is not None and sets_acl and not access.may_copy(then.zxid, old, today))
+            ):
+                raise NoAuthError(self.top)
+
+
+def _paths_of_txn(source: Source, zxid: int) -> list[bytes]:
+    """Return the sorted paths that a txn changed. Raise StorageError if it is unknown or cannot be undone."""
+    txn = next((txn for at, txn in source.txns(zxid - 1, zxid) if at == zxid), None)
+    if txn is None:
+        if source.info.first_time_ms is None:
+            known = f"there is no log here, so nothing is known of what a txn changed{source.archive_hint}"
+            raise StorageError(known, advice=_NO_LOG_ADVICE)
+        first, last = zxids.text(source.info.start.zxid + 1), zxids.text(source.info.end.zxid)
+        raise StorageError(
+            f"there is no txn {zxids.text(zxid)} here; the log holds {first} to {last}{source.archive_hint}"
+        )
+    paths = sorted(set(paths_of(txn)))
+    if CONFIG in paths:
+        raise StorageError(
+            f"{zxids.text(zxid)} changed the ensemble's members", advice="Change them back with reconfig in the shell"
+        )
+    if not paths:
+        raise StorageError(
+            f"{zxids.text(zxid)} is a txn of kind {txn_listing.TXN_TYPE_NAMES[txn.kind]}; it changed no znode"
+        )
+    return paths
+
+
+def _check_exists(top: bytes, now: TreeAt | View, then: TreeAt | View, zxid: int) -> None:
+    if now.get(top) is None and then.get(top) is None:
+        raise StorageError(f"there is no {text_of(top)}, neither at {zxids.text(zxid)} nor at {zxids.text(now.zxid)}")
+
+
+def _changes(now: TreeAt | View, then: TreeAt | View, paths: Iterable[bytes]) -> list[RecordChange]:
+    return [change for path in paths if _needs_undo(change := RecordChange(path, now.get(path), then.get(path)))]
+
+
+def _needs_undo(change: RecordChange) -> bool:
+    """Return whether the znode differs and is not maintained by the server."""
+    is_there_still = change.now is not None and change.then is not None
+    return change.now != change.then and not quota_paths.is_exempt_from_undo(change.path, is_there_still=is_there_still)
+
+
+def _with_missing_parents(now: TreeAt, then: TreeAt, paths: Iterable[bytes]) -> set[bytes]:
+    """Return the paths, plus the missing ancestors of those that are to be restored."""
+    wanted = set(paths)
+    for path in list(wanted):
+        if then.get(path) is not None:
+            while (path := parent_of(path)) not in wanted and now.get(path) is None:
+                wanted.add(path)
+    return wanted
+
+
+def _order_of_creation(change: RecordChange) -> tuple[int, bytes]:
+    """A sort key that keeps children in their original order, and puts them after their parents."""
+    return (0 if change.then is None else czxid_of(change.then)), change.path

@@ -1,0 +1,226 @@
+"""Scans of the log: forwards, as the events that a recursive watch would have received, or backwards, as txns.
+
+`HistoryAccess.may_see_event` decides what a caller may learn. It needs the ACLs at each txn, and building the tree for
+every zxid would be far too slow. So the two event filters track the ACLs during the scan.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from functools import cached_property, partial
+from itertools import islice
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+from zkstore.errors import StorageError
+from zkstore.history.access import HistoryAccess
+from zkstore.history.tree_at import RecordOf
+from zkstore.model import zxid as zxids
+from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.paths import CONFIG, ROOT, is_at_or_below
+from zkstore.model.record import acl_of
+from zkstore.model.txns import (
+    CloseSessionTxn,
+    CreateTxn,
+    DeleteTxn,
+    ReconfigTxn,
+    SetAclTxn,
+    SetDataTxn,
+    Txn,
+    parts_of,
+    paths_of,
+)
+from zkstore.model.watches import EventType
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.segment import Segment
+from zkstore.storage.inspection.origins import OriginNotes
+from zkstore.storage.inspection.source import Source
+
+if TYPE_CHECKING:
+    from zkstore.history.trees import TreeHistory
+
+Event: TypeAlias = tuple[int, int, int, bytes]
+"""(zxid, time in ms, event type, path)"""
+
+EVENT_TYPES: Final[dict[type[Txn], EventType]] = {
+    CreateTxn: EventType.NODE_CREATED,
+    SetDataTxn: EventType.NODE_DATA_CHANGED,
+    ReconfigTxn: EventType.NODE_DATA_CHANGED,
+    DeleteTxn: EventType.NODE_DELETED,
+    CloseSessionTxn: EventType.NODE_DELETED,
+}
+
+_DENY_ALL: Final = (Acl(0, "world", "anyone"),)  # Stands in for an unknown ACL, and grants nothing.
+_LOOKED_AT_BYTES_MAX: Final = 16 << 20  # Bounds how much log one request scans.
+_EVENT_BYTES: Final = 24  # The estimated size of an event, excluding its path.
+_SEGMENTS_FOR_ORIGINS: Final = 5_000  # How many older segments are searched for origin records.
+
+
+def touched(txn: Txn, top: bytes) -> list[tuple[Txn, bytes]]:
+    """Return (part of the txn, path) for each znode at or below `top` that the txn changes, in order."""
+    return [(part, path) for part in parts_of(txn) for path in paths_of(part) if is_at_or_below(path, top)]
+
+
+def touched_paths(source: Source, top: bytes, after_zxid: int, end_zxid: int) -> set[bytes]:
+    """Return the paths at or below `top` that changed between two zxids."""
+    return {path for _, txn in source.txns(after_zxid, end_zxid) for path in paths_of(txn) if is_at_or_below(path, top)}
+
+
+def visible_changes(
+    zxid: int, changes: list[tuple[Txn, bytes]], event_filter: ForwardEventFilter | BackwardEventFilter | None
+) -> list[tuple[Txn, bytes]]:
+    """Filter the result of `touched` down to the changes that a caller may see. Super needs no filter."""
+    if event_filter is None or not changes:
+        return changes
+    if len(changes) == 1:
+        return changes if event_filter.is_visible(zxid, changes[0][1]) else []
+    # Changes that precede a create in the same txn belong to an earlier znode with that path.
+    created_at = {path: index for index, (part, path) in enumerate(changes) if isinstance(part, CreateTxn)}
+    paths = {path for path in {path for _, path in changes} if event_filter.is_visible(zxid, path)}
+    return [each for index, each in enumerate(changes) if each[1] in paths and index >= created_at.get(each[1], 0)]
+
+
+# --- forwards -----------------------------------------------------------------------------------------
+
+
+class ForwardEventFilter:
+    """Decides which events at and below `top` a caller may see. `before` reads the tree at the start of the scan."""
+
+    def __init__(self, access: HistoryAccess, top: bytes, today: RecordOf, before: RecordOf) -> None:
+        self._asker = access
+        self._top = top
+        self._today = today
+        self._before = before
+        self._acls: dict[bytes, tuple[Acl, ...]] = {}
+
+    def advance(self, txn: Txn) -> None:
+        """Record the ACLs that the next txn sets."""
+        for part in parts_of(txn):
+            if isinstance(part, CreateTxn | SetAclTxn):
+                self._acls[part.path] = OPEN_ACL if part.acl is None else tuple(Acl(*entry) for entry in part.acl)
+
+    def is_visible(self, zxid: int, path: bytes) -> bool:
+        """Return whether the caller may learn that the current txn changed a znode."""
+        return self._asker.may_see_event(zxid, path, self._top, self._today, self._acl_then)
+
+    def _acl_then(self, path: bytes) -> tuple[Acl, ...]:
+        if path not in self._acls:
+            before = self._before(path)
+            self._acls[path] = _DENY_ALL if before is None else acl_of(before)
+        return self._acls[path]
+
+
+def events(
+    segments: Iterable[Segment],
+    after_zxid: int,
+    end_zxid: int,
+    top: bytes,
+    event_filter: ForwardEventFilter | None,
+    answer_bytes: int,
+) -> tuple[list[Event], int, int]:
+    """List the events at or below `top` after `after_zxid`, without splitting a txn.
+
+    Return the events, the zxid up to which they are complete, and `end_zxid`.
+    """
+    listed: list[Event] = []
+    size = scanned = 0
+    for segment in segments:
+        scanned += len(segment.data)
+        # This shortcut must not affect where a response ends, or it would reveal whether hidden znodes contain the
+        # bytes of `top`.
+        may_concern = top in segment.data or is_at_or_below(CONFIG, top)
+        for zxid, txn in enumerate(segments_.txns(segment) if may_concern else (), segment.first_zxid):
+            if not after_zxid < zxid <= end_zxid:
+                continue
+            if event_filter is not None:
+                event_filter.advance(txn)
+            watched = [each for each in touched(txn, top) if type(each[0]) in EVENT_TYPES]
+            for part, path in visible_changes(zxid, watched, event_filter):
+                listed.append((zxid, txn.time_ms, EVENT_TYPES[type(part)], path))
+                size += len(path) + _EVENT_BYTES
+            if size > answer_bytes:
+                return listed, zxid, end_zxid
+        if scanned > _LOOKED_AT_BYTES_MAX:
+            return listed, min(segment.last_zxid, end_zxid), end_zxid
+    return listed, max(after_zxid, end_zxid), end_zxid
+
+
+# --- backwards ----------------------------------------------------------------------------------------
+
+
+class BackwardScan:
+    """Iterates over at most `txns_max` txns before the zxid `before`, newest first.
+
+    Attributes:
+        last: the zxid of the txn that was yielded last.
+    """
+
+    def __init__(self, trees: TreeHistory, before: str, txns_max: int) -> None:
+        self._source = trees.source()
+        self._end = trees.end_zxid if not before else trees.resolve(before) - 1
+        self._txns_max = txns_max
+        self._passed: list[Segment] = []
+        self.last = self._end + 1
+
+    def __iter__(self) -> Iterator[tuple[int, Txn]]:
+        count = 0
+        for segment in self._source.segments_back(self._end):
+            self._passed.append(segment)
+            for zxid, txn in reversed(list(enumerate(segments_.txns(segment), segment.first_zxid))):
+                if zxid <= self._end:
+                    self.last = zxid
+                    yield zxid, txn
+                    count += 1
+                    if count == self._txns_max:
+                        return
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether the log has no txn before `last`."""
+        return self.last <= self._source.info.start.zxid + 1 or self.last > self._end
+
+    def origins(self, session_ids: set[int]) -> OriginNotes:
+        """Return where these sessions wrote from, using the origin records of the scanned and some older segments."""
+        origins = OriginNotes(session_ids)
+        passed = self._passed
+        older = islice(self._source.segments_back(passed[-1].prev_zxid), _SEGMENTS_FOR_ORIGINS) if passed else ()
+        for segment in reversed([*passed, *older]):
+            self._source.follow(origins, segment)
+        return origins
+
+
+class BackwardEventFilter:
+    """Decides which events a caller may see anywhere in the tree, in a backward scan that starts at `end_zxid`."""
+
+    def __init__(self, access: HistoryAccess, trees: TreeHistory, end_zxid: int) -> None:
+        self._asker = access
+        self._trees = trees
+        self._end_zxid = end_zxid
+        self._passed: set[bytes] = set()
+        self._acls: dict[bytes, tuple[Acl, ...]] = {}
+
+    def step_back(self, txn: Txn) -> None:
+        """Step back over the current txn, and discard the ACLs that it set."""
+        for part in parts_of(txn):
+            if isinstance(part, SetAclTxn):
+                self._acls.pop(part.path, None)
+                self._passed.add(part.path)
+
+    def is_visible(self, zxid: int, path: bytes) -> bool:
+        """Return whether the caller may learn that the current txn changed a znode."""
+        return self._asker.may_see_event(zxid, path, ROOT, self._trees.current_record, partial(self._acl_then, zxid))
+
+    def _acl_then(self, zxid: int, path: bytes) -> tuple[Acl, ...] | None:
+        if path not in self._passed and path not in self._acls_set_later:
+            return None
+        if path not in self._acls:
+            then = None
+            with suppress(StorageError):  # The log may reach further back than the oldest available tree.
+                then = self._trees.partial_at(zxids.text(zxid)).get(path)
+            self._acls[path] = _DENY_ALL if then is None else acl_of(then)
+        return self._acls[path]
+
+    @cached_property
+    def _acls_set_later(self) -> set[bytes]:
+        newer = self._trees.source().txns(self._end_zxid, self._trees.end_zxid)
+        return {part.path for _, txn in newer for part in parts_of(txn) if isinstance(part, SetAclTxn)}

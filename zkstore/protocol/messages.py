@@ -1,0 +1,338 @@
+"""The messages between the servers of an ensemble. Each is a typed record whose first field is its kind.
+
+Servers communicate in two ways:
+
+    gossip   carries only `Vote`, best effort. Votes may be lost, duplicated or reordered, and the newest counts.
+    a link   connects a learner, which dials, to its leader. Messages arrive in order and without gaps until the
+             link breaks, and are ignored after that.
+
+A link proceeds as follows. The learner is on the left, and the names from the Zab paper and ZooKeeper are in brackets.
+
+    Join            [CEPOCH, FOLLOWERINFO]   ->
+                                             <-  NewEpoch    [NEWEPOCH, LEADERINFO]
+    EpochAck        [ACK-E, ACKEPOCH]        ->
+                                             <-  Truncate*, or SnapshotBegin SnapshotRows* SnapshotEnd, or neither
+    Position  (after each Truncate and Snapshot) ->
+                                             <-  Propose*    [DIFF], within a window that Ack advances
+    Ack*                                     ->
+                                             <-  NewLeader   [NEWLEADER], once the whole history has been sent
+    NewLeaderAck                             ->
+                                             <-  UpToDate    [UPTODATE]
+                                             <-  Enrol       (only to a learner that could not vote until now)
+    Ack*                                     ->
+                                             <-  Propose*, Commit*
+
+Ping and Pong may be sent at any time. So may the messages of `replica`, which `consensus` relays without interpreting them:
+Forward, Forwards, Revalidate and SyncRequest to the leader, and Revalidated and Synced back.
+"""
+
+# `from __future__ import annotations` is omitted: every NamedTuple would compile its annotations at each start.
+
+from typing import Final, NamedTuple, TypeAlias
+
+(VOTE, JOIN, NEW_EPOCH, EPOCH_ACK, TRUNCATE, POSITION) = range(1, 7)
+(SNAPSHOT_BEGIN, SNAPSHOT_ROWS, SNAPSHOT_END) = range(7, 10)
+(PROPOSE, NEW_LEADER, NEW_LEADER_ACK, UP_TO_DATE, ACK, COMMIT) = range(10, 16)
+(PING, PONG, HAND_OVER, REFUSAL) = range(16, 20)
+(FORWARD, REVALIDATE, REVALIDATED, SYNC_REQUEST, SYNCED, FORWARD_LOCAL, ENROL, FORWARDS) = range(20, 28)
+"""The message kinds. A number never changes its meaning, so a new message gets a new number."""
+
+VERSION: Final = 6
+"""The protocol version of these messages. `versions` defines which versions a server speaks."""
+
+ENSEMBLE_ID_BYTES: Final = 16
+"""An ensemble's id is random, so that no two ensembles share one."""
+
+LOOKING: Final = 0
+FOLLOWING: Final = 1
+LEADING: Final = 2
+OBSERVING: Final = 3
+"""The states that a server reports in a Vote."""
+
+FRESH: Final = 0
+LEARNING: Final = 1
+LOST: Final = 2
+ENROLLED: Final = 3
+"""The enrolment states: no data, catching up without a vote, data lost, and data intact. See `consensus.enrolment`."""
+
+
+class Vote(NamedTuple):
+    """An election notification. `leader` is the candidate, or the established leader.
+
+    `adopted_epoch` and `last_zxid` are the candidate's. For an established leader, they are its epoch and 0.
+    """
+
+    kind: int
+    sender: int
+    state: int
+    round: int
+    leader: int
+    adopted_epoch: int
+    last_zxid: int
+    config_version: int
+
+
+class Join(NamedTuple):
+    """A learner's first message. `ensemble_id` is b"" if it has none yet, and `enrolment` is a state from above.
+
+    `version` is the highest version that both sides speak. `local_members_crc` is the CRC-32 of the learner's locally configured
+    members, or 0 if its local configuration does not apply.
+    """
+
+    kind: int
+    version: int
+    server_id: int
+    ensemble_id: bytes
+    promised_epoch: int
+    config_version: int
+    enrolment: int = ENROLLED
+    local_members_crc: int = 0
+
+
+class NewEpoch(NamedTuple):
+    """The leader's proposed epoch. The learner must persist its promise before it replies."""
+
+    kind: int
+    epoch: int
+    ensemble_id: bytes
+
+
+class EpochAck(NamedTuple):
+    """Confirms a durable promise. `adopted_epoch` is -1 if the epoch was promised before, so the ack does not count."""
+
+    kind: int
+    epoch: int
+    adopted_epoch: int
+    last_zxid: int
+    last_crc: int
+
+
+class Truncate(NamedTuple):
+    """Tells the learner to remove every segment that ends after `zxid`. The reply is Position."""
+
+    kind: int
+    zxid: int
+
+
+class Position(NamedTuple):
+    """Reports the end of the learner's log on disk."""
+
+    kind: int
+    last_zxid: int
+    last_crc: int
+
+
+class SnapshotBegin(NamedTuple):
+    """Starts a snapshot that replaces the learner's state. It holds the tree at the log position (`zxid`, `crc`)."""
+
+    kind: int
+    zxid: int
+    crc: int
+    digest: int
+
+
+class SnapshotRows(NamedTuple):
+    """A batch of snapshot rows, as (key, value) pairs from the sender's store."""
+
+    kind: int
+    rows: tuple[tuple[bytes, bytes], ...]
+
+
+class SnapshotEnd(NamedTuple):
+    """Ends a snapshot, with its sessions as (id, timeout in ms, password). The reply is Position, once installed."""
+
+    kind: int
+    sessions: tuple[tuple[int, int, bytes], ...]
+
+
+class Propose(NamedTuple):
+    """One segment for the learner to log unchanged, and the leader's commit point.
+
+    `claims` matches txns to the requests that this learner forwarded. Each is (the txn's index in the segment, the
+    Forward's ticket, the error code, the response body if the request failed).
+    """
+
+    kind: int
+    segment: bytes
+    committed_zxid: int
+    claims: tuple[tuple[int, int, int, bytes], ...]
+
+
+class NewLeader(NamedTuple):
+    """Announces that the leader's initial history has been sent, and ends at (`last_zxid`, `last_crc`)."""
+
+    kind: int
+    epoch: int
+    last_zxid: int
+    last_crc: int
+
+
+class Enrol(NamedTuple):
+    """Tells a learner in this epoch that it may vote from now on, even if it had lost its data."""
+
+    kind: int
+    epoch: int
+
+
+class NewLeaderAck(NamedTuple):
+    """Confirms that the initial history and the adopted `epoch` are on the learner's disk."""
+
+    kind: int
+    epoch: int
+
+
+class UpToDate(NamedTuple):
+    """Announces that a quorum has adopted the epoch. The learner may serve once it has applied `committed_zxid`."""
+
+    kind: int
+    epoch: int
+    committed_zxid: int
+
+
+class Ack(NamedTuple):
+    """Confirms that everything up to `zxid` is on the learner's disk."""
+
+    kind: int
+    zxid: int
+
+
+class Commit(NamedTuple):
+    """Announces that everything up to `zxid` is committed."""
+
+    kind: int
+    zxid: int
+
+
+class Ping(NamedTuple):
+    """The leader's heartbeat. A quorum's echo of the increasing `probe` proves that no other server led at the time."""
+
+    kind: int
+    probe: int
+    committed_zxid: int
+
+
+class Pong(NamedTuple):
+    """The learner's heartbeat reply.
+
+    `touched` lists the sessions that were active since the last Pong. `is_at_memory_limit` means that the learner is at its
+    memory limit.
+    """
+
+    kind: int
+    probe: int
+    applied_zxid: int
+    touched: tuple[int, ...]
+    is_at_memory_limit: bool = False
+
+
+class HandOver(NamedTuple):
+    """Announces a graceful end of leadership. `designated` has every committed txn, and should get the votes."""
+
+    kind: int
+    designated: int
+
+
+class Refusal(NamedTuple):
+    """Gives the reason why the link is about to be closed, for the learner's diagnostic log."""
+
+    kind: int
+    reason: str
+
+
+class Forward(NamedTuple):
+    """A client's write for the leader to propose. `ticket` increases per link, and identifies it in a claim.
+
+    `identities` are the client's (scheme, id) pairs. The first is its address, and `port` is its port. A request for a
+    new session has the opcode CREATE_SESSION, and its `body` holds the timeout and password as `replica` packs them.
+
+    The kind is FORWARD_LOCAL for a local session, which only the learner knows and vouches for.
+    """
+
+    kind: int
+    ticket: int
+    session_id: int
+    xid: int
+    opcode: int
+    body: bytes
+    identities: tuple[tuple[str, str], ...]
+    port: int = 0
+
+
+def identities_bytes(identities: tuple[tuple[str, str], ...]) -> int:
+    """Estimate how many bytes these identities add to a message."""
+    return sum(len(scheme) + len(name.encode()) for scheme, name in identities)
+
+
+class Forwards(NamedTuple):
+    """A batch of Forwards in order, which is cheaper for both sides than separate messages."""
+
+    kind: int
+    forwards: tuple[Forward, ...]
+
+
+class Revalidate(NamedTuple):
+    """Asks the leader to check a reconnecting client's session and password, and to move the session to this learner.
+
+    `identities` and `port` are as in Forward.
+    """
+
+    kind: int
+    ticket: int
+    session_id: int
+    timeout_ms: int
+    password: bytes
+    identities: tuple[tuple[str, str], ...] = ()
+    port: int = 0
+
+
+class Revalidated(NamedTuple):
+    """The reply to Revalidate. `timeout_ms` is 0 if the session is gone or does not belong to this client."""
+
+    kind: int
+    ticket: int
+    timeout_ms: int
+
+
+class SyncRequest(NamedTuple):
+    """A client's sync. The leader replies after sending everything that was committed before this request."""
+
+    kind: int
+    ticket: int
+
+
+class Synced(NamedTuple):
+    """The reply to SyncRequest. Reads are up to date once the learner has applied `zxid`."""
+
+    kind: int
+    ticket: int
+    zxid: int
+
+
+LinkMessage: TypeAlias = (
+    Join
+    | NewEpoch
+    | EpochAck
+    | Truncate
+    | Position
+    | SnapshotBegin
+    | SnapshotRows
+    | SnapshotEnd
+    | Propose
+    | NewLeader
+    | NewLeaderAck
+    | Enrol
+    | UpToDate
+    | Ack
+    | Commit
+    | Ping
+    | Pong
+    | HandOver
+    | Refusal
+    | Forward
+    | Forwards
+    | Revalidate
+    | Revalidated
+    | SyncRequest
+    | Synced
+)
+Message: TypeAlias = Vote | LinkMessage

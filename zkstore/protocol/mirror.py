@@ -1,0 +1,112 @@
+"""The mirror protocol, a zkstore extension that streams a subtree at one zxid, followed by every later change.
+
+**Detection.** Apache's servers close the connection on an unknown opcode. So a client first calls `exists` on `PROBE`,
+an illegal path. A server that offers mirrors replies with a Stat, and any other with an error. The result is valid only
+for that connection.
+
+**Requests** have the opcode `MIRROR` and a `MirrorRequest`. Each takes effect when it is read, and gets an empty reply
+in the usual order. The client picks a `number` for each mirror on a connection. If the server lacks the memory for an
+OPEN, it replies ThrottledOp.
+
+    OPEN    start a stream of `path`, or resume after the frame that had this `zxid` and `ticket`
+    MORE    the client has consumed `taken_bytes` more; the server sends at most `WINDOW_BYTES` ahead
+    MARK    send a frame with the server's zxid, even if the subtree has not changed
+    CLOSE   end the stream, which also ends with its connection
+
+**Frames** are pushed like watch events. They have a ReplyHeader with the xid `XID_MIRROR`, then `HEAD` (number,
+`Status`, ticket), and then a msgpack list of entries:
+
+    CREATED   zxid, path, data, time in ms, ephemeral owner
+    SET       zxid, path, data, time in ms, version
+    DELETED   zxid, path
+    COUNTED   zxid, path, 1 or -1     a child that the client may not read was created or deleted
+    ACL_SET   zxid, path, aversion
+    REPLACED  zxid, path, has_gap     the following ROWS are all that the client may read at and below the path
+    ROWS      paths, images           parents first; a record image is the body of a getData reply
+
+The client derives each Stat from these entries, as a server does from its log. It buffers them until a frame has the
+status BEHIND or CURRENT. Its copy is then the subtree at that frame's zxid, so a multi arrives atomically.
+
+A new stream starts with REPLACED. So does a stream that the server cannot resume, and `has_gap` then shows that changes
+were missed. REPLACED is also sent when an ACL change or an authentication reveals or hides part of the subtree. A
+client gets a znode if it may read that znode and all its ancestors up to the mirror's path.
+
+**A resume ticket** proves that the client has reached that zxid, with the same rights and in the same history. Its
+first half is a hash of the log's CRC at that zxid, the path and the client's identities, which any server of the
+ensemble can check. Its second half is a seal, made with a key that only the issuing process has.
+
+A server without history never reveals its CRCs, so it trusts the first half. It checks wrong tickets slowly, because a
+CRC has only 32 bits. A server with history reveals CRCs in its slices, so it trusts only its own seal. For any other
+ticket it sends no more than history would: if a znode in the gap is gone, the stream starts with REPLACED.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from struct import Struct
+from typing import Final, NamedTuple
+
+from zkstore.protocol import jute
+from zkstore.protocol.jute import Reader
+
+MIRROR: Final = 0x7A6B6D72
+"""The opcode: "zkmr"."""
+
+XID_MIRROR: Final = -0x7A6B
+PROBE: Final = b"/zookeeper/./mirror"
+WINDOW_BYTES: Final = 256 << 10
+MIRRORS_MAX: Final = 4096
+"""The most mirrors on one connection."""
+
+TICKET_BYTES: Final = 16
+HEAD: Final = Struct(f">iB{TICKET_BYTES}s")
+
+# Plain ints are faster than an enum, and every change is compared with these.
+CREATED: Final = 1
+SET: Final = 2
+DELETED: Final = 3
+COUNTED: Final = 4
+ACL_SET: Final = 5
+REPLACED: Final = 6
+ROWS: Final = 7
+
+_FIXED: Final = Struct(">iiqi")
+
+
+class Verb(IntEnum):
+    """The operation of a MirrorRequest."""
+
+    OPEN = 1
+    MORE = 2
+    MARK = 3
+    CLOSE = 4
+
+
+class Status(IntEnum):
+    """The state of the stream, as reported in a frame. OVERRUN and higher values end the stream."""
+
+    PARTIAL = 0  # more entries for the same zxid follow
+    BEHIND = 1  # consistent at this zxid, but the server has later changes
+    CURRENT = 2  # consistent at the server's newest zxid
+    OVERRUN = 3  # the client fell too far behind, and must resume from its last consistent zxid
+    TOO_EARLY = 4  # the server has not reached the client's zxid yet
+    CLOSED = 5  # the client may not read the mirror's root; sent only for a new mirror
+    TOO_MANY = 6  # see MIRRORS_MAX
+
+
+class MirrorRequest(NamedTuple):
+    """The request for all verbs. Unused fields are empty, and `zxid` is -1 if the client has no copy yet."""
+
+    verb: int
+    number: int
+    zxid: int = -1
+    taken_bytes: int = 0
+    path: bytes | None = None
+    ticket: bytes | None = None
+
+    @classmethod
+    def decode(cls, reader: Reader) -> MirrorRequest:
+        return cls(reader.int32(), reader.int32(), reader.int64(), reader.int32(), reader.buffer(), reader.buffer())
+
+    def encode(self) -> bytes:
+        return _FIXED.pack(*self[:4]) + jute.buffer(self.path) + jute.buffer(self.ticket)

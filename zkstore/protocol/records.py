@@ -1,0 +1,360 @@
+"""The handshake, header and request records of the client protocol, laid out as in zookeeper.jute.
+
+Each record has `decode(reader)` and its inverse, `encode()`. Only the layout is checked. Paths, data and ACL lists are
+raw and may be null, because the request processor validates them. Bytes after the last field are left unread.
+"""
+
+# `from __future__ import annotations` is omitted: every NamedTuple would compile its annotations at each start.
+
+import struct
+from typing import Final, NamedTuple, Self
+
+from zkstore.errors import MarshallingError
+from zkstore.protocol import jute
+from zkstore.protocol.jute import AclList, Reader
+
+_REQUEST_HEADER: Final = struct.Struct(">ii")
+_REPLY_HEADER: Final = struct.Struct(">iqi")
+
+
+# --- the handshake and the headers ----------------------------------------------------------------
+
+
+class ConnectRequest(NamedTuple):
+    """The first frame of a connection. A `session_id` of 0 requests a new session.
+
+    `read_only` is None if an old client omitted that byte. The response must then omit it too.
+    """
+
+    protocol_version: int
+    last_zxid_seen: int
+    timeout_ms: int
+    session_id: int
+    password: bytes | None
+    read_only: bool | None
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        """Decode the record, whose last byte is optional. Raises TruncatedRecordError if more is missing."""
+        return cls(
+            reader.int32(),
+            reader.int64(),
+            reader.int32(),
+            reader.int64(),
+            reader.buffer(),
+            reader.boolean() if reader.remaining else None,
+        )
+
+    def encode(self) -> bytes:
+        """Encode the record, omitting the last byte if `read_only` is None."""
+        fixed = struct.pack(">iqiq", self.protocol_version, self.last_zxid_seen, self.timeout_ms, self.session_id)
+        last = b"" if self.read_only is None else jute.boolean(self.read_only)
+        return fixed + jute.buffer(self.password) + last
+
+
+class ConnectResponse(NamedTuple):
+    """The reply to a ConnectRequest. It has no ReplyHeader.
+
+    For an expired session, `timeout_ms`, `session_id` and the password are all zero. If `read_only` is None, that byte
+    is omitted.
+    """
+
+    protocol_version: int
+    timeout_ms: int
+    session_id: int
+    password: bytes | None
+    read_only: bool | None
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        """Decode the record, whose last byte is optional. Raises TruncatedRecordError if more is missing."""
+        return cls(
+            reader.int32(),
+            reader.int32(),
+            reader.int64(),
+            reader.buffer(),
+            reader.boolean() if reader.remaining else None,
+        )
+
+    def encode(self) -> bytes:
+        """Encode the record, omitting the last byte if `read_only` is None."""
+        fixed = struct.pack(">iiq", self.protocol_version, self.timeout_ms, self.session_id)
+        last = b"" if self.read_only is None else jute.boolean(self.read_only)
+        return fixed + jute.buffer(self.password) + last
+
+
+class RequestHeader(NamedTuple):
+    """Precedes every request. The reply echoes `xid`. `opcode` may be an unknown number."""
+
+    xid: int
+    opcode: int
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(*_REQUEST_HEADER.unpack(reader.fixed(8)))
+
+    def encode(self) -> bytes:
+        return _REQUEST_HEADER.pack(*self)
+
+
+class ReplyHeader(NamedTuple):
+    """Precedes every reply and watch event. A body follows only if `code` is 0."""
+
+    xid: int
+    zxid: int
+    code: int
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(*_REPLY_HEADER.unpack(reader.fixed(16)))
+
+    def encode(self) -> bytes:
+        return _REPLY_HEADER.pack(*self)
+
+
+# --- writes ---------------------------------------------------------------------------------------
+
+
+class CreateRequest(NamedTuple):
+    """The request of create, create2 and createContainer. `flags` should be a `CreateMode`."""
+
+    path: bytes | None
+    data: bytes | None
+    acl: AclList
+    flags: int
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(reader.buffer(), reader.buffer(), reader.acl(), reader.int32())
+
+    def encode(self) -> bytes:
+        return jute.buffer(self.path) + jute.buffer(self.data) + jute.acl(self.acl) + jute.int32(self.flags)
+
+
+class CreateTtlRequest(NamedTuple):
+    """The request of createTTL. `ttl_ms` is how long the znode may stay unmodified and childless."""
+
+    path: bytes | None
+    data: bytes | None
+    acl: AclList
+    flags: int
+    ttl_ms: int
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(reader.buffer(), reader.buffer(), reader.acl(), reader.int32(), reader.int64())
+
+    def encode(self) -> bytes:
+        return CreateRequest(*self[:4]).encode() + jute.int64(self.ttl_ms)
+
+
+class DeleteRequest(NamedTuple):
+    """The request of delete. A `version` of -1 matches any."""
+
+    path: bytes | None
+    version: int
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(reader.buffer(), reader.int32())
+
+    def encode(self) -> bytes:
+        return jute.buffer(self.path) + jute.int32(self.version)
+
+
+class CheckVersionRequest(NamedTuple):
+    """A check in a multi, which fails the multi unless the znode exists with this `version`. -1 matches any."""
+
+    path: bytes | None
+    version: int
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(reader.buffer(), reader.int32())
+
+    def encode(self) -> bytes:
+        return jute.buffer(self.path) + jute.int32(self.version)
+
+
+class SetDataRequest(NamedTuple):
+    """The request of setData. A `version` of -1 matches any."""
+
+    path: bytes | None
+    data: bytes | None
+    version: int
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(reader.buffer(), reader.buffer(), reader.int32())
+
+    def encode(self) -> bytes:
+        return jute.buffer(self.path) + jute.buffer(self.data) + jute.int32(self.version)
+
+
+class SetAclRequest(NamedTuple):
+    """The request of setACL. `version` is compared with the znode's aversion, and -1 matches any."""
+
+    path: bytes | None
+    acl: AclList
+    version: int
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(reader.buffer(), reader.acl(), reader.int32())
+
+    def encode(self) -> bytes:
+        return jute.buffer(self.path) + jute.acl(self.acl) + jute.int32(self.version)
+
+
+class ReconfigRequest(NamedTuple):
+    """The request of reconfig. Unused strings are null, and a `config_version` of -1 matches any."""
+
+    joining: str | None
+    leaving: str | None
+    new_members: str | None
+    config_version: int
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(reader.string(), reader.string(), reader.string(), reader.int64())
+
+    def encode(self) -> bytes:
+        strings = b"".join(map(jute.string, (self.joining, self.leaving, self.new_members)))
+        return strings + jute.int64(self.config_version)
+
+
+# --- reads ----------------------------------------------------------------------------------------
+
+
+class PathRequest(NamedTuple):
+    """The request of getACL, sync, getAllChildrenNumber and getEphemerals. For the last, `path` is a prefix."""
+
+    path: bytes | None
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(reader.buffer())
+
+    def encode(self) -> bytes:
+        return jute.buffer(self.path)
+
+
+class PathWatchRequest(NamedTuple):
+    """The request of exists, getData, getChildren and getChildren2."""
+
+    path: bytes | None
+    watch: bool
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(reader.buffer(), reader.boolean())
+
+    def encode(self) -> bytes:
+        return jute.buffer(self.path) + jute.boolean(self.watch)
+
+
+# --- identities -----------------------------------------------------------------------------------
+
+
+class AuthPacket(NamedTuple):
+    """The request of auth, which adds an identity to the connection. `type` is ignored."""
+
+    type: int
+    scheme: str | None
+    credential: bytes | None
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(reader.int32(), reader.string(), reader.buffer())
+
+    def encode(self) -> bytes:
+        return jute.int32(self.type) + jute.string(self.scheme) + jute.buffer(self.credential)
+
+
+class SaslPacket(NamedTuple):
+    """One token of a SASL exchange, in both the request and the response."""
+
+    token: bytes | None
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(reader.buffer())
+
+    def encode(self) -> bytes:
+        return jute.buffer(self.token)
+
+
+# --- watches --------------------------------------------------------------------------------------
+
+
+def _watch_paths(reader: Reader) -> tuple[bytes, ...]:
+    """Read a list of paths. Raises `MarshallingError` if the list or a path is null."""
+    paths = reader.vector(Reader.buffer)
+    if paths is None:
+        raise MarshallingError
+    present = tuple([path for path in paths if path is not None])
+    if len(present) < len(paths):
+        raise MarshallingError
+    return present
+
+
+class SetWatches(NamedTuple):
+    """The request of setWatches: a reconnected client's watches, and the last zxid that it has seen."""
+
+    relative_zxid: int
+    data: tuple[bytes, ...]
+    exist: tuple[bytes, ...]
+    child: tuple[bytes, ...]
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(reader.int64(), _watch_paths(reader), _watch_paths(reader), _watch_paths(reader))
+
+    def encode(self) -> bytes:
+        return jute.int64(self.relative_zxid) + b"".join(map(jute.buffers, self[1:]))
+
+
+class SetWatches2(NamedTuple):
+    """The request of setWatches2, which adds persistent watches to setWatches."""
+
+    relative_zxid: int
+    data: tuple[bytes, ...]
+    exist: tuple[bytes, ...]
+    child: tuple[bytes, ...]
+    persistent: tuple[bytes, ...]
+    persistent_recursive: tuple[bytes, ...]
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(*SetWatches.decode(reader), _watch_paths(reader), _watch_paths(reader))
+
+    def encode(self) -> bytes:
+        return jute.int64(self.relative_zxid) + b"".join(map(jute.buffers, self[1:]))
+
+
+class AddWatchRequest(NamedTuple):
+    """The request of addWatch. `mode` should be an `AddWatchMode`."""
+
+    path: bytes | None
+    mode: int
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(reader.buffer(), reader.int32())
+
+    def encode(self) -> bytes:
+        return jute.buffer(self.path) + jute.int32(self.mode)
+
+
+class RemoveWatchesRequest(NamedTuple):
+    """The request of checkWatches and removeWatches. `type` should be a `WatchKind`."""
+
+    path: bytes | None
+    type: int
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(reader.buffer(), reader.int32())
+
+    def encode(self) -> bytes:
+        return jute.buffer(self.path) + jute.int32(self.type)

@@ -1,0 +1,211 @@
+"""A segment holds the txns of one group commit. The same bytes are stored in the log and sent to learners.
+
+    magic "zkS"   3 bytes     format version   1 byte
+    prev_zxid     8           zxid of the last txn before this segment, 0 at the very start
+    first_zxid    8           zxid of the first txn; the others follow consecutively
+    digest_zxid   8           the end of an earlier segment, at or before prev_zxid
+    digest        8           the tree's digest at digest_zxid
+    prev_crc      4           crc of the previous segment, 0 at the very start
+    count         4           number of txns
+    body_bytes    4           length of what follows the header
+    crc           4           CRC-32 of the header before this field, then of the body
+    notes_bytes   4           only in format 2: length of the notes
+    notes                     only in format 2: a msgpack array of origin notes (`model.origins`)
+    txns                      a msgpack array of txns (`model.txns`)
+
+All integers are big-endian. Each segment contains the zxid and CRC of its predecessor, so a reader detects any gap or
+fork in the log. The digest lets every server compare its tree with the leader's. A segment without notes is written in
+format 1.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from struct import Struct
+from struct import error as StructError
+from typing import Any, Final
+
+import msgpack
+
+from zkstore.common.checksum import crc32
+from zkstore.errors import DamageError, FormatTooNewError
+from zkstore.model.origins import Origin, OriginNote
+from zkstore.model.txns import MULTI, RECORDS, SET_DATA, CreateFields, SetDataFields, SetDataTxn, Txn
+
+_HEADER: Final = Struct(">3sBqqqQIII")
+_CRC: Final = Struct(">I")
+_MAGIC: Final = b"zkS"
+_LENGTH: Final = Struct(">I")
+_BODY_AT: Final = _HEADER.size + _CRC.size
+_VERSION_AT: Final = len(_MAGIC)
+_KIND_MAX: Final = max(RECORDS)
+_make_set: Final = partial(tuple.__new__, SetDataTxn)
+_SET_FIELDS: Final = len(SetDataTxn._fields)
+FORMAT_VERSION: Final = 2
+_WITHOUT_NOTES: Final = 1
+
+
+@dataclass(slots=True, unsafe_hash=True)  # Never modified, but a frozen dataclass is much slower to create.
+class Segment:
+    """A segment's decoded header, and its complete bytes in `data`.
+
+    The range from `first_zxid` to `last_zxid` is inclusive.
+    """
+
+    prev_zxid: int
+    first_zxid: int
+    last_zxid: int
+    digest_zxid: int
+    digest: int
+    prev_crc: int
+    crc: int
+    data: bytes
+
+
+def encode(
+    txns: Sequence[Txn | SetDataFields | CreateFields],
+    *,
+    prev_zxid: int,
+    first_zxid: int,
+    digest_zxid: int,
+    digest: int,
+    prev_crc: int,
+    notes: Sequence[OriginNote] = (),
+    packed: bytes | None = None,
+) -> Segment:
+    """Encode one or more txns and their origin notes as a segment. `packed` is the txns' msgpack, if available."""
+    assert txns, "a segment has at least one txn"
+    assert prev_zxid < first_zxid, "a segment comes after the one before it"
+    body: bytes = packed or msgpack.packb(txns)
+    version = _WITHOUT_NOTES
+    if notes:
+        noted: bytes = msgpack.packb(notes)
+        body = _LENGTH.pack(len(noted)) + noted + body
+        version = FORMAT_VERSION
+    header = _HEADER.pack(_MAGIC, version, prev_zxid, first_zxid, digest_zxid, digest, prev_crc, len(txns), len(body))
+    crc = crc32(body, crc32(header))
+    last_zxid, data = first_zxid + len(txns) - 1, header + _CRC.pack(crc) + body
+    return Segment(prev_zxid, first_zxid, last_zxid, digest_zxid, digest, prev_crc, crc, data)
+
+
+def relink(segment: Segment, *, digest_zxid: int, digest: int, prev_crc: int) -> Segment:
+    """Return the same txns and notes with a different predecessor CRC and digest."""
+    data = segment.data
+    magic, version, prev_zxid, first_zxid, _, _, _, count, body_bytes = _HEADER.unpack_from(data)
+    header = _HEADER.pack(magic, version, prev_zxid, first_zxid, digest_zxid, digest, prev_crc, count, body_bytes)
+    crc = crc32(memoryview(data)[_BODY_AT:], crc32(header))
+    return replace(
+        segment,
+        digest_zxid=digest_zxid,
+        digest=digest,
+        prev_crc=prev_crc,
+        crc=crc,
+        data=header + _CRC.pack(crc) + data[_BODY_AT:],
+    )
+
+
+def decode(data: bytes) -> Segment:
+    """Decode a segment's header and verify its checksum. Raises a DamageError that names the problem.
+
+    Raises FormatTooNewError for an intact segment of a later format, which keeps the same header layout.
+    """
+    if len(data) < _BODY_AT:
+        raise DamageError(f"a segment of {len(data)} bytes is shorter than its header")
+    magic, version, prev_zxid, first_zxid, digest_zxid, digest, prev_crc, count, body_bytes = _HEADER.unpack_from(data)
+    if magic != _MAGIC:
+        raise DamageError(f"this is not a segment: it begins with {magic!r}")
+    if version > FORMAT_VERSION and _has_right_checksum(data):
+        what = f"a segment at zxid {first_zxid:#x} has format {version}"
+        raise _too_new(f"{what}; this zkstore reads 1 to {FORMAT_VERSION}")
+    if not _WITHOUT_NOTES <= version <= FORMAT_VERSION:
+        raise DamageError(f"segment format {version}; this zkstore reads 1 to {FORMAT_VERSION}", zxid=first_zxid)
+    if len(data) != _BODY_AT + body_bytes:
+        raise DamageError(f"a segment of {len(data)} bytes says it has {_BODY_AT + body_bytes}", zxid=first_zxid)
+    (crc,) = _CRC.unpack_from(data, _HEADER.size)
+    if not _has_right_checksum(data):
+        raise DamageError("a segment's checksum does not fit its content", zxid=first_zxid)
+    return Segment(prev_zxid, first_zxid, first_zxid + count - 1, digest_zxid, digest, prev_crc, crc, data)
+
+
+def _has_right_checksum(data: bytes) -> bool:
+    stored_crc: int = _CRC.unpack_from(data, _HEADER.size)[0]
+    return crc32(memoryview(data)[_BODY_AT:], crc32(data[: _HEADER.size])) == stored_crc
+
+
+def _too_new(what: str) -> FormatTooNewError:
+    return FormatTooNewError(f"{what}. A newer zkstore has written it", advice="Start the newer zkstore again")
+
+
+def txns(segment: Segment) -> list[Txn]:
+    """Decode a segment's txns, oldest first. The txn at index n has the zxid `first_zxid` + n.
+
+    Raises DamageError if the body does not hold that many txns, and FormatTooNewError for an unknown kind of txn.
+    """
+    try:
+        return [
+            _make_set(each) if each[0] == SET_DATA and len(each) == _SET_FIELDS else txn(each)
+            for each in fields(segment)
+        ]
+    except (ValueError, TypeError, LookupError) as error:
+        raise _no_txn(segment, error) from error
+
+
+def fields(segment: Segment) -> tuple[tuple[Any, ...], ...]:
+    """Return each txn's raw fields without validation, for fast searches. `txn` converts them to a txn."""
+    try:
+        unpacked = msgpack.unpackb(memoryview(segment.data)[_notes_end(segment.data) :], use_list=False)
+    except (ValueError, TypeError, StructError) as error:
+        raise _no_txn(segment, error) from error
+    if type(unpacked) is not tuple:
+        raise _no_txn(segment, TypeError(f"it is a {type(unpacked).__name__}"))
+    count = segment.last_zxid - segment.first_zxid + 1
+    if len(unpacked) != count:
+        raise DamageError(f"a segment of {len(unpacked)} txns says it has {count}", zxid=segment.first_zxid)
+    return unpacked
+
+
+def _no_txn(segment: Segment, error: Exception) -> DamageError:
+    return DamageError(f"a segment holds an invalid txn ({error})", zxid=segment.first_zxid)
+
+
+def has_notes(segment: Segment) -> bool:
+    """Return whether the segment has origin notes. This reads only one byte."""
+    return segment.data[_VERSION_AT] != _WITHOUT_NOTES
+
+
+def notes(segment: Segment) -> list[OriginNote]:
+    """Decode a segment's origin notes. Raises DamageError if they are malformed."""
+    data = segment.data
+    if not has_notes(segment):
+        return []
+    try:
+        noted = msgpack.unpackb(memoryview(data)[_BODY_AT + _LENGTH.size : _notes_end(data)], use_list=False)
+        return [_note(*fields) for fields in noted]
+    except (ValueError, TypeError, StructError) as error:
+        raise DamageError(f"a segment's notes are invalid ({error})", zxid=segment.first_zxid) from error
+
+
+def _notes_end(data: bytes) -> int:
+    if data[_VERSION_AT] == _WITHOUT_NOTES:
+        return _BODY_AT
+    (size,) = _LENGTH.unpack_from(data, _BODY_AT)
+    return _BODY_AT + _LENGTH.size + int(size)
+
+
+def _note(zxid: Any, session_id: Any, origin: Any) -> OriginNote:
+    address, identities = origin
+    is_right = type(zxid) is int and type(session_id) is int and type(address) is str
+    if not is_right or not all(type(text) is str for scheme, name in identities for text in (scheme, name)):
+        raise ValueError(f"{(zxid, session_id, origin)!r:.80}")
+    return OriginNote(zxid, session_id, Origin(address, tuple(identities)))
+
+
+def txn(fields: tuple[Any, ...]) -> Txn:
+    """Build a txn from its raw fields. Malformed fields raise a built-in exception."""
+    if fields[0] == MULTI:
+        fields = (*fields[:4], tuple(map(txn, fields[4])))
+    if type(fields[0]) is int and fields[0] > _KIND_MAX:
+        raise _too_new(f"there is a txn of kind {fields[0]}, and this zkstore knows 1 to {_KIND_MAX}")
+    return RECORDS[fields[0]]._make(fields)

@@ -1,0 +1,68 @@
+"""Version negotiation between servers, which lets different releases run in one ensemble.
+
+A release speaks every version from `least` to `most`, and two servers use the highest that both speak. A message, txn
+kind or disk format of a later version is written only after the whole ensemble has switched to that version
+(`Membership.ensemble_version`). Until then, every server can roll back to its previous release.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from zkstore.protocol.messages import VERSION
+
+
+class Versions(NamedTuple):
+    """An inclusive range of versions."""
+
+    least: int
+    most: int
+
+    def common(self, other: Versions) -> int | None:
+        """Return the highest version in both ranges, or None if they do not overlap."""
+        most = min(self.most, other.most)
+        return most if most >= max(self.least, other.least) else None
+
+    def __str__(self) -> str:
+        return f"version {self.most}" if self.least == self.most else f"versions {self.least} to {self.most}"
+
+
+class VersionSupport(NamedTuple):
+    """The versions that a server advertises. With `holds`, it pins the ensemble to its current version."""
+
+    versions: Versions
+    holds: bool = False
+
+
+FIRST: Final = 5
+"""The version of servers that advertise no range, and of an ensemble that has never switched."""
+
+OVERFLOWING: Final = 6
+"""The version from which sequence counters wrap to negative numbers, using CREATE_OVERFLOWING txns."""
+
+SUPPORTED: Final = Versions(FIRST, VERSION)
+"""The versions that this release speaks."""
+
+DEFAULT_SUPPORT: Final = VersionSupport(SUPPORTED)
+"""What a server of this release advertises by default."""
+
+SUPPORTED_BY_0_1: Final = Versions(FIRST, FIRST)
+"""The versions of release 0.1.0. Servers can roll back to it while their ensemble's version is among them."""
+
+
+def target_version(now: int, before: int, abilities: Sequence[VersionSupport | None]) -> int:
+    """Return the version that the ensemble should have: the highest that all members speak, unless one pins it.
+
+    If all members pin it, they want to roll back, and the result is `before`, the version of the older release. If only
+    some do, it is `now`, the current version. The result is also `now` if a member is None, meaning that it is offline
+    or has not advertised its versions, because it may come back as an older release.
+    """
+    known = [ability for ability in abilities if ability is not None]
+    if not known or len(known) < len(abilities):
+        return now
+    if all(ability.holds for ability in known):
+        return min(now, before)
+    if any(ability.holds for ability in known):
+        return now
+    return max(now, min(ability.versions.most for ability in known))

@@ -1,0 +1,277 @@
+"""`EnsembleConfig`, a member's part of a `Config`: which server it is, which the others are, and how they talk."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from zkstore.common import decoding
+from zkstore.consensus import wildcard_hosts
+from zkstore.consensus.membership import SERVER_ID_MAX, WILDCARDS, Member, Membership
+from zkstore.consensus.settings import INIT_LIMIT_TICKS, SYNC_LIMIT_TICKS
+from zkstore.errors import ConfigError
+from zkstore.net.listeners import Encryption
+from zkstore.server.config.setting_values import ensemble_secrets
+from zkstore.server.config.tidying import tidied
+
+if TYPE_CHECKING:
+    from zkstore.net.peers.authentication import EnsembleSecret
+    from zkstore.net.tls.certificates import TlsSettings
+
+MY_ID_FILE: Final = "myid"
+"""In the data directory: a server's own id, and nothing else."""
+
+_ALL_INTERFACES: Final = "0.0.0.0"
+_HOW_TO_SAY_WHO: Final = "write it into that file, or give --my-id (ZKSTORE_MY_ID, ZOO_MY_ID)"
+
+
+@dataclass(frozen=True, slots=True)
+class EnsembleConfig:
+    """One member's part of a `Config`.
+
+    Attributes:
+        server_id: this server's own; it is among the members.
+        membership: what a new data directory starts with, version 0. A reconfiguration in the log counts for more.
+        config_file: the zoo.cfg that is to name the members as clients have changed them (`member_files`); None where
+            they cannot, or something else names them.
+        standalone_enabled: a reconfiguration must leave two voters; without, one will do.
+        init_limit, sync_limit: ticks; see `consensus.settings.PeerSettings`.
+        listens_everywhere: the peer port is open at all interfaces, whatever the server's own line says.
+        encryption: what is spoken at the peer port; EITHER while an ensemble changes to TLS.
+        dials_tls: whether this server speaks TLS where it dials.
+        tls: None where no TLS is spoken.
+        secret: what servers prove themselves by; None where the ensemble has none.
+        holds_version: the ensemble does not go over to a later version (`protocol.versions`) while this server says so.
+        is_apaches: the others are servers of Apache ZooKeeper's, and this one observes or follows them.
+        successor: the ensemble that is to take their place, as this server's own lines name it; None for an observer.
+        login: user and password for Apache's servers, if they ask for a log-in.
+    """
+
+    server_id: int
+    membership: Membership
+    config_file: Path | None = None
+    standalone_enabled: bool = True
+    init_limit: int = INIT_LIMIT_TICKS
+    sync_limit: int = SYNC_LIMIT_TICKS
+    listens_everywhere: bool = False
+    encryption: Encryption = Encryption.NONE
+    dials_tls: bool = False
+    tls: TlsSettings | None = None
+    secret: EnsembleSecret | None = field(default=None, repr=False)
+    holds_version: bool = False
+    is_apaches: bool = False
+    successor: EnsembleConfig | None = None
+    login: tuple[str, str] | None = field(default=None, repr=False)
+
+    @property
+    def me(self) -> Member:
+        """This server as the configuration names it."""
+        return self.membership.by_id[self.server_id]
+
+    @property
+    def others(self) -> list[Member]:
+        """The other servers as the configuration names them."""
+        return [member for member in self.membership.members if member.server_id != self.server_id]
+
+    @property
+    def other_hosts(self) -> list[str]:
+        """The hosts of the other servers."""
+        return [address.host for member in self.others for address in member.addresses]
+
+    def in_file(self, path: Path | None) -> EnsembleConfig:
+        """A copy with `path` as the `config_file` of the ensemble that this server's own lines name."""
+        if self.successor is not None:
+            return replace(self, successor=replace(self.successor, config_file=path))
+        return replace(self, config_file=path)
+
+    def listen_addresses(self, me: Member) -> list[tuple[str, int]]:
+        """Where to listen for other servers, host and port, if this server is `me`: a reconfiguration may move it.
+
+        Two addresses that differ by their host only are one at all interfaces. Others may call at another port than
+        this server's own line has, if that does not say where they find it: something in between leads them here.
+        """
+        is_lost = self.is_lost
+        is_everywhere = is_lost or self.listens_everywhere
+        addresses = (*me.addresses, *self.me.addresses) if is_lost else me.addresses
+        return sorted({(_ALL_INTERFACES if is_everywhere else each.host, each.peer_port) for each in addresses})
+
+    @property
+    def has_proof(self) -> bool:
+        """Whether every server must prove itself, by a certificate or by the secret."""
+        return self.encryption is Encryption.TLS or (self.secret is not None and not self.secret.is_optional)
+
+    @property
+    def own_ports(self) -> set[int]:
+        """The peer ports of this server's own line."""
+        return {address.peer_port for address in self.me.addresses}
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether this server's own line does not say where others find it."""
+        return wildcard_hosts.lacks_routable_address(self.membership, self.server_id)
+
+
+def build(membership: Membership, server_id: int, values: Mapping[str, Any]) -> EnsembleConfig:
+    """The part of a member; `values` go by the fields of `settings.ENSEMBLE_FIELDS`. Raises ConfigError."""
+    own_line = membership.by_id[server_id]
+    encryption, dials_tls = Encryption.NONE, values.get("quorum_tls", False)
+    if values.get("quorum_port_unification", False):
+        encryption = Encryption.EITHER
+    elif dials_tls:
+        encryption = Encryption.TLS
+    return EnsembleConfig(
+        server_id=server_id,
+        membership=wildcard_hosts.on_one_machine(membership),
+        standalone_enabled=values.get("standalone_enabled", True),
+        init_limit=values.get("init_limit", INIT_LIMIT_TICKS),
+        sync_limit=values.get("sync_limit", SYNC_LIMIT_TICKS),
+        listens_everywhere=values.get("quorum_listens_everywhere", False) or _names_all_interfaces(own_line),
+        encryption=encryption,
+        dials_tls=dials_tls,
+        tls=None if encryption is Encryption.NONE else tls_settings(values),
+        secret=_secret(values),
+        holds_version=values.get("upgrade_hold", False),
+        is_apaches="observe" in values,
+        login=_login(values),
+    )
+
+
+def _names_all_interfaces(line: Member) -> bool:
+    return any(address.host in WILDCARDS for address in line.addresses)
+
+
+def _secret(values: Mapping[str, Any]) -> EnsembleSecret | None:
+    secrets, path = values.get("ensemble_secret"), values.get("ensemble_secret_file")
+    is_optional = values.get("ensemble_secret_optional", False)
+    if path is not None:
+        if secrets is not None:
+            raise ConfigError(
+                "zkstore.ensembleSecret and zkstore.ensembleSecretFile are both given; leave one of them out"
+            )
+        secrets = _read_secrets(path)
+    if secrets is None:
+        if is_optional:
+            raise ConfigError(
+                "zkstore.ensembleSecretOptional=true needs a secret: give zkstore.ensembleSecret or "
+                "zkstore.ensembleSecretFile, too, or remove it"
+            )
+        return None
+    from zkstore.net.peers.authentication import EnsembleSecret
+
+    return EnsembleSecret(secrets, is_optional)
+
+
+def _login(values: Mapping[str, Any]) -> tuple[str, str] | None:
+    user, password = values.get("observe_user"), values.get("observe_password")
+    if (user is None) is not (password is None):
+        raise ConfigError("zkstore.observeUser and zkstore.observePassword belong together; give both or none")
+    return None if user is None else (user, str(password))
+
+
+def _read_secrets(path: Path) -> tuple[str, ...]:
+    label = f"zkstore.ensembleSecretFile={path}"
+    try:
+        text = decoding.decode(path.read_bytes())
+        if not decoding.is_valid(text):
+            raise ConfigError(f"{label}: it is not UTF-8 text; write the secret as text")
+        return ensemble_secrets(text)
+    except ValueError as error:
+        raise ConfigError(f"{label}: write into it {error}") from None
+    except OSError as error:
+        raise ConfigError(f"{label}: cannot be read ({error.strerror}); make it readable for this user") from None
+
+
+def tls_settings(values: Mapping[str, Any]) -> TlsSettings:
+    """TLS between servers: both sides show a certificate, and check the other's. Raises ConfigError."""
+    from zkstore.net.tls.certificates import PEER_SETTING_NAMES, TlsSettings
+
+    for needed, name in (
+        ("quorum_tls_certificate_file", PEER_SETTING_NAMES.key_store),
+        ("quorum_tls_ca_file", PEER_SETTING_NAMES.trust_store),
+    ):
+        if needed not in values:
+            raise ConfigError(
+                f"sslQuorum and portUnification need {name} (--{needed.replace('_', '-')}): name a PEM file, or give "
+                "neither of them to let servers talk without TLS"
+            )
+    versions = values.get("quorum_tls_protocols", values.get("quorum_tls_protocol"))
+    checks_names = values.get("quorum_tls_checks_names", True)
+    return TlsSettings(
+        certificate_file=values["quorum_tls_certificate_file"],
+        key_file=values.get("quorum_tls_key_file"),
+        key_password=values.get("quorum_tls_key_password"),
+        key_password_file=values.get("quorum_tls_key_password_file"),
+        ca_file=values["quorum_tls_ca_file"],
+        ca_password=values.get("quorum_tls_ca_password"),
+        ca_password_file=values.get("quorum_tls_ca_password_file"),
+        crl_file=values.get("quorum_tls_crl_file"),
+        ciphers=values.get("quorum_tls_ciphers", ()),
+        checks_names=checks_names,
+        checks_callers=checks_names and values.get("quorum_tls_checks_callers", True),
+        names=PEER_SETTING_NAMES,
+        **({} if versions is None else {"versions": versions}),
+    )
+
+
+def my_id_file(data_dir: Path) -> Path:
+    """The file that says to which server a data directory belongs."""
+    return data_dir / MY_ID_FILE
+
+
+def find_server_id(data_dir: Path, given_id: int | None, label: str) -> int:
+    """This server's id, from a setting or from the file `myid`. If both give one, they must agree.
+
+    Raises:
+        ConfigError: neither gives one, the file makes no sense, or it contradicts the setting at `label`.
+    """
+    path = my_id_file(data_dir)
+    try:
+        text = decoding.decode(path.read_bytes())
+    except FileNotFoundError:
+        if given_id is None:
+            raise ConfigError(
+                f"{path}: no such file, so this server does not know which of the ensemble's servers it is; "
+                f"{_HOW_TO_SAY_WHO}: the N of its own server.N line"
+            ) from None
+        return given_id
+    except OSError as error:
+        is_denied = isinstance(error, PermissionError)
+        advice = "make it readable for this user" if is_denied else "put this server's number there as text"
+        raise ConfigError(f"{path}: cannot be read ({error.strerror}); {advice}") from None
+    first_line = next(filter(None, map(str.strip, decoding.lines(text))), "")  # no server looks further
+    text = tidied(first_line, may_have_comment=True).value
+    if not (text.isascii() and text.isdecimal() and len(text) <= len(str(SERVER_ID_MAX))) or int(text) > SERVER_ID_MAX:
+        raise ConfigError(f"{path}: {text[:40]!r} is not a server's number; write one from 1 to {SERVER_ID_MAX}")
+    if given_id is not None and given_id != int(text):
+        raise ConfigError(
+            f"{label}={given_id}: {path} says that this data belongs to server {int(text)}; a server must not use "
+            "another one's data. Give each its own data directory, or correct one of the two numbers"
+        )
+    return int(text)
+
+
+def advice(membership: Membership, server_id: int) -> list[str]:
+    """Warnings about this choice of servers."""
+    return [*_advice_on_hosts(membership, server_id), *_advice_on_numbers(membership)]
+
+
+def _advice_on_hosts(membership: Membership, server_id: int) -> list[str]:
+    """A warning for each server that cannot be dialled, at least at first."""
+    named = wildcard_hosts.on_one_machine(membership)
+    return [
+        f"server.{member.server_id} gives 0.0.0.0 as its host, which cannot be dialled: this server waits for "
+        "its calls. Write its name or address"
+        for member in named.members
+        if member.server_id != server_id and all(address.host in WILDCARDS for address in member.addresses)
+    ]
+
+
+def _advice_on_numbers(membership: Membership) -> list[str]:
+    voters = len(membership.voters)
+    if membership.groups or voters % 2:
+        return []
+    if voters == 2:
+        return ["two voters tolerate no failure; make it three"]
+    return [f"{voters} voters tolerate as few failures as {voters - 1} would, {voters // 2 - 1}; make the number odd"]

@@ -1,0 +1,490 @@
+"""What each variable of the official, Bitnami's and Confluent's images and of Java means: one table, `VARIABLES`.
+
+An empty variable counts as not set. A name that is not in the table gets a warning without its value, or is refused if
+it may be meant to protect (`unknown`). `precedence` says which source wins.
+
+- A `ZOO_*` variable and `JVMFLAGS` may come as `NAME_FILE`, with the path of a file that holds the value.
+- Many programs have `ZOOKEEPER_*` variables for the servers that they call. So these count only if a client port is
+  among them, without which Confluent's image does not start.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from enum import Enum, auto
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from zkstore.common import decoding
+from zkstore.errors import ConfigError
+from zkstore.server.config import judging, settings, sources
+from zkstore.server.config.foreign_settings import OFF
+from zkstore.server.config.settings import DEFAULT_CLIENT_PORT
+from zkstore.server.config.sources import Given
+from zkstore.server.config.tidying import words
+
+ZOO: Final = "ZOO_"
+CONFLUENT: Final = "ZOOKEEPER_"
+
+
+class Read(Enum):
+    """How a variable is read."""
+
+    VALUE = auto()  # Its value is the setting's.
+    OLD_PORT = auto()  # The same, unless ZOO_SERVERS gives client ports.
+    SWITCH = auto()  # With yes, true or 1 the row's `key=value` applies. Other rows may need the switch.
+    USERS = auto()  # Names, which are paired with the passwords.
+    PASSWORDS = auto()
+    SERVERS = auto()  # `server.1=zk1:2888:3888;2181 ...`, or Bitnami's `zk1:2888:3888,...` or `zk1:2888:3888::1,...`
+    LIST = auto()  # Items for `setting.1`, `setting.2` and so on, unless they bring their own numbers.
+    ANY_SETTING = auto()  # The rest of the name is the key: ZOO_CFG_a_b is `a.b`.
+    SETTINGS = auto()  # `key=value` items with blanks between them.
+    CONFIG_FILE = auto()  # It says where the zoo.cfg is; see `config_file`.
+    JAVA_OPTIONS = auto()  # `-Dkey=value` among options for Java; see `java_options`, also for the next four.
+    KAFKA_OPTIONS = auto()  # The same, only in Confluent's image or with Kafka's zookeeper.properties.
+    SCRIPT = auto()  # A shell script beside the zoo.cfg, which assigns JAVA_OPTIONS variables or ZOO_LOG4J_PROP.
+    LOGBACK = auto()  # A file beside the zoo.cfg, of which the root logger's level counts.
+    LOG4J = auto()
+    IGNORED = auto()  # It sets up Java, log files, clients or the image itself.
+
+
+class Variable(NamedTuple):
+    """One row of the table.
+
+    Attributes:
+        setting: the zoo.cfg key that it sets.
+        needs: a switch that must be on for it to count.
+        default: its value if it is not set. A switch that is on by default also sets its key to false.
+        preset: the value that the official image always sets, and which is therefore nobody's wish.
+    """
+
+    name: str
+    setting: str = ""
+    read: Read = Read.VALUE
+    needs: str = ""
+    default: str = ""
+    preset: str | None = None
+
+
+_TLS: Final = "ZOO_TLS_CLIENT_ENABLE"
+_QUORUM_TLS: Final = "ZOO_TLS_QUORUM_ENABLE"
+_ADMIN: Final = "ZOO_ENABLE_ADMIN_SERVER"
+_METRICS: Final = "ZOO_ENABLE_PROMETHEUS_METRICS"
+
+# Of two rows for one setting, the later one wins.
+VARIABLES: Final = (
+    # The official image and Bitnami's.
+    Variable("ZOO_PORT", "clientPort", Read.OLD_PORT),
+    Variable("ZOO_DATA_DIR", "dataDir", preset="/data"),
+    Variable("ZOO_DATA_LOG_DIR", "dataLogDir", preset="/datalog"),
+    Variable("ZOO_TICK_TIME", "tickTime", preset="2000"),
+    Variable("ZOO_INIT_LIMIT", "initLimit", preset="5"),
+    Variable("ZOO_SYNC_LIMIT", "syncLimit", preset="2"),
+    Variable("ZOO_MAX_CLIENT_CNXNS", "maxClientCnxns", preset="60"),
+    Variable("ZOO_4LW_COMMANDS_WHITELIST", "4lw.commands.whitelist"),
+    Variable("ZOO_LOG4J_PROP", "zkstore.logLevel"),
+    # Bitnami's image, on which most Kubernetes charts build.
+    Variable("ZOO_SERVER_ID", "zkstore.myId"),
+    Variable("ZOO_PORT_NUMBER", "clientPort"),
+    Variable("ZOO_PEER_TYPE", "peerType"),
+    Variable("ZOO_MAX_CNXNS", "maxCnxns"),
+    Variable("ZOO_MAX_SESSION_TIMEOUT", "maxSessionTimeout"),
+    Variable("ZOO_PRE_ALLOC_SIZE", "preAllocSize"),
+    Variable("ZOO_SNAPCOUNT", "snapCount"),
+    Variable("ZOO_AUTOPURGE_INTERVAL", "autopurge.purgeInterval"),
+    Variable("ZOO_AUTOPURGE_RETAIN_COUNT", "autopurge.snapRetainCount"),
+    Variable("ZOO_FIPS_MODE", "fips-mode"),
+    Variable("ZOO_LOG_LEVEL", "zkstore.logLevel"),
+    # The official image.
+    Variable("ZOO_MY_ID", "zkstore.myId"),
+    Variable("ZOO_AUTOPURGE_PURGEINTERVAL", "autopurge.purgeInterval", preset="0"),
+    Variable("ZOO_AUTOPURGE_SNAPRETAINCOUNT", "autopurge.snapRetainCount", preset="3"),
+    Variable("ZOO_STANDALONE_ENABLED", "standaloneEnabled", preset="true"),
+    Variable("ZOO_ADMINSERVER_ENABLED", "admin.enableServer", preset="true"),
+    # Bitnami's switches, and what depends on them.
+    Variable("ZOO_RECONFIG_ENABLED", "reconfigEnabled=true", Read.SWITCH),
+    Variable("ZOO_DATADIR_AUTOCREATE_DISABLE", "datadir.autocreate=false", Read.SWITCH),
+    Variable("ZOO_LISTEN_ALLIPS_ENABLED", "quorumListenOnAllIPs=true", Read.SWITCH),
+    Variable("ZOO_ENABLE_ADMIN_SERVER", "admin.enableServer=true", Read.SWITCH, default="yes"),
+    Variable("ZOO_ENABLE_PROMETHEUS_METRICS", "metricsProvider.className=PrometheusMetricsProvider", Read.SWITCH),
+    Variable("ZOO_ENABLE_AUTH", "sessionRequireClientSASLAuth=true", Read.SWITCH),
+    Variable("ZOO_ENABLE_QUORUM_AUTH", "quorum.auth.enableSasl=true", Read.SWITCH),
+    Variable("ZOO_TLS_QUORUM_ENABLE", "sslQuorum=true", Read.SWITCH),
+    Variable("ZOO_TLS_CLIENT_ENABLE", read=Read.SWITCH),
+    Variable("ZOO_TLS_PORT_NUMBER", "secureClientPort", needs=_TLS, default="3181"),
+    Variable("ZOO_TLS_CLIENT_KEYSTORE_FILE", "ssl.keyStore.location", needs=_TLS),
+    Variable("ZOO_TLS_CLIENT_KEYSTORE_PASSWORD", "ssl.keyStore.password", needs=_TLS),
+    Variable("ZOO_TLS_CLIENT_KEYSTORE_TYPE", "ssl.keyStore.type", needs=_TLS),
+    Variable("ZOO_TLS_CLIENT_TRUSTSTORE_FILE", "ssl.trustStore.location", needs=_TLS),
+    Variable("ZOO_TLS_CLIENT_TRUSTSTORE_TYPE", "ssl.trustStore.type", needs=_TLS),
+    Variable("ZOO_TLS_CLIENT_TRUSTSTORE_PASSWORD", "ssl.trustStore.password", needs=_TLS),
+    Variable("ZOO_TLS_CLIENT_AUTH", "ssl.clientAuth", needs=_TLS),
+    Variable("ZOO_TLS_QUORUM_KEYSTORE_FILE", "ssl.quorum.keyStore.location", needs=_QUORUM_TLS),
+    Variable("ZOO_TLS_QUORUM_KEYSTORE_PASSWORD", "ssl.quorum.keyStore.password", needs=_QUORUM_TLS),
+    Variable("ZOO_TLS_QUORUM_KEYSTORE_TYPE", "ssl.quorum.keyStore.type", needs=_QUORUM_TLS),
+    Variable("ZOO_TLS_QUORUM_TRUSTSTORE_FILE", "ssl.quorum.trustStore.location", needs=_QUORUM_TLS),
+    Variable("ZOO_TLS_QUORUM_TRUSTSTORE_TYPE", "ssl.quorum.trustStore.type", needs=_QUORUM_TLS),
+    Variable("ZOO_TLS_QUORUM_TRUSTSTORE_PASSWORD", "ssl.quorum.trustStore.password", needs=_QUORUM_TLS),
+    Variable("ZOO_TLS_QUORUM_CLIENT_AUTH", "ssl.quorum.clientAuth", needs=_QUORUM_TLS),
+    Variable("ZOO_ADMIN_SERVER_ADDRESS", "admin.serverAddress", needs=_ADMIN),
+    Variable("ZOO_ADMIN_SERVER_PORT_NUMBER", "admin.serverPort", needs=_ADMIN),
+    Variable("ZOO_PROMETHEUS_METRICS_PORT_NUMBER", "metricsProvider.httpPort", needs=_METRICS),
+    Variable("ZOO_SERVER_USERS", "zkstore.saslPasswords", Read.USERS, needs="ZOO_ENABLE_AUTH"),
+    Variable("ZOO_SERVER_PASSWORDS", "zkstore.saslPasswords", Read.PASSWORDS, needs="ZOO_ENABLE_AUTH"),
+    # Servers, any other setting, and the zoo.cfg.
+    Variable("ZOO_SERVERS", "server", Read.SERVERS),
+    Variable("ZOO_CFG_", read=Read.ANY_SETTING),
+    Variable("ZOO_CFG_EXTRA", read=Read.SETTINGS),
+    *(Variable(name, read=Read.CONFIG_FILE) for name in ("ZOO_CONF_DIR", "ZOOCFGDIR", "ZOOCFG")),
+    # Confluent's image. OCPS is its own spelling.
+    Variable("ZOOKEEPER_CLIENT_PORT", "clientPort"),
+    Variable("ZOOKEEPER_CLIENT_PORT_ADDRESS", "clientPortAddress"),
+    Variable("ZOOKEEPER_SECURE_CLIENT_PORT", "secureClientPort"),
+    Variable("ZOOKEEPER_CLIENT_PORT_UNIFICATION", "client.portUnification"),
+    Variable("ZOOKEEPER_SERVER_ID", "zkstore.myId"),
+    Variable("ZOOKEEPER_TICK_TIME", "tickTime"),
+    Variable("ZOOKEEPER_INIT_LIMIT", "initLimit"),
+    Variable("ZOOKEEPER_SYNC_LIMIT", "syncLimit"),
+    Variable("ZOOKEEPER_MIN_SESSION_TIMEOUT", "minSessionTimeout"),
+    Variable("ZOOKEEPER_MAX_SESSION_TIMEOUT", "maxSessionTimeout"),
+    Variable("ZOOKEEPER_MAX_CLIENT_CNXNS", "maxClientCnxns"),
+    Variable("ZOOKEEPER_GLOBAL_OUTSTANDING_LIMIT", "globalOutstandingLimit"),
+    Variable("ZOOKEEPER_JUTE_MAX_BUFFER", "jute.maxbuffer"),
+    Variable("ZOOKEEPER_SNAP_COUNT", "snapCount"),
+    Variable("ZOOKEEPER_PRE_ALLOC_SIZE", "preAllocSize"),
+    Variable("ZOOKEEPER_AUTOPURGE_SNAP_RETAIN_COUNT", "autopurge.snapRetainCount"),
+    Variable("ZOOKEEPER_AUTOPURGE_PURGE_INTERVAL", "autopurge.purgeInterval"),
+    Variable("ZOOKEEPER_FSYNC_WARNING_THRESHOLDMS", "fsync.warningthresholdms"),
+    Variable("ZOOKEEPER_FORCE_SYNC", "forceSync"),
+    Variable("ZOOKEEPER_SYNC_ENABLED", "syncEnabled"),
+    Variable("ZOOKEEPER_SKIP_ACL", "skipACL"),
+    Variable("ZOOKEEPER_ELECTION_ALG", "electionAlg"),
+    Variable("ZOOKEEPER_LEADER_SERVES", "leaderServes"),
+    Variable("ZOOKEEPER_CNX_TIMEOUT", "cnxTimeout"),
+    Variable("ZOOKEEPER_QUORUM_LISTEN_ON_ALL_IPS", "quorumListenOnAllIPs"),
+    Variable("ZOOKEEPER_4LW_COMMANDS_WHITELIST", "4lw.commands.whitelist"),
+    Variable("ZOOKEEPER_AUTH_PROVIDER_X509", "authProvider.x509"),
+    Variable("ZOOKEEPER_AUTH_PROVIDER_SASL", "authProvider.sasl"),
+    Variable("ZOOKEEPER_X509_AUTHENTICATION_PROVIDER_SUPER_USER", "X509AuthenticationProvider.superUser"),
+    Variable("ZOOKEEPER_SERVER_CNXN_FACTORY", "serverCnxnFactory"),
+    Variable("ZOOKEEPER_SSL_AUTH_PROVIDER", "ssl.authProvider"),
+    Variable("ZOOKEEPER_SSL_QUORUM", "sslQuorum"),
+    Variable("ZOOKEEPER_ADMIN_ENABLE_SERVER", "admin.enableServer"),
+    Variable("ZOOKEEPER_ADMIN_SERVER_ADDRESS", "admin.serverAddress"),
+    Variable("ZOOKEEPER_ADMIN_SERVER_PORT", "admin.serverPort"),
+    Variable("ZOOKEEPER_ADMIN_IDLE_TIMEOUT", "admin.idleTimeout"),
+    Variable("ZOOKEEPER_ADMIN_COMMAND_URL", "admin.commandURL"),
+    Variable("ZOOKEEPER_LOG4J_ROOT_LOGLEVEL", "zkstore.logLevel"),
+    Variable("ZOOKEEPER_SSL_CLIENT_AUTH", "ssl.clientAuth"),
+    Variable("ZOOKEEPER_SSL_QUORUM_CLIENT_AUTH", "ssl.quorum.clientAuth"),
+    Variable("ZOOKEEPER_SSL_KEYSTORE_LOCATION", "ssl.keyStore.location"),
+    Variable("ZOOKEEPER_SSL_QUORUM_KEYSTORE_LOCATION", "ssl.quorum.keyStore.location"),
+    Variable("ZOOKEEPER_SSL_KEYSTORE_PASSWORD", "ssl.keyStore.password"),
+    Variable("ZOOKEEPER_SSL_QUORUM_KEYSTORE_PASSWORD", "ssl.quorum.keyStore.password"),
+    Variable("ZOOKEEPER_SSL_KEYSTORE_TYPE", "ssl.keyStore.type"),
+    Variable("ZOOKEEPER_SSL_QUORUM_KEYSTORE_TYPE", "ssl.quorum.keyStore.type"),
+    Variable("ZOOKEEPER_SSL_TRUSTSTORE_LOCATION", "ssl.trustStore.location"),
+    Variable("ZOOKEEPER_SSL_QUORUM_TRUSTSTORE_LOCATION", "ssl.quorum.trustStore.location"),
+    Variable("ZOOKEEPER_SSL_TRUSTSTORE_PASSWORD", "ssl.trustStore.password"),
+    Variable("ZOOKEEPER_SSL_QUORUM_TRUSTSTORE_PASSWORD", "ssl.quorum.trustStore.password"),
+    Variable("ZOOKEEPER_SSL_TRUSTSTORE_TYPE", "ssl.trustStore.type"),
+    Variable("ZOOKEEPER_SSL_QUORUM_TRUSTSTORE_TYPE", "ssl.quorum.trustStore.type"),
+    Variable("ZOOKEEPER_SSL_ENABLED_PROTOCOLS", "ssl.enabledProtocols"),
+    Variable("ZOOKEEPER_SSL_QUORUM_ENABLED_PROTOCOLS", "ssl.quorum.enabledProtocols"),
+    Variable("ZOOKEEPER_SSL_CIPHER_SUITES", "ssl.ciphersuites"),
+    Variable("ZOOKEEPER_SSL_QUORUM_CIPHER_SUITES", "ssl.quorum.ciphersuites"),
+    Variable("ZOOKEEPER_SSL_CONTEXT_SUPPLIER_CLASS", "ssl.context.supplier.class"),
+    Variable("ZOOKEEPER_SSL_QUORUM_CONTEXT_SUPPLIER_CLASS", "ssl.quorum.context.supplier.class"),
+    Variable("ZOOKEEPER_SSL_HOSTNAME_VERIFICATION", "ssl.hostnameVerification"),
+    Variable("ZOOKEEPER_SSL_QUORUM_HOSTNAME_VERIFICATION", "ssl.quorum.hostnameVerification"),
+    Variable("ZOOKEEPER_SSL_CRL", "ssl.crl"),
+    Variable("ZOOKEEPER_SSL_QUORUM_CRL", "ssl.quorum.crl"),
+    Variable("ZOOKEEPER_SSL_OCPS", "ssl.ocsp"),
+    Variable("ZOOKEEPER_SSL_QUORUM_OCPS", "ssl.quorum.ocsp"),
+    Variable("ZOOKEEPER_SSL_HANDSHAKE_DETECTION_TIMEOUT_MILLIS", "ssl.handshakeDetectionTimeoutMillis"),
+    Variable("ZOOKEEPER_SSL_QUORUM_HANDSHAKE_DETECTION_TIMEOUT_MILLIS", "ssl.quorum.handshakeDetectionTimeoutMillis"),
+    Variable("ZOOKEEPER_SERVERS", "server", Read.LIST),
+    Variable("ZOOKEEPER_GROUPS", "group", Read.LIST),
+    Variable("ZOOKEEPER_WEIGHTS", "weight", Read.LIST),
+    # Java, and the scripts that start ZooKeeper or Kafka. The file `environment` is Debian's.
+    Variable("JAVA_TOOL_OPTIONS", read=Read.JAVA_OPTIONS),
+    Variable("JDK_JAVA_OPTIONS", read=Read.JAVA_OPTIONS),
+    Variable("JAVA_OPTS", read=Read.JAVA_OPTIONS),
+    Variable("SERVER_JVMFLAGS", read=Read.JAVA_OPTIONS),
+    Variable("JVMFLAGS", read=Read.JAVA_OPTIONS),
+    Variable("_JAVA_OPTIONS", read=Read.JAVA_OPTIONS),
+    Variable("KAFKA_HEAP_OPTS", read=Read.KAFKA_OPTIONS),
+    Variable("KAFKA_JVM_PERFORMANCE_OPTS", read=Read.KAFKA_OPTIONS),
+    Variable("KAFKA_JMX_OPTS", read=Read.KAFKA_OPTIONS),
+    Variable("KAFKA_OPTS", read=Read.KAFKA_OPTIONS),
+    Variable("environment", read=Read.SCRIPT),
+    Variable("zookeeper-env.sh", read=Read.SCRIPT),
+    Variable("java.env", read=Read.SCRIPT),
+    Variable("log4j.properties", "zkstore.logLevel", Read.LOG4J),
+    Variable("logback.xml", "zkstore.logLevel", Read.LOGBACK),
+    *(
+        Variable(name, read=Read.IGNORED)
+        for name in (
+            {"ZOO_CONF_FILE", "ZOO_DEFAULT_CONF_DIR", "ZOO_BASE_DIR", "ZOO_VOLUME_DIR", "ZOO_BIN_DIR", "ZOO_LOG_DIR"}
+            | {"ZOO_LOG_FILE", "ZOO_HEAP_SIZE", "ZOO_HC_TIMEOUT", "ZOO_USER", "ZOO_DAEMON_USER", "ZOO_DAEMON_GROUP"}
+            | {"ZOO_NOEXEC", "ZOO_CLIENT_USER", "ZOO_CLIENT_PASSWORD", "ZOO_QUORUM_LEARNER_USER"}
+            | {"ZOO_QUORUM_LEARNER_PASSWORD", "ZOO_QUORUM_SERVER_USERS", "ZOO_QUORUM_SERVER_PASSWORDS"}
+            | {"ZOOKEEPER_TRACE_FILE", "ZOOKEEPER_CLIENT_CNXN_SOCKET", "ZOOKEEPER_SERVER_CNXN_SOCKET"}
+            | {"ZOOKEEPER_LOG4J_LOGGERS", "ZOOKEEPER_TOOLS_LOG4J_LOGLEVEL", "ZOOKEEPER_SASL_ENABLED"}
+            | {"ZOOKEEPER_SSL_CLIENT_ENABLE"}
+        )
+    ),
+)
+
+DATA_DIRS: Final = {ZOO: "/bitnami/zookeeper/data", CONFLUENT: "/var/lib/zookeeper/data"}
+"""Where an image keeps its data if nothing names a directory, by the prefix of its variables."""
+
+PRESETS: Final = {row.name: row.preset for row in VARIABLES if row.preset is not None}
+
+_BESIDE_FILE: Final = ("zkstore.myId", "peerType", "zkstore.logLevel")
+"""The only settings that an image takes from its variables once there is a zoo.cfg."""
+
+_ROWS: Final = {row.name: row for row in VARIABLES}
+_FILE: Final = "_FILE"
+_NEVER_AS_FILE: Final = (Read.OLD_PORT, Read.ANY_SETTING, Read.CONFIG_FILE, Read.IGNORED)
+
+_BETWEEN_SERVERS: Final = r"[,\s]+|;(?!\d+(?:[;,\s]|$))"
+"""A semicolon also stands before a client port."""
+
+_NUMBERED: Final = r"(?:server|group|weight)\.(\d+)="
+_COMMENT: Final = r"(?m)^\s*#.*$|\s#.*$"
+_SERVICE_LINK: Final = (
+    r"(?s).+_SERVICE_HOST|.+_SERVICE_PORT(?:_.+)?|.+_PORT_\d+_(?:TCP|UDP|SCTP)(?:_(?:PROTO|PORT(?:_START|_END)?|ADDR))?"
+    r"|.+_ENV_.+"
+)
+
+
+def names(how: Read) -> list[str]:
+    """The names of the rows that are read this way, in the table's order."""
+    return [row.name for row in VARIABLES if row.read is how]
+
+
+def resolve(environ: Mapping[str, str]) -> dict[str, str]:
+    """`environ` without service links, and with each NAME_FILE replaced by NAME.
+
+    Raises:
+        ConfigError: such a file cannot be read.
+    """
+    resolved = {name: value for name, value in environ.items() if not _is_service_link(name, value)}
+    for name, row in _ROWS.items():
+        may_be_file = name == "JVMFLAGS" or (name.startswith(ZOO) and row.read not in _NEVER_AS_FILE)
+        if may_be_file and (path := _unquoted(resolved.pop(name + _FILE, ""))):
+            try:
+                resolved[name] = decoding.decode(Path(path).read_bytes()).strip()
+            except OSError as error:
+                raise ConfigError(
+                    f"{name}{_FILE}={path}: cannot be read ({error.strerror}); name a file that holds {name}"
+                ) from None
+    return resolved
+
+
+def _is_service_link(name: str, value: str) -> bool:
+    """Kubernetes and Docker set variables for each service, like ZKSTORE_CLIENT_PORT=tcp://10.96.0.12:2181."""
+    if name.endswith("_NAME"):
+        return re.fullmatch(r"/[^/]+/[^/]+", value) is not None
+    return bool(re.fullmatch(_SERVICE_LINK, name) or re.match(r"(?i)(?:tcp|udp|sctp)://", value))
+
+
+def is_confluent(environ: Mapping[str, str]) -> bool:
+    """Whether the `ZOOKEEPER_*` variables are meant for this server."""
+    return bool(environ.get("ZOOKEEPER_CLIENT_PORT") or environ.get("ZOOKEEPER_SECURE_CLIENT_PORT"))
+
+
+# --- from variables to settings ---------------------------------------------------------------------
+
+
+def read_zoo(environ: Mapping[str, str]) -> list[Given]:
+    """The settings that the `ZOO_*` variables stand for. Raises ConfigError."""
+    given = _read(ZOO, {name: value.strip() for name, value in environ.items()})
+    keys = {each.key.partition(".")[0] for each in given}
+    if "secureClientPort" in keys and not keys & {"clientPort", "server"}:
+        # A zoo.cfg that names only a TLS port has no plain one; the images open theirs all the same.
+        given.insert(0, Given("clientPort", str(DEFAULT_CLIENT_PORT), "the image's clientPort"))
+    return given
+
+
+def read_confluent(environ: Mapping[str, str]) -> list[Given]:
+    """The settings that the `ZOOKEEPER_*` variables stand for."""
+    return _read(CONFLUENT, environ) if is_confluent(environ) else []
+
+
+def _read(prefix: str, environ: Mapping[str, str]) -> list[Given]:
+    rows = (row for row in VARIABLES if row.name.startswith(prefix) and (not row.needs or _is_on(row.needs, environ)))
+    return [given for row in rows for given in _read_row(row, environ)]
+
+
+def _read_row(row: Variable, environ: Mapping[str, str]) -> Iterator[Given]:
+    value = environ.get(row.name, "")
+    match row.read:
+        case Read.VALUE if value or row.default:
+            yield sources.variable(row.setting, value or row.default, row.name)
+        case Read.OLD_PORT if value and ";" not in environ.get("ZOO_SERVERS", ""):
+            yield sources.variable(row.setting, value, row.name)
+        case Read.SWITCH if row.setting and _unquoted(value):
+            key, _, when_on = row.setting.partition("=")
+            if _is_on(row.name, environ):
+                yield Given(key, when_on, row.name)
+            elif row.default:
+                yield Given(key, "false", row.name)
+        case Read.USERS:
+            yield from _users(row, environ)
+        case Read.SERVERS:
+            yield from _servers(value, environ)
+        case Read.LIST:
+            items = re.split(_BETWEEN_SERVERS if row.setting == "server" else r"[,;\s]+", value.strip("\"' "))
+            for count, item in enumerate(filter(None, items), 1):
+                own = re.match(_NUMBERED, item)
+                key = f"{row.setting}.{own[1] if own else count}"
+                yield Given(key, item[own.end() :] if own else item, f"{row.name}: {item}")
+        case Read.ANY_SETTING:
+            for name, text in environ.items():
+                if name.startswith(row.name) and name not in names(Read.SETTINGS) and text:
+                    key = name.removeprefix(row.name)  # Some keys have underscores of their own.
+                    yield sources.variable(key if settings.find(key) else key.replace("_", "."), text, name)
+        case Read.SETTINGS if value:
+            # The official image knows no comments, and would take a setting from one.
+            if any("=" in comment for comment in re.findall(_COMMENT, value)):
+                raise ConfigError(f"{row.name}: a setting stands after a #, where the image would take it; remove both")
+            yield from _items(row.name, re.sub(_COMMENT, "", value))
+
+
+def _is_on(switch: str, environ: Mapping[str, str]) -> bool:
+    return (_unquoted(environ.get(switch, "")) or _ROWS[switch].default).lower() in ("yes", "true", "1")
+
+
+def _unquoted(text: str) -> str:
+    """`text` without the quotes that a file of variables may leave around a value."""
+    return text.strip().strip("\"'").strip()
+
+
+def _users(row: Variable, environ: Mapping[str, str]) -> Iterator[Given]:
+    [partner] = names(Read.PASSWORDS)
+    lists = (re.sub(r"""(?s)^(["'])(.*)\1$""", r"\2", environ.get(name, "")) for name in (row.name, partner))
+    users, passwords = (re.split(r"[;,\s]+", text) for text in lists)
+    if len(users) != len(passwords):
+        raise ConfigError(f"{row.name}: as many names are needed as {partner} has passwords, with commas between")
+    if pairs := [f"{user}={password}" for user, password in zip(users, passwords, strict=True) if user and password]:
+        yield Given(row.setting, ",".join(pairs), row.name)
+
+
+def _servers(text: str, environ: Mapping[str, str]) -> Iterator[Given]:
+    text = re.sub(r"[\\\"']", "", text)  # a shell's quotes, which no host name has
+    if not text and _unquoted(environ.get("ZOO_STANDALONE_ENABLED", "")).lower() == "false":
+        text = "server.1=localhost:2888:3888;2181"  # the official image's default
+    if "=" in text:
+        yield from _items("ZOO_SERVERS", re.sub(rf"[\s,;]+(?={_NUMBERED})", " ", text))
+        return
+    client_port = _unquoted(environ.get("ZOO_PORT_NUMBER", "")) or DEFAULT_CLIENT_PORT
+    items = [item for item in re.split(_BETWEEN_SERVERS, text) if item]
+    for count, item in enumerate(items, 1):
+        address, _, number = item.partition("::")
+        if address.count(":") < 2 or not (number or str(count)).isdecimal():
+            raise ConfigError(
+                f"ZOO_SERVERS: {item} is not a server line; give items like server.1=zk1:2888:3888;2181 between blanks"
+            )
+        if len(items) > 1:  # In Bitnami's image, one server makes no ensemble.
+            client_part = "" if ";" in address else f";{client_port}"
+            yield Given(f"server.{number or count}", address + client_part, f"ZOO_SERVERS: {item}")
+
+
+def _items(variable: str, text: str) -> Iterator[Given]:
+    before = ""
+    for item in words(re.sub(r"\s+=\s+", "=", text)):
+        key, equals, value = item.partition("=")
+        if not equals:
+            what = f"what follows {before}" if before and judging.is_secret(before) else item
+            raise ConfigError(f"{variable}: {what} is not a setting; give key=value items with blanks between them")
+        before = key
+        yield sources.variable(key, value, f"{variable}: {key}")
+
+
+# --- names that are not in the table ----------------------------------------------------------------
+
+
+def unknown(environ: Mapping[str, str]) -> list[str]:
+    """A warning for each variable that has an image's prefix and no row.
+
+    Raises:
+        ConfigError: it may be meant to protect the server, or to name servers.
+    """
+    warnings = []
+    for name, value in environ.items():
+        if not value or name in _ROWS:
+            continue
+        if name.startswith(ZOO) and not name.startswith("ZOO_CFG_") and name.removesuffix(_FILE) not in _ROWS:
+            if re.search(r"[^\s:]:\d+:\d+", value):  # If it were ignored, each server of an ensemble would serve alone.
+                raise ConfigError(f"{name}={value}: no variable has this name; did you mean ZOO_SERVERS?")
+            warnings.append(f"{name}: unknown variable, ignored{_hint(ZOO, name, value)}")
+        elif name.startswith(CONFLUENT) and is_confluent(environ):
+            # A name that is like nothing here belongs to a program that calls servers.
+            if hint := _hint(CONFLUENT, name, value):
+                warnings.append(f"{name}: unknown variable, ignored{hint}")
+            elif field := _field_named(name.removeprefix(CONFLUENT)):
+                warnings.append(f"{name}: ignored, as in Confluent's image; give {sources.PREFIX}{field.upper()}")
+    return warnings
+
+
+def _hint(prefix: str, name: str, value: str) -> str:
+    """The end of a warning, which suggests a similar row, or "". Raises ConfigError if `name` may protect."""
+    import difflib  # Only unknown names need it.
+
+    left_out = Read.IGNORED if prefix == CONFLUENT else Read.ANY_SETTING
+    known = [row.name.removeprefix(prefix) for row in VARIABLES if row.name.startswith(prefix) and row.read != left_out]
+    close = difflib.get_close_matches(name.removeprefix(prefix), known, n=1, cutoff=0.8)
+    hint = f"; did you mean {prefix}{close[0]}?" if close else ""
+    is_alike = re.search("_(TLS|SSL|AUTH|SERVER_USERS)", hint) and value.strip("\"' ").lower() not in OFF
+    if is_alike or judging.switches_protection_on(name, value):
+        raise ConfigError(f"{name}: no variable has this name, and it may be meant to protect{hint}")
+    return hint
+
+
+def _field_named(name: str) -> str:
+    """The field of the setting whose key `name` imitates, as DATA_DIR does dataDir; "" if there is none."""
+    letters = re.sub("[._]", "", name).lower()
+    return next((each.field for each in settings.SETTINGS if re.sub("[._]", "", each.key).lower() == letters), "")
+
+
+# --- the zoo.cfg ------------------------------------------------------------------------------------
+
+
+def config_directory(environ: Mapping[str, str]) -> Path | None:
+    """Where to look for a zoo.cfg and the files beside it: ZOO_CONF_DIR, or ZOOCFGDIR as ZooKeeper's scripts say."""
+    directory = environ.get("ZOO_CONF_DIR") or _unquoted(environ.get("ZOOCFGDIR", ""))
+    return Path(directory) if directory else None
+
+
+def config_file(environ: Mapping[str, str], warnings: list[str]) -> Path | None:
+    """`$ZOO_CONF_DIR/zoo.cfg` if it exists, or the file that ZOOCFG names.
+
+    A missing zoo.cfg is normal, because the images write it themselves. A file of another name was chosen by somebody.
+    """
+    name = _unquoted(environ.get("ZOOCFG", ""))
+    directory = config_directory(environ)
+    if directory is None and not name.startswith("/"):
+        if name:  # ZooKeeper's scripts would look beside themselves.
+            warnings.append(f"ZOOCFG={name} is not read: ZOOCFGDIR does not say in which directory it is")
+        return None
+    path = (directory or Path()) / (name or "zoo.cfg")
+    try:
+        return path if path.name != "zoo.cfg" or path.exists() else None
+    except OSError:
+        return path  # Reading it will say what is wrong.
+
+
+def beside_file(given: list[Given], path: Path, environ: Mapping[str, str], warnings: list[str]) -> list[Given]:
+    """What still counts of the `ZOO_*` settings beside the file at `path`.
+
+    Outside an image, which ZOO_CONF_DIR gives away, variables that somebody has set fill in what the file leaves open.
+    """
+    wished = [each for each in given if PRESETS.get(each.label.partition(":")[0]) != each.value]
+    if not environ.get("ZOO_CONF_DIR"):
+        return wished
+    if lost := dict.fromkeys(each.label.partition(":")[0] for each in wished if each.key not in _BESIDE_FILE):
+        warnings.append(f"{', '.join(lost)}: ignored, because {path} exists and overrides the image's variables")
+    return [each for each in given if each.key in _BESIDE_FILE]

@@ -1,0 +1,176 @@
+"""Judging each setting by itself: zkstore acts on it, warns of it or refuses it. Then its value is parsed.
+
+An unknown setting gets a warning with its line and without its value. It is refused if it may be meant to protect.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any, Final, NamedTuple
+
+from zkstore.errors import ConfigError
+from zkstore.server.config import foreign_settings, setting_values, settings, sources
+from zkstore.server.config.foreign_settings import OFF, SettingVerdict
+from zkstore.server.config.setting_values import EMPTY, UNSET, Adjusted, Setting, directory, is_known_provider
+from zkstore.server.config.sources import Given
+
+logger = logging.getLogger(__name__)
+
+_ALIKE: Final = 0.75
+_ABOUT_PROTECTION: Final = "(?i)tls|ssl|sasl|auth(?!or)"
+_NEAR_SECRETS: Final = r"ssl\.|.*AuthenticationProvider\."
+_ON: Final = ("true", "yes", "on", "1", "need", "required", "enabled")
+
+_DEFAULT_IF_EMPTY: Final = frozenset(
+    {"ssl.clientAuth", "ssl.keyStore.passwordPath", "ssl.trustStore.passwordPath"}
+    | {"ssl.quorum.keyStore.passwordPath", "ssl.quorum.trustStore.passwordPath"}
+    | {"DigestAuthenticationProvider.superDigest", "X509AuthenticationProvider.superUser"}
+    | {"letAnySaslUserDoX", "admin.serverPort", "nio.sessionlessCnxnTimeout"}
+    | {"znode.container.checkIntervalMs", "znode.container.maxPerMinute", "znode.container.maxNeverUsedIntervalMs"}
+)
+"""Settings that templates write without a value, where Apache's server then goes by its default."""
+
+
+def acted_on(source: Iterable[Given], warnings: list[str], *, is_member: bool) -> dict[str, Given]:
+    """The settings of `source` that zkstore acts on, by field. The rest are passed over, warned of or refused."""
+    by_field: dict[str, Given] = {}
+    for written in source:
+        given = written._replace(key=written.key.removeprefix("zookeeper."))  # as in an option for Java
+        setting = settings.find(given.key)
+        if given.key.startswith("authProvider.") and not is_known_provider(given.value):
+            setting = None  # A user's own class.
+        if setting is not None:
+            before = by_field.get(setting.field)
+            if setting.several and before is not None:
+                given = given._replace(value=f"{before.value},{given.value}")
+            by_field[setting.field] = given
+            continue
+        foreign = foreign_settings.find(given.key, is_member=is_member)
+        if foreign is None:
+            warnings.append(_unknown_warning(given))
+        elif given.value.lower() in foreign.harmless:
+            continue
+        elif foreign.verdict is SettingVerdict.REFUSED:
+            raise ConfigError(f"{shown(given)}: {foreign.reason}")
+        elif foreign.verdict is SettingVerdict.WARNED:
+            warnings.append(f"{shown(given)}: {foreign.reason}")
+        else:
+            logger.debug("%s is passed over: %s", given.label, foreign.reason)
+    return by_field
+
+
+def field_of(given: Given) -> str | None:
+    """The field of `Config` that `given` sets, if any."""
+    setting = settings.find(given.key.removeprefix("zookeeper."))
+    return None if setting is None else setting.field
+
+
+def requires_proof(source: Iterable[Given]) -> Given | None:
+    """The `quorum.auth.*RequireSasl=true` that demands a log-in of other servers, if there is one.
+
+    It counts even without quorum.auth.enableSasl. Apache's server does not start then, rather than let anybody in.
+    """
+    last = {given.key.removeprefix("zookeeper."): given for given in source}
+    demands = (last.get(f"quorum.auth.{side}RequireSasl") for side in ("server", "learner"))
+    return next((given for given in demands if given is not None and given.value.lower() == "true"), None)
+
+
+def is_known(key: str) -> bool:
+    """Whether a setting has exactly this name. A match by wildcard does not count: it may be another program's key."""
+    bare = key.removeprefix("zookeeper.")
+    foreign = foreign_settings.find(bare, is_member=True)
+    return settings.find(bare) is not None or (foreign is not None and foreign.pattern == bare)
+
+
+def misspelling_of(key: str, source: Iterable[Given]) -> Given | None:
+    """The first line of `source` whose name looks like `key`, if there is one."""
+    return next((given for given in source if given.value and _meant(given).setting is settings.BY_NAME[key]), None)
+
+
+def overruled(settled: Mapping[str, Given], higher: Mapping[str, Given]) -> list[str]:
+    """A warning for each `settled` value that the `higher` source overrides with another one."""
+    return [
+        f"{shown(settled[name])}: {shown(given)} overrides it"
+        for name, given in higher.items()
+        if name in settled and settled[name].value != given.value
+    ]
+
+
+def is_secret(key: str, value: str = "") -> bool:
+    """Whether the value of `key` must stay out of messages.
+
+    Any unknown name may be a misspelt secret, unless its `value` is just true or false.
+    """
+    key = key.removeprefix("zookeeper.")
+    if (setting := settings.find(key)) is not None:
+        return setting.secret
+    is_harmless = is_known(key) or sources.MEMBER_KEY.fullmatch(key) or value.lower() in ("true", "false")
+    return not is_harmless or re.match(_NEAR_SECRETS, key) is not None
+
+
+def shown(given: Given) -> str:
+    """The setting for a message: where it stands, and its value unless that is secret."""
+    return given.label if is_secret(given.key, given.value) else f"{given.label}={given.value}"
+
+
+def _unknown_warning(given: Given) -> str:
+    """The warning for an unknown setting. Raises ConfigError if it may be meant to protect the server."""
+    meant = _meant(given)
+    hint = f"; did you mean {meant.name}?" if meant.name else ""
+    is_alike = meant.setting is not None and settings.protects(meant.setting) and given.value.lower() not in OFF
+    if is_alike or switches_protection_on(given.key, given.value):
+        raise ConfigError(f"{given.label}: no setting has this name, and it may be meant to protect{hint}")
+    return f"{given.label}: unknown setting, ignored{hint}"
+
+
+def switches_protection_on(name: str, value: str) -> bool:
+    """Whether an unknown name and its value read like a wish for TLS or log-ins."""
+    return re.search(_ABOUT_PROTECTION, name) is not None and value.strip("\"' ").lower() in _ON
+
+
+class _Meant(NamedTuple):
+    """What an author may have had in mind: its name in that source, and the setting if zkstore acts on it."""
+
+    name: str = ""
+    setting: Setting | None = None
+
+
+def _meant(given: Given) -> _Meant:
+    import difflib
+
+    key = given.key.lower()
+    if given.label == f"{sources.PREFIX}{given.key.upper()}":
+        fields = {setting.field: setting for setting in settings.SETTINGS}
+        close = difflib.get_close_matches(key, fields, n=1, cutoff=_ALIKE)
+        return _Meant(f"{sources.PREFIX}{close[0].upper()}", fields[close[0]]) if close else _Meant()
+    foreign = [entry.pattern for entry in foreign_settings.FOREIGN_SETTINGS if not entry.pattern.endswith("*")]
+    names = {name.lower(): name for name in [*foreign, *settings.BY_NAME]}
+    close = [name for name in names if name.endswith(f".{key}")]
+    close = close or difflib.get_close_matches(key, names, n=1, cutoff=_ALIKE)
+    return _Meant(names[close[0]], settings.find(names[close[0]])) if close else _Meant()
+
+
+def parse(winners: Mapping[str, Given], warnings: list[str]) -> dict[str, Any]:
+    """The values by field. Raises ConfigError."""
+    values: dict[str, Any] = {}
+    for name, given in winners.items():
+        setting = settings.BY_NAME[name]
+        if setting.parse is directory and (odd := setting_values.in_use(given.written)) is not None:
+            values[name] = odd  # The data is there, and would not be found under the tidied name.
+            continue
+        if not given.value and setting.key in _DEFAULT_IF_EMPTY:
+            warnings.append(f"{shown(given)}: {EMPTY}")
+            continue
+        try:
+            value = setting.parse(given.value)
+        except ValueError as error:
+            raise ConfigError(f"{shown(given)}: give {error}") from None
+        if isinstance(value, Adjusted):
+            warnings.append(f"{shown(given)}: {value.why}")
+            value = value.value
+            if value is UNSET:
+                continue
+        values[name] = value
+    return values

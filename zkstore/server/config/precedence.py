@@ -1,0 +1,107 @@
+"""Which source of settings wins. `gather` reads them all, from the lowest rank to the highest.
+
+    -D options of a JVM  <  ZOOKEEPER_*  <  ZOO_*  <  file  <  -D options that no file can give  <  ZKSTORE_*  <  flags
+
+In an image, which sets ZOO_CONF_DIR, a file switches off most ZOO_* variables, as it does in ZooKeeper's images.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from zkstore.errors import ConfigError
+from zkstore.server.config import image_variables, java_options, settings, sources
+from zkstore.server.config.judging import is_known, misspelling_of
+from zkstore.server.config.sources import Given
+
+_TICK_TIME: Final = Given("tickTime", "3000", "the default tickTime")
+"""ZooKeeper's default for a zoo.cfg that names none. Its sample file and the images say 2000."""
+
+
+class SettingsSource(NamedTuple):
+    """Settings from one place, in their order there; `where` names it.
+
+    Among sources that are `is_settled`, overriding is probably a mistake, so the value that loses gets a warning.
+    """
+
+    where: str
+    given: list[Given]
+    is_settled: bool = False
+
+
+class GivenSettings(NamedTuple):
+    """The sources, the file that was read, and warnings from reading them."""
+
+    sources: list[SettingsSource]
+    path: Path | None
+    notes: list[str]
+
+
+def gather(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[str, str]) -> GivenSettings:
+    """Read every source. Without `config_path` it reads a file only if the images' variables name one.
+
+    Raises:
+        ConfigError: a source cannot be read.
+    """
+    environ = image_variables.resolve(environ)
+    zoo = image_variables.read_zoo(environ)
+    notes = image_variables.unknown(environ)
+    path = config_path or image_variables.config_file(environ, notes)
+    if path is not None:
+        zoo = image_variables.beside_file(zoo, path, environ, notes)
+    is_confluent = image_variables.is_confluent(environ)
+    is_zoo_cfg = path is not None and path.suffix.lower() != ".toml"
+    defaults = [_TICK_TIME] if is_zoo_cfg or is_confluent else []
+    # Where an image writes the zoo.cfg itself, people mount a java.env all the same.
+    directory = image_variables.config_directory(environ) if path is None else path.parent
+    # Kafka brings a ZooKeeper along, and starts it with a zookeeper.properties.
+    is_kafka = is_confluent or (path is not None and path.suffix == ".properties")
+    java = java_options.read(environ, directory, is_kafka=is_kafka)
+    ranked = [
+        SettingsSource("options of Java", defaults + java.below_file),
+        SettingsSource("ZOOKEEPER_SERVERS", image_variables.read_confluent(environ), is_settled=True),
+        SettingsSource("ZOO_SERVERS", zoo, is_settled=True),
+        SettingsSource(str(path), sources.from_file(path) if path is not None else [], is_settled=True),
+        SettingsSource("options of Java", java.above_file, is_settled=True),
+        SettingsSource("environment", sources.from_environ(environ)),
+        SettingsSource("flags", sources.from_flags(flags)),
+    ]
+    notes += [given.note for source in ranked for given in source.given if given.note]
+    return GivenSettings(ranked, path, notes)
+
+
+def use_image_data_dir(gathered: GivenSettings, default: Path) -> list[str]:
+    """If nothing names a data directory, use that of the image whose variables are set, and return a note about it.
+
+    The image's volume is there, while `default` would end with the container. Data already in `default` stays in use.
+    """
+    given = [each for source in gathered.sources for each in source.given]
+    is_named = any(settings.find(each.key) is settings.BY_NAME["data_dir"] for each in given)
+    if is_named or gathered.path or misspelling_of("dataDir", given) or (default / "format").exists():
+        return []
+    for prefix, place in image_variables.DATA_DIRS.items():
+        if any(each.label.startswith(prefix) for each in given) and os.access(place, os.W_OK | os.X_OK):
+            gathered.sources[0].given.append(Given("dataDir", place, "the image's dataDir"))
+            return [f"no data directory is named; using {place}, as the image does"]
+    return []
+
+
+def data_dir_advice(gathered: GivenSettings, default: Path) -> list[str]:
+    """A warning that the data goes to `default`, if there is a file that could have named another directory.
+
+    Raises:
+        ConfigError: dataDir is misspelt, or the file is no configuration at all.
+    """
+    meant = misspelling_of("dataDir", (given for source in gathered.sources for given in source.given))
+    if meant is not None:
+        raise ConfigError(f"{meant.label}={meant.value}: no setting has this name; did you mean dataDir?")
+    in_file = [given for source in gathered.sources if source.where == str(gathered.path) for given in source.given]
+    if in_file and not any(is_known(given.key) for given in in_file):
+        raise ConfigError(
+            f"{gathered.path}: none of its lines is a setting of a server, beginning with {in_file[0].key}; give a"
+            " zoo.cfg, with lines such as dataDir=/var/lib/zkstore"
+        )
+    return [] if gathered.path is None else [f"{gathered.path}: no dataDir; using {default}"]

@@ -1,0 +1,108 @@
+"""The text of a zoo.cfg: Java's properties syntax, read line by line so that every setting knows its line.
+
+Source: java.util.Properties, "load". Two deliberate differences: the text is UTF-8 (Java would read
+Latin-1, which nobody means today), and blanks at the end of a value are dropped, as ZooKeeper does.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator
+from typing import Final, NamedTuple
+
+from zkstore.common.decoding import lines
+from zkstore.errors import ConfigError
+from zkstore.server.config.tidying import words
+
+# The blanks of the syntax; a vertical tab or a no-break space is an ordinary character.
+_BLANKS: Final = " \t\f"
+
+_KEY_AND_VALUE: Final = r"(?s)((?:\\.|[^\\=: \t\f])*)[ \t\f]*[=:]?[ \t\f]*(.*)"
+_ESCAPE: Final = r"(?s)\\(u[0-9a-fA-F]{4}|.|$)"
+_ESCAPED: Final = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
+
+
+class Property(NamedTuple):
+    """One setting: `line` counts from 1 and is the first line of a continued one."""
+
+    key: str
+    value: str
+    line: int
+
+
+def parse(text: str, name: str) -> list[Property]:
+    """The settings of `text` in the order of their lines, repeated keys included.
+
+    Raises:
+        ConfigError: an escape `\\u` that is no character; `name` is the file to point at.
+    """
+    properties = []
+    for line, logical in _logical_lines(text):
+        match = re.match(_KEY_AND_VALUE, logical)
+        assert match is not None, "every part of the pattern may be empty"
+        try:
+            key, value = _unescape(match[1]), _unescape(match[2]).rstrip()
+        except ValueError as error:
+            raise ConfigError(f"{name}:{line}: {error}") from None
+        properties.append(Property(key, value, line))
+    return properties
+
+
+def from_options(text: str) -> Iterator[tuple[str, str]]:
+    """Key and value of each `-Dkey=value` among options for Java."""
+    for option in words(text):
+        key, _, value = option.removeprefix("-D").partition("=")
+        if option.startswith("-D") and value:
+            yield key, value
+
+
+def _logical_lines(text: str) -> Iterator[tuple[int, str]]:
+    """Lines with their continuations joined, without comments and empty ones; each with its first line's number."""
+    first, joined = 0, ""
+    for number, raw in enumerate(lines(text), start=1):
+        line = raw.lstrip(_BLANKS)
+        if not joined:
+            if not line or line[0] in "#!":
+                continue
+            first = number
+        continued = is_continued(line)
+        joined += line[:-1] if continued else line
+        if joined and not continued:
+            yield first, joined
+            joined = ""
+    if joined:
+        yield first, joined  # the file ends where a continuation was announced
+
+
+def without(text: str, gone: Collection[int]) -> list[str]:
+    """The lines of `text` but those of the properties that begin at these lines; empty ones at the end go, too."""
+    kept, is_gone = [], False
+    for number, line in enumerate(lines(text), start=1):
+        is_gone = is_gone or number in gone
+        if not is_gone:
+            kept.append(line)
+        is_gone = is_gone and is_continued(line)
+    while kept and not kept[-1].strip():
+        kept.pop()
+    return kept
+
+
+def is_continued(line: str) -> bool:
+    """Whether the next line belongs to this one: it ends in a backslash that is not itself escaped."""
+    return (len(line) - len(line.rstrip("\\"))) % 2 == 1
+
+
+def _unescape(text: str) -> str:
+    return re.sub(_ESCAPE, _character, text)
+
+
+def _character(match: re.Match[str]) -> str:
+    escaped = match[1]
+    if escaped == "u":
+        raise ValueError("\\u must be followed by four hexadecimal digits; for a backslash write two")
+    if len(escaped) == 5:
+        number = int(escaped[1:], 16)
+        if 0xD800 <= number <= 0xDFFF:
+            raise ValueError(f"\\{escaped} is half a character; write the character itself")
+        return chr(number)
+    return _ESCAPED.get(escaped, escaped)

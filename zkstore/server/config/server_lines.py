@@ -1,0 +1,309 @@
+"""Who belongs to an ensemble, by the lines `server.N`, `group.N` and `weight.N`, and which of the servers this one is.
+
+    server.N = host:peerPort:electionPort[:role][|...][;[[clientHost:]clientPort][;[secureHost:]securePort]]
+
+The lines stand in a zoo.cfg, in a variable, or in a file of their own (dynamicConfigFile). All of them come from one
+source, because two halves would not make an ensemble. The client part of a server's own line says where it listens.
+`consensus.membership` has the grammar.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from zkstore.consensus import membership, wildcard_hosts
+from zkstore.consensus.membership import Membership
+from zkstore.errors import ConfigError
+from zkstore.net.listeners import ALL_INTERFACES
+from zkstore.server.config import (
+    ensemble_config,
+    foreign_settings,
+    observed_ensemble,
+    setting_values,
+    settings,
+    sources,
+)
+from zkstore.server.config.ensemble_config import find_server_id
+from zkstore.server.config.judging import parse
+from zkstore.server.config.observed_ensemble import ObservedVoter
+from zkstore.server.config.precedence import SettingsSource
+from zkstore.server.config.settings import DEFAULT_DATA_DIR
+from zkstore.server.config.sources import Given
+
+_NUMBERLESS_KEY: Final = r"(server|group|weight)\..*"
+_DOTLESS_KEY: Final = r"(?i)(group|weight)[ _-]?([0-9]+)"
+_SERVER: Final = r"[^\s:]+:[0-9]+:[0-9]+(?:[:;|].*)?"
+_SERVERS: Final = r"[^\s:,;|]+:[0-9]+:[0-9]+"
+_EVERYWHERE: Final = (ip_address("0.0.0.0"), ip_address("::"))
+_CLIENT_KEYS: Final = (("clientPortAddress", "clientPort"), ("secureClientPortAddress", "secureClientPort"))
+
+
+class MemberLines(NamedTuple):
+    """The lines of one source; `where` names it, for what concerns them together."""
+
+    given: list[Given]
+    where: str
+
+    @property
+    def servers(self) -> list[Given]:
+        """The server.N lines, without groups and weights."""
+        return [given for given in self.given if given.key.startswith("server.")]
+
+    def of(self, server_id: int) -> Given:
+        """The line of one server, which must exist."""
+        return next(given for given in self.servers if _number(given) == server_id)
+
+
+def is_member_line(key: str) -> bool:
+    """Whether `key` says something about who belongs to the ensemble."""
+    return sources.MEMBER_KEY.fullmatch(key) is not None
+
+
+def from_source(source: Iterable[Given], where: str) -> MemberLines | None:
+    """The lines of a source, None if it names no server. Raises ConfigError for a line that nearly is one."""
+    lines = MemberLines([], where)
+    for given in source:
+        if is_member_line(given.key):
+            if variable := setting_values.unfilled(given.value):
+                raise ConfigError(f"{given.label}={given.value}: {variable} is not replaced here; write its value")
+            lines.given.append(given)
+        elif re.fullmatch(_NUMBERLESS_KEY, given.key):
+            kind = given.key.partition(".")[0]
+            raise ConfigError(f"{given.label}: a number must follow '{kind}.', as in {kind}.1")
+        elif meant := _meant(given):
+            raise ConfigError(f"{given.label}: no setting has this name; did you mean {meant}?")
+    return lines if lines.servers else None
+
+
+def _meant(given: Given) -> str:
+    """The key that a misspelt member line should have; "" for any other line.
+
+    If such a line were ignored, as unknown settings are, each server of an ensemble would serve alone.
+    """
+    if settings.find(given.key.removeprefix("zookeeper.")) or foreign_settings.find(given.key):
+        return ""
+    if dotless := re.fullmatch(_DOTLESS_KEY, given.key):
+        return f"{dotless[1].lower()}.{dotless[2]}"
+    if len(re.findall(_SERVERS, given.value)) > 1:
+        return "server.1, server.2 and so on, with a line for each"
+    number = re.search(r"[0-9]+", given.key)
+    return f"server.{number[0]}" if number and re.fullmatch(_SERVER, given.value) else ""
+
+
+def named_file(source: Iterable[Given]) -> Given | None:
+    """The last dynamicConfigFile of `source`, if it has one."""
+    setting = settings.BY_NAME["dynamicConfigFile"]
+    return next((given for given in reversed(list(source)) if settings.find(given.key) is setting), None)
+
+
+def from_file(named: Given) -> MemberLines:
+    """The lines of the file that dynamicConfigFile names. Raises ConfigError.
+
+    Its version, in its name or in a line, is that of the ensemble that wrote it; a data directory begins with version
+    0, and what its log says about later ones counts. Servers write all interfaces where they were given none, so a
+    clientPortAddress beside the file contradicts no such line.
+    """
+    try:
+        path = setting_values.path(named.value, "the path of a file")
+    except ValueError as error:
+        raise ConfigError(f"{named.label}={named.value}: give {error}") from None
+    if not path.exists():
+        raise ConfigError(
+            f"{named.label}={path}: no such file (from {Path.cwd()}); name the file that holds the server.N lines, or"
+            " write them here"
+        )
+    source = [
+        given._replace(value=given.value.replace(f";{ALL_INTERFACES}:", ";")) for given in sources.from_file(path)
+    ]
+    for given in source:
+        if not is_member_line(given.key) and given.key != "version":
+            raise ConfigError(f"{given.label}: only server.N, group.N and weight.N belong in a dynamicConfigFile")
+    lines = from_source(source, str(path))
+    if lines is None:
+        raise ConfigError(f"{named.label}: {path} names no server; write the server.N lines into it")
+    return lines
+
+
+def read(lines: MemberLines) -> Membership:
+    """The members that the lines name. Raises ConfigError, with the line at fault."""
+    labelled = ((given.label, f"{given.key}={given.value}") for given in lines.given)
+    members = membership.parse_labelled(labelled, lines.where)
+    labels = {server_id: lines.of(server_id).label for server_id in members.by_id}
+    membership.checked(wildcard_hosts.on_one_machine(members), lines.where, labels)
+    return members
+
+
+def only_server(lines: MemberLines) -> int:
+    """The id of the only server, which must be able to stand alone. Raises ConfigError."""
+    [line] = lines.servers
+    member = membership.parse_member(_number(line), line.value, line.label)
+    if not member.is_voter:
+        raise ConfigError(
+            f"{line.label}={line.value}: a server that stands alone is a participant; remove the role, or add the "
+            "lines of the servers that it is to observe"
+        )
+    return member.server_id
+
+
+def client_settings(line: Given) -> list[Given]:
+    """Where a server's own line, which `read` has taken, says to listen for clients: plain settings."""
+    stated = []
+    parts = line.value.split(";")[1:]
+    for part, (host_key, port_key) in zip(parts, _CLIENT_KEYS, strict=False):
+        host, colon, port = part.strip().rpartition(":")
+        if host and colon:
+            stated.append(Given(host_key, host, f"{line.label}, {host_key}"))
+        if port:
+            stated.append(Given(port_key, port, f"{line.label}, {port_key}"))
+    return stated
+
+
+def _number(line: Given) -> int:
+    return int(line.key.partition(".")[2])
+
+
+# --- which of the servers this one is ------------------------------------------------------------
+
+
+class OwnPlace(NamedTuple):
+    """Which server of which ensemble this is.
+
+    Attributes:
+        where, source: where the lines stand, and the source that has them or names their file.
+        followed: Apache's voters, which it follows until its ensemble takes over.
+    """
+
+    membership: Membership
+    server_id: int
+    where: str
+    source: str
+    followed: Sequence[ObservedVoter] = ()
+
+
+def take_member_lines(ranked: list[SettingsSource], warnings: list[str]) -> OwnPlace | None:
+    """Take the lines of members out of all sources; None is a standalone server.
+
+    The client ports of the server's own line take their place, as plain settings of the same source.
+    """
+    lines, rank = _member_lines(ranked, warnings)
+    for source in ranked:
+        source.given[:] = [given for given in source.given if not is_member_line(given.key)]
+    winners = _winners(ranked, ("data_dir", "my_id", "standalone_enabled", "observe"))
+    values = parse(winners, [])
+    if "observe" in values and not _names_successor(lines, values):
+        return _observed_place(winners, values, lines, warnings)
+    if lines is None:
+        return None
+    _take_id_as_images_do(lines, winners, values, warnings)
+    place: OwnPlace | None = None
+    if len(lines.servers) == 1 and values.get("standalone_enabled", True):
+        server_id = only_server(lines)
+    else:
+        members = read(lines)
+        id_label = winners["my_id"].label if "my_id" in winners else ""
+        server_id = find_server_id(values.get("data_dir", DEFAULT_DATA_DIR), values.get("my_id"), id_label)
+        if server_id not in members.by_id:
+            ids = ", ".join(map(str, sorted(members.by_id)))
+            who = id_label or ensemble_config.my_id_file(values.get("data_dir", DEFAULT_DATA_DIR))
+            raise ConfigError(
+                f"{lines.where}: there is no server.{server_id}, but {who} gives that number; there are {ids}"
+            )
+        place = OwnPlace(members, server_id, lines.where, ranked[rank].where, values.get("observe", ()))
+    own = lines.of(server_id)
+    for given in client_settings(own):
+        setting = settings.BY_NAME[given.key]
+        stated = next((each for each in reversed(ranked[rank].given) if settings.find(each.key) is setting), None)
+        if stated is not None and _comparable(stated.value) not in (_comparable(given.value), *_EVERYWHERE):
+            raise ConfigError(f"{stated.label}={stated.value}: {own.label} says {given.value}; leave one of them out")
+        ranked[rank].given.append(given)
+    return place
+
+
+def _comparable(text: str) -> str | IPv4Address | IPv6Address:
+    """A port or a host in a form that can be compared: an IPv6 address can be written in many ways."""
+    try:
+        return ip_address(text.strip("[]"))
+    except ValueError:
+        return text
+
+
+def _names_successor(lines: MemberLines | None, values: Mapping[str, Any]) -> bool:
+    """Whether the lines name this server and others, in other places than the observed ones. Raises ConfigError."""
+    if lines is None or len(lines.servers) == 1:
+        return False
+    data_dir = values.get("data_dir", DEFAULT_DATA_DIR)
+    is_known = "my_id" in values or ensemble_config.my_id_file(data_dir).exists()
+    return is_known and observed_ensemble.is_successor(values["observe"], read(lines))
+
+
+def _observed_place(
+    winners: Mapping[str, Given], values: Mapping[str, Any], lines: MemberLines | None, warnings: list[str]
+) -> OwnPlace:
+    """The place of a server that only observes Apache's ensemble. Its server lines do not count."""
+    where = winners["observe"].label
+    if lines is not None:
+        warnings.append(
+            f"{lines.where}: {where} names the ensemble to observe, so its server lines do not count. To have it take"
+            " their place one day, name the new servers there, and give it its number (myid)"
+        )
+    warnings += [f"{where}: {text}" for text in observed_ensemble.advice(values["observe"])]
+    id_label = winners["my_id"].label if "my_id" in winners else ""
+    server_id = observed_ensemble.own_id(values.get("data_dir", DEFAULT_DATA_DIR), values, id_label)
+    return OwnPlace(observed_ensemble.membership(values["observe"], server_id), server_id, where, "")
+
+
+def _take_id_as_images_do(
+    lines: MemberLines, winners: dict[str, Given], values: dict[str, Any], warnings: list[str]
+) -> None:
+    """In ZooKeeper's images the file `myid` says who a server is, then the variable; else it is server 1."""
+    given = winners.get("my_id")
+    file = ensemble_config.my_id_file(values.get("data_dir", DEFAULT_DATA_DIR))
+    if given is None and lines.where == "ZOO_SERVERS" and not file.exists():
+        if len(lines.servers) > 1:
+            warnings.append(
+                f"ZOO_SERVERS: this is server 1, as in the image: neither ZOO_MY_ID nor {file} gives a number"
+            )
+        values["my_id"] = 1
+    if given is None or not given.label.startswith("ZOO_") or not file.is_file():
+        return
+    if find_server_id(file.parent, None, "") != values["my_id"]:
+        warnings.append(f"{given.label}={given.value}: {file} overrides it with another number")
+    del winners["my_id"], values["my_id"]
+
+
+def _member_lines(ranked: Sequence[SettingsSource], warnings: list[str]) -> tuple[MemberLines | None, int]:
+    """The lines of the highest source that has any, and its rank."""
+    highest: tuple[MemberLines | None, int] = None, 0
+    in_own_file: Given | None = None
+    for rank, source in enumerate(ranked):
+        lines = from_source(source.given, source.where)
+        if lines is not None:
+            if highest[0] is not None and source.is_settled:
+                warnings.append(f"{highest[0].where}: {lines.where} names servers too, and overrides these")
+            highest = lines, rank
+        if (named := named_file(source.given)) is not None:
+            in_own_file, own_rank = named, rank
+    if in_own_file is None:
+        return highest
+    if highest[0] is not None and highest[1] < own_rank and ranked[own_rank].is_settled:
+        warnings.append(f"{highest[0].where}: {in_own_file.label} names servers too, and overrides these")
+    elif highest[0] is not None:
+        raise ConfigError(
+            f"{highest[0].servers[0].label}: {in_own_file.label} names a file of such lines; write this one into"
+            f" {in_own_file.value}, or leave one of the two out"
+        )
+    return from_file(in_own_file), own_rank
+
+
+def _winners(ranked: Iterable[SettingsSource], fields: Collection[str]) -> dict[str, Given]:
+    """The winning lines for `fields`, which must be known before all other settings."""
+    return {
+        setting.field: given
+        for source in ranked
+        for given in source.given
+        if (setting := settings.find(given.key)) is not None and setting.field in fields
+    }

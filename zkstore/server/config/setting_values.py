@@ -1,0 +1,494 @@
+"""The parsers of settings' values, and `Setting`, the row that names one. An error says what to give instead."""
+
+from __future__ import annotations
+
+import re
+import ssl
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from zkstore.net.listeners import ClientAuth
+from zkstore.server.config.tidying import QUOTES
+
+INT_MAX: Final = 2**31 - 1
+"""Largest number where a client or Java keeps 32 bits."""
+
+FRAME_BYTES_CEILING: Final = 1 << 30
+"""A longer frame's length could be mistaken for a four-letter word: the lowest, "conf", is 0x636f6e66."""
+
+FRAME_BYTES_MIN: Final = 64
+"""No client could even say hello with less."""
+
+_DECIMAL: Final = r"\+?(?:\d{1,20}\.?\d{0,20}|\.\d{1,20})(?:[eE][+-]?\d{1,3})?[dDfF]?"
+_BYTES: Final = r"(?i)([0-9]{1,18}) ?([KMGT]?)(?:i?B)?"
+_SUPER_DIGEST: Final = r"[^:]+:(?=(?:.{4})+$)[A-Za-z0-9+/]{27,86}={0,2}"
+_DIGEST_ALGORITHMS: Final = {
+    "SHA1": "sha1",
+    "SHA-1": "sha1",
+    "SHA-256": "sha256",
+    "SHA-384": "sha384",
+    "SHA-512": "sha512",
+    "SHA3-256": "sha3_256",
+    "SHA3-384": "sha3_384",
+    "SHA3-512": "sha3_512",
+}
+_PROVIDERS: Final = {
+    "DigestAuthenticationProvider": "digest",
+    "EnsembleAuthenticationProvider": "ensemble",
+    "IPAuthenticationProvider": "ip",
+    "SASLAuthenticationProvider": "sasl",
+    "X509AuthenticationProvider": "x509",
+}
+_PROVIDERS_PACKAGE: Final = "org.apache.zookeeper.server.auth."
+
+FOUR_LETTER_WORDS: Final = frozenset(
+    {"conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro"}
+    | {"mntr", "ruok", "srst", "srvr", "stat", "stmk", "wchc", "wchp", "wchs"}
+)
+"""All that may be listed; `admin` answers them."""
+
+TLS_VERSIONS: Final = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
+"""By Java's names."""
+
+_OLD_TLS: Final = frozenset({"sslv2hello", "sslv3", "tlsv1", "tlsv1.1"})
+
+_JAVA_LEVELS: Final = {
+    "all": "debug",
+    "trace": "debug",
+    "warn": "warning",
+    "fatal": "error",
+    "critical": "error",
+    "off": "error",
+}
+_SCRAPED: Final = "PrometheusMetricsProvider"
+_SILENT: Final = ("DefaultMetricsProvider", "NullMetricsProvider", "")
+_SECRET_LENGTH_MIN: Final = 16
+
+_UNFILLED: Final = (
+    r"\$\{[^}]*\}?|\$\([^)]*\)?|\$[A-Za-z_]\w*|\{\{.*?\}\}|%[A-Za-z_]\w*%|@[A-Za-z_][\w.]*@|<[^<>/]+>"
+    r"|%\(\w+\)s|[%#]?\{[\w. -]+\}|\[\[.*?\]\]|\[%.*?%\]|__[A-Z][A-Z0-9_]*__|(?<![^/])%[A-Za-z](?![^/])"
+)
+_DRIVE: Final = r"[A-Za-z]:|[^/]*\\"
+_ADDRESS: Final = r"[A-Za-z][A-Za-z0-9+.-]+:/"
+_COMMENT: Final = r"\s(?:#|//|;|/\*|<!--)"
+_NOTHING: Final = r"(?i)null|nil|none|undefined"
+"""What programs write where there is no value."""
+
+_SEVERAL: Final = r"[,;:|]\s*[/~]|[*?]"
+_BRACKETS: Final = r"\[.*\]|\(.*\)"
+_SECOND_SETTING: Final = r"[\s,;]([A-Za-z][\w.]*)\s*="
+
+UNSET: Final = object()
+"""In an `Adjusted`: as if the setting was not there."""
+
+EMPTY: Final = "the value is empty, so the default applies"
+_UNITS: Final = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
+
+ValueParser = Callable[[str], Any]
+"""Text to value. A ValueError's text is what would do, to be read after "give": "a whole number from 1 to 9"."""
+
+
+class Adjusted(NamedTuple):
+    """A value that the parser has changed, and the reason, which becomes a warning."""
+
+    value: Any
+    why: str
+
+
+def whole_number(lowest: int, highest: int = INT_MAX) -> ValueParser:
+    """Decimal in any script's digits, or hexadecimal after 0x as people write jute.maxbuffer."""
+
+    def parse(text: str) -> int:
+        value = _number(text)
+        if value is None or not lowest <= value <= highest:
+            raise ValueError(f"a whole number from {lowest} to {highest}")
+        return value
+
+    return parse
+
+
+def at_least(lowest: int, highest: int = INT_MAX) -> ValueParser:
+    """A whole number that is lifted to `lowest`, as ZooKeeper does it or does without; none is no setting."""
+    number = whole_number(lowest, highest)
+
+    def parse(text: str) -> int | Adjusted:
+        if not text:
+            return Adjusted(UNSET, EMPTY)
+        value = _number(text)
+        if value is not None and -INT_MAX - 1 <= value < lowest:
+            return Adjusted(lowest, f"the minimum is {lowest}, so the server uses that")
+        return int(number(text))
+
+    return parse
+
+
+def frame_bytes(text: str) -> int | Adjusted:
+    """A size for frames, also in K, M or G; what Java would take and makes no sense here is brought within bounds."""
+    if not text:
+        return Adjusted(UNSET, EMPTY)
+    value = _number(text)
+    if value is None and re.fullmatch(_BYTES, text):
+        value = byte_count(text)
+        text = str(value)
+    if value is not None and -INT_MAX - 1 <= value < FRAME_BYTES_MIN:
+        return Adjusted(UNSET, f"clients need at least {FRAME_BYTES_MIN} bytes, so the default applies")
+    if value is not None and FRAME_BYTES_CEILING < value <= INT_MAX:
+        return Adjusted(FRAME_BYTES_CEILING, f"the maximum is {FRAME_BYTES_CEILING}, so the server uses that")
+    return int(whole_number(FRAME_BYTES_MIN, FRAME_BYTES_CEILING)(text))
+
+
+def number_or_default(lowest: int) -> ValueParser:
+    """A whole number; -1 asks for the default, given as None."""
+    number = at_least(lowest)
+
+    def parse(text: str) -> int | Adjusted | None:
+        if text == "-1":
+            return None
+        try:
+            found: int | Adjusted = number(text)
+        except ValueError as error:
+            raise ValueError(f"{error}, or -1 for the default") from None
+        return found
+
+    return parse
+
+
+def limit(text: str) -> int | Adjusted:
+    """A whole number; 0 or less means no limit."""
+    if not text:
+        return Adjusted(UNSET, EMPTY)
+    value = _number(text)
+    return 0 if value is not None and -INT_MAX - 1 <= value < 0 else int(whole_number(0)(text))
+
+
+def timeout(text: str) -> int | Adjusted:
+    """A time to wait; 0 or less means for ever, as in Apache's server."""
+    return limit(text) or INT_MAX
+
+
+def backlog(text: str) -> int | Adjusted | None:
+    """A whole number; 0 or less means the default, as in Java, and gives None."""
+    return limit(text) or None
+
+
+def _number(text: str) -> int | None:
+    if re.fullmatch(r"0[xX][0-9a-fA-F]{1,16}", text):
+        return int(text, 16)
+    return int(text) if re.fullmatch(r"[+-]?\d{1,20}", text) else None
+
+
+_TRUE: Final = ("true", "yes", "on", "1", "t", "y")
+_FALSE: Final = ("false", "no", "off", "0", "f", "n")
+
+
+def boolean(text: str) -> bool:
+    """`true` or `false` as ZooKeeper has them, and what else people write for them, in any case."""
+    if text.lower() in _TRUE + _FALSE:
+        return text.lower() in _TRUE
+    raise ValueError("true or false")
+
+
+def yes_or_no(text: str) -> bool:
+    """skipACL's own spelling beside the booleans'; nothing else, for yes takes a protection away."""
+    if text.lower() in ("yes", "true", "", *_FALSE):
+        return text.lower() in ("yes", "true")
+    raise ValueError("yes or no")
+
+
+def byte_count(text: str) -> int:
+    """Bytes, or with K, M, G or T a multiple of 1024 of them."""
+    match = re.fullmatch(_BYTES, text)
+    if match is None or int(match[1]) == 0:
+        raise ValueError("a number of bytes above 0, such as 1073741824, 512M or 1G")
+    return int(match[1]) * _UNITS[match[2].upper()]
+
+
+def unfilled(text: str) -> str:
+    """The variable in `text` that somebody should have filled in, if there is one."""
+    found = re.search(_UNFILLED, text)
+    return "" if found is None else found[0]
+
+
+def path(text: str, what: str) -> Path:
+    """The path that `text` means; `what` says of what, for the message.
+
+    Raises:
+        ValueError: it is none, with what would do, to be read after "give". A stray quote, an unreplaced variable
+            or a Windows drive would otherwise make a directory of that odd name, and the data would seem lost.
+    """
+    marks = {*QUOTES, *QUOTES.values()}
+    if not text:
+        raise ValueError(f"{what}, or leave it out")
+    if "\0" in text:
+        raise ValueError(what)
+    if text[0] in "=>":
+        raise ValueError(f"{what} after one =")
+    if variable := unfilled(text):
+        raise ValueError(f"{what} as it is; {variable} is not replaced here")
+    if re.match(_ADDRESS, text):
+        raise ValueError(f"{what} on this machine, such as /var/lib/zkstore, not a URL")
+    if re.match(_DRIVE, text):
+        raise ValueError(f"{what} on this machine, such as /var/lib/zkstore; this looks like a Windows path")
+    if re.search(_COMMENT, text):
+        raise ValueError(f"{what} alone; a comment has a line of its own, which begins with #")
+    if second := re.search(_SECOND_SETTING, text):
+        raise ValueError(f"{what} alone; {second[1]} has a line of its own")
+    if re.fullmatch(_NOTHING, text):
+        raise ValueError(f"{what}, or remove the line")
+    if re.search(_SEVERAL, text):
+        raise ValueError(f"{what}, and no more than one")
+    if re.fullmatch(_BRACKETS, text):
+        raise ValueError(f"{what} without brackets")
+    if text[0] in marks or text[-1] in marks:
+        raise ValueError(f"{what} without quotes; one quote is not closed")
+    if not text.startswith("~"):
+        return Path(text)
+    try:
+        return Path(text).expanduser()
+    except RuntimeError:
+        raise ValueError(f"{what} without ~; the home directory of {text.split('/')[0]} is unknown") from None
+
+
+def in_use(written: str) -> Path | None:
+    """A data directory that already has the odd name `written`, from a time when such a text was taken as it stood."""
+    try:
+        directory = Path(written)
+        return directory if written and (directory / "format").is_file() else None
+    except (OSError, ValueError):
+        return None
+
+
+def directory(text: str) -> Path:
+    """A path; whether it can be used is for storage to find out."""
+    return path(text, "the path of a directory")
+
+
+def file(text: str) -> Path:
+    """A path; whether it can be read is for its reader to find out."""
+    return path(text, "the path of a file")
+
+
+def audit_file(text: str) -> Path | None:
+    """The path of a file; None is the server's log."""
+    return None if text == "log" else file(text)
+
+
+def store(text: str) -> Path | Adjusted:
+    """The path of a store of keys or authorities; an empty one counts as not set."""
+    if text.lower().endswith(".bcfks"):  # as Apache's server tells what it is
+        raise ValueError("a store in PEM, PKCS12 or JKS; BCFKS is not read here")
+    return file(text) if text else Adjusted(UNSET, "the path is empty, so no store is used")
+
+
+def name(text: str) -> str:
+    """Any text that is not empty."""
+    if not text:
+        raise ValueError("a name")
+    return text
+
+
+def password(text: str) -> str:
+    """Any text that is not empty."""
+    if not text:
+        raise ValueError("a password")
+    return text
+
+
+def passwords(text: str) -> tuple[tuple[str, str], ...]:
+    """Users with their passwords, which have no comma."""
+    pairs = [item.partition("=") for item in text.split(",")]
+    if not all(user.strip() and word for user, _, word in pairs):
+        raise ValueError("user=password items with commas between them")
+    return tuple((user.strip(), word) for user, _, word in pairs)
+
+
+def host(text: str) -> str:
+    """A host name or an address; brackets around an IPv6 address are dropped."""
+    bare = text[1:-1] if text.startswith("[") and text.endswith("]") else text
+    if variable := unfilled(text):
+        raise ValueError(f"a host name or an address as it is; {variable} is not replaced here")
+    if not bare or re.search(r"[\s\[\]/,;*]", bare) or bare.count(":") == 1:
+        raise ValueError("a host name or an address, such as 127.0.0.1, or 0.0.0.0 for all interfaces")
+    return bare
+
+
+def ratio(text: str) -> float:
+    """A part of one, as a decimal."""
+    # Java's own suffixes of a number with a point are d and f.
+    if re.fullmatch(_DECIMAL, text) and 0.0 <= (value := float(text.rstrip("dDfF"))) <= 1.0:
+        return value
+    raise ValueError("a number from 0 to 1, such as 0.02")
+
+
+def port(text: str) -> int | None:
+    """A port, or -1 for none, as the four-letter word conf says it."""
+    if text == "-1":
+        return None
+    try:
+        return int(whole_number(0, 65535)(text))
+    except ValueError as error:
+        raise ValueError(f"{error}, or -1 for none") from None
+
+
+def listening_host(text: str) -> str | Adjusted:
+    """Where to listen; nothing means this machine alone, as to Java."""
+    if not text:
+        return Adjusted("127.0.0.1", "the address is empty, so only this machine can connect; 0.0.0.0 allows all")
+    return host(text)
+
+
+def names(text: str) -> frozenset[str]:
+    """A comma list; blanks round a name do not count, and those in it do."""
+    return frozenset(word.strip() for word in text.split(",") if word.strip())
+
+
+def words(text: str) -> frozenset[str]:
+    """Words with commas or blanks between them, or what else people take for it."""
+    return frozenset(word for word in re.split(r"[\s,;|\[\]\"']+", text) if word)
+
+
+def four_letter_words(text: str) -> frozenset[str] | Adjusted:
+    """Those that are answered; an unknown word is left out with a warning."""
+    found = frozenset(word.lower() for word in words(text))
+    unknown = found - FOUR_LETTER_WORDS - {"*"}
+    if not unknown:
+        return found
+    known = ", ".join(sorted(FOUR_LETTER_WORDS))
+    return Adjusted(
+        found - unknown, f"the server does not know {', '.join(sorted(unknown))}; choose from {known}, or * for all"
+    )
+
+
+def client_auth(text: str) -> ClientAuth:
+    """One of three names, in any case."""
+    try:
+        return ClientAuth(text.lower())
+    except ValueError:
+        raise ValueError("need, want or none") from None
+
+
+def tls_versions(text: str) -> frozenset[ssl.TLSVersion] | Adjusted:
+    """A comma list of Java's names; of those that nobody should use any more, none is spoken."""
+    found = {word.lower() for word in words(text)}
+    by_name = {name.lower(): version for name, version in TLS_VERSIONS.items()}
+    versions = frozenset(by_name[word] for word in found & by_name.keys())
+    if not versions or found - by_name.keys() - _OLD_TLS:
+        raise ValueError("TLSv1.2, TLSv1.3 or both with a comma between them")
+    if found & _OLD_TLS:
+        return Adjusted(versions, "versions older than TLSv1.2 stay off")
+    return versions
+
+
+def tls_version(text: str) -> frozenset[ssl.TLSVersion] | Adjusted:
+    """One version, or `TLS` for all of them."""
+    return frozenset(TLS_VERSIONS.values()) if text.upper() == "TLS" else tls_versions(text)
+
+
+def ciphers(text: str) -> tuple[str, ...]:
+    """Standard names with commas, colons or blanks between them, in the order of preference."""
+    return tuple(word for word in re.split(r"[\s,:]+", text) if word)
+
+
+def kerberos_rules(text: str) -> str:
+    """Those of auth_to_local, as krb5.conf and Hadoop write them."""
+    from zkstore.model import kerberos_names  # Most servers have no such rules.
+
+    kerberos_names.parse_rules(text)
+    return text
+
+
+def auth_providers(text: str) -> frozenset[str]:
+    """Schemes, or the classes that serve them in Apache's server."""
+    found = words(text)
+    if not found or not all(is_known_provider(word) for word in found):
+        raise ValueError("digest, ensemble, ip, sasl or x509")
+    return frozenset(_PROVIDERS.get(word.rpartition(".")[2], word) for word in found)
+
+
+def is_known_provider(text: str) -> bool:
+    """Whether it is a scheme that is served here, or its class in Apache's server."""
+    return text in _PROVIDERS.values() or text in {_PROVIDERS_PACKAGE + name for name in _PROVIDERS}
+
+
+def peer_type(text: str) -> str:
+    """One of two names, in any case."""
+    if text.lower() not in ("participant", "observer"):
+        raise ValueError("participant or observer")
+    return text.lower()
+
+
+def digest_algorithm(text: str) -> str:
+    """hashlib's name for one of Java's names."""
+    try:
+        return _DIGEST_ALGORITHMS[text.upper()]
+    except KeyError:
+        raise ValueError(", ".join(_DIGEST_ALGORITHMS)) from None
+
+
+def super_digest(text: str) -> str:
+    """`user:base64(digest(user:password))`, as the shell and DigestAuthenticationProvider print it."""
+    if re.fullmatch(_SUPER_DIGEST, text) is None:
+        raise ValueError(
+            "the digest that `zkstore digest super` prints, not the password; see `zkstore manual security`"
+        )
+    return text
+
+
+def log_level(text: str) -> str:
+    """One of four names, in any case, or what Java's loggers call them; of `INFO, CONSOLE` the first counts."""
+    level = text.partition(",")[0].strip().lower()
+    level = _JAVA_LEVELS.get(level, level)
+    if level not in ("debug", "info", "warning", "error"):
+        raise ValueError("debug, info, warning or error")
+    return level
+
+
+def url_path(text: str) -> str:
+    """A path of an address, with a slash at its start and none at its end."""
+    if re.fullmatch(r"(/[\w.~-]+)+/?", text, re.ASCII) is None:
+        raise ValueError("a path such as /commands")
+    return text.removesuffix("/")
+
+
+def host_names(text: str) -> frozenset[str]:
+    """Names in lower case. A name may come as the address that people copy from a browser."""
+    found = [
+        re.fullmatch(r"(?:https?://)?(\*|[\w-]+(?:\.[\w-]+)*)\.?(?::\d+)?/?", word, re.ASCII)
+        for word in text.lower().replace(",", " ").split()
+    ]
+    if not all(found):
+        raise ValueError("host names with commas between them, such as zk.example.org,zk")
+    return frozenset(name[1] for name in found if name)
+
+
+def metrics_provider(text: str) -> bool | Adjusted:
+    """Whether the class is ZooKeeper's provider for Prometheus. The word mntr gives metrics in any case."""
+    name = text.rpartition(".")[2]
+    if name != _SCRAPED and name not in _SILENT:
+        return Adjusted(
+            False, f"zkstore does not know this class; a name that ends with {_SCRAPED} opens a port for Prometheus"
+        )
+    return name == _SCRAPED
+
+
+def ensemble_secrets(text: str) -> tuple[str, ...]:
+    """One or more secrets; a random one of that length cannot be guessed."""
+    found = tuple(re.findall(r"[^,\s]+", text))
+    if not found or min(map(len, found)) < _SECRET_LENGTH_MIN:
+        raise ValueError(
+            f"at least {_SECRET_LENGTH_MIN} characters without blanks and commas, such as `openssl rand -hex 32` "
+            "prints; or several such secrets with commas between them"
+        )
+    return found
+
+
+class Setting(NamedTuple):
+    """One setting; `secret` values are not repeated in messages, those of `several` keys (`key.1`, `key.2`) add up."""
+
+    field: str
+    key: str
+    parse: ValueParser
+    help: str
+    secret: bool = False
+    several: bool = False

@@ -1,0 +1,355 @@
+"""One new server's side of a takeover. It does the I/O for the state machine in `participant_state`.
+
+    requests      arrive as a four-letter word on the client port (`rpc`)
+    the leader    `apache_peers` reports each message from Apache's leader
+    held voters   are dialled at their election ports, to detect when they die
+    in doubt      it queries the other new servers, and sends the old ensemble a write that has no effect
+    the disk      records the takeover before this server becomes ARMED, and before it acts on SUCCEEDED
+
+`run` returns when the server must switch to its own ensemble. `start_new_ensemble` then prepares the tree and the log.
+"""
+
+from __future__ import annotations
+
+import logging
+import shutil
+import ssl
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from zkstore.apache.forwarded_requests import REJECTED_DELETE
+from zkstore.common.checksum import crc32
+from zkstore.common.clock import monotonic_ms
+from zkstore.common.ipv6_zones import with_numeric_zone
+from zkstore.consensus.membership import host_and_port
+from zkstore.errors import AuthFailedError, ConfigError, ProtocolError
+from zkstore.model.paths import CONFIG
+from zkstore.model.tree import DIGEST_MASK
+from zkstore.net import locality
+from zkstore.protocol.opcodes import Opcode
+from zkstore.replica import server_writes
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.member import StateMachine
+from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.takeover import first_segment as foundings
+from zkstore.server.takeover import rpc
+from zkstore.server.takeover.coordinator import TakeoverVerb
+from zkstore.server.takeover.first_segment import TakeoverRecord
+from zkstore.server.takeover.participant_state import (
+    ParticipantState,
+    Place,
+    TakeoverRequest,
+    TakeoverStage,
+    founding_of,
+)
+from zkstore.storage.store import Store
+
+if TYPE_CHECKING:
+    from zkstore.apache.adapter import LeaderAdapter
+
+logger = logging.getLogger(__name__)
+
+_BUSY_POLL_S: Final = 0.003
+_IDLE_POLL_S: Final = 0.1
+_PROBE_INTERVAL_S: Final = 0.03
+"""How often held voters are dialled. A stopped process accepts only about fifty connections, which lasts long enough.
+"""
+_PROBE_TIMEOUT_S: Final = 0.25
+_RESOLVE_INTERVAL_S: Final = 0.5
+_CALL_TIMEOUT_S: Final = 1.0
+_WATCH_EVERY_S: Final = 10.0
+
+Authenticate = Callable[[str, bytes, str], bool]
+"""Returns whether a scheme and a credential, from an address, are those of the user super."""
+
+
+class TakeoverParticipant:
+    """One new server's part in a takeover. `dispatch` runs a member event from outside the client port's loop.
+
+    Attributes:
+        seen: the election ports of Apache's servers that have accepted a connection since the takeover.
+    """
+
+    def __init__(
+        self,
+        member: StateMachine,
+        store: Store,
+        ensemble: EnsembleConfig,
+        *,
+        dispatch: Callable[[Callable[[], None]], None],
+        token: str,
+        is_super: Authenticate,
+        make_tls: Callable[[], ssl.SSLContext | None],
+    ) -> None:
+        """`make_tls` returns the TLS context for calling other new servers, or None. It may raise ConfigError."""
+        record = foundings.read_record(store)
+        self.state = ParticipantState()
+        if record is not None:
+            self.state = ParticipantState(record.founding, has_succeeded=record.has_succeeded, order=record.order)
+        self._leader = ""
+        self.wake: Callable[[], None] = lambda: None
+        self._own = ensemble.successor or ensemble
+        self._silence_ms = member.peer.settings.sync_ms
+        self._replica = member.replica
+        self._store = store
+        self._dispatch = dispatch
+        self._token = token
+        self._is_super = is_super
+        self._make_tls = make_tls
+        self._is_recorded = record is not None
+        self._to_arm: tuple[str, int] | None = None
+        self._arm_error = ""
+        self._interpreter: LeaderAdapter | None = None
+        self._has_sent_barrier = self._is_parting = False
+        self._replica.words[rpc.WORD] = self._word
+        self.seen: set[Place] = set()
+
+    # --- events of the leader's link: see `apache_peers.TakeoverHooks` --------------------------------
+
+    def on_synced(self, leader: str, epoch: int) -> None:
+        self._leader = leader
+        self.state.led(epoch)
+
+    def keeps_zxid(self, epoch: int) -> int:
+        return self.state.keeps_zxid(epoch)
+
+    def on_progress(self, interpreter: LeaderAdapter) -> None:
+        state = self.state
+        self._interpreter = interpreter
+        stage = state.stage
+        if stage is TakeoverStage.FOLLOWING:
+            interpreter.is_exact = False
+            return
+        interpreter.is_exact = True
+        if state.needs_barrier and not self._has_sent_barrier:
+            self._has_sent_barrier = True
+            interpreter.send_barrier()
+        if state.needs_barrier and interpreter.has_passed_barrier:
+            assert interpreter.barrier_zxid is not None, "a passed barrier has a zxid"
+            state.passed(interpreter.barrier_zxid)
+        state.committed(interpreter.committed_zxid)
+
+    def on_link_lost(self) -> None:
+        self._interpreter = None
+        self.state.lost()
+
+    @property
+    def _epoch(self) -> int:
+        """The epoch of the leader that this server is in sync with, or 0 if there is none."""
+        return self._interpreter.epoch if self._interpreter is not None and self._replica.role.is_serving else 0
+
+    # --- requests from the command --------------------------------------------------------------------
+
+    def _word(self, connection: ClientConnection, following: bytes) -> bytes | None:
+        """Handle the four-letter word. See `replica.connection.FourLetterWordHandler`. Raises ProtocolError."""
+        message = rpc.decode(following)
+        return None if message is None else rpc.encode_report(self._handle(message, connection.peer[0]))
+
+    def _handle(self, message: Mapping[str, Any], address: str) -> Mapping[str, Any]:
+        verb = message.get("verb")
+        if verb == rpc.STATUS:
+            return self.report()
+        if not self._is_authorised(message, address):
+            return {**self.report(), "reason": rpc.NOT_AUTHORISED}
+        try:
+            reason = self._execute(TakeoverVerb(verb), message)
+        except (ArithmeticError, LookupError, TypeError, ValueError) as error:
+            reason = f"{verb!r:.40} is not a request that this server understands ({error})"
+        if self._interpreter is not None:  # Set this before the command learns that this server is prepared.
+            self._interpreter.is_exact = self.state.stage is not TakeoverStage.FOLLOWING
+        return {**self.report(), **({"reason": reason} if reason else {})}
+
+    def _is_authorised(self, message: Mapping[str, Any], address: str) -> bool:
+        with suppress(AuthFailedError, TypeError, ValueError):
+            if locality.is_owner(self._token, map(str, message.get("tokens", ())), address):
+                return True
+            return any(self._is_super(scheme, str(text).encode(), address) for scheme, text in message.get("auth", ()))
+        return False
+
+    def _execute(self, verb: TakeoverVerb, message: Mapping[str, Any]) -> str:
+        state, now_ms = self.state, monotonic_ms()
+        self._arm_error = ""
+        if verb is TakeoverVerb.PREPARE:
+            self._has_sent_barrier = False
+            return state.prepare(TakeoverRequest.of(message["order"]), self._epoch, now_ms)
+        name = str(message["name"])
+        if verb is TakeoverVerb.ASK:
+            return state.start_barrier(name, now_ms)
+        if verb is TakeoverVerb.ARM:
+            self._to_arm = name, int(message["after_zxid"])
+            return ""
+        return state.succeed(name) if verb is TakeoverVerb.SUCCEED else state.withdraw(name)
+
+    def report(self) -> Mapping[str, Any]:
+        """Return the fields of a `coordinator.ParticipantReport`, plus those that `zkstore takeover plan` needs."""
+        state, tree = self.state, self._replica.tree
+        config = tree.records.get(CONFIG)
+        digest = tree.digest - (0 if config is None else crc32(config, crc32(CONFIG)))
+        return {
+            "stage": state.stage.value,
+            "name": state.name,
+            "epoch": self._epoch,
+            "barrier_zxid": state.barrier_zxid,
+            "digest_zxid": tree.zxid,
+            "digest": digest & DIGEST_MASK,
+            "reason": self._arm_error or state.reason,
+            "server_id": self._own.server_id,
+            "lines": sorted(self._own.membership.lines()),
+            "leader": self._leader if self._epoch else "",
+            "old_members": "" if self._interpreter is None else self._interpreter.members.decode(errors="replace"),
+            "silence_ms": self._silence_ms,
+            "digests_compared": self._replica.stats.digests_compared,
+            "digests_differing": self._replica.stats.digests_differing,
+            "sessions": len(tree.sessions),
+            "znodes": len(tree.records),
+            "free_bytes": shutil.disk_usage(self._store.directory.root).free,
+            "sees": state.reachable_count,
+            "old_servers": sorted(host_and_port(*place) for place in self.seen),
+        }
+
+    # --- background tasks -----------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Return once the takeover has succeeded on this server, and that is on disk. Raises StorageError."""
+        state = self.state
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._probe_held)
+            nursery.start_soon(self._resolve_doubt)
+            while state.stage is not TakeoverStage.SUCCEEDED:
+                await trio.sleep(_IDLE_POLL_S if state.stage is TakeoverStage.FOLLOWING else _BUSY_POLL_S)
+                await self._update_record()
+                self._hold_new_connections()
+                if state.needs_barrier and not self._has_sent_barrier:
+                    self._dispatch(self.wake)
+            nursery.cancel_scope.cancel()
+        assert state.founding is not None and state.order is not None, "a server that succeeds was armed"
+        await self._write(TakeoverRecord(state.founding, True, state.order))
+
+    async def _update_record(self) -> None:
+        """Store the takeover record before this server becomes ARMED, and remove it if the takeover is aborted."""
+        state = self.state
+        state.tick(monotonic_ms())
+        if self._to_arm is not None and state.order is not None:
+            (name, after_zxid), self._to_arm = self._to_arm, None
+            await self._write(TakeoverRecord(founding_of(state.order, after_zxid), False, state.order))
+            self._arm_error = state.arm(name, after_zxid, monotonic_ms())
+        elif self._is_recorded and state.founding is None:
+            await self._write(None)
+
+    def _hold_new_connections(self) -> None:
+        """Make new connections wait from ARMED on, because the old voters' clients arrive during the switch."""
+        is_parting = self.state.stage in (TakeoverStage.ARMED, TakeoverStage.SUCCEEDED)
+        if is_parting != self._is_parting:
+            self._is_parting = is_parting
+            self._dispatch(partial(self._replica.set_switching, is_parting))
+
+    async def _write(self, record: TakeoverRecord | None) -> None:
+        await trio.to_thread.run_sync(self._store.log.set_takeover_state, record)
+        self._is_recorded = record is not None
+
+    async def _probe_held(self) -> None:
+        """Keep dialling the held voters, to detect when they die."""
+        while True:
+            places = self.state.to_watch if not self.state.is_doubtful(monotonic_ms()) else ()
+            async with trio.open_nursery() as nursery:
+                for place in places:
+                    nursery.start_soon(self._probe, place)
+            await trio.sleep(_PROBE_INTERVAL_S)
+
+    async def _probe(self, place: Place) -> None:
+        host, port = place
+        are_stopped = self.state.are_held_stopped
+        with trio.move_on_after(_PROBE_TIMEOUT_S):
+            try:
+                stream = await trio.open_tcp_stream(with_numeric_zone(host), port)
+            except (OSError, ValueError) as error:  # The request may contain an invalid host name.
+                if are_stopped and _is_refusal(error):
+                    self.state.refused(place, monotonic_ms())
+            else:
+                self.state.accepted(place)
+                await trio.aclose_forcefully(stream)
+
+    async def _resolve_doubt(self) -> None:
+        """Find out how the takeover ended, if this server is in doubt."""
+        while True:
+            await trio.sleep(_RESOLVE_INTERVAL_S)
+            state = self.state
+            if not state.is_doubtful(monotonic_ms()) or state.order is None:
+                continue
+            if self._replica.role.is_serving:
+                self._dispatch(lambda: server_writes.write(self._replica, Opcode.DELETE, REJECTED_DELETE))
+            async with trio.open_nursery() as nursery:
+                for place in state.order.servers:
+                    nursery.start_soon(self._query_peer, place)
+
+    async def _query_peer(self, place: Place) -> None:
+        with suppress(OSError, ValueError, ProtocolError, ConfigError), trio.move_on_after(_CALL_TIMEOUT_S):
+            report = await rpc.call(*place, {"verb": rpc.STATUS}, self._make_tls())
+            if report.get("stage") == TakeoverStage.SUCCEEDED.value:
+                self.state.succeed(str(report.get("name")))
+
+    async def watch_old_servers(self) -> None:
+        """Log an error for each Apache server that comes back. Two of them could form a quorum: a split brain."""
+        order = self.state.order
+        while order is not None:
+            await trio.sleep(_WATCH_EVERY_S)
+            for place in (*order.held, *order.left):
+                if not await _is_listening(place):
+                    self.seen.discard(place)
+                elif place not in self.seen:
+                    self.seen.add(place)
+                    logger.error(
+                        "an old ZooKeeper server runs at %s after the takeover. What clients write there"
+                        " does not reach this ensemble. Stop it, and keep it from being restarted",
+                        host_and_port(*place),
+                    )
+            self._replica.stats.old_servers = len(self.seen)
+
+    # --- the new ensemble -----------------------------------------------------------------------------
+
+    def commit_rest(self) -> None:
+        """Commit all txns up to the end of the old history, while their clients can still get the replies."""
+        assert self.state.founding is not None, "after a takeover the end of the old history is known"
+        self._replica.commit_to(self.state.founding.after_zxid)
+
+    async def start_new_ensemble(self) -> None:
+        """Start the new ensemble in the tree and the log. The server must have no role, and an idle disk.
+
+        Raises StorageError.
+        """
+        founding = self.state.founding
+        assert founding is not None, "after a takeover the end of the old history is known"
+        tree = self._replica.tree
+        crc = self._store.log.crc_at(founding.after_zxid)
+        assert crc is not None, "each txn has had a segment of its own"
+        segment = foundings.begin(tree, crc, founding)
+        self._replica.replace(tree, segment.crc)
+        await trio.to_thread.run_sync(foundings.write, self._store, segment, founding)
+        logger.warning(
+            "this server has taken over from Apache ZooKeeper: the old history ends at %#x, and the new ensemble %s"
+            " continues it",
+            founding.after_zxid,
+            founding.name,
+        )
+
+
+async def _is_listening(place: Place) -> bool:
+    host, port = place
+    with suppress(OSError, ValueError), trio.move_on_after(_CALL_TIMEOUT_S):
+        await trio.aclose_forcefully(await trio.open_tcp_stream(with_numeric_zone(host), port))
+        return True
+    return False
+
+
+def _is_refusal(error: BaseException) -> bool:
+    """Return whether every address of the host refused the connection."""
+    if isinstance(error, ConnectionRefusedError):
+        return True
+    cause = error.__cause__
+    if isinstance(cause, BaseExceptionGroup):
+        return all(map(_is_refusal, cause.exceptions))
+    return cause is not None and _is_refusal(cause)

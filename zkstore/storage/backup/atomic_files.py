@@ -1,0 +1,71 @@
+"""Writes output files atomically and durably. They may hold secrets, so only their owner can read them."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import BinaryIO
+
+from zkstore.common import system
+from zkstore.errors import DirectoryUnusableError, StorageError
+from zkstore.storage.durable_files import sync_directory, to_storage_error
+
+
+@contextmanager
+def atomic_write(path: Path) -> Iterator[BinaryIO]:
+    """Yield a temporary file that is renamed to `path` on success, and deleted on failure. Raises StorageError."""
+    if path.is_dir():
+        raise DirectoryUnusableError(
+            "this is a directory, and a file is to be written", where=path, advice=f"Name a file in it: {path}/NAME"
+        )
+    if system.is_descriptor_link(path) or (path.exists() and not path.is_file()):
+        # The rename would replace the device, and /dev/null would be gone for the whole machine.
+        raise DirectoryUnusableError(
+            "this is a device, a pipe or a stream, which no file may replace",
+            where=path,
+            advice="Name a file, or - for standard output",
+        )
+    temporary = path.with_name(f".{path.name}.draft")
+    try:
+        temporary.touch(mode=0o600)
+    except (FileNotFoundError, NotADirectoryError, PermissionError) as error:
+        raise DirectoryUnusableError(
+            f"no file can be made in {path.parent} ({error.strerror})",
+            where=path,
+            advice="Name one in a directory that is there, and that you may write to",
+        ) from error
+    except OSError as error:
+        raise to_storage_error(error, path) from error
+    try:
+        with temporary.open("r+b") as file:
+            _claim(file, temporary, path)
+            try:
+                file.truncate()  # A crash may have left data in it.
+                yield file
+                file.flush()
+                system.sync_data(file.fileno())
+                temporary.rename(path)
+            except BaseException:
+                temporary.unlink(missing_ok=True)
+                raise
+        sync_directory(path.parent)
+    except OSError as error:
+        raise to_storage_error(error, path) from error
+
+
+def _claim(file: BinaryIO, temporary: Path, path: Path) -> None:
+    """Lock the temporary file. Raises StorageError if another process is writing it, which would mix their data."""
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        is_claimed = os.path.samestat(os.fstat(file.fileno()), temporary.stat())
+    except (BlockingIOError, FileNotFoundError):  # Another process is writing it, or has just renamed it.
+        is_claimed = False
+    except OSError:  # a file system without locks
+        return
+    if not is_claimed:
+        raise StorageError(
+            "another process is writing this file", where=path, advice="Wait until it is done, or name another file"
+        )

@@ -1,0 +1,205 @@
+"""Reads a backup file, which holds one tree image, or two images and the log between them.
+
+Blocks are read and verified one at a time, so memory does not grow with the file.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
+from itertools import pairwise
+from operator import itemgetter
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from zkstore.errors import DamageError, DirectoryUnusableError
+from zkstore.model import zxid as zxids
+from zkstore.model.tree import SessionRecord
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.segment import Segment
+from zkstore.storage.inspection import backup_format
+from zkstore.storage.inspection.backup_format import SEGMENTS, ZNODES, ImageEntry, Index, LogEntry
+from zkstore.storage.inspection.directory_info import time_ms_at
+from zkstore.storage.inspection.protocols import SegmentLog
+from zkstore.storage.inspection.source_info import ImageInfo, SourceInfo, ZxidRange
+from zkstore.storage.inspection.view import Opener
+from zkstore.storage.lmdb_file.page_file import Rows
+from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
+from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.tree_image import ImageMark, TreeCounts
+
+MAGIC: Final = backup_format.NAME
+"""The first bytes of every backup, whatever its format version."""
+
+_FIRST: Final = itemgetter(0)
+
+
+def open_backup(path: Path) -> tuple[SourceInfo, list[tuple[int, Opener]], SegmentLog | None]:
+    """Open a backup, and return its info, images and log. Raises DamageError, FormatTooNewError and StorageError."""
+    with _open(path) as file:
+        index = backup_format.read_index(file, path)
+        version = backup_format.format_of(file)
+    images: list[tuple[int, Opener]] = []
+    for place in index.images:
+        images.append((place.zxid, _opener(path, place)))
+    log = None if index.log is None else BackupLog(path, index, index.log)
+    return _facts(path, index, version, log), images, log
+
+
+class BackupImage:
+    """A `TreeImage` that is read from a backup file."""
+
+    def __init__(self, path: Path, place: ImageEntry) -> None:
+        self._path = path
+        self._place = place
+        self._file = _open(path)
+        self.mark = ImageMark(place.zxid, place.digest, place.crc)
+        self.counts: TreeCounts | None = TreeCounts(place.znodes, place.data_bytes, place.ephemerals)
+
+    @property
+    def name(self) -> str:
+        return f"backup of {zxids.text(self.mark.zxid)}"
+
+    def sessions(self) -> dict[int, SessionRecord]:
+        return {number: SessionRecord(*session) for number, session in self._place.sessions.items()}
+
+    def get_many(self, paths: Iterable[bytes]) -> Iterator[bytes | None]:
+        blocks, read_at, rows = self._place.blocks, -1, dict[bytes, bytes]()
+        for path in paths:
+            number = bisect_right(blocks, path, key=_FIRST) - 1
+            if number < 0:
+                yield None
+                continue
+            at = blocks[number][1]
+            if at != read_at:
+                rows, read_at = dict(self._block(at)), at
+            yield rows.get(path)
+
+    def slices(
+        self,
+        start: bytes = b"",
+        stop: bytes | None = None,
+        *,
+        leaves: int = SLICE_LEAVES,
+        damage: list[DamageError] | None = None,
+    ) -> Iterator[Rows]:
+        blocks = self._place.blocks
+        for first, at in blocks[max(bisect_right(blocks, start, key=_FIRST) - 1, 0) :]:
+            if stop is not None and first >= stop:
+                return
+            try:
+                rows = [row for row in self._block(at) if row[0] >= start and (stop is None or row[0] < stop)]
+            except DamageError as error:
+                if damage is None:
+                    raise
+                damage.append(error)
+                continue
+            if rows:
+                yield rows
+
+    def close(self) -> None:
+        self._file.close()
+
+    def _block(self, at: int) -> Rows:
+        content = backup_format.read(self._file, at, ZNODES, self._path)
+        return [(path, record) for path, record in content]
+
+
+class BackupLog:
+    """A `SegmentLog` that is read from a backup file."""
+
+    def __init__(self, path: Path, index: Index, place: LogEntry) -> None:
+        self._path = path
+        self._place = place
+        self._file = _open(path)
+        self._read_at, self._read = -1, list[Segment]()
+        self.start, self.end = SegmentEnd(*place.start), SegmentEnd(*place.end)
+        self.epochs = Epochs(*index.epochs)
+        self.ensemble_id = index.ensemble_id
+
+    def segments(
+        self, after_zxid: int, up_to_zxid: int, *, damage: list[DamageError] | None = None
+    ) -> Iterator[Segment]:
+        blocks = self._place.blocks
+        for first, at in blocks[max(bisect_right(blocks, after_zxid, key=_FIRST) - 1, 0) :]:
+            if first > up_to_zxid:
+                return
+            try:
+                block = self._block(at)
+            except DamageError as error:
+                if damage is None:
+                    raise
+                damage.append(error)
+                continue
+            for segment in block:
+                if segment.last_zxid > after_zxid and segment.first_zxid <= up_to_zxid:
+                    yield segment
+
+    def segment_at(self, zxid: int) -> Segment | None:
+        blocks = self._place.blocks
+        number = bisect_right(blocks, zxid, key=_FIRST) - 1
+        if number < 0:
+            return None
+        block = self._block(blocks[number][1])
+        return block[bisect_right(block, zxid, key=_zxid_of) - 1]
+
+    def close(self) -> None:
+        self._file.close()
+
+    def _block(self, at: int) -> list[Segment]:
+        if at != self._read_at:  # Cache one block, because a backward reader asks for each segment separately.
+            content = backup_format.read(self._file, at, SEGMENTS, self._path)
+            self._read, self._read_at = [segments_.decode(data) for data in content], at
+        return self._read
+
+
+def _zxid_of(segment: Segment) -> int:
+    return segment.first_zxid
+
+
+def _opener(path: Path, place: ImageEntry) -> Opener:
+    return lambda: BackupImage(path, place)
+
+
+def _open(path: Path) -> BinaryIO:
+    try:
+        return path.open("rb")
+    except OSError as error:
+        raise DirectoryUnusableError(
+            f"cannot be read: {error.strerror}", where=path, advice="Check its owner and mode"
+        ) from error
+
+
+def _facts(path: Path, index: Index, version: int, log: BackupLog | None) -> SourceInfo:
+    size = path.stat().st_size
+    sizes = _sizes(index, size)
+    facts = SourceInfo(path, "backup", formats={"backup": version}, store_id=index.store_id)
+    facts.ensemble_id = "" if index.ensemble_id is None else index.ensemble_id.hex()
+    facts.epochs = Epochs(*index.epochs)
+    facts.committed_zxid = index.committed_zxid
+    facts.made_ms = index.made_ms
+    facts.snapshots = [
+        ImageInfo("snapshot", path, *(one.zxid, one.digest, one.crc, one.znodes, one.data_bytes, one.ephemerals, each))
+        for one, each in zip(index.images, sizes, strict=False)
+    ]
+    newest = index.images[-1]
+    facts.start = facts.end = SegmentEnd(newest.zxid, newest.crc)
+    if index.log is not None and log is not None:
+        facts.start, facts.has_segments = log.start, bool(index.log.blocks)
+        facts.log_used_bytes = facts.log_file_bytes = sizes[-1] if facts.has_segments else 0
+        facts.first_time_ms, facts.last_time_ms = index.log.first_time_ms, index.log.last_time_ms
+        if log.end.zxid > newest.zxid:  # The last segment extends past the backup's zxid.
+            facts.last_time_ms = time_ms_at(log, newest.zxid)
+    facts.reach = [ZxidRange(facts.start.zxid, facts.end.zxid)]
+    facts.total_bytes = size
+    return facts
+
+
+def _sizes(index: Index, size: int) -> list[int]:
+    """Return the bytes that each image uses in the file, and then the log's. The last part includes the index."""
+    begins = [image.blocks[0][1] for image in index.images]
+    if index.log is not None and index.log.blocks:
+        begins.append(index.log.blocks[0][1])
+    ends = dict(pairwise([*sorted(begins), size]))
+    return [ends[begin] - begin for begin in begins]

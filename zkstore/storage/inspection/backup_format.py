@@ -1,0 +1,161 @@
+r"""The file format of a backup.
+
+    magic      "zkstore backup 2\n"; version 3 if a znode's sequence numbers have passed 2147483647
+    blocks     kind 1 byte, length 4, CRC-32 of kind and content 4, content: msgpack, compressed with zlib
+    end        offset of the index block 8, CRC-32 of that offset 4, "zkstore end\n"
+
+There are three kinds of block:
+
+    ZNODES     [[path, record], ...], sorted by path across all blocks of a tree image
+    SEGMENTS   [segment, ...], byte for byte, oldest first
+    INDEX      the backup's metadata and the offsets of the other blocks; see `Index`
+
+All integers are big-endian. The file is written sequentially, so it may be a pipe. Only version 3 is patched in at the
+end, if the file is seekable. A reader starts at the end, so it detects a truncated file before it uses any data.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from struct import Struct
+from typing import Any, BinaryIO, Final, NamedTuple
+from zlib import compress, decompress
+from zlib import error as ZlibError
+
+import msgpack
+
+from zkstore.common.checksum import crc32
+from zkstore.errors import DamageError, FormatTooNewError
+
+NAME: Final = b"zkstore backup "
+FORMAT_VERSION: Final = 3
+_WITHOUT_OVERFLOWS: Final = 2
+MAGIC: Final = NAME + b"%d\n" % _WITHOUT_OVERFLOWS
+MAGIC_OF_OVERFLOWED: Final = NAME + b"%d\n" % FORMAT_VERSION
+END: Final = b"zkstore end\n"
+
+ZNODES: Final = 1
+SEGMENTS: Final = 2
+INDEX: Final = 3
+
+BLOCK_BYTES: Final = 1 << 20
+"""The approximate size of a block before compression. A reader holds one block in memory at a time."""
+
+_HEAD: Final = Struct(">BII")
+_TAIL: Final = Struct(">QI")
+_CONTENT_BYTES_MAX: Final = 1 << 30
+_LEVEL: Final = 1  # much faster than zlib's default, for a few percent more bytes
+
+
+class ImageEntry(NamedTuple):
+    """The index entry of a tree image: its mark, counts and sessions, and its blocks as (first path, offset)."""
+
+    zxid: int
+    digest: int
+    crc: int
+    znodes: int
+    data_bytes: int
+    ephemerals: int
+    sessions: dict[int, tuple[int, bytes]]
+    blocks: tuple[tuple[bytes, int], ...]
+
+
+class LogEntry(NamedTuple):
+    """The index entry of the log: the start and end of its chain, and its blocks as (first zxid, offset)."""
+
+    start: tuple[int, int]
+    end: tuple[int, int]
+    first_time_ms: int | None
+    last_time_ms: int | None
+    blocks: tuple[tuple[int, int], ...]
+
+
+class Index(NamedTuple):
+    """The table of contents of a backup. `log` is None if the backup has no history.
+
+    Txns up to `committed_zxid` were known to be committed. Later ones had been logged by an ensemble member, but the
+    ensemble may have discarded them.
+    """
+
+    made_ms: int
+    maker: str
+    store_id: str
+    ensemble_id: bytes | None
+    epochs: tuple[int, int]
+    images: tuple[ImageEntry, ...]
+    log: LogEntry | None
+    committed_zxid: int
+
+
+def pack(kind: int, content: Any) -> bytes:
+    """Return a block: its header, followed by the compressed content."""
+    packed = compress(msgpack.packb(content), _LEVEL)
+    return _HEAD.pack(kind, len(packed), crc32(packed, crc32(bytes((kind,))))) + packed
+
+
+def pack_end(index_at: int) -> bytes:
+    """Return the file's trailer."""
+    place = index_at.to_bytes(8, "big")
+    return _TAIL.pack(index_at, crc32(place)) + END
+
+
+def read(file: BinaryIO, at: int, kind: int, where: Path) -> Any:
+    """Return the content of the block at offset `at`, which must be of this kind. Raises DamageError."""
+    file.seek(at)
+    head = file.read(_HEAD.size)
+    if len(head) < _HEAD.size:
+        raise _damage(f"there is no block at byte {at}", where)
+    block_kind, length, crc = _HEAD.unpack(head)
+    if block_kind != kind or length > _CONTENT_BYTES_MAX:
+        raise _damage(f"there is no block of kind {kind} at byte {at}", where)
+    packed = file.read(length)
+    if crc32(packed, crc32(bytes((kind,)))) != crc:
+        raise _damage(f"the checksum of the block at byte {at} does not match its content", where)
+    try:
+        return msgpack.unpackb(decompress(packed), use_list=False, strict_map_key=False)
+    except (ValueError, ZlibError) as error:
+        raise _damage(f"the block at byte {at} cannot be read ({error})", where) from error
+
+
+def read_index(file: BinaryIO, where: Path) -> Index:
+    """Read the index from the end of the file. Raises DamageError and FormatTooNewError."""
+    first = file.read(len(MAGIC))
+    if not first.startswith(NAME):
+        raise _damage("this is not a backup", where)
+    version = first[len(NAME) :].decode("ascii", "replace").removesuffix("\n")
+    if first not in (MAGIC, MAGIC_OF_OVERFLOWED):
+        raise FormatTooNewError(
+            f"this backup has the format {version}; this zkstore reads {_WITHOUT_OVERFLOWS} and {FORMAT_VERSION}",
+            where=where,
+            advice="Use the zkstore that made it",
+        )
+    size = file.seek(0, 2)
+    tail_bytes = _TAIL.size + len(END)
+    file.seek(max(size - tail_bytes, 0))
+    tail = file.read(tail_bytes)
+    if len(tail) < tail_bytes or not tail.endswith(END):
+        raise _damage(f"the backup was cut off: its {size:,} bytes lack the end marker", where)
+    at, crc = _TAIL.unpack_from(tail)
+    if crc32(tail[:8]) != crc:
+        raise _damage("the last bytes of the backup are damaged", where)
+    content = read(file, at, INDEX, where)
+    try:
+        return _index(content)
+    except (ValueError, TypeError, KeyError, AttributeError) as error:
+        raise _damage(f"the index of the backup cannot be read ({error!r})", where) from error
+
+
+def format_of(file: BinaryIO) -> int:
+    """Return the format version of a backup that `read_index` has accepted."""
+    file.seek(0)
+    return FORMAT_VERSION if file.read(len(MAGIC)) == MAGIC_OF_OVERFLOWED else _WITHOUT_OVERFLOWS
+
+
+def _index(content: dict[str, Any]) -> Index:
+    log = content.pop("log")
+    images = tuple(ImageEntry(**image) for image in content.pop("images"))
+    return Index(**content, images=images, log=None if log is None else LogEntry(**log))
+
+
+def _damage(message: str, where: Path) -> DamageError:
+    return DamageError(message, where=where, advice="Take another copy of this backup, or an older one")

@@ -1,0 +1,280 @@
+"""Reads the log page by page without LMDB, even while a server is running on it.
+
+The server may append and purge segments concurrently. So each slice is read as of one LMDB transaction, and read again
+if its pages were reused. Each segment's CRC and its link to its predecessor are verified as usual.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import chain
+from pathlib import Path
+from typing import Any, Final
+
+import msgpack
+
+from zkstore.errors import DamageError, MovedOnError, StorageError
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.segment import Segment
+from zkstore.storage import envelope, journal, row_chunks, segment_chain
+from zkstore.storage.directory import check_format_version
+from zkstore.storage.journal_generation import Generation, GenerationFile
+from zkstore.storage.lmdb_file.page_file import PageFile
+from zkstore.storage.lmdb_file.tables import Table, tables
+from zkstore.storage.log import FORMAT_VERSION
+from zkstore.storage.log_metadata import Epochs, ErasureRecord
+from zkstore.storage.segment_chain import SegmentEnd
+
+_ATTEMPTS: Final = 100
+_JOURNAL_ATTEMPTS: Final = 3
+
+
+class StoredLog:
+    """The `SegmentLog` in `path`, as it was when it was opened. A running server may purge its older part later.
+
+    Attributes:
+        has_segments: whether the log contains anything.
+        start, end: the ends of the chain. If the newest segments are damaged, `end` is that of the last intact one.
+        unflushed: the newest segments, which are only in the journal. `end` includes them.
+        forgotten: the records of what `forget` has erased, oldest first.
+        problems: messages about damage that did not prevent opening the log.
+
+    Raises DamageError, FormatTooNewError and StorageError.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.problems: list[str] = []
+        self.unflushed: list[Segment] = []
+        self._file = PageFile(path / "data.mdb")
+        try:
+            self._open()
+        except BaseException:
+            self._file.close()
+            raise
+
+    def _open(self) -> None:
+        journal_state = self._read_journal()
+        facts: dict[bytes, Any] = {}
+        for name, value in self._retrying(lambda by_name: [row for rows in by_name[b"meta"].slices() for row in rows]):
+            try:
+                facts[name] = msgpack.unpackb(value)
+            except ValueError as error:
+                raise self._file.damage(f"the metadata entry {name!r} cannot be read ({error})") from error
+        try:
+            self.format_version: int = facts.get(b"format_version", 0)
+            if b"format_version" in facts:
+                check_format_version(self.format_version, FORMAT_VERSION, self.path, oldest=FORMAT_VERSION)
+            self.epochs = Epochs(*facts.get(b"epochs", (0, 0)))
+            self.committed_epoch: int = facts.get(b"settled_epoch", 0)
+            self.start = SegmentEnd(*facts.get(b"start", (0, 0)))
+            self.forgotten = [ErasureRecord(*fields) for fields in facts.get(b"forgotten", ())]
+        except TypeError as error:
+            raise self._file.damage(f"the log's metadata cannot be read ({error})") from error
+        self.ensemble_id: bytes | None = facts.get(b"ensemble_id")
+        self.store_id: bytes | None = facts.get(b"store_id")
+        budget = facts.get(b"history_bytes_max")
+        self.history_bytes_max: int | None = budget if type(budget) is int and budget >= 0 else None
+        self.used_bytes = self._retrying(self._bytes_of)
+        self.has_segments = self._retrying(lambda by_name: by_name[b"segments"].root.entries) > 0
+        self.problems += self._file.problems
+        self.end = self._find_end()
+        for _ in range(_JOURNAL_ATTEMPTS):
+            if self._load_unflushed(journal_state, is_last=False):
+                break
+            journal_state, self.end = self._read_journal(), self._find_end()
+        else:
+            self._load_unflushed(journal_state, is_last=True)
+        self.problems = list(dict.fromkeys(self.problems))  # Each attempt reported the same ones.
+        self.has_segments |= bool(self.unflushed)
+
+    @property
+    def size_bytes(self) -> int:
+        """The file's length."""
+        return self._file.size_bytes
+
+    def close(self) -> None:
+        self._file.close()
+
+    def segments(
+        self, after_zxid: int, up_to_zxid: int, *, damage: list[DamageError] | None = None
+    ) -> Iterator[Segment]:
+        """See `SegmentLog.segments`. Purged segments are skipped if `damage` is given, or else raise MovedOnError."""
+        previous: SegmentEnd | None = None
+        before = after_zxid  # If the next segment's prev_zxid is greater than this, there is a gap.
+        for key, stored in self._rows(after_zxid, damage):
+            if key > up_to_zxid:
+                return
+            try:
+                segment = self._decoded(key, stored)
+            except DamageError as error:
+                if damage is None:
+                    raise
+                damage.append(error)
+                previous, before = None, up_to_zxid
+                continue
+            try:
+                self._check(previous, before, segment)
+            except DamageError as error:
+                if not self._is_dropped(before):
+                    if damage is None:
+                        raise
+                    damage.append(error)
+                elif damage is None:
+                    raise MovedOnError("a running server has dropped this part of the log", where=self.path) from error
+            previous, before = SegmentEnd(segment.last_zxid, segment.crc), segment.last_zxid
+            if segment.last_zxid > after_zxid:
+                yield segment
+        for segment in self.unflushed:
+            # Skip those that a running server has flushed to the table since.
+            if max(after_zxid, before) < segment.last_zxid and segment.first_zxid <= up_to_zxid:
+                yield segment
+
+    def segment_at(self, zxid: int) -> Segment | None:
+        for segment in reversed(self.unflushed):
+            if segment.first_zxid <= zxid:
+                return segment
+        row = self._retrying(lambda by_name: _row_holding(by_name[b"segments"], max(zxid, 0)))
+        return None if row is None else self._decoded(self._zxid(row[0]), row[1])
+
+    # --- internals --------------------------------------------------------------------------------
+
+    def _rows(self, after_zxid: int, damage: list[DamageError] | None) -> Iterator[tuple[int, bytes]]:
+        """Yield (first zxid, row) for the segments that hold zxids after `after_zxid`, resuming after MovedOnError.
+
+        Damaged pages are reported in `damage`, and their rows are skipped.
+        """
+        start = row_chunks.key_of(after_zxid + 1)
+        try:
+            row = self._retrying(lambda by_name: by_name[b"segments"].floor(start))
+        except DamageError as error:
+            if damage is None:
+                raise
+            damage.append(error)
+            row = None
+        if row is not None:
+            start = row[0][: row_chunks.KEY_BYTES]
+        attempts = 0
+        while True:
+            try:
+                slices = self._tables()[b"segments"].slices(start, damage=damage)
+                for key, stored in row_chunks.joined(chain.from_iterable(slices)):
+                    attempts = 0
+                    yield self._zxid(key), stored
+                    start = row_chunks.after(key)
+                return
+            except MovedOnError:
+                attempts += 1
+                if attempts > _ATTEMPTS:
+                    raise
+
+    def _retrying(self, read: Any) -> Any:
+        """Call `read` with the newest tables, and retry if a running server overwrote them during the call."""
+        for attempt in range(_ATTEMPTS):
+            try:
+                return read(self._tables())
+            except MovedOnError:
+                if attempt == _ATTEMPTS - 1:
+                    raise
+        raise AssertionError("the last attempt returns or raises")
+
+    def _tables(self) -> dict[bytes, Table]:
+        by_name = tables(self._file, self._file.newest())
+        missing = [name.decode() for name in (b"segments", b"meta") if name not in by_name]
+        if missing:
+            raise self._file.damage(f"there is nothing in this log: it has no table {', '.join(missing)}")
+        return by_name
+
+    def _bytes_of(self, by_name: dict[bytes, Table]) -> int:
+        root = by_name[b"segments"].root
+        return (root.branch_pages + root.leaf_pages + root.overflow_pages) * self._file.page_bytes
+
+    def _is_dropped(self, zxid: int) -> bool:
+        """Return whether the log now starts after this zxid."""
+        content = self._retrying(lambda by_name: by_name[b"meta"].get(b"start"))
+        try:
+            return content is not None and int(msgpack.unpackb(content)[0]) > zxid
+        except (ValueError, TypeError, LookupError):
+            return False
+
+    def _find_end(self) -> SegmentEnd:
+        try:
+            newest = self.segment_at((1 << 63) - 1)
+        except DamageError as error:
+            self.problems.append(str(error))
+            end = self.start
+            damage: list[DamageError] = []
+            for segment in self.segments(self.start.zxid, (1 << 63) - 1, damage=damage):
+                if damage:
+                    break
+                end = SegmentEnd(segment.last_zxid, segment.crc)
+            return end
+        return self.start if newest is None else SegmentEnd(newest.last_zxid, newest.crc)
+
+    def _read_journal(self) -> tuple[Generation, bytes | None] | None:
+        """Return the generation and the journal's content, or None if the log was closed cleanly.
+
+        Read these before the table, because a running server may flush the journal at any time.
+        """
+        try:
+            generation = GenerationFile(self.path / "generation", read_only=True)
+            generation.close()
+        except StorageError as error:
+            self.problems.append(str(error))
+            return None
+        if generation.current.is_closed:
+            return None
+        try:
+            return generation.current, journal.read(self.path / "journal")
+        except StorageError as error:
+            self.problems.append(str(error))
+            return generation.current, None
+
+    def _load_unflushed(self, journal_state: tuple[Generation, bytes | None] | None, *, is_last: bool) -> bool:
+        """Load the segments that are only in the journal, or return False if the journal looks corrupt.
+
+        A running server may have been writing to it, so only a failure on the last attempt counts as damage.
+        """
+        generation, content = journal_state or (None, None)
+        if generation is None or content is None:
+            return True
+        try:
+            self.unflushed = journal.segments(content, generation, *self.end, where=self.path / "journal")
+        except DamageError as error:
+            if is_last:
+                self.problems.append(str(error))
+            return False
+        if self.unflushed:
+            self.end = SegmentEnd(self.unflushed[-1].last_zxid, self.unflushed[-1].crc)
+        return True
+
+    def _zxid(self, key: bytes) -> int:
+        if len(key) != row_chunks.KEY_BYTES:
+            raise self._file.damage(f"a segment is stored under {key!r}, which is not a zxid")
+        return row_chunks.zxid_of(key)
+
+    def _decoded(self, zxid: int, stored: bytes) -> Segment:
+        try:
+            segment = segments_.decode(envelope.unwrap(stored))
+        except DamageError as error:
+            raise segment_chain.damage(str(error), zxid, self.path) from error
+        if segment.first_zxid != zxid:
+            text = f"the segment stored under {zxid:#x} begins at {segment.first_zxid:#x}"
+            raise segment_chain.damage(text, zxid, self.path)
+        return segment
+
+    def _check(self, previous: SegmentEnd | None, before: int, segment: Segment) -> None:
+        if segment.prev_zxid > before:
+            raise segment_chain.missing(before, segment, self.path)
+        if previous is not None:
+            segment_chain.check(previous, segment, self.path)
+
+
+def _row_holding(table: Table, zxid: int) -> tuple[bytes, bytes] | None:
+    """Return the whole row of the last segment that starts at or before `zxid`."""
+    piece = table.floor(row_chunks.key_of(zxid))
+    if piece is None:
+        return None
+    begin = piece[0][: row_chunks.KEY_BYTES]
+    slices = table.slices(begin, row_chunks.after(begin))
+    return next(row_chunks.joined(chain.from_iterable(slices)), None)

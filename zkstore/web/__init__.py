@@ -1,0 +1,15 @@
+"""The web UI: browse and edit the tree, now or at any point in the retained history.
+
+    read_api    reading          a znode, its children, search, export
+    (GET)       history          versions, txns, the differences between two points in time
+                deleted_znodes   deleted znodes that can be restored
+                undo_review      the writes that an undo would make
+                recipes          lock holders, election leaders and registered services
+                server_status    the server, its ensemble and its sessions
+                change_stream    live change notifications
+    write_api   writing          writes through an in-process client, with the user's rights
+    (POST)
+
+This package builds the JSON API and authenticates users (`users`). Other packages provide history and its access rules
+(`history`), writes (`client`) and HTTP (`net.http`). The browser code is in `static/`, and `assets` serves it.
+"""

@@ -1,0 +1,249 @@
+"""The core of the web UI: shared state, authorisation, worker threads for reads, and error responses."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from typing import Any, Final, NamedTuple, TypeVar
+
+import trio
+
+from zkstore.client.client import Client
+from zkstore.client.restoring.executor import ChangedSinceError
+from zkstore.errors import (
+    AuthFailedError,
+    BadVersionError,
+    ClientError,
+    IdentityLimitError,
+    InvalidAclError,
+    NoAuthError,
+    NoChildrenForEphemeralsError,
+    NodeExistsError,
+    NoNodeError,
+    NotEmptyError,
+    QuotaExceededError,
+    RequestError,
+    RequestTooLargeError,
+    ZkStoreError,
+)
+from zkstore.history.access import HistoryAccess
+from zkstore.history.trees import TreeHistory
+from zkstore.history.undo import LiveUndo, Undo
+from zkstore.limits import FRAME_BYTES_MAX
+from zkstore.model.acl import SUPER, Identity
+from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
+from zkstore.net.http import json_text
+from zkstore.net.http.messages import Handler, Request, Response
+from zkstore.net.locality import HOW_TO_PROVE
+from zkstore.replica.replica import Replica
+from zkstore.server.http_rights import HttpRights
+from zkstore.server.view import ServerView
+from zkstore.web import parameters
+from zkstore.web.change_stream import ChangeStream
+from zkstore.web.reading import UserView
+from zkstore.web.users import WebUser, WebUsers
+from zkstore.web.writing import ConflictError, UserSessions
+
+T = TypeVar("T")
+
+_READERS_MAX: Final = 4
+_BODY_BYTES_MAX: Final = 2 << 20
+_HISTORY_PATHS: Final = frozenset(f"/api/{name}" for name in ("reach", "versions", "txns", "changes", "gone", "plan"))
+_STATUS: Final[tuple[tuple[type[ZkStoreError], int], ...]] = (
+    (NoNodeError, 404),
+    (NoAuthError, 403),
+    (IdentityLimitError, 400),
+    (AuthFailedError, 403),
+    (BadVersionError, 409),
+    (NodeExistsError, 409),
+    (NotEmptyError, 409),
+    (ChangedSinceError, 409),
+    (ConflictError, 409),
+    (RequestTooLargeError, 413),
+    (ClientError, 503),
+)
+
+
+_MESSAGES: Final[dict[type[RequestError], str]] = {
+    NoNodeError: "there is no {}",
+    NodeExistsError: "{} already exists",
+    NotEmptyError: "{} has children; delete them first",
+    NoChildrenForEphemeralsError: "{} cannot be created: its parent is ephemeral, and ephemerals have no children",
+    BadVersionError: "somebody has changed {} meanwhile",
+    NoAuthError: "you have no permission for this at {}; log in as a user that the ACL allows",
+    AuthFailedError: "the server did not accept this log-in",
+    InvalidAclError: (
+        "the ACL for {} has an invalid entry: digest needs user:password, ip needs an address or a network, and "
+        "auth needs you to be logged in"
+    ),
+    QuotaExceededError: "this write to {} would exceed a quota",
+}
+_NOT_ALLOWED: Final = "You are not logged in as a user who may do this."
+AS_OWNER: Final = f"To act as the owner {HOW_TO_PROVE}."
+
+
+class LiveServer(NamedTuple):
+    """The parts of the web UI that exist only for a running server.
+
+    Attributes:
+        replica: provides the watches.
+        tells_history: clients may read the history of the znodes that they can read, so untrusted users may too.
+    """
+
+    view: ServerView
+    replica: Replica
+    sessions: UserSessions
+    tells_history: bool = False
+
+
+class WebApp:
+    """The state that all routes share. `name` is shown in the header, and is an address or a path."""
+
+    def __init__(self, name: str, trees: TreeHistory, visitors: WebUsers, live: LiveServer | None) -> None:
+        self.name = name
+        self.trees = trees
+        self.visitors = visitors
+        self.live = live
+        self.streams: dict[str, ChangeStream] = {}
+        self._readers = trio.CapacityLimiter(_READERS_MAX)
+
+    @property
+    def frame_bytes_max(self) -> int:
+        """The size limit for one client request to the server."""
+        return FRAME_BYTES_MAX if self.live is None else self.live.replica.frame_bytes_max
+
+    @property
+    def body_bytes_max(self) -> int:
+        """The size limit for a body with znode data. Anything that the client port accepts must fit as base64."""
+        return max(_BODY_BYTES_MAX, self.frame_bytes_max * 3 // 2)
+
+    # --- authorisation ----------------------------------------------------------------------------
+
+    def rights(self, request: Request) -> HttpRights:
+        """Return the caller's rights on a running server."""
+        assert self.live is not None, "files are for their owner alone"
+        visitor = self.visitors.of(request)
+        return HttpRights(self.live.view, request, () if visitor is None else visitor.identities)
+
+    def reader(self, request: Request) -> UserView:
+        """Return a reader with the caller's rights. Offline files are visible only to the owner. Raises NoAuthError."""
+        if self.live is None:
+            if not request.is_from_owner:
+                raise NoAuthError
+            return UserView(self.trees, HistoryAccess((SUPER,)), sees_sessions=True)
+        rights = self.rights(request)
+        is_trusted = rights.is_trusted
+        reads_history = request.path in _HISTORY_PATHS or bool(request.query.get("at"))
+        if not rights.is_admitted or (reads_history and not is_trusted and not self.live.tells_history):
+            raise NoAuthError
+        return UserView(self.trees, rights.access, sees_sessions=is_trusted)
+
+    def sees_history(self, request: Request) -> bool:
+        """Return whether the caller may read history."""
+        try:
+            return self.reader(request).sees_sessions or (self.live is not None and self.live.tells_history)
+        except NoAuthError:
+            return False
+
+    def may_write(self, request: Request) -> bool:
+        """Return whether the caller may attempt writes. ACLs still apply to each one."""
+        return self.live is not None and self.rights(request).may_write
+
+    def demands_log_in(self, request: Request) -> bool:
+        """Return whether the caller must log in before the server serves it."""
+        return self.live is not None and not self.rights(request).is_admitted
+
+    def require_sufficient_identities(self, request: Request, identities: Sequence[Identity]) -> None:
+        """Raise AuthFailedError if these identities do not satisfy the server's authentication requirements."""
+        if self.live is not None and not HttpRights(self.live.view, request, identities).is_admitted:
+            schemes = " or ".join(sorted(self.live.replica.settings.required_schemes)) or "sasl or with a certificate"
+            error = AuthFailedError(identities[0].scheme)
+            error.add_note(f"everybody has to log in by {schemes}")
+            raise error
+
+    async def client(self, request: Request, *, sets_cookie: bool = True) -> tuple[Client, WebUser | None]:
+        """Return the caller's client, and its `WebUser` if the cookie must still be set. Raises NoAuthError or
+        HttpError.
+
+        Callers without a cookie share a session per address and identities, so that a script does not open one for each
+        write.
+        """
+        if self.live is None or not (rights := self.rights(request)).may_write:
+            raise NoAuthError
+        await rights.check_host_name()
+        visitor, new = self.visitors.of(request), None
+        if visitor is None and sets_cookie and not rights.authenticated:
+            visitor = new = self.visitors.create()
+        elif visitor is None or (rights.authenticated and not visitor.identities):
+            visitor = self.visitors.shared(request.acl_address, rights.authenticated)
+        return await self.live.sessions.client(visitor, (request.acl_address, request.port or 1)), new
+
+    def keep_session_open(self, client: Client) -> AbstractContextManager[None]:
+        """Keep a client's session open during a long operation."""
+        assert self.live is not None, "there is a client"
+        return self.live.sessions.keep_open(client)
+
+    # --- reading ----------------------------------------------------------------------------------
+
+    async def read(self, work: Callable[[], T], *, is_past: bool) -> T:
+        """Run `work` in a thread. Only one thread at a time reads files."""
+        return await trio.to_thread.run_sync(self._locked, work, is_past or self.live is None, limiter=self._readers)
+
+    def _locked(self, work: Callable[[], T], reads_files: bool) -> T:
+        with self.trees.file_lock if reads_files else nullcontext():
+            if reads_files:
+                self.trees.refresh()
+            return work()
+
+    async def plan_undo(self, request: Request, given: Mapping[str, Any]) -> Undo:
+        """Plan the undo that the request's parameters describe."""
+        reader, moment = self.reader(request), parameters.text(given, "at")
+        undo = LiveUndo(self.trees, reader.asker, parameters.valid_path(parameters.text(given, "path", "/")))
+        plans = {"txn": undo.of_txn, "since": undo.since, "gone": undo.of_deletion}
+        plan = plans[parameters.choice(given, "what", plans)]
+        return await self.read(lambda: plan(moment), is_past=True)
+
+    async def iterate_in_thread(self, made: Iterator[T], *, is_past: bool) -> AsyncIterator[T]:
+        """Yield an iterator's items, computing each in a thread and then pausing equally long (up to 50 ms)."""
+        end = object()
+        while True:
+            begin_s = trio.current_time()
+            piece: Any = await self.read(lambda: next(made, end), is_past=is_past)
+            if piece is end:
+                return
+            yield piece
+            await trio.sleep(min(0.05, trio.current_time() - begin_s))
+
+
+def json_handler(work: Callable[[Request], Awaitable[Any]]) -> Handler:
+    """Wrap `work` in a handler that returns its result or its error as JSON."""
+
+    async def handle(request: Request) -> Response:
+        try:
+            value = await work(request)
+        except (ZkStoreError, ValueError) as error:
+            if isinstance(error, NoAuthError) and error.path is None and not request.is_from_owner:
+                return json_text.response({"error": f"{_NOT_ALLOWED} {AS_OWNER}", "kind": error.name}, 403)
+            return error_response(error)
+        return value if isinstance(value, Response) else json_text.response(value)
+
+    return handle
+
+
+def error_response(error: Exception) -> Response:
+    """Return an error response with a message and the error's name."""
+    status = next((status for kind, status in _STATUS if isinstance(error, kind)), 400)
+    name = error.name if isinstance(error, RequestError) else type(error).__name__.removesuffix("Error")
+    text = "; ".join([_message_of(error), *getattr(error, "__notes__", ())])
+    return json_text.response({"error": shorten(text, MESSAGE_CHARACTERS_MAX), "kind": name}, status)
+
+
+def _message_of(error: Exception) -> str:
+    """Return a message that makes sense without knowing ZooKeeper's error codes."""
+    if isinstance(error, IdentityLimitError):
+        return f"the server did not accept this log-in: {error.reason}"
+    words = _MESSAGES.get(type(error)) if isinstance(error, RequestError) else None
+    path = getattr(error, "path", None)
+    if isinstance(error, NoAuthError) and path is None:  # the error concerns the caller, not a znode
+        return _NOT_ALLOWED
+    return str(error) if words is None else words.format(shorten(path or "the znode"))

@@ -1,0 +1,117 @@
+"""Live updates: each browser tab registers the znodes that it shows, and is notified when one changes.
+
+A tab sends the Stat fields that it last read, and any difference is reported immediately. So no change is missed before
+the first event, or during a disconnection. After that, the records are polled several times a second. A poll is one
+identity comparison per znode, however many writes occurred. All tabs poll at the same instant, so many tabs interrupt
+the server no more often than one.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+import trio
+
+from zkstore.model import acl as acls
+from zkstore.model import record as records_
+from zkstore.net.http.events import Emit, ServerSentEvent
+from zkstore.web import values
+from zkstore.web.reading import UserView
+from zkstore.web.users import WebUser
+
+_POLLS_PER_SECOND: Final = 5
+WATCHED_MAX: Final = 2000
+_WATCHED_BYTES_MAX: Final = 128 << 10  # the total size of the paths, which stay in memory while the tab is open
+
+KnownStat = Sequence[Any] | None
+"""A znode's czxid, mzxid, pzxid and ACL version as a tab last read them, or None if the znode did not exist."""
+
+
+class ChangeStream:
+    """The change notifications for one browser tab.
+
+    Attributes:
+        visitor: the user who has the tab open, or None without a cookie.
+    """
+
+    def __init__(self, reader: UserView, facts: Callable[[], str]) -> None:
+        """`facts` returns the server's status as JSON, which is sent every second."""
+        self.visitor: WebUser | None = None
+        self._reader = reader
+        self._facts = facts
+        self._records: dict[bytes, bytes | None] = {}
+        self._pending: dict[bytes, str] = {}
+        self._turn = 0
+
+    def belong_to(self, visitor: WebUser | None) -> None:
+        """Assign the stream to a user. Many users get their cookie only after the tab is open."""
+        if self.visitor is not None:
+            self.visitor.streams -= 1
+        if visitor is not None:
+            visitor.streams += 1
+        self.visitor = visitor
+
+    def show(self, shown: Mapping[str, KnownStat], turn: int = 0) -> None:
+        """Replace the set of watched znodes.
+
+        Concurrent requests may arrive out of order, so `turn` is a sequence number, and a call with an older one is
+        ignored.
+        """
+        if turn < self._turn:
+            return
+        self._turn = turn
+        # One component of the tab may have read a change since the last poll. The others must still be notified.
+        self._pending = dict(self._changes())
+        tree = self._reader.trees.current()
+        records: dict[bytes, bytes | None] = {}
+        size = 0
+        for path_, known in list(shown.items())[:WATCHED_MAX]:
+            path = path_.encode("utf-8", "replace")
+            if (size := size + len(path)) > _WATCHED_BYTES_MAX:
+                break
+            records[path] = record = tree.get(path)
+            if (now := values.mark(record)) != known:
+                self._pending[path] = _difference(known, now)
+        self._records = records
+
+    async def feed(self, emit: Emit) -> None:
+        """Send changes until the user logs out, or until cancelled."""
+        now = self._reader.trees.current
+        zxid, sent_s = -1, -1
+        while self.visitor is None or not self.visitor.has_left:
+            tree = now()  # fetched each time, because a follower that syncs by snapshot replaces its tree
+            if tree.zxid != zxid or self._pending:
+                zxid = tree.zxid
+                for path, what in self._changes():
+                    await emit(ServerSentEvent(json.dumps({"path": values.text(path), "what": what}), "change"))
+            poll = int(trio.current_time() * _POLLS_PER_SECOND)
+            if poll // _POLLS_PER_SECOND != sent_s:
+                sent_s = poll // _POLLS_PER_SECOND
+                await emit(ServerSentEvent(self._facts(), "facts"))
+            await trio.sleep_until((poll + 1) / _POLLS_PER_SECOND)
+
+    def _changes(self) -> list[tuple[bytes, str]]:
+        get = self._reader.trees.current().get
+        found, self._pending = self._pending, {}
+        for path, known in self._records.items():
+            record = get(path)
+            if record is not known:
+                if record is not None or self._may_read(known):  # a deletion needs READ, too
+                    found[path] = _difference(values.mark(known), values.mark(record))
+                self._records[path] = record
+        return [(path, what) for path, what in found.items() if what and self._may_read(self._records.get(path))]
+
+    def _may_read(self, record: bytes | None) -> bool:
+        return record is None or self._reader.asker.has_permission(acls.READ, records_.acl_of(record))
+
+
+def _difference(before: KnownStat, after: KnownStat) -> str:
+    """Name the kind of change, or return "" if there is none."""
+    if before is None or after is None:
+        return "" if before is after else "created" if before is None else "deleted"
+    if before[0] != after[0]:
+        return "made anew"
+    names = ("", "data", "children", "acl")
+    return next((names[at] for at in (1, 2, 3) if before[at] != after[at]), "")

@@ -1,0 +1,70 @@
+"""Builds the web UI for a running server, or for files that no server is using."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+from zkstore.history.trees import TreeHistory
+from zkstore.net.clients.client_port import ClientPort
+from zkstore.net.http.routes import Route
+from zkstore.replica.replica import Replica
+from zkstore.server.history.forgetting import ForgetWorker
+from zkstore.server.runtime import descriptors, memory
+from zkstore.server.view import ServerView
+from zkstore.web import assets
+from zkstore.web.app import LiveServer, WebApp
+from zkstore.web.read_api import ReadApi
+from zkstore.web.storage_api import StorageApi
+from zkstore.web.users import WebUsers
+from zkstore.web.write_api import WriteApi
+from zkstore.web.writing import UserSessions
+
+
+class WebUiHost(Protocol):
+    """What the web UI needs from a running server. `server.service.Service` implements it."""
+
+    replica: Replica
+    port: ClientPort
+    forgetting: ForgetWorker
+
+    @property
+    def view(self) -> ServerView:
+        """The server's configuration and stats."""
+
+
+class WebUi(NamedTuple):
+    """A web UI and its routes. For a running server, `run` must be running too."""
+
+    page: WebApp
+    routes: list[Route]
+    sessions: UserSessions | None
+
+    async def run(self) -> None:
+        """Maintain the users' sessions until cancelled."""
+        if self.sessions is not None:
+            await self.sessions.run()
+
+
+def for_server(server: WebUiHost) -> WebUi:
+    """Build the web UI for a running server."""
+    replica, config = server.replica, server.view.config()
+    settings = replica.settings
+    trees = TreeHistory(config.data_dir, config.data_log_dir, lambda: replica.tree, memory.guard)
+    server.forgetting.readers.append(trees.invalidate)
+    sessions = UserSessions(server.port.adopt, descriptors.http_bounds().sessions)
+    live = LiveServer(server.view, replica, sessions, tells_history=config.history_enabled)
+    number = config.client_port or config.secure_client_port
+    page = WebApp(f"port {number}", trees, WebUsers(f"zkstore-{number}", settings), live)
+    questions = ReadApi(page)
+    first = assets.routes(questions.preloaded_responses)
+    return WebUi(page, [*first, *questions.routes(), *WriteApi(page).routes(), *StorageApi(page).routes()], sessions)
+
+
+def for_files(place: Path, log_directory: Path | None) -> WebUi:
+    """Build the web UI for a data directory, a snapshot or a backup. Raises StorageError for anything else."""
+    trees = TreeHistory(place, log_directory, None, memory.guard)
+    trees.source()
+    page = WebApp(str(place), trees, WebUsers("zkstore-files", None), None)
+    questions = ReadApi(page)
+    return WebUi(page, [*assets.routes(questions.preloaded_responses), *questions.routes()], None)

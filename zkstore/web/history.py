@@ -1,0 +1,226 @@
+"""History as JSON: the retained range, a znode's versions, txns, and the differences between two points in time."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Any, Final
+
+from zkstore.errors import DamageError, NoNodeError, StorageError
+from zkstore.history import walk
+from zkstore.model import acl as acls
+from zkstore.model import record as records_
+from zkstore.model import zxid as zxids
+from zkstore.model.integers import hex_text
+from zkstore.model.txns import MultiTxn, Txn
+from zkstore.storage.inspection import txn_listing, znode_versions
+from zkstore.storage.inspection.origins import OriginNotes
+from zkstore.storage.inspection.source import Source
+from zkstore.storage.inspection.znode_versions import ChangeKind, ZnodeVersion
+from zkstore.web import values
+from zkstore.web.reading import UserView
+
+_VERSIONS_MAX: Final = 500
+_VERSION_BYTES_MAX: Final = 16 << 10
+_TICKS: Final = 160
+_EPOCHS_MAX: Final = 100
+_TXNS_SCANNED_MAX: Final = 50_000
+_CHANGES_LISTED_MAX: Final = 5_000
+_CHANGES_MAX: Final = 1000
+_PATHS_PER_TXN_MAX: Final = 20
+
+
+def reach(reader: UserView) -> dict[str, Any]:
+    """Return the retained range of history, with ticks spread evenly over its txns. Dense ticks show a busy period."""
+    trees = reader.trees
+    source, end = trees.source(), trees.end_zxid
+    facts = source.info
+    ticks = []
+    if facts.has_segments or facts.first_time_ms is not None:  # a backup's log has only a first time
+        known, trees.times_ms = trees.times_ms, {}
+        spread = _spread(source, trees.first_zxid, end)
+        for zxid in spread:
+            if zxid in (spread[0], spread[-1]):
+                time_ms = _time_ms(source, zxid)
+            else:
+                time_ms = trees.times_ms[zxid] = known[zxid] if zxid in known else _tick_ms(source, zxid)
+            if time_ms:
+                ticks.append([zxids.text(zxid), time_ms])
+    return {
+        "first_zxid": zxids.text(trees.first_zxid),
+        "end_zxid": zxids.text(end),
+        "first_ms": ticks[0][1] if ticks else None,
+        "last_ms": ticks[-1][1] if ticks else None,
+        "ticks": ticks,
+    }
+
+
+def moment(reader: UserView, at: str) -> dict[str, Any]:
+    """Return the last zxid at or before a point in time, and when it was proposed (null if the log lacks it)."""
+    zxid = reader.trees.resolve(at)
+    return {"zxid": zxids.text(zxid), "time_ms": _time_ms(reader.trees.source(), zxid)}
+
+
+def _spread(source: Source, first_zxid: int, end_zxid: int) -> list[int]:
+    """Return both ends of a range, and zxids evenly spaced between them. Each epoch is counted from its own start.
+
+    The inner zxids are multiples of a power of two, so most of them stay the same as history grows.
+    """
+    spans: list[tuple[int, int]] = []
+    upper = end_zxid
+    while upper > first_zxid and len(spans) < _EPOCHS_MAX:
+        lower = max(first_zxid, zxids.epoch_of(upper) << 32)
+        spans.append((lower, upper))
+        segment = next(source.segments_back(lower), None) if lower > first_zxid else None
+        if segment is None:
+            break
+        upper = min(segment.last_zxid, lower - 1)
+    step = 1 << (sum(last - first for first, last in spans) // _TICKS).bit_length()
+    inner = (zxid for first, last in spans for zxid in range(first + step - first % step, last, step))
+    return sorted({min(spans[-1][0] + 1, end_zxid), *inner, end_zxid} if spans else {end_zxid})
+
+
+def _time_ms(source: Source, zxid: int) -> int | None:
+    try:
+        return source.time_ms_at(zxid)
+    except DamageError:
+        return None
+
+
+def _tick_ms(source: Source, zxid: int) -> int:
+    """Return when a txn was proposed, or 0 if it is not in the log or is one of a lock holder's empty multis."""
+    for _, txn in source.txns(zxid - 1, zxid):
+        return 0 if isinstance(txn, MultiTxn) and not txn.changes else txn.time_ms
+    return 0
+
+
+def versions(reader: UserView, path: bytes) -> dict[str, Any]:
+    """Return a znode's versions, newest first. Raises NoAuthError, or NoNodeError if it has none and does not exist."""
+    trees, access = reader.trees, reader.asker
+    today = trees.current_record(path)
+    access.check_readable(path, today)
+    source = trees.source()
+    begin = znode_versions.history_start(source)
+    origins = source.origins(up_to_zxid=begin)
+    found: deque[dict[str, Any]] = deque(maxlen=_VERSIONS_MAX)
+    for version in znode_versions.versions(source, path, trees.end_zxid, origins=origins):
+        acls_then = (version.acl, version.acl_was) if version.what is ChangeKind.ACL else (version.acl,)
+        if access.may_see_version(version.czxid, today, *acls_then):
+            found.appendleft(_version_value(reader, version, origins))
+    if not found and today is None:
+        raise NoNodeError(path)
+    return {"path": values.text(path), "versions": list(found), "is_cut": len(found) == _VERSIONS_MAX}
+
+
+def _version_value(reader: UserView, version: ZnodeVersion, origins: OriginNotes) -> dict[str, Any]:
+    value = {
+        "zxid": zxids.text(version.zxid),
+        "time_ms": version.time_ms,
+        "what": version.what.value,
+        "czxid": zxids.text(version.czxid),
+        "version": version.version,
+        "acl": values.acl_value(acls.redact(version.acl)),
+        "ends_session": version.ends_session,
+        **values.data_value(version.data, _VERSION_BYTES_MAX),
+    }
+    if version.what is ChangeKind.FOUND:
+        return value | {"session": ""}  # the log no longer has the txn
+    return value | who(reader, version.zxid, version.session_id, origins)
+
+
+def who(reader: UserView, zxid: int, session_id: int, origins: OriginNotes) -> dict[str, Any]:
+    """Return the session and origin of a txn, as far as the reader may see them."""
+    if not reader.sees_sessions or not session_id:
+        return {"session": "" if session_id else "server"}
+    origin = values.origin_value(origins.at(session_id, zxid))
+    return {"session": hex_text(session_id), "origin": origin}
+
+
+# --- txns ---------------------------------------------------------------------------------------------
+
+
+def txns(reader: UserView, below: bytes, before: str, count: int, after: str = "") -> dict[str, Any]:
+    """Return the newest visible txns at or below a path, between the zxids `after` and `before` (both exclusive).
+
+    `until` in the result is the newest zxid that was scanned. Fewer than `count` txns are returned if they contain very
+    many changes, because each change needs a permission check.
+    """
+    back = walk.BackwardScan(reader.trees, before, _TXNS_SCANNED_MAX)
+    until, after_zxid = back.last - 1, reader.trees.resolve(after) if after else 0
+    hearing = None if reader.asker.is_super else walk.BackwardEventFilter(reader.asker, reader.trees, until)
+    found: list[dict[str, Any]] = []
+    wanted: list[tuple[int, Txn, list[tuple[Txn, bytes]]]] = []
+    is_all, left = False, _CHANGES_LISTED_MAX
+    for zxid, txn in back:
+        if zxid <= after_zxid:
+            is_all = True
+            break
+        heard = walk.visible_changes(zxid, walk.touched(txn, below), hearing)
+        if hearing is not None:
+            hearing.step_back(txn)
+        if heard:
+            left -= len({path for _, path in heard})
+            wanted.append((zxid, txn, heard))
+        if len(wanted) >= count or left <= 0:
+            break
+    origins = back.origins({txn.session_id for _, txn, _ in wanted}) if wanted else OriginNotes(set())
+    for zxid, txn, changes in wanted:
+        found.append(
+            {
+                "zxid": zxids.text(zxid),
+                "time_ms": txn.time_ms,
+                "changes": [
+                    [txn_listing.TXN_TYPE_NAMES[part.kind], values.text(path)]
+                    for part, path in changes[:_PATHS_PER_TXN_MAX]
+                ],
+                "count": len(changes),
+                **who(reader, zxid, txn.session_id, origins),
+            }
+        )
+    return {
+        "txns": found,
+        "before": zxids.text(back.last),
+        "until": zxids.text(until),
+        "is_all": is_all or back.is_exhausted,
+    }
+
+
+# --- differences --------------------------------------------------------------------------------------
+
+
+def changes(reader: UserView, below: bytes, since: str, until: str) -> dict[str, Any]:
+    """Return the znodes at or below a path that differ between two points in time, found from the txns in between."""
+    trees, access = reader.trees, reader.asker
+    before, after = trees.at(since), trees.at(until)
+    if before.zxid > after.zxid:
+        before, after = after, before
+    if before.zxid < trees.source().info.start.zxid:
+        raise StorageError("the log does not reach back that far; choose a later moment")
+    found: list[dict[str, Any]] = []
+    parents: dict[bytes, bool] = {}
+    is_cut = False
+    for path in sorted(walk.touched_paths(trees.source(), below, before.zxid, after.zxid)):
+        old, new = before.get(path), after.get(path)
+        what = _difference(old, new)
+        if what is None or not access.may_see_change(old, new, trees.current_record(path)):
+            continue
+        if not access.is_super and not access.may_discover(after, path, trees.current_record, parents):
+            continue
+        if len(found) == _CHANGES_MAX:
+            is_cut = True
+            break
+        found.append({"path": values.text(path), "what": what, "was": _size(old), "size": _size(new)})
+    return {"since": zxids.text(before.zxid), "until": zxids.text(after.zxid), "changes": found, "is_cut": is_cut}
+
+
+def _difference(old: bytes | None, new: bytes | None) -> str | None:
+    if old is None or new is None:
+        return None if old is new else "created" if old is None else "deleted"
+    if records_.stat_of(old).czxid != records_.stat_of(new).czxid:
+        return "made anew"
+    if records_.data_of(old) != records_.data_of(new):
+        return "data"
+    return "acl" if records_.acl_of(old) != records_.acl_of(new) else None
+
+
+def _size(record: bytes | None) -> int | None:
+    return None if record is None else len(records_.data_of(record) or b"")

@@ -1,0 +1,267 @@
+"""The web UI's GET endpoints. `routes` lists them."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from http import HTTPStatus
+from itertools import chain, islice
+from typing import Any, Final
+from urllib.parse import quote, urlencode
+
+import trio
+
+from zkstore import version
+from zkstore.model import acl as acls
+from zkstore.model import zxid as zxids
+from zkstore.net.http import events, json_text, memory, owner_link
+from zkstore.net.http.messages import HttpError, Request, Response, Send
+from zkstore.net.http.routes import Route
+from zkstore.storage.backup import jsonlines
+from zkstore.web import (
+    deleted_znodes,
+    history,
+    parameters,
+    reading,
+    recipes,
+    server_status,
+    undo_review,
+    values,
+    writing,
+)
+from zkstore.web.app import AS_OWNER, WebApp, json_handler
+from zkstore.web.change_stream import ChangeStream
+
+_ROWS: Final = 200
+_TXNS: Final = 50
+_EXPORTED_MAX: Final = 50_000
+_ROW_BYTES: Final = 150  # memory per exported row; its path and record are shared with the tree
+_STREAMS_MAX: Final = 1000
+
+
+class ReadApi:
+    """The GET handlers of one `WebApp`."""
+
+    def __init__(self, page: WebApp) -> None:
+        self._page = page
+        self._heartbeat = -1, ""
+
+    def routes(self) -> list[Route]:
+        """Return a route for each endpoint."""
+        handlers = {
+            "about": self._about,
+            "znode": self._znode,
+            "data": self._data,
+            "children": self._children,
+            "search": self._search,
+            "recipe": self._recipe,
+            "recipes": self._recipes,
+            "reach": self._reach,
+            "moment": self._moment,
+            "versions": self._versions,
+            "txns": self._txns,
+            "changes": self._changes,
+            "gone": self._gone,
+            "plan": self._plan,
+            "export": self._export,
+        }
+        if self._page.live is not None:
+            handlers |= {"server": self._server, "sessions": self._sessions, "live": self._live}
+        return [
+            Route("GET", f"/api/{name}", json_handler(work), is_stream=name == "live")
+            for name, work in handlers.items()
+        ]
+
+    async def preloaded_responses(self, request: Request) -> dict[str, bytes]:
+        """Return the successful responses that the browser needs first for the root view, keyed by URL."""
+        root = {"path": "/"}
+        handlers: tuple[tuple[str, Callable[[Request], Awaitable[Any]], dict[str, str]], ...] = (
+            ("about", self._about, {}),
+            ("children", self._children, {**root, "count": str(_ROWS), "first": "0"}),
+            ("znode", self._znode, root),
+        )
+        found = {}
+        for name, work, query in handlers:
+            response = await json_handler(work)(replace(request, query=query))
+            if response.status == HTTPStatus.OK and isinstance(response.content, bytes):
+                found[f"/api/{name}?{urlencode(query)}".rstrip("?")] = response.content.rstrip()
+        return found
+
+    async def _about(self, request: Request) -> dict[str, Any]:
+        page = self._page
+        visitor = page.visitors.of(request)
+        identities = () if visitor is None else visitor.identities
+        return {
+            "name": page.name,
+            "release": version.VERSION,
+            "is_live": page.live is not None,
+            "may_write": page.may_write(request),
+            "sees_past": page.sees_history(request),
+            "has_old_token": not request.is_from_owner and any(owner_link.presented_tokens(request)),
+            "demands_log_in": page.demands_log_in(request),
+            "may_be_owner": page.live is not None and request.is_from_owner,
+            "is_super": page.live is None or acls.has_super(identities),
+            "who": [values.identity_text(each) for each in identities],
+            "light": next((light for light in request.cookies("light") if light in ("light", "dark")), ""),
+            "import_bytes_max": writing.IMPORTED_BYTES_MAX,
+        }
+
+    # --- reading ----------------------------------------------------------------------------------
+
+    async def _znode(self, request: Request) -> Any:
+        reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        value = await self._page.read(lambda: reading.znode(reader, path, at), is_past=bool(at))
+        if self._page.live is not None and reader.sees_sessions and not at:
+            value["watched_by"] = server_status.watched_by(self._page.live.replica, path)
+        return value
+
+    async def _data(self, request: Request) -> Response:
+        reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        data = await self._page.read(lambda: reading.data(reader, path, at), is_past=bool(at))
+        headers = {"Content-Disposition": "attachment", "Content-Security-Policy": "sandbox"}
+        return Response(content=data, content_type="application/octet-stream", headers=headers)
+
+    async def _children(self, request: Request) -> Any:
+        reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        which = reading.ChildrenQuery(
+            request.query.get("name", ""),
+            parameters.number(request, "first", 0),
+            parameters.number(request, "count", _ROWS),
+            request.query.get("around", "").encode(),
+        )
+        return await self._page.read(lambda: reading.children(reader, path, at, which), is_past=bool(at))
+
+    async def _search(self, request: Request) -> Response:
+        reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        wanted, in_values = request.query.get("text", ""), request.query.get("values") == "true"
+        if not wanted:
+            raise ValueError("the text to search for is missing; add text=...")
+        found = reading.search(reader, wanted, path, at, in_values=in_values)
+        # Compute the first item now, to report an invalid request. Once streaming has begun, an error can only abort.
+        first = await self._page.read(lambda: list(islice(found, 1)), is_past=bool(at))
+
+        async def send_all(send: Send) -> None:
+            looked_at = 0
+            for piece in first:
+                looked_at = piece["looked_at"]
+                await send(json.dumps(piece).encode() + b"\n")
+            async for piece in self._page.iterate_in_thread(found, is_past=bool(at)):
+                # otherwise the number of lines would reveal how many znodes are hidden
+                if piece["looked_at"] > looked_at:
+                    looked_at = piece["looked_at"]
+                    await send(json.dumps(piece).encode() + b"\n")
+
+        return Response(content=send_all, content_type="application/x-ndjson")
+
+    async def _recipe(self, request: Request) -> Any:
+        reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        rows, addresses = parameters.number(request, "count", _ROWS), self._addresses()
+        return await self._page.read(lambda: recipes.at_znode(reader, path, at, rows, addresses), is_past=bool(at))
+
+    async def _recipes(self, request: Request) -> Any:
+        reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        response: dict[str, Any] = {"zxid": "", "uses": [], "is_cut": False}
+        async for so_far in self._page.iterate_in_thread(
+            recipes.below(reader, path, at, self._addresses()), is_past=bool(at)
+        ):
+            response = so_far
+        return response
+
+    def _addresses(self) -> dict[int, str]:
+        return {} if self._page.live is None else server_status.addresses(self._page.live.view)
+
+    async def _reach(self, request: Request) -> Any:
+        reader = self._page.reader(request)
+        return await self._page.read(lambda: history.reach(reader), is_past=True)
+
+    async def _moment(self, request: Request) -> Any:
+        reader, at = self._page.reader(request), parameters.required(request, "at")
+        return await self._page.read(lambda: history.moment(reader, at), is_past=True)
+
+    async def _versions(self, request: Request) -> Any:
+        reader, path = self._page.reader(request), parameters.path_of(request)
+        return await self._page.read(lambda: history.versions(reader, path), is_past=True)
+
+    async def _txns(self, request: Request) -> Any:
+        reader, path = self._page.reader(request), parameters.path_of(request)
+        before, after = request.query.get("before", ""), request.query.get("after", "")
+        count = min(parameters.number(request, "count", _TXNS), 500)
+        return await self._page.read(lambda: history.txns(reader, path, before, count, after), is_past=True)
+
+    async def _changes(self, request: Request) -> Any:
+        reader, path = self._page.reader(request), parameters.path_of(request)
+        since, until = parameters.required(request, "since"), request.query.get("until", "")
+        return await self._page.read(lambda: history.changes(reader, path, since, until), is_past=True)
+
+    async def _gone(self, request: Request) -> Any:
+        reader, path, before = self._page.reader(request), parameters.path_of(request), request.query.get("before", "")
+        return await self._page.read(lambda: deleted_znodes.gone(reader, path, before), is_past=True)
+
+    async def _export(self, request: Request) -> Response:
+        reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        rows, is_whole, zxid = await self._page.read(
+            lambda: reading.subtree(reader, path, at, _EXPORTED_MAX), is_past=bool(at)
+        )
+        memory.borrow(_ROW_BYTES * len(rows))
+        rest = ".jsonl" if is_whole else "-without-closed-znodes.jsonl"
+        headers = {"Content-Disposition": _attachment(path.rsplit(b"/", 1)[-1].decode() or "root", rest)}
+        head = {"format": jsonlines.FORMAT, "version": jsonlines.version_of(rows), "zxid": zxids.text(zxid)}
+        lines = (json.dumps(jsonlines.as_json(*row)).encode() + b"\n" for row in rows)
+        return Response(
+            content=chain((json.dumps(head).encode() + b"\n",), lines), content_type=json_text.JSON, headers=headers
+        )
+
+    async def _plan(self, request: Request) -> Any:
+        return undo_review.value(await self._page.plan_undo(request, request.query), self._page.frame_bytes_max)
+
+    # --- the server -------------------------------------------------------------------------------
+
+    async def _server(self, request: Request) -> Any:
+        assert self._page.live is not None
+        self._require_trusted(request)
+        return server_status.server(self._page.live.view, self._page.live.replica)
+
+    async def _sessions(self, request: Request) -> Any:
+        assert self._page.live is not None
+        self._require_trusted(request)
+        sees = self._page.rights(request).path_filter()
+        return server_status.sessions(self._page.live.view, self._page.live.replica, sees)
+
+    def _require_trusted(self, request: Request) -> None:
+        if not self._page.reader(request).sees_sessions:
+            raise HttpError(403, f"To see sessions and servers, log in as a user that the ACL of / names. {AS_OWNER}")
+
+    def _facts(self) -> str:
+        """Return the server's status as JSON. It is computed once per second for all tabs."""
+        assert self._page.live is not None
+        second = int(trio.current_time())
+        if self._heartbeat[0] != second:
+            self._heartbeat = second, json.dumps(server_status.heartbeat(self._page.live.view, self._page.live.replica))
+        return self._heartbeat[1]
+
+    async def _live(self, request: Request) -> Response:
+        page, number = self._page, parameters.required(request, "id")
+        assert page.live is not None
+        visitor = page.visitors.of(request)
+        stream = page.streams[number] = ChangeStream(page.reader(request), self._facts)
+        while len(page.streams) > _STREAMS_MAX:
+            del page.streams[next(iter(page.streams))]
+
+        async def feed(give: events.Emit) -> None:
+            stream.belong_to(visitor)
+            try:
+                await stream.feed(give)
+            finally:
+                if page.streams.get(number) is stream:
+                    del page.streams[number]
+                stream.belong_to(None)
+
+        return events.response(feed)
+
+
+def _attachment(name: str, rest: str) -> str:
+    """Return a Content-Disposition header for this file name, with an ASCII fallback."""
+    plain = "".join(letter if letter.isascii() and (letter.isalnum() or letter in "-_.") else "_" for letter in name)
+    real = "" if plain == name else f"; filename*=UTF-8''{quote(name, safe='')}{rest}"
+    return f'attachment; filename="{plain}{rest}"{real}'

@@ -1,0 +1,235 @@
+"""Znodes as JSON, now or at a past point in time: one znode, its children, a subtree, or search results."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterator
+from typing import Any, Final, NamedTuple
+
+from zkstore.errors import NoAuthError, NoNodeError, StorageError
+from zkstore.history.access import HistoryAccess
+from zkstore.history.tree_at import TreeAt
+from zkstore.history.trees import TreeHistory
+from zkstore.model import acl as acls
+from zkstore.model import record as records_
+from zkstore.model import zxid as zxids
+from zkstore.model.paths import PROTECTED, join, name_of, parent_of
+from zkstore.server.runtime import memory
+from zkstore.web import values
+
+ROWS_MAX: Final = 1000
+FOUND_MAX: Final = 500
+_LONG_BYTES: Final = 16 << 10
+_MEMORY_CHECK_INTERVAL: Final = 256
+_EXCERPT_CONTEXT: Final = 60
+
+
+class UserView(NamedTuple):
+    """One user's view of the current and past trees. With `sees_sessions`, it includes who made a change, and from
+    where.
+    """
+
+    trees: TreeHistory
+    asker: HistoryAccess
+    sees_sessions: bool = False
+
+    def record(self, tree: TreeAt, path: bytes) -> bytes:
+        """Return a znode's record. Raises NoNodeError, or NoAuthError if the user may not read it."""
+        return self.asker.read_record(tree, path, self.trees.current_record)
+
+    def acl(self, tree: TreeAt, path: bytes, record: bytes) -> tuple[acls.Acl, ...]:
+        """Return the ACL in `record`, with digests redacted unless the user may see them."""
+        return self.asker.visible_acl(record, record if tree.is_now else self.trees.current_record(path))
+
+
+def znode(reader: UserView, path: bytes, moment: str) -> dict[str, Any]:
+    """Return a znode's data, kind, Stat and ACL, and the reader's permissions on it."""
+    tree = reader.trees.partial_at(moment)
+    record = reader.record(tree, path)
+    return {
+        "path": values.text(path),
+        "zxid": zxids.text(tree.zxid),
+        **values.data_value(records_.data_of(record)),
+        **values.kind_value(record),
+        "stat": values.stat_value(records_.stat_of(record)),
+        "acl": values.acl_value(reader.acl(tree, path, record)),
+        "may": _rights(reader, tree, path, records_.acl_of(record)),
+    }
+
+
+def _rights(reader: UserView, tree: TreeAt, path: bytes, acl: tuple[acls.Acl, ...]) -> list[str]:
+    """Return the reader's permissions on a znode. The permission to delete it comes from its parent's ACL."""
+    found = [name for name, bit in values.PERMISSIONS if name != "delete" and reader.asker.has_permission(bit, acl)]
+    parent = None if path in PROTECTED else tree.get(parent_of(path))
+    if parent is not None and reader.asker.has_permission(acls.DELETE, records_.acl_of(parent)):
+        found.append("delete")
+    return found
+
+
+def data(reader: UserView, path: bytes, moment: str) -> bytes:
+    """Return a znode's complete data."""
+    return records_.data_of(reader.record(reader.trees.partial_at(moment), path)) or b""
+
+
+class ChildrenQuery(NamedTuple):
+    """Selects up to `most` children whose names contain `name`, starting at index `first` or centred on `around`."""
+
+    name: str = ""
+    first: int = 0
+    most: int = ROWS_MAX
+    around: bytes = b""
+
+
+def children(reader: UserView, path: bytes, moment: str, which: ChildrenQuery) -> dict[str, Any]:
+    """Return a range of children. `index` in the result is the position of `around`, or -1 if it does not exist."""
+    wanted, first, most, around = which
+    tree = reader.trees.partial_at(moment)
+    names = tree.names(path)  # before the record, so that a past tree finds both in one scan
+    record = reader.record(tree, path)
+    if not tree.is_now and not reader.asker.is_super:
+        today = reader.trees.current_record
+        names = [name for name in names if reader.asker.may_list_child(tree.zxid, today(join(path, name)))]
+    total = len(names)
+    if wanted:
+        matches = matcher(wanted)
+        names = [name for name in names if matches(name)]
+    index = bisect_left(names, around)
+    if around:
+        first = max(0, index - most // 2)
+        index = index if names[index : index + 1] == [around] else -1
+    rows = []
+    shown = names[first : first + min(most, ROWS_MAX)]
+    tree.prefetch([join(path, name) for name in shown])
+    for name in shown:
+        try:
+            rows.append(values.row_value(name, reader.record(tree, join(path, name))))
+        except NoAuthError:
+            rows.append({"name": values.text(name), "kind": "closed", "size": -1, "num_children": 0})
+        except NoNodeError:
+            continue  # deleted just now
+    return {
+        "zxid": zxids.text(tree.zxid),
+        "mark": values.mark(record),
+        "total": total,
+        "matching": len(names),
+        "first": first,
+        "index": index if around else None,
+        "rows": rows,
+    }
+
+
+class Subtree(NamedTuple):
+    """A subtree as (path, record) pairs.
+
+    `is_whole` is False if some znodes are hidden from the reader. `zxid` is that of the last txn included.
+    """
+
+    znodes: list[tuple[bytes, bytes]]
+    is_whole: bool
+    zxid: int
+
+
+def subtree(reader: UserView, path: bytes, moment: str, count_max: int) -> Subtree:
+    """Return the visible part of a subtree. Raises StorageError if it has more than `count_max` znodes."""
+    tree = reader.trees.at(moment)
+    reader.record(tree, path)
+    found: list[tuple[bytes, bytes]] = []
+    is_whole = True
+    parents: dict[bytes, bool] = {}
+    demand_room = memory.guard("this subtree", "Export smaller ones")  # Past and redacted records are copies.
+    for rows in tree.slices(path):
+        for each, stored in rows:
+            if len(stored) > _LONG_BYTES or not len(found) % _MEMORY_CHECK_INTERVAL:
+                demand_room()
+            try:
+                record = reader.record(tree, each)
+            except NoNodeError:
+                # in the current tree it was just deleted; in a past tree it is hidden
+                is_whole = is_whole and tree.is_now
+                continue
+            except NoAuthError:
+                is_whole = False
+                continue
+            if reader.asker.may_discover(tree, each, reader.trees.current_record, parents):
+                found.append((each, _redacted(reader, tree, each, record)))
+            else:
+                is_whole = False
+        if len(found) > count_max:
+            raise StorageError(
+                f"{values.text(path)} has more than {count_max:,} znodes, too many for a browser",
+                advice="Export smaller subtrees, or the whole tree by `zkstore export` on the server's machine",
+            )
+    return Subtree(sorted(found), is_whole, tree.zxid)
+
+
+def _redacted(reader: UserView, tree: TreeAt, path: bytes, record: bytes) -> bytes:
+    extras = records_.extras_of(record)
+    if extras is None or (acl := reader.acl(tree, path, record)) == extras.acl:
+        return record
+    data, stat = records_.data_of(record), records_.stat_of(record)
+    return records_.make(data, stat, acl, extras.owner, has_overflowed=extras.has_overflowed)
+
+
+def search(reader: UserView, wanted: str, below: bytes, moment: str, *, in_values: bool) -> Iterator[dict[str, Any]]:
+    """Search a subtree, and yield the matches and the progress after each slice, up to `FOUND_MAX` matches.
+
+    If `wanted` contains a slash, it is matched against whole paths. Only znodes that the reader could find by listing
+    are searched and counted. Raises NoNodeError or NoAuthError for `below`.
+    """
+    tree, access = reader.trees.at(moment), reader.asker
+    reader.record(tree, below)
+    matches = matcher(wanted)
+    is_path, sees_all = "/" in wanted, access.is_super
+    open_parents: dict[bytes, bool] = {}
+    looked_at = count = 0
+    for rows in tree.slices(below):
+        seen = [
+            row
+            for row in rows
+            if sees_all or access.may_discover(tree, row[0], reader.trees.current_record, open_parents, below)
+        ]
+        looked_at += len(seen)
+        found = []
+        for path, record in seen:
+            is_named = matches(path if is_path else name_of(path))
+            if not is_named and not (in_values and matches(record)):
+                continue
+            value = _found(reader, tree, path, wanted if in_values else "", matches, is_named=is_named)
+            if value is None:
+                continue
+            found.append(value)
+            count += 1
+            if count == FOUND_MAX:
+                break
+        yield {"found": found, "looked_at": looked_at, "is_cut": count == FOUND_MAX}
+        if count == FOUND_MAX:
+            return
+
+
+def _found(
+    reader: UserView, tree: TreeAt, path: bytes, wanted: str, matches: Callable[[bytes], bool], *, is_named: bool
+) -> dict[str, Any] | None:
+    """Return a search result, with an excerpt if the data matches.
+
+    Return None if the match was only in the record's metadata, or in data that the reader may not see.
+    """
+    value = {"path": values.text(path), "part": ""}
+    try:
+        record = reader.record(tree, path)
+    except (NoAuthError, NoNodeError):
+        return value if is_named else None
+    data = record[4 : 4 + max(0, int.from_bytes(record[:4], signed=True))]
+    if not wanted or not matches(data):
+        return value if is_named else None
+    text = data.decode("utf-8", "replace")
+    at = max(0, text.lower().find(wanted.lower()))
+    return value | {"part": text[max(0, at - _EXCERPT_CONTEXT) : at + len(wanted) + _EXCERPT_CONTEXT]}
+
+
+def matcher(wanted: str) -> Callable[[bytes], bool]:
+    """Return a case-insensitive substring test for `wanted`. ASCII is compared as bytes, for speed."""
+    lowered = wanted.lower()
+    if lowered.isascii():
+        needle = lowered.encode()
+        return lambda place: needle in place.lower()
+    return lambda place: lowered in place.decode("utf-8", "replace").lower()

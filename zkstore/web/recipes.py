@@ -1,0 +1,158 @@
+"""Locks, elections and services as JSON, at one znode or in a subtree, now or at a past point in time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import islice
+from typing import Any, Final
+
+from zkstore.client.recipes import detection
+from zkstore.client.recipes.detection import Participant
+from zkstore.errors import NoAuthError, NoNodeError
+from zkstore.history.tree_at import TreeAt
+from zkstore.model import record as records_
+from zkstore.model import zxid as zxids
+from zkstore.model.integers import hex_text
+from zkstore.model.paths import ROOT, join, parent_of
+from zkstore.model.stat import Stat
+from zkstore.storage.inspection.origins import OriginNotes
+from zkstore.web import values
+from zkstore.web.reading import UserView
+
+ROWS_MAX: Final = 1000
+_ROWS_IN_LIST: Final = 5
+_CHILDREN_MAX: Final = 100_000
+_FOUND_MAX: Final = 200
+_SCANNED_MAX: Final = 200_000
+_SEGMENTS_FOR_ORIGINS: Final = 500
+
+
+class _ReaderView:
+    """Implements `shapes.VisibleZnodes` for one reader and one tree.
+
+    Attributes:
+        has_gaps: some children are hidden from the reader, because they have been deleted since.
+    """
+
+    def __init__(self, reader: UserView, tree: TreeAt) -> None:
+        self._reader = reader
+        self._tree = tree
+        self._names: dict[str, list[str] | None] = {}
+        self.has_gaps = False
+
+    def names(self, path: str) -> Sequence[str] | None:
+        if path not in self._names:
+            self._names[path] = None
+            with suppress(NoNodeError, NoAuthError):
+                self._names[path] = self._listed(path.encode())
+        return self._names[path]
+
+    def _listed(self, path: bytes) -> list[str]:
+        reader, tree = self._reader, self._tree
+        if records_.stat_of(reader.record(tree, path)).num_children > _CHILDREN_MAX:
+            return []
+        names = every = tree.names(path)
+        if not tree.is_now:
+            today = reader.trees.current_record
+            names = [name for name in every if reader.asker.may_list_child(tree.zxid, today(join(path, name)))]
+            self.has_gaps |= len(names) < len(every)
+        return [values.text(name) for name in names]
+
+    def read(self, paths: Sequence[str]) -> dict[str, tuple[bytes | None, Stat] | None]:
+        found: dict[str, tuple[bytes | None, Stat] | None] = {}
+        self._tree.prefetch([path.encode() for path in paths])
+        for path in paths:
+            try:
+                record = self._reader.record(self._tree, path.encode())
+            except NoAuthError:
+                found[path] = None
+            except NoNodeError:
+                continue
+            else:
+                found[path] = records_.data_of(record), records_.stat_of(record)
+        return found
+
+
+def at_znode(reader: UserView, path: bytes, moment: str, rows: int, addresses: Mapping[int, str]) -> dict[str, Any]:
+    """Return the recipe at a znode, with its first `rows` participants. `addresses` maps sessions to addresses."""
+    tree = reader.trees.partial_at(moment)
+    reader.record(tree, path)
+    return {"zxid": zxids.text(tree.zxid), "use": _recipe_at(reader, tree, path, min(rows, ROWS_MAX), addresses)}
+
+
+def below(reader: UserView, top: bytes, moment: str, addresses: Mapping[int, str]) -> Iterator[dict[str, Any]]:
+    """Search a subtree for recipes, one slice at a time. Each item is the complete result so far."""
+    tree = reader.trees.at(moment)
+    reader.record(tree, top)
+    uses: dict[str, dict[str, Any]] = {}
+    tried: set[bytes] = set()
+    open_parents: dict[bytes, bool] = {}
+    looked_at, is_cut = 0, False
+    for rows in tree.slices(top):
+        is_cut = looked_at >= _SCANNED_MAX
+        for path, record in () if is_cut else rows:
+            parent = parent_of(path) if path != ROOT else ROOT
+            if path == top or parent in tried or not detection.may_be_participant(values.text(path), record):
+                continue
+            tried.add(parent)
+            if not reader.asker.may_discover(tree, parent, reader.trees.current_record, open_parents, top):
+                continue
+            if use := _recipe_at(reader, tree, parent, _ROWS_IN_LIST, addresses):
+                if is_cut := len(uses) == _FOUND_MAX:
+                    break
+                uses[use["path"]] = use
+        looked_at += len(rows)
+        yield {"zxid": zxids.text(tree.zxid), "uses": [uses[path] for path in sorted(uses)], "is_cut": is_cut}
+        if is_cut:
+            return
+
+
+def _recipe_at(
+    reader: UserView, tree: TreeAt, path: bytes, rows: int, addresses: Mapping[int, str]
+) -> dict[str, Any] | None:
+    seen = _ReaderView(reader, tree)
+    use = detection.detect(values.text(path), seen)
+    if use is None:
+        return None
+    shown = use.participants[:rows]
+    if reader.sees_sessions and not tree.is_now:
+        addresses = _past_addresses(reader, shown)
+    is_service = use.participants[0].instance is not None
+    knows_states = is_service or not seen.has_gaps  # A hidden participant may have been first in the queue.
+    return {
+        "path": use.path,
+        "recipe": use.recipe,
+        "style": use.style,
+        "summary": use.summary if knows_states else "",
+        "has_gaps": seen.has_gaps,
+        "total": len(use.participants),
+        "rows": [_row(each, addresses if reader.sees_sessions else {}, knows_state=knows_states) for each in shown],
+    }
+
+
+def _past_addresses(reader: UserView, shown: Sequence[Participant]) -> dict[int, str]:
+    """Return the sessions' addresses when they joined, as found in the log shortly before the first and last join."""
+    joined = {each.stat.ephemeral_owner: each.stat.czxid for each in shown if each.stat and each.stat.ephemeral_owner}
+    if not joined:
+        return {}
+    source, origins = reader.trees.source(), OriginNotes(joined)
+    for zxid in sorted({min(joined.values()), max(joined.values())}):
+        for segment in reversed(list(islice(source.segments_back(zxid), _SEGMENTS_FOR_ORIGINS))):
+            source.follow(origins, segment)
+    return {session: origin.address for session, zxid in joined.items() if (origin := origins.at(session, zxid))}
+
+
+def _row(each: Participant, addresses: Mapping[int, str], *, knows_state: bool) -> dict[str, Any]:
+    row: dict[str, Any] = {"path": each.path, "state": each.state if knows_state else "", "mode": each.mode}
+    if each.stat is None:
+        return row | {"is_closed": True}
+    session_id = each.stat.ephemeral_owner
+    return row | {
+        "name": each.name,
+        "session": hex_text(session_id) if session_id else "",
+        "address": addresses.get(session_id, ""),
+        "since_ms": each.stat.ctime_ms,
+        "fence": str(each.stat.czxid),
+        "details": each.details,
+    }
