@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from zkstore.cli import import_
-from zkstore.cli.inspect import serve as inspect
+from zkstore.cli.inspect import program as inspect
 from zkstore.cli.serve import program as serve
-from zkstore.cli.shell import serve as shell
+from zkstore.cli.shell import program as shell
 from zkstore.model.record import stat_of
 from zkstore.server.config.tidying import tidied
 from zkstore.storage.backup import jsonlines_reader

@@ -184,7 +184,7 @@ class Node:
         for _ in range(count):
             effect = self.pending_disk.popleft()
             self.disk.carry_out(effect)
-            self.call("done", effect)
+            self.call("on_disk_done", effect)
 
     def told(self, effect: Effect) -> None:
         """What the state machine is told; the rules of the contract are checked here."""
@@ -259,16 +259,16 @@ class World:
                 continue
             if link is None:
                 assert isinstance(message, Vote)
-                node.call("heard", message)
-            elif message == "broke":
-                node.call("broke", link)
+                node.call("on_vote", message)
+            elif message == "on_link_broken":
+                node.call("on_link_broken", link)
             elif (to, link) not in self.ends:
                 continue
             elif isinstance(message, str):
-                node.call(message, link, *([self.ends[to, link][0]] if message == "dialled" else []))
+                node.call(message, link, *([self.ends[to, link][0]] if message == "on_dialled" else []))
             else:
                 self.log.append((self.ends[to, link][0], to, message))
-                node.call("received", link, message_codec.decode(message_codec.encode(message)))
+                node.call("on_message", link, message_codec.decode(message_codec.encode(message)))
         assert count, "the world does not come to rest"
 
     def crash(self, server_id: int) -> None:
@@ -298,7 +298,7 @@ class World:
         for one in (end, far):
             if one is not None:
                 self.ends.pop(one, None)
-                self.queue.append((one[0], one[1], "broke"))
+                self.queue.append((one[0], one[1], "on_link_broken"))
 
     # --- effects ----------------------------------------------------------------------------------
 
@@ -325,7 +325,7 @@ class World:
                 node.story.append(effect)
                 far = self.ends.pop((me, effect.link), None)
                 if far is not None:
-                    self.queue.append((*far, "broke"))
+                    self.queue.append((*far, "on_link_broken"))
             case fx.SendSnapshot():
                 self.send_snapshot(node, effect.link)
             case _ if isinstance(effect, DISK):
@@ -336,13 +336,13 @@ class World:
     def dial(self, me: int, link: int, server_id: int) -> None:
         assert link < 0
         if frozenset({me, server_id}) in self.cut_off or not self.nodes[server_id].is_up:
-            self.queue.append((me, link, "broke"))
+            self.queue.append((me, link, "on_link_broken"))
             return
         self._links += 1
         self.ends[me, link] = (server_id, self._links)
         self.ends[server_id, self._links] = (me, link)
-        self.queue.append((server_id, self._links, "accepted"))
-        self.queue.append((me, link, "dialled"))
+        self.queue.append((server_id, self._links, "on_accepted"))
+        self.queue.append((me, link, "on_dialled"))
 
     def send(self, me: int, link: int, message: LinkMessage) -> None:
         far = self.ends.get((me, link))
@@ -356,7 +356,7 @@ class World:
         self.send(me, link, SnapshotBegin(messages.SNAPSHOT_BEGIN, *point, 0))
         self.send(me, link, SnapshotRows(messages.SNAPSHOT_ROWS, ((b"at", b"%d" % point[0]),)))
         self.send(me, link, SnapshotEnd(messages.SNAPSHOT_END, ()))
-        node.call("snapshot_sent", link, *point)
+        node.call("on_snapshot_sent", link, *point)
 
     # --- what must hold ---------------------------------------------------------------------------
 

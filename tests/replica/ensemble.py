@@ -95,16 +95,16 @@ class Host(harness.Node):
                 (zxid, crc), rows = self.disk.arriving
                 sessions = {number: SessionRecord(timeout_ms, word) for number, timeout_ms, word in effect.sessions}
                 self.image = partial(Tree.load, rows, sessions, zxid, self.arriving_digest)
-                self.call("installed", effect, self.image(), crc)
+                self.call("on_installed", effect, self.image(), crc)
             else:
                 self.arriving_digest = effect.digest if isinstance(effect, fx.InstallBegin) else self.arriving_digest
-                self.call("done", effect)
+                self.call("on_disk_done", effect)
 
     def fail_disk(self, *, is_full: bool = True) -> None:
         """The disk refuses the oldest thing that it was asked for, and forgets the rest."""
         effect = self.pending_disk[0]
         self.pending_disk.clear()
-        self.call("failed", effect, is_full, "it was to fail")
+        self.call("on_disk_failed", effect, is_full, "it was to fail")
 
     # --- for clients ------------------------------------------------------------------------------
 
@@ -164,7 +164,7 @@ class Ensemble(harness.World):
             self.send(me, link, SnapshotRows(messages.SNAPSHOT_ROWS, (row,)))
         sessions = tuple((number, one.timeout_ms, one.password) for number, one in tree.sessions.items())
         self.send(me, link, SnapshotEnd(messages.SNAPSHOT_END, sessions))
-        node.call("snapshot_sent", link, *point)
+        node.call("on_snapshot_sent", link, *point)
 
     def check_committed(self, node: harness.Node, zxid: int) -> None:
         """Members keep this to themselves."""

@@ -108,7 +108,7 @@ def test_a_response_with_another_byte_in_it_proves_nobody_else(at: int, byte: in
 
 def world_of(*, demanded: frozenset[str] = frozenset(), **sasl: Any) -> World:
     return World(
-        sasl=SaslSettings(USERS, **sasl), acl_schemes=frozenset({"digest", "ip", "sasl"}), demanded_schemes=demanded
+        sasl=SaslSettings(USERS, **sasl), acl_schemes=frozenset({"digest", "ip", "sasl"}), required_schemes=demanded
     )
 
 

@@ -19,7 +19,7 @@ from zkstore.net.http.messages import Request, Response
 from zkstore.web import assets
 
 COMPILER = "typescript@5"
-MODULES = Path(zkstore.web.__file__).with_name("web")
+MODULES = Path(zkstore.web.__file__).with_name("static")
 FLAGS = (
     "--allowJs --checkJs --noEmit --strict --skipLibCheck --target esnext --module esnext --moduleResolution bundler"
     " --lib dom,dom.iterable,dom.asynciterable,esnext"

@@ -639,4 +639,4 @@ def test_the_table_of_servers_keeps_its_scroll_position(page: Page) -> None:
 def dress(page: Page, *, width: int) -> None:
     page.set_viewport_size({"width": width, "height": 740})
     for name in ("critical", "layout", "components"):
-        page.add_style_tag(path=Path(zkstore.web.__file__).with_name("web") / f"{name}.css")
+        page.add_style_tag(path=Path(zkstore.web.__file__).with_name("static") / f"{name}.css")

@@ -28,7 +28,7 @@ _LENIENT_SASL: Final = SaslSettings({"user": "password"}, admits_failed=True)
 SETTINGS: Final[tuple[dict[str, Any], ...]] = (
     {},
     {"sasl": _SASL, "acl_schemes": frozenset({"digest", "ip", "sasl", "x509"})},
-    {"sasl": _LENIENT_SASL, "demanded_schemes": frozenset({"digest"}), "enforce_quota": True},
+    {"sasl": _LENIENT_SASL, "required_schemes": frozenset({"digest"}), "enforce_quota": True},
     {"outstanding_max": 1, "frame_bytes_max": 200},
     {"extended_types": False, "skip_acl": True},
     {"requests": RequestLimits(1, wait_ms_max=5_000, drops_stale=True), "reconfig_enabled": True},

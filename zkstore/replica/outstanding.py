@@ -55,7 +55,7 @@ NEW_ZNODE: Final = ChangeRecord(0, True, 0, 0, 0, 0, 0, OPEN_ACL)
 ChangeRecordFields: TypeAlias = "tuple[int, bool, int, int, int, int, int, tuple[Acl, ...]]"
 """A ChangeRecord or a plain tuple of its fields. Every create builds one, and a plain tuple is much cheaper."""
 
-_Before: TypeAlias = "tuple[ProspectFields | None, SetDataFields | None]"
+_Before: TypeAlias = "tuple[ChangeRecordFields | None, SetDataFields | None]"
 
 _COUNTS: Final = Struct(">iiiq4xi")  # Reads version, cversion, aversion, owner and numChildren from a Stat.
 

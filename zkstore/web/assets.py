@@ -28,7 +28,7 @@ from zkstore.net.http.routes import Route
 PreloadedResponses = Callable[[Request], Awaitable[Mapping[str, bytes]]]
 """Returns the JSON responses that the browser needs first, keyed by URL."""
 
-_WEB: Final = resources.files(__package__).joinpath("web")
+_STATIC: Final = resources.files(__package__).joinpath("static")
 _STYLES: Final = ("layout.css", "components.css")
 _IMPORT: Final = re.compile(r'^import \{ (.+) \} from "\./(\w+)\.js";\n', re.MULTILINE)
 _EXPORT: Final = re.compile(r"^export (?=(?:async )?(?:const|class|function\*?) (\w+))", re.MULTILINE)
@@ -64,7 +64,7 @@ def routes(first_answers: PreloadedResponses | None = None) -> list[Route]:
 
     async def icon(_: Request) -> Response:
         return Response(
-            content=_WEB.joinpath("icon.svg").read_bytes(),
+            content=_STATIC.joinpath("icon.svg").read_bytes(),
             content_type="image/svg+xml",
             headers={"Cache-Control": "max-age=3600"},
         )
@@ -149,7 +149,7 @@ def _collect(name: str, found: dict[str, str]) -> None:
 
 @cache
 def _read(name: str) -> str:
-    return _WEB.joinpath(name).read_text("utf-8")
+    return _STATIC.joinpath(name).read_text("utf-8")
 
 
 def _digest(text: str) -> str:

@@ -79,6 +79,6 @@ def test_a_proxy_on_this_machine_does_not_make_others_local() -> None:
 
 
 def test_where_clients_have_to_log_in_nobody_takes_the_tree_by_http_without() -> None:
-    server = RecordedServer(demanded_schemes=frozenset({"digest"}), settings=Config(admin_snapshot_enabled=False))
+    server = RecordedServer(required_schemes=frozenset({"digest"}), settings=Config(admin_snapshot_enabled=False))
     assert [ask(server, "/snapshot", authorization=each).status for each in ("ip", "digest alice:secret")] == [401, 503]
     assert ask(server, "/cons", address=ELSEWHERE, authorization="ip").status == 401

@@ -51,13 +51,13 @@ def test_a_leader_whose_disk_is_full_gives_up_and_comes_back_as_a_follower() -> 
     lost = old.pending_disk[0]
     assert isinstance(lost, fx.Append) and lost.segment == first
     old.pending_disk.clear()
-    old.call("failed", lost, True, "no space left")
+    old.call("on_disk_failed", lost, True, "no space left")
     assert old.peer.role == messages.LOOKING and fx.Dropped(0) in old.story
     assert fx.Look("the disk is full: no space left") in old.story
     world.run(2_000)
     assert world.leader() is not old and not old.peer._is_electing, "without a disk it does not even vote"
     old.is_slow = False
-    old.call("disk_ok")
+    old.call("on_disk_ok")
     world.run(2_000)
     world.check_agreement()
 
@@ -70,7 +70,7 @@ def test_the_only_voter_leads_on_while_its_disk_is_full_and_its_observers_ask_an
     leader.is_slow = True
     leader.propose()
     lost = leader.pending_disk.popleft()
-    leader.call("failed", lost, True, "no space left")
+    leader.call("on_disk_failed", lost, True, "no space left")
     assert leader.peer.role == messages.LEADING and fx.Dropped(EPOCH + 1) in leader.story
     leader.is_slow = False
     leader.propose(3)
@@ -91,12 +91,12 @@ def test_the_only_voter_lets_clients_read_before_its_full_disk_has_taken_the_epo
     while type(leader.pending_disk[0]) is not refused:
         leader.step_disk()
     for _ in range(2):  # at the second time the disk has taken a probe, and no more
-        leader.call("failed", leader.pending_disk.popleft(), True, "no space left")
+        leader.call("on_disk_failed", leader.pending_disk.popleft(), True, "no space left")
         assert leader.peer.role == messages.LEADING
         assert leader.peer.is_read_only and not leader.peer.can_propose and not leader.peer.takes_part
         world.run(60_000)
         assert world[2].peer.role == messages.LOOKING and not leader.pending_disk
-        leader.call("disk_ok")
+        leader.call("on_disk_ok")
     leader.is_slow = False
     leader.call("tick")
     assert [effect for effect in leader.story if isinstance(effect, fx.Lead)] == [fx.Lead(2)]
@@ -122,7 +122,7 @@ def test_the_only_voter_gives_up_if_somebody_else_has_what_its_full_disk_refused
     world.deliver()
     assert leader.peer.config.voters == {leader.server_id}
     lost = leader.pending_disk.popleft()
-    leader.call("failed", lost, True, "no space left")
+    leader.call("on_disk_failed", lost, True, "no space left")
     assert leader.peer.role == messages.LOOKING
 
 
@@ -144,8 +144,8 @@ def test_a_disk_that_holds_something_else_after_a_failure_stops_the_server() -> 
     node.propose()
     effect = node.pending_disk.popleft()
     node.disk.carry_out(effect)
-    node.call("failed", effect, False, "input/output error")
-    node.call("disk_ok")
+    node.call("on_disk_failed", effect, False, "input/output error")
+    node.call("on_disk_ok")
     assert [stop.invariant for stop in node.stops] == ["I16"]
     node.call("tick")
     assert not node.peer.effects, "nothing is done after a stop"
@@ -160,7 +160,7 @@ def test_a_disk_that_fails_while_nobody_leads_ends_the_election_here() -> None:
     node.boot()
     effect = node.pending_disk.popleft()
     assert effect == fx.Adopt(2)
-    node.call("failed", effect, False, "input/output error")
+    node.call("on_disk_failed", effect, False, "input/output error")
     assert node.notes[-1] == "disk error: input/output error" and not node.peer._is_electing
-    node.call("disk_ok")
+    node.call("on_disk_ok")
     assert node.pending_disk.popleft() == fx.Adopt(2)

@@ -236,10 +236,10 @@ def test_a_server_that_has_stopped_itself_takes_nothing_any_more(server_id: int)
     for event in (
         ("tick",),
         ("heard", vote),
-        ("dialled", -9, 2),
-        ("accepted", 99),
+        ("on_dialled", -9, 2),
+        ("on_accepted", 99),
         ("received", link, messages.Ping(messages.PING, 1, 0)),
-        ("broke", link),
+        ("on_link_broken", link),
         ("done", fx.Promise(9)),
         ("failed", fx.Promise(9), False, "a test"),
         ("disk_ok",),

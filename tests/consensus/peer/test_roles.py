@@ -15,11 +15,11 @@ def test_a_learner_that_dials_before_the_leader_knows_waits_and_is_served() -> N
     node.disk.enrolment = messages.ENROLLED
     node.boot()
     join = messages.Join(messages.JOIN, messages.VERSION, 2, b"", 0, 0)
-    node.call("accepted", 5)
-    node.call("received", 5, join)
+    node.call("on_accepted", 5)
+    node.call("on_message", 5, join)
     vote = messages.Vote(messages.VOTE, 2, messages.LOOKING, 1, 3, 0, 0, 0)
-    node.call("heard", vote)
-    node.call("heard", vote._replace(sender=1))
+    node.call("on_vote", vote)
+    node.call("on_vote", vote._replace(sender=1))
     assert node.peer.leader_id == 3 and node.disk.promised == 1
 
 
@@ -27,25 +27,25 @@ def test_a_waiting_learner_that_says_more_or_waits_too_long_is_hung_up() -> None
     world = World(members(1, 2, 3))
     node = world[3]
     node.boot()
-    node.call("accepted", 5)
-    node.call("received", 5, messages.Ack(messages.ACK, 1))
+    node.call("on_accepted", 5)
+    node.call("on_message", 5, messages.Ack(messages.ACK, 1))
     assert any(isinstance(effect, fx.CloseLink) and effect.link == 5 for effect in node.story)
-    node.call("accepted", 6)
-    node.call("received", 99, messages.Ack(messages.ACK, 1))
+    node.call("on_accepted", 6)
+    node.call("on_message", 99, messages.Ack(messages.ACK, 1))
     world.run(20_000, step_ms=1_000)
     assert fx.CloseLink(6, "server 3 has no leader yet") in node.story
     for link in range(100, 165):
-        node.call("accepted", link)
+        node.call("on_accepted", link)
     assert fx.CloseLink(164, "64 learners are already waiting") in node.story
-    node.call("broke", 100)
-    node.call("accepted", 165)
+    node.call("on_link_broken", 100)
+    node.call("on_accepted", 165)
     assert not any(isinstance(effect, fx.CloseLink) and effect.link == 165 for effect in node.story)
 
 
 def test_who_follows_turns_learners_away() -> None:
     world = started()
     follower = next(node for node in world.nodes.values() if node is not world.leader())
-    follower.call("accepted", 77)
+    follower.call("on_accepted", 77)
     reason = f"server {follower.server_id} follows server {world.leader().server_id}"
     assert follower.story[-1] == fx.CloseLink(77, reason)
 
@@ -53,7 +53,7 @@ def test_who_follows_turns_learners_away() -> None:
 def test_a_vote_with_this_servers_id_is_noted() -> None:
     world = started()
     node = world.leader()
-    node.call("heard", messages.Vote(messages.VOTE, node.server_id, messages.LOOKING, 1, 1, 0, 0, 0))
+    node.call("on_vote", messages.Vote(messages.VOTE, node.server_id, messages.LOOKING, 1, 1, 0, 0, 0))
     assert "with this server's id" in node.notes[-1]
 
 
@@ -90,8 +90,8 @@ def test_an_ensemble_of_one_has_epochs_and_goes_on_when_somebody_joins() -> None
     world.start()
     world[1].propose()
     assert world[1].applied == EPOCH + 1 and world[1].disk.ensemble_id == bytes([1]) * 16
-    world[1].call("accepted", 9)
-    world[1].call("received", 9, messages.Join(messages.JOIN, messages.VERSION, 2, b"", 0, 0))
+    world[1].call("on_accepted", 9)
+    world[1].call("on_message", 9, messages.Join(messages.JOIN, messages.VERSION, 2, b"", 0, 0))
     world.run(200)
     assert world[1].peer.role == messages.LEADING and world[1].peer.epoch == 1
     world[1].propose()

@@ -104,7 +104,7 @@ def test_a_login_on_a_session_that_is_over_is_dropped_without_an_answer(world: W
 
 
 def test_where_an_identity_is_demanded_a_login_does_not_keep_a_session_either() -> None:
-    world = World(demanded_schemes=frozenset({"x509"}))
+    world = World(required_schemes=frozenset({"x509"}))
     client = world.client()
     for _ in range(5):
         world.pass_time(SESSION_TIMEOUT_MS // 4)

@@ -19,7 +19,7 @@ AUTH = AuthPacket(0, "digest", b"bob:builder").encode()
 @pytest.fixture
 def stranger() -> Client:
     """Connected, with a session, to a server that demands a digest identity."""
-    return World(demanded_schemes=DIGEST).client()
+    return World(required_schemes=DIGEST).client()
 
 
 @pytest.mark.parametrize(
@@ -62,8 +62,8 @@ def test_another_identity_is_not_enough(stranger: Client) -> None:
 
 
 def test_whom_the_connection_itself_proves_is_served_at_once() -> None:
-    assert World(demanded_schemes=frozenset({"ip", "sasl"})).client().get_data(b"/").code == 0
-    stranger = World(demanded_schemes=frozenset({"x509"})).stranger()
+    assert World(required_schemes=frozenset({"ip", "sasl"})).client().get_data(b"/").code == 0
+    stranger = World(required_schemes=frozenset({"x509"})).stranger()
     add_identities(stranger.world.replica, stranger.connection, [Identity("x509", "CN=bob")])
     assert stranger.connect().get_data(b"/").code == 0
 

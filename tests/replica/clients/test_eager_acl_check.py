@@ -14,9 +14,9 @@ OPEN = ((31, "world", "anyone"),)
 NOBODYS = ((31, "auth", ""),)
 
 
-def made(*, refuses_early: bool) -> Ensemble:
+def made(*, eager_acl_check: bool) -> Ensemble:
     """An ensemble with /closed, which anybody may read and /closed/child is below."""
-    ensemble = Ensemble(1, 2, 3, refuses_early=refuses_early)
+    ensemble = Ensemble(1, 2, 3, eager_acl_check=eager_acl_check)
     ensemble.settle()
     client = ensemble.leader().client()
     for path in (b"/closed", b"/closed/child", b"/open"):
@@ -43,23 +43,23 @@ def forbidden(client: Client) -> list[int]:
 
 
 @pytest.mark.parametrize("where", ["leader", "follower"])
-@pytest.mark.parametrize("refuses_early", [True, False])
+@pytest.mark.parametrize("eager_acl_check", [True, False])
 def test_what_an_acl_forbids_costs_a_txn_only_where_the_leader_has_to_say_so(
-    where: str, *, refuses_early: bool
+    where: str, *, eager_acl_check: bool
 ) -> None:
-    ensemble = made(refuses_early=refuses_early)
+    ensemble = made(eager_acl_check=eager_acl_check)
     client = at(ensemble, where).client()
     ensemble.settle()
     before = ensemble.leader().leading.proposed_zxid
     assert forbidden(client) == [NO_AUTH] * 4 + [INVALID_ACL] * 2
     ensemble.settle()
-    assert (ensemble.leader().leading.proposed_zxid == before) is refuses_early
+    assert (ensemble.leader().leading.proposed_zxid == before) is eager_acl_check
     ensemble.check()
 
 
 @pytest.mark.parametrize("where", ["leader", "follower"])
 def test_what_is_allowed_or_wrong_in_another_way_is_the_leaders_to_judge(where: str) -> None:
-    client = at(made(refuses_early=True), where).client()
+    client = at(made(eager_acl_check=True), where).client()
     assert client.create(b"/open/new").code == 0
     assert client.set_data(b"/open", b"x", version=7).code == BadVersionError.code
     assert client.set_data(b"/missing", b"x").code == NoNodeError.code
@@ -68,7 +68,7 @@ def test_what_is_allowed_or_wrong_in_another_way_is_the_leaders_to_judge(where: 
 
 
 def test_a_write_that_another_one_under_way_allows_is_not_refused() -> None:
-    ensemble = made(refuses_early=True)
+    ensemble = made(eager_acl_check=True)
     client = ensemble.followers()[0].client()
     client.send.set_acl(b"/open", READ_ONLY)
     client.send.set_data(b"/closed", b"x")

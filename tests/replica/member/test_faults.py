@@ -47,7 +47,7 @@ def test_a_learner_that_says_what_none_would_is_hung_up_on(ensemble: Ensemble) -
     ):
         link = next(one.link for one in leader.peer.learners())
         leader.story.clear()
-        leader.call("received", link, message)
+        leader.call("on_message", link, message)
         assert [effect.link for effect in leader.story if isinstance(effect, CloseLink)] == [link]
         ensemble.pass_time(1_000)
     ensemble.check()
@@ -58,7 +58,7 @@ def test_a_leader_that_answers_what_was_not_asked_is_hung_up_on(ensemble: Ensemb
     client = follower.client()
     role = follower.replica.role
     assert isinstance(role, LearnerRole)
-    follower.call("received", role._link, Synced(SYNCED, 99, 1))
+    follower.call("on_message", role._link, Synced(SYNCED, 99, 1))
     assert client.is_ended
     ensemble.pass_time(1_000)
     ensemble.check()
@@ -73,7 +73,7 @@ def test_a_claim_for_what_was_not_asked_stops_a_server(ensemble: Ensemble) -> No
     role = follower.replica.role
     assert isinstance(role, LearnerRole)
     claims = ((0, 7, 0, b""),)
-    follower.call("received", role._link, Propose(PROPOSE, segment_.data, follower.tree.zxid, claims))
+    follower.call("on_message", role._link, Propose(PROPOSE, segment_.data, follower.tree.zxid, claims))
     (stop,) = follower.stops
     assert stop.invariant == "I19"
 
@@ -90,7 +90,7 @@ def test_a_segment_that_cannot_be_understood_stops_a_server(ensemble: Ensemble) 
         digest=0,
         prev_crc=follower.replica.applied_crc,
     )
-    follower.call("received", role._link, Propose(PROPOSE, strange.data, follower.tree.zxid, ()))
+    follower.call("on_message", role._link, Propose(PROPOSE, strange.data, follower.tree.zxid, ()))
     (stop,) = follower.stops
     assert stop.invariant == "I6"
 

@@ -99,7 +99,7 @@ def test_a_leader_whose_disk_fails_tells_no_client_what_it_cannot_know(ensemble:
     ensemble.pass_time(3_000)
     assert ensemble.leader() is not leader
     leader.is_slow = False
-    leader.call("disk_ok")
+    leader.call("on_disk_ok")
     ensemble.pass_time(3_000)
     ensemble.check()
 

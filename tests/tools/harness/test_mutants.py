@@ -116,11 +116,11 @@ def _sequence_numbers_from_the_count_of_children(patch: Patch) -> None:
 
 
 def _a_multi_that_checks_nothing(patch: Patch) -> None:
-    patch.setattr("zkstore.replica.leading.prepare.Preparation.check", lambda *_: None)
+    patch.setattr("zkstore.replica.leading.prepare.TxnPreparer.check", lambda *_: None)
 
 
 def _permissions_that_nobody_checks(patch: Patch) -> None:
-    patch.setattr("zkstore.replica.leading.prepare.Preparation._check_acl", lambda *_: None)
+    patch.setattr("zkstore.replica.leading.prepare.TxnPreparer._check_acl", lambda *_: None)
 
 
 def _a_read_at_the_wrong_zxid(patch: Patch) -> None:

@@ -140,7 +140,9 @@ def _report(writing: int, sample: Sample, damages: list[DirectoryDamage], scratc
     """In the child: try one after the other, and tell the parent."""
     try:
         os.dup2(os.open(os.devnull, os.O_WRONLY), _STDERR)
-        vars(lmdb_probe)["refuse_fatal"] = lambda path: None  # which would catch, at a price, what must not get there
+        vars(lmdb_probe)["check_in_subprocess"] = lambda path: (
+            None
+        )  # which would catch, at a price, what must not get there
         for damage in damages:
             try:
                 found = _tried(sample, damage, scratch, run)

@@ -87,7 +87,11 @@ class SimulatedFiles:
         access = HistoryAccess(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
         try:
             return mirror_replay.next_piece(
-                cast("Files", self), cast("missed.PastAcls", self), gap, access, replica.tree.records.get
+                cast("HistoryFiles", self),
+                cast("mirror_replay.AclHistory", self),
+                gap,
+                access,
+                replica.tree.records.get,
             )
         except (StorageError, DamageError):
             return None
