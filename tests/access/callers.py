@@ -69,7 +69,7 @@ class Target:
         return in_session(self.port, work, list(PASSWORDS.values()))
 
     def set_root(self, *, is_open: bool) -> None:
-        """Give `tests/access/` the open ACL, or the one that the manual recommends."""
+        """Give `/` the open ACL, or the one that the manual recommends."""
         self.arrange(lambda client: client.set_acl("/", OPEN_ACL if is_open else _CLOSED_ROOT))
 
 

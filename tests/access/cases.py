@@ -31,7 +31,7 @@ METRICS: Final = "metrics"
 
 
 class Case(NamedTuple):
-    """`may` can always do it, `if_open` only while `tests/access/` has the open ACL. Only servers with `needs` are asked."""
+    """`may` can always do it, `if_open` only while `/` has the open ACL. Only servers with `needs` are asked."""
 
     port: str
     what: str

@@ -1,4 +1,4 @@
-"""While `tests/access/` is open, HTTP gives what the client port gives: open znodes without a header, and closed ones never."""
+"""While `/` is open, HTTP gives what the client port gives: open znodes without a header, and closed ones never."""
 
 from __future__ import annotations
 

@@ -72,7 +72,7 @@ async def test_a_copy_for_which_there_is_no_memory_is_refused(tmp_path: Path) ->
         await live.client.create("/large", bytes(100_000))
         await live.client.create("/small", b"x")
         browser = live.browser()
-        empty = SimpleNamespace(lend=lambda _: False, take_back=lambda _: None)
+        empty = SimpleNamespace(reserve_for_http=lambda _: False, release_for_http=lambda _: None)
         with memory.borrowing(empty), pytest.raises(HttpError, match=r"503.*no memory for this request"):
             await browser.order("copy", path="/large", target="/a")
         with memory.borrowing(empty):

@@ -56,11 +56,11 @@ class CopyCheck:
     def __init__(
         self,
         segments: Callable[[int, int], Iterator[Segment]],
-        demand_sound: Callable[[Any], None],
+        check_intact: Callable[[Any], None],
         today: RecordOf,
     ) -> None:
         self._segments = segments
-        self._check_intact = demand_sound
+        self._check_intact = check_intact
         self._today = today
         self._results: dict[tuple[int, HistoryAccess], _Result] = {}
 

@@ -1,13 +1,13 @@
 """Authorisation of HTTP callers, shared by the web UI, the storage API, the admin commands and metrics.
 
     znodes                  their ACLs decide, as on the client port
-    writes                  anyone may try while `server/` is open; otherwise only a local or authenticated caller
-    admin commands          a local caller, or one with all permissions on `server/` (so anyone while `server/` is open)
+    writes                  anyone may try while `/` is open; otherwise only a local or authenticated caller
+    admin commands          a local caller, or one with all permissions on `/` (so anyone while `/` is open)
     sessions and history    a local caller, or a known user
     the whole tree          an admin, or a caller with access to every znode
 
 Anyone can make up a digest password, so having one only gives access to znodes whose ACLs name it. A known user has a
-certificate, a SASL password, or a digest password that the ACL of `server/` names. `net.locality` defines who is local and
+certificate, a SASL password, or a digest password that the ACL of `/` names. `net.locality` defines who is local and
 who is the owner. The owner is super.
 """
 
@@ -90,14 +90,14 @@ class HttpRights:
 
     @property
     def is_admin(self) -> bool:
-        """Whether the caller is super, or has all permissions on `server/` and is named there as an administrator."""
+        """Whether the caller is super, or has all permissions on `/` and is named there as an administrator."""
         named = tuple(entry for entry in self._tree.acl(ROOT) if not acls.allows((entry,), acls.ALL, _ANYBODY))
         is_named = bool(named) and acls.allows(named, acls.ADMIN, self._identities)
         return self.access.is_super or (is_named and self.has_all_rights_on_root)
 
     @property
     def has_all_rights_on_root(self) -> bool:
-        """Whether the caller meets the requirement of ZooKeeper's AdminServer. Everyone does while `server/` is open."""
+        """Whether the caller meets the requirement of ZooKeeper's AdminServer. Everyone does while `/` is open."""
         return acls.allows_all(self._tree.acl(ROOT), acls.ALL, self._identities, self._settings.any_sasl_user)
 
     @property

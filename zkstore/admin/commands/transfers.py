@@ -3,7 +3,7 @@
 `snapshot` returns the whole tree as a file that Apache ZooKeeper can start from, and `restore` accepts such a file.
 `shed_connections` closes connections, so that clients move to other servers.
 
-As in ZooKeeper, the caller must authenticate and needs all permissions on `admin/commands/`, even on the server's own machine. ACLs
+As in ZooKeeper, the caller must authenticate and needs all permissions on `/`, even on the server's own machine. ACLs
 are not inherited, so a caller that is not an admin (see `http_rights`) also needs access to every other znode.
 """
 

@@ -16,10 +16,10 @@ _FREE_BYTES: Final = 64 << 10  # Probes and small writes stay below this, so the
 class Lender(Protocol):
     """The server's memory budget, implemented by `replica.connection_memory.ConnectionMemory`."""
 
-    def lend(self, size: int) -> bool:
-        """Reserve `size` bytes until `take_back`, and return whether they were available."""
+    def reserve_for_http(self, size: int) -> bool:
+        """Reserve `size` bytes until `release_for_http`, and return whether they were available."""
 
-    def take_back(self, size: int) -> None:
+    def release_for_http(self, size: int) -> None:
         """Release `size` reserved bytes."""
 
 
@@ -43,7 +43,7 @@ def borrowing(lender: Lender | None) -> Iterator[None]:
     finally:
         _loan.reset(token)
         if loan is not None:
-            loan.lender.take_back(loan.lent_bytes)
+            loan.lender.release_for_http(loan.lent_bytes)
 
 
 def borrow(size: int) -> None:
@@ -56,7 +56,7 @@ def borrow(size: int) -> None:
         return
     loan.needed_bytes += size
     if loan.needed_bytes > _FREE_BYTES:
-        if not loan.lender.lend(loan.needed_bytes - loan.lent_bytes):
+        if not loan.lender.reserve_for_http(loan.needed_bytes - loan.lent_bytes):
             raise HttpError(
                 503,
                 f"the server has no memory for this request, which needs {1 + (loan.needed_bytes >> 20)} MiB or more;"

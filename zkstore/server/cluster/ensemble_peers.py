@@ -95,7 +95,7 @@ class EnsemblePeers:
         self._warn_at_ms: int | None = None
         self._has_served = True
         self._last_failure = ""
-        self.heard, self.dialled, self.received, self.broke = (
+        self.on_vote, self.on_dialled, self.on_message, self.on_link_broken = (
             member.on_vote,
             member.on_dialled,
             member.on_message,
@@ -157,7 +157,7 @@ class EnsemblePeers:
     def _turn(self) -> None:
         self.links.turn()
 
-    def accepted(self, link: int, server_id: int) -> None:
+    def on_accepted(self, link: int, server_id: int) -> None:
         """Handle a link that another server has opened. The member handles the other `PeerEvents` directly."""
         self._member.on_accepted(link)
 

@@ -56,13 +56,13 @@ def decode_query(replica: ReplicaState, lookup: HistoryRead) -> HistoryQuery:
 class HistoryStore(Protocol):
     """The interface of `history.files.HistoryFiles`, which the simulator also implements. Any method may raise StorageError."""
 
-    def newest(self, end_zxid: int) -> Source:
+    def source_up_to(self, end_zxid: int) -> Source:
         """Return a source that reaches at least to `end_zxid`."""
 
     def view(self, zxid: int) -> Any:
         """Return the `FullTree` as of `zxid`."""
 
-    def demand_sound(self, view: Any) -> None:
+    def check_intact(self, view: Any) -> None:
         """Raise DamageError if the data read from `view` may be incomplete."""
 
     def crc_at(self, view: Any) -> int:
@@ -81,7 +81,7 @@ class HistoryReader:
     def __init__(self, store: HistoryStore, live_tree: Callable[[], Tree]) -> None:
         self._store = store
         self._tree = live_tree
-        self._clearances = CopyCheck(store.segments, store.demand_sound, self._live_record)
+        self._clearances = CopyCheck(store.segments, store.check_intact, self._live_record)
         self._kinds: dict[int, Callable[[HistoryQuery], Any]] = {
             Kind.FACTS: self._facts,
             Kind.RESOLVE: self._resolve,
@@ -136,7 +136,7 @@ class HistoryReader:
     # --- one handler for each kind of request -----------------------------------------------------
 
     def _facts(self, query: HistoryQuery) -> dict[str, Any]:
-        facts = self._store.newest(query.end_zxid).info
+        facts = self._store.source_up_to(query.end_zxid).info
         return {
             "end_zxid": query.end_zxid,
             "first_zxid": facts.reach[-1].first_zxid if facts.reach else query.end_zxid,
@@ -151,7 +151,7 @@ class HistoryReader:
 
     def _resolve(self, query: HistoryQuery) -> int:
         end = query.end_zxid
-        return tree_at.zxid_of(query.request.text or "", end, lambda: self._store.newest(end))
+        return tree_at.zxid_of(query.request.text or "", end, lambda: self._store.source_up_to(end))
 
     def _get(self, query: HistoryQuery) -> bytes:
         return self._image(query, self._view(query))
@@ -190,7 +190,7 @@ class HistoryReader:
                 raise NoAuthError(ROOT)  # The ACL was tightened after the check above.
             rows.append((path, record))
             size += len(path) + len(record) + 10
-        self._store.demand_sound(view)
+        self._store.check_intact(view)
         found: dict[str, Any] = {"zxid": view.zxid, "rows": rows, "is_last": is_last}
         if query.request.after is None:
             sessions = view.sessions
