@@ -136,7 +136,7 @@ def serve(replica: ReplicaState, connection: ClientConnection, data: bytes) -> N
         return  # The session is closing, so further requests are dropped without a reply.
     tree, out, frame_max = replica.tree, connection.out, replica.frame_bytes_max
     records, special, zxid = tree.records, tree.special, tree.zxid
-    eager_acl_check = replica.settings.eager_acl_check
+    checks_acl_eagerly = replica.settings.eager_acl_check
     offset, end = 0, len(data)
     last_head = end - 16
     xid = opcode = -1
@@ -190,7 +190,7 @@ def serve(replica: ReplicaState, connection: ClientConnection, data: bytes) -> N
             break
         start, offset = offset + 12, stop
         if (
-            eager_acl_check
+            checks_acl_eagerly
             and not waiting
             and eager_acl_check.reject_if_forbidden(replica, connection, xid, opcode, data, start, stop)
         ):
