@@ -1,5 +1,4 @@
-"""A member that observes an Apache ensemble, without sockets and clock: its disk works when it is asked to, and whoever
-leads there is a test's affair."""
+"""Test harness: a member that observes an Apache ensemble, with a fake network, disk and clock."""
 
 from __future__ import annotations
 
@@ -26,26 +25,26 @@ START_MS: Final = 1_700_000_000_000
 
 
 class Leader(Protocol):
-    """Who leads the observed ensemble."""
+    """The leader of the observed ensemble."""
 
     def hear(self, data: bytes) -> None:
-        """What the observer sends."""
+        """Receive bytes from the observer."""
 
     def say(self) -> bytes:
-        """What is to be sent to it; b"" for nothing more."""
+        """Return the next bytes for the observer, or b"" if there are none."""
 
 
 class Observation:
-    """The observer, over all of its lives.
+    """The observer, across restarts.
 
     Attributes:
-        leader: the one that it is connected with, None while there is nobody.
-        differences: what the witness has told.
-        ends: reasons for which it has hung up.
+        leader: the leader that it is connected to, or None.
+        differences: what the digest check has reported.
+        ends: the reasons for which it has closed connections.
     """
 
     def __init__(self, *, follows: bool = False) -> None:
-        """It observes, or `follows` without a vote."""
+        """Start as an observer or, with `follows`, as a non-voting follower."""
         self.follows = follows
         self.config = harness.members(1, 2, 3, observers=(OBSERVER,))
         self.disk = harness.Disk()
@@ -85,17 +84,17 @@ class Observation:
 
     @property
     def replica(self) -> Replica:
-        """What it serves."""
+        """The tree that it serves."""
         return self.member.replica
 
     def call(self, event: Callable[..., None], *arguments: object) -> None:
-        """Something happens to the member, and all that follows from it."""
+        """Deliver an event to the member, and run the resulting effects."""
         self.member.set_clocks(self.now_ms, START_MS + self.now_ms)
         event(*arguments)
         self._carry_out()
 
     def connect(self, leader: Leader, *, wants_all: bool = False) -> None:
-        """A new connection to whoever leads, up to the point where both have nothing more to say."""
+        """Connect to the leader, and exchange packets until both sides are idle."""
         self.leader = leader
         self.interpreter = LeaderAdapter(
             self.replica,
@@ -117,7 +116,7 @@ class Observation:
         self.talk()
 
     def talk(self, pieces: int = 1 << 20) -> None:
-        """Everything that is said on either side is heard; what the leader says comes in pieces of that size."""
+        """Deliver all pending packets in both directions. The leader's bytes arrive in pieces of the given size."""
         while self.interpreter is not None and self.leader is not None:
             outgoing, self.interpreter.to_leader = b"".join(self.interpreter.to_leader), []
             if outgoing:
@@ -134,32 +133,32 @@ class Observation:
     # --- for clients: see `tests.replica.world.World` ---------------------------------------------------
 
     def stranger(self, host: str = "127.0.0.1") -> Client:
-        """A client of the observer that is connected and has said nothing yet."""
+        """Return a connected client that has not sent its handshake."""
         return Client(self, host, 4000)  # type: ignore[arg-type]
 
     def client(self, **changes: Any) -> Client:
-        """One with a session of its own."""
+        """Return a client with a new session."""
         return self.stranger().connect(**changes)
 
     def run_disk(self) -> None:
-        """What clients have asked for goes to the leader, and is answered."""
+        """Forward pending client requests to the leader, and deliver the replies."""
         self.call(self.member.flush)
         self.talk()
 
     def lose(self) -> None:
-        """The connection breaks."""
+        """Break the connection."""
         self.interpreter = self.leader = None
         if self.link is not None:
             gone, self.link = self.link, None
             self.call(self.member.on_link_broken, gone)
 
     def crash(self) -> None:
-        """Power is lost; what the disk has done is there at the next start."""
+        """Simulate a power loss. Completed disk writes survive."""
         self.lose()
         self.boot()
 
     def pass_time(self, by_ms: int = 50) -> None:
-        """A tick."""
+        """Run one tick."""
         self.now_ms += by_ms
         self.call(self.member.tick)
 

@@ -1,5 +1,4 @@
-"""An observer follows leader after leader of an Apache ensemble: its tree is theirs, whatever breaks, and so is every
-answer that its clients get."""
+"""An observer of an Apache ensemble keeps the same tree and gives the same replies, across faults and new leaders."""
 
 from __future__ import annotations
 
@@ -24,7 +23,7 @@ from zkstore.protocol.opcodes import CreateMode, Opcode
 
 
 def check_same(observation: Observation, ensemble: Ensemble) -> None:
-    """In step, and everything equal."""
+    """Assert that the observer is in sync and has the ensemble's tree."""
     tree = observation.replica.tree
     assert observation.replica.role.is_serving
     newest = ensemble.bodies[-1:]
@@ -67,7 +66,7 @@ def test_the_tree_is_the_ensembles_whatever_breaks(seed: int, follows: bool, lis
 
 
 @pytest.mark.parametrize(("kept", "reads_log", "answer"), [(500, True, packets.DIFF), (1, False, packets.SNAP)])
-def test_who_comes_back_gets_what_it_has_missed(kept: int, reads_log: bool, answer: int) -> None:
+def test_a_reconnecting_observer_gets_the_txns_it_missed(kept: int, reads_log: bool, answer: int) -> None:
     ensemble, observation = Ensemble(3), Observation()
     ensemble.run(20)
     observation.connect(Leader(ensemble))
@@ -82,7 +81,7 @@ def test_who_comes_back_gets_what_it_has_missed(kept: int, reads_log: bool, answ
     check_same(observation, ensemble)
 
 
-def test_a_leader_that_has_less_than_was_committed_is_only_then_a_stranger_if_its_tree_says_so() -> None:
+def test_a_leader_behind_the_commit_point_is_refused_only_if_its_tree_differs() -> None:
     ensemble, observation = Ensemble(4), Observation()
     ensemble.run(20)
     observation.connect(Leader(ensemble))
@@ -98,7 +97,7 @@ def test_a_leader_that_has_less_than_was_committed_is_only_then_a_stranger_if_it
 
 @pytest.mark.parametrize("follows", [False, True])
 def test_ephemerals_end_with_their_session_though_the_leader_does_not_list_them(follows: bool) -> None:
-    """As one of 3.5 does not; many txns may come at once, and the log is replayed after a crash."""
+    """A 3.5 leader does not list them. Many txns may arrive at once, and the log is replayed after a crash."""
     ensemble, observation = Ensemble(3, lists_ephemerals=False), Observation(follows=follows)
     observation.connect(Leader(ensemble))
     for count in (1, 5, 100, 1, 20):
@@ -110,8 +109,8 @@ def test_ephemerals_end_with_their_session_though_the_leader_does_not_list_them(
     check_same(observation, ensemble)
 
 
-def test_nobody_follows_under_the_number_of_a_voter() -> None:
-    """Its word would count as that one's: the leader alone would be a quorum with it."""
+def test_following_under_the_id_of_a_voter_is_refused() -> None:
+    """Its acks would count as that voter's, so the leader could commit without a real quorum."""
     ensemble, observation = Ensemble(4), Observation(follows=True)
     ensemble.members = b"server.1=a:1:2:participant\nserver.%d=b:1:2:participant;2181\nversion=0" % OBSERVER
 
@@ -143,7 +142,7 @@ def test_writes_are_answered_as_by_the_leader_itself() -> None:
     check_same(observation, ensemble)
 
 
-def test_what_no_leader_could_read_is_answered_in_its_turn() -> None:
+def test_an_unparsable_request_gets_its_error_reply_in_order() -> None:
     ensemble, _, observation = in_step()
     client = observation.client()
     client.send.create(b"/before")
@@ -180,7 +179,7 @@ def test_a_session_comes_back_by_the_password_that_every_server_there_knows() ->
     check_same(observation, ensemble)
 
 
-def test_a_wrong_password_and_a_session_that_is_gone_are_refused() -> None:
+def test_a_wrong_password_and_an_expired_session_are_refused() -> None:
     ensemble, _, observation = in_step()
     client = observation.client()
     assert client.reconnect(password=b"?" * 16).session_id == 0
@@ -189,7 +188,7 @@ def test_a_wrong_password_and_a_session_that_is_gone_are_refused() -> None:
     assert client.reconnect().session_id == 0
 
 
-def test_the_leader_hears_which_clients_live() -> None:
+def test_the_leader_is_told_which_sessions_are_active() -> None:
     _, leader, observation = in_step()
     client = observation.client()
     leader.heard.clear()
@@ -225,7 +224,7 @@ def test_a_follower_logs_what_is_not_committed_and_serves_what_is() -> None:
     check_same(observation, ensemble)
 
 
-def test_behind_the_barrier_is_all_that_the_leader_had_proposed() -> None:
+def test_the_barrier_covers_all_that_the_leader_had_proposed() -> None:
     ensemble, leader, observation = following()
     leader.is_stopped = True
     interpreter = observation.interpreter
@@ -239,7 +238,7 @@ def test_behind_the_barrier_is_all_that_the_leader_had_proposed() -> None:
     assert [one.last_zxid - one.first_zxid for one in observation.disk.segments[-3:]] == [0, 0, 0]
 
 
-def test_the_answer_to_an_earlier_question_is_no_barrier() -> None:
+def test_the_reply_to_an_earlier_request_does_not_count_as_the_barrier() -> None:
     ensemble, leader, observation = following()
     leader.is_stopped = True
     interpreter = observation.interpreter

@@ -30,7 +30,7 @@ def test_passwords_are_those_that_apache_derives() -> None:
     assert len(conversion.password_of(-5)) == 16
 
 
-def test_ephemerals_without_a_session_go_and_their_parents_hear_of_it() -> None:
+def test_orphaned_ephemerals_are_deleted_and_their_parents_updated() -> None:
     tree = base()
     tree.create(3, 1, b"/e", b"", tree.acls[-1], 5, 1)
     settled = conversion.clean_up(tree, 9)
@@ -47,7 +47,7 @@ def test_the_members_of_the_old_ensemble_are_forgotten() -> None:
     assert (records_.data_of(record), records_.stat_of(record).data_length) == (b"", 0)
 
 
-def test_what_lies_below_quotas_is_counted_anew() -> None:
+def test_quota_usage_is_recounted() -> None:
     tree = base()
     for zxid, (path, data) in enumerate(
         [
@@ -67,7 +67,7 @@ def test_what_lies_below_quotas_is_counted_anew() -> None:
     assert records_.stat_of(record).mzxid == 6
 
 
-def test_a_znode_whose_parent_was_deleted_is_damage() -> None:
+def test_a_znode_whose_parent_was_deleted_is_corruption() -> None:
     tree = base()
     tree.create(1, 1, b"/a", b"", tree.acls[-1], 0, 1)
     tree.create(2, 1, b"/a/b", b"", tree.acls[-1], 0, 1)

@@ -1,4 +1,4 @@
-"""A tree that comes from an Apache leader, beside the one that is here."""
+"""Converting an Apache leader's snapshot, and comparing it with the local tree."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ KEPT = (
 
 
 def arrival_of(server: Server) -> ConvertedSnapshot:
-    """Of the newest tree; making it uses that up."""
+    """Convert the server's newest tree, which is consumed by this."""
     return ConvertedSnapshot(ReceivedSnapshot(server.trees[-1], len(server.bodies)))
 
 
-def test_what_a_learner_is_told_is_a_tree_with_its_digest() -> None:
+def test_the_converted_snapshot_loads_with_its_digest() -> None:
     server = Server(1)
     server.run(300)
     sessions = conversion.sessions(server.trees[-1])
@@ -30,13 +30,13 @@ def test_what_a_learner_is_told_is_a_tree_with_its_digest() -> None:
 
     begin, end = arrival.begin, arrival.end
     items = list(chain.from_iterable(arrival.slices()))
-    tree = Tree.load(items, sessions, begin.zxid, begin.digest)  # which raises where the digest is another one
+    tree = Tree.load(items, sessions, begin.zxid, begin.digest)  # Raises if the digest differs.
     for name in KEPT:
         assert getattr(tree, name) == getattr(arrival.tree, name), name
     assert {number: one.timeout_ms for number, one in tree.sessions.items()} == {n: t for n, t, _ in end.sessions}
 
 
-def test_what_differs_is_named_by_path() -> None:
+def test_differences_are_reported_by_path() -> None:
     server, same = Server(2), Server(2)
     server.run(200)
     same.run(200)

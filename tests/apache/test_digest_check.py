@@ -49,7 +49,7 @@ def test_our_tree_stays_the_same_as_that_of_a_server_whose_txns_it_takes(
 
 
 def follow(theirs: ApacheTree, bodies: list[bytes]) -> None:
-    """Have both trees take the txns, and compare them after each."""
+    """Apply the txns to both trees, and compare them after each."""
     conversion.clean_up(theirs, 0)
     tree = ours(theirs, 0)
     digest = ApacheDigest(tree)

@@ -1,4 +1,4 @@
-"""What Apache's servers said to each other, through everything that has to understand it."""
+"""Replays recorded traffic between Apache's servers through the code that parses it."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ BYTES_MAX = 1 << 20
 
 
 def received(exchange: dict[str, Any]) -> Iterator[tuple[str, Packet, bytes]]:
-    """Each packet with its sender and what followed it: a snapshot's stream, or nothing."""
+    """Yield each packet with its sender and the snapshot stream that followed it, if any."""
     for sender, content in exchange["packets"]:
         stream = PacketStream(BYTES_MAX)
         stream.feed(bytes.fromhex(content))
@@ -36,7 +36,7 @@ def received(exchange: dict[str, Any]) -> Iterator[tuple[str, Packet, bytes]]:
 
 
 class Past:
-    """All txns of the exchanges, behind the tree with which they begin."""
+    """The initial tree and all txns of the recorded exchanges."""
 
     def __init__(self) -> None:
         self.bodies: dict[int, bytes] = {}

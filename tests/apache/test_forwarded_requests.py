@@ -1,4 +1,4 @@
-"""What an Apache leader could not read never reaches it."""
+"""A request that an Apache leader could not parse is never forwarded to it."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ def test_requests_as_clients_make_them_are_readable(opcode: int, body: bytes) ->
 
 
 @pytest.mark.parametrize("opcode", sorted(WRITES - {Opcode.CLOSE_SESSION}))
-def test_a_write_that_ends_early_is_not(opcode: int) -> None:
+def test_a_truncated_write_is_not_readable(opcode: int) -> None:
     assert not is_readable(opcode, b"")
     assert not is_readable(opcode, CREATE[:7])
 
 
-def test_what_stands_in_its_place_deletes_the_root_which_nobody_can() -> None:
+def test_the_substitute_request_deletes_the_root_which_always_fails() -> None:
     assert DeleteRequest.decode(Reader(REJECTED_DELETE)) == DeleteRequest(b"/", -1)

@@ -1,4 +1,4 @@
-"""The make-believe leader, and an observer that follows it through whatever happens."""
+"""The fake Apache leader, and an observer that follows it through faults."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def test_an_observer_has_the_ensembles_tree_whatever_happens(seed: int, steps: l
             if step == "elect":
                 ensemble.elect()
             ensemble.run(count)
-            if step == "lose":  # a leader that never had a quorum for what it said
+            if step == "lose":  # a leader whose proposals never reached a quorum
                 ensemble.elect()
                 ensemble.run(meanwhile)
                 observation.connect(Leader(ensemble, serves=False))
@@ -112,7 +112,7 @@ def ensemble() -> Ensemble:
         (0, {}, None, None),
     ],
 )
-def test_a_learner_is_brought_in_step_by_what_it_has(
+def test_a_learner_is_synchronised_from_its_last_zxid(
     ensemble: Ensemble, position: int, options: dict[str, int], answer: tuple[int, int] | None, first: int | None
 ) -> None:
     leader = Leader(ensemble, **options)
@@ -133,7 +133,7 @@ def test_a_learner_is_brought_in_step_by_what_it_has(
 
 
 class Client:
-    """A client of the observer that sends its requests on."""
+    """A client of the observer, whose requests are forwarded."""
 
     def __init__(self, ensemble: Ensemble) -> None:
         self.leader = Leader(ensemble)
@@ -143,7 +143,7 @@ class Client:
         self.ask(Opcode.CREATE_SESSION, written.i32(30_000))
 
     def ask(self, opcode: int, body: bytes, identities: tuple[tuple[str, str], ...] | None = IP) -> txns.Txn:
-        """The txn by which the leader answers."""
+        """Return the txn that the leader makes of the request."""
         self.cxid += 1
         data = packets.request(SESSION, self.cxid, opcode, body)
         *_, reply = exchanged(self.leader, Packet(packets.REQUEST, -1, data, identities))
@@ -171,7 +171,7 @@ def test_requests_become_txns(ensemble: Ensemble) -> None:
     assert set(closed.paths) == {b"/queue/n0000000000", b"/queue/n0000000001"}
 
 
-def test_what_cannot_be_done_becomes_a_txn_that_says_why(ensemble: Ensemble) -> None:
+def test_a_failed_request_becomes_an_error_txn(ensemble: Ensemble) -> None:
     client = Client(ensemble)
     create = records.CreateRequest(b"/mine", b"", ((1, "world", "anyone"),), CreateMode.EPHEMERAL)
     client.ask(Opcode.CREATE, create.encode())

@@ -99,7 +99,7 @@ HEAD = "00000008 0000000000000001"
         (f"{HEAD} ffffffff 00000001 00000400", "an identity cannot have 1,024 bytes"),
     ],
 )
-def test_a_length_that_cannot_be_is_told_before_anything_follows_it(begun: str, message: str) -> None:
+def test_an_invalid_length_is_refused_before_the_body_arrives(begun: str, message: str) -> None:
     stream = PacketStream(BYTES_MAX)
     stream.feed(bytes.fromhex(begun))
     with pytest.raises(PeerMessageError, match=message):

@@ -1,4 +1,4 @@
-"""Whether a tree that arrives can be a later state of the one that is here."""
+"""Checking that a received tree can be a later state of the local one."""
 
 from __future__ import annotations
 

@@ -46,6 +46,6 @@ ZNODES = b"".join(written.RESERVED)
         (bytes(8) + ZNODES + written.buffer(b"/") + written.buffer(b"BenIsThere"), "not its end mark"),
     ],
 )
-def test_what_no_leader_sends_is_refused_at_once(sent: bytes, message: str) -> None:
+def test_an_invalid_stream_is_refused_at_once(sent: bytes, message: str) -> None:
     with pytest.raises(ProtocolError, match=message):
         SnapshotStream(BYTES_MAX).feed(sent)

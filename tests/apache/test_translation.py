@@ -20,7 +20,7 @@ SESSION = 0x0100000000000001
 ZXID = 0x500000003
 READ = ((1, "world", "anyone"),)
 ASKED = (SESSION, 1, NOW_MS)
-"""Who asked, with which number, and when."""
+"""A txn header's session id, cxid and time."""
 
 
 def translated(kind: int, record: bytes, digest: int | None = None) -> Translated:
@@ -139,7 +139,7 @@ def test_an_older_leader_does_not_list_the_ephemerals_of_a_session(digest: int |
         (written.body(ZXID, written.SET_DATA, written.set_data("/a", b"x", 1)[:-1]), "does not fit"),
     ],
 )
-def test_what_cannot_be_followed_is_refused(body: bytes, message: str) -> None:
+def test_unsupported_txns_are_refused(body: bytes, message: str) -> None:
     with pytest.raises(ProtocolError, match=message):
         translate(body)
 

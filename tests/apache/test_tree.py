@@ -61,13 +61,13 @@ def test_a_parent_is_never_set_back() -> None:
     assert tree.nodes[b""] == root
 
 
-def test_a_delete_of_what_is_gone_already_tells_the_parent() -> None:
+def test_deleting_a_missing_znode_still_updates_the_parent() -> None:
     tree = empty()
     applied(tree, written.body(9, written.DELETE, written.delete("/gone")))
     assert stat_of(tree, b"").pzxid == 9
 
 
-def test_txns_for_what_is_not_there_are_passed_over() -> None:
+def test_txns_for_missing_znodes_are_ignored() -> None:
     tree = empty()
     for kind, record in (
         (written.CREATE, written.create("/no/child", b"", written.OPEN, 1)),
@@ -100,7 +100,7 @@ def test_the_parts_of_a_multi_have_its_zxid() -> None:
     assert b"/a/b" not in tree.nodes
 
 
-def test_a_closed_session_takes_along_what_is_listed_and_what_is_not() -> None:
+def test_closing_a_session_deletes_listed_and_unlisted_ephemerals() -> None:
     tree = empty()
     applied(tree, written.body(1, written.CREATE_SESSION, written.i32(30000), session_id=SESSION))
     for number, name in enumerate(("/listed", "/not"), 1):

@@ -1,4 +1,4 @@
-"""Siblings that are read together are read as each would be by itself."""
+"""Parsing a run of similar siblings in bulk gives the same result as parsing them one by one."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ RUNS = st.lists(st.tuples(ZNODE, st.integers(1, 400)), max_size=8)
 
 
 def written_znodes(runs: list[Run]) -> list[tuple[str, bytes]]:
-    """With their paths: runs of siblings that differ in name, data and zxids, and in nothing else."""
+    """Return (path, bytes) for runs of siblings that differ only in name, data and zxids."""
     znodes = [(path, written.node(path)) for path in STANDING]
     number = 0
     for (parent, data, key, special, letters), count in runs:
@@ -107,7 +107,7 @@ def test_longer_names_with_shorter_data_are_another_run() -> None:
 def test_where_siblings_of_one_size_differ_otherwise_they_are_hardly_ever_compared(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """To compare whole blocks at each znode took four times as long as to read all of them one by one."""
+    """Comparing whole blocks at each znode would be slower than parsing them one by one."""
     compared: list[int] = []
     read = uniform_znodes.read
 

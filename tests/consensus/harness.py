@@ -1,4 +1,4 @@
-"""A small world for peers: servers, links in order, disks that work at once or step by step, and a clock."""
+"""Test harness for peers: ordered links, disks that can be stepped, and a fake clock."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def members(*voters: int, observers: Iterable[int] = (), version: int = 0, more:
 def make_segment(
     point: LogPosition, first_zxid: int | None = None, count: int = 1, *, tag: int = 0, digest_zxid: int = 0
 ) -> Segment:
-    """The segment of `count` txns that follows `point`; `tag` makes its content different."""
+    """Return a segment of `count` txns that follows `point`. `tag` varies its content."""
     return segment.encode(
         [ErrorTxn(ERROR, tag, number, 0, -1) for number in range(count)],
         prev_zxid=point[0],
@@ -61,7 +61,7 @@ def make_chain(*lasts: int, after: LogPosition = BEGINNING, tag: int = 0) -> lis
 
 
 class Disk:
-    """What is on one server's disk; a `History`."""
+    """One server's disk. It implements `SegmentChain`."""
 
     def __init__(self) -> None:
         self.promised = self.adopted = 0
@@ -91,7 +91,7 @@ class Disk:
         return found
 
     def purge(self, zxid: int) -> None:
-        """Forget the segments up to `zxid`."""
+        """Purge the segments up to `zxid`."""
         point = self.end_at_or_before(zxid)
         assert point is not None
         self.segments = [one for one in self.segments if one.last_zxid > point[0]]
@@ -132,7 +132,7 @@ class Disk:
 
 
 class Node:
-    """One server: its peer, its disk, and what its state machine was told."""
+    """One server: its peer, its disk, and a record of what its state machine received."""
 
     def __init__(self, world: World, server_id: int, config: Membership, **settings: object) -> None:
         self.world = world
@@ -160,7 +160,7 @@ class Node:
         self.world.take(self)
 
     def propose(self, count: int = 1, **options: object) -> Segment:
-        """The next segment of a leader."""
+        """Propose the next segment as the leader."""
         peer = self.peer
         point = peer._core.end
         first = point[0] + 1
@@ -174,20 +174,20 @@ class Node:
         return made
 
     def call(self, name: str, *arguments: object) -> None:
-        """An event by name."""
+        """Call the named event method."""
         self.peer.now_ms = self.world.now_ms
         getattr(self.peer, name)(*arguments)
         self.world.take(self)
 
     def step_disk(self, count: int = 1) -> None:
-        """The disk does the next things that it was asked for."""
+        """Complete the next queued disk operations."""
         for _ in range(count):
             effect = self.pending_disk.popleft()
             self.disk.carry_out(effect)
             self.call("on_disk_done", effect)
 
     def told(self, effect: Effect) -> None:
-        """What the state machine is told; the rules of the contract are checked here."""
+        """Record an effect for the state machine, and check that it keeps the contract."""
         self.story.append(effect)
         match effect:
             case fx.Learned():
@@ -213,7 +213,7 @@ class Node:
 
 
 class World:
-    """Servers and what lies between them. Nothing is random; time passes in `run`."""
+    """The servers and their network. Nothing is random, and time passes only in `run`."""
 
     def __init__(self, config: Membership, *, slow: bool = False, **settings: object) -> None:
         self.now_ms = 1_000
@@ -239,7 +239,7 @@ class World:
             self.nodes[server_id].boot()
 
     def run(self, duration_ms: int = 0, step_ms: int = 50) -> None:
-        """Deliver everything, tick, and so on until the time has passed."""
+        """Deliver messages and tick until the time has passed."""
         self.deliver()
         end_ms = self.now_ms + duration_ms
         while self.now_ms < end_ms:
@@ -250,7 +250,7 @@ class World:
             self.deliver()
 
     def deliver(self, count: int = 1_000_000) -> None:
-        """The next messages arrive."""
+        """Deliver the next messages."""
         while self.queue and count:
             to, link, message = self.queue.popleft()
             count -= 1
@@ -272,14 +272,14 @@ class World:
         assert count, "the world does not come to rest"
 
     def crash(self, server_id: int) -> None:
-        """Power is lost: what the disk has not done is not done."""
+        """Simulate a power loss. Queued disk operations are lost."""
         self.nodes[server_id].is_up = False
         self.queue = deque(item for item in self.queue if item[0] != server_id)
         for end in [end for end in self.ends if end[0] == server_id]:
             self.break_link(end)
 
     def cut(self, one: int, other: int) -> None:
-        """No connection between the two any more."""
+        """Partition the two servers from each other."""
         self.cut_off.add(frozenset({one, other}))
         for end, far in list(self.ends.items()):
             if end[0] == one and far[0] == other:
@@ -303,7 +303,7 @@ class World:
     # --- effects ----------------------------------------------------------------------------------
 
     def take(self, node: Node) -> None:
-        """Carry out what a peer wants."""
+        """Execute a peer's effects."""
         while node.is_up and (node.peer.effects or (node.pending_disk and not node.is_slow)):
             effects, node.peer.effects = node.peer.effects, []
             for effect in effects:
@@ -361,7 +361,7 @@ class World:
     # --- what must hold ---------------------------------------------------------------------------
 
     def check_committed(self, node: Node, zxid: int) -> None:
-        """All servers apply one history: equal zxids have equal CRCs, and so equal histories before them."""
+        """Assert that all servers apply one history. Equal CRCs at a zxid imply equal histories up to it."""
         point = node.disk.end_at_or_before(zxid)
         assert point is not None and point[0] == zxid
         assert self.history.setdefault(zxid, point[1]) == point[1], f"two histories at {zxid:#x}"
@@ -373,7 +373,7 @@ class World:
         return max(leading, key=lambda node: node.peer.epoch)
 
     def check_agreement(self) -> None:
-        """Everybody who is up serves, at one commit point, with one log; nobody stopped."""
+        """Assert that all running servers serve, with the same log and commit point, and that none has stopped."""
         leader = self.leader()
         for node in self.nodes.values():
             if node.is_up:
@@ -384,7 +384,7 @@ class World:
 
 
 def started(*voters: int, observers: tuple[int, ...] = (), **settings: object) -> World:
-    """A world in which a leader is established and everybody serves."""
+    """Return a world with an established leader, in which all servers serve."""
     world = World(members(*(voters or (1, 2, 3)), observers=observers), **settings)
     world.start()
     world.run(500)

@@ -1,4 +1,4 @@
-"""One role on a core, event by event: what it sends, asks of the disk and tells is taken apart for tests."""
+"""Drives one role on a `Core` event by event, and records its effects for assertions."""
 
 from __future__ import annotations
 
@@ -44,22 +44,22 @@ LINK = -1
 
 
 def ack(zxid: int) -> Ack:
-    """A learner has everything up to `zxid` on disk."""
+    """Return an Ack for everything up to `zxid`."""
     return Ack(ACK, zxid)
 
 
 def new_leader_ack(epoch: int = 1) -> NewLeaderAck:
-    """A learner has adopted the epoch."""
+    """Return a NewLeaderAck for the epoch."""
     return NewLeaderAck(NEW_LEADER_ACK, epoch)
 
 
 def kinds(messages: list[LinkMessage]) -> list[str]:
-    """What kinds of messages they are, in their order."""
+    """Return the type names of the messages, in order."""
     return [type(message).__name__ for message in messages]
 
 
 class Script:
-    """A core over a disk that works when it is told to."""
+    """A core with a disk that the test steps by hand."""
 
     def __init__(
         self,
@@ -86,23 +86,23 @@ class Script:
         self.role: Leader | Learner | None = None
 
     def take(self) -> list[Effect]:
-        """What has been asked for since the last time."""
+        """Collect the effects since the last call."""
         taken, self.core.effects = self.core.effects, []
         self.asked.extend(effect for effect in taken if isinstance(effect, DISK))
         self.taken += taken
         return taken
 
     def sent(self, link: int = LINK) -> list[LinkMessage]:
-        """What was sent on a link since the last time."""
+        """Return the messages sent on a link since the last call."""
         return [effect.message for effect in self.take() if isinstance(effect, fx.Send) and effect.link == link]
 
     def all(self, kind: type[AnEffect]) -> list[AnEffect]:
-        """Every effect of a kind so far."""
+        """Return all effects of a kind so far."""
         self.take()
         return [effect for effect in self.taken if isinstance(effect, kind)]
 
     def disk_step(self) -> DiskEffect:
-        """The disk does the next thing; the role is told."""
+        """Complete the next disk operation, and notify the role."""
         self.take()
         effect = self.asked.popleft()
         self.disk.carry_out(effect)
@@ -112,26 +112,26 @@ class Script:
         return effect
 
     def disk_all(self) -> None:
-        """The disk does all that it was asked for, and what follows from it."""
+        """Complete disk operations until none are left."""
         self.take()
         while self.asked:
             self.disk_step()
             self.take()
 
     def pass_ms(self, duration_ms: int) -> None:
-        """Time passes."""
+        """Advance the clock."""
         assert self.role is not None
         self.core.now_ms += duration_ms
         self.role.tick()
 
     def hung_up(self, link: int = LINK) -> str | None:
-        """Why the link was closed; None if it was not."""
+        """Return why the link was closed, or None if it is open."""
         reasons = [effect.reason for effect in self.all(fx.CloseLink) if effect.link == link]
         return reasons[-1] if reasons else None
 
 
 class LeaderScript(Script):
-    """A leader and learners 2 and 3 (or any), whose links have their numbers times ten."""
+    """A leader with scripted learners. A learner's link number is ten times its server id."""
 
     role: Leader
 
@@ -141,7 +141,7 @@ class LeaderScript(Script):
         return self
 
     def receive(self, server_id: int, message: LinkMessage) -> list[LinkMessage]:
-        """A learner's message; returns the answer."""
+        """Deliver a learner's message, and return the replies."""
         self.take()
         self.role.received(server_id * 10, message)
         return self.sent(server_id * 10)
@@ -154,7 +154,7 @@ class LeaderScript(Script):
         return self.receive(server_id, EpochAck(EPOCH_ACK, self.role.epoch, adopted, zxid, crc))
 
     def lead(self, *follower_ids: int) -> LeaderScript:
-        """Through to the established epoch, with these followers at this log's end."""
+        """Establish the epoch with these followers, whose logs match the leader's."""
         self.begin()
         for server_id in follower_ids:
             self.join(server_id)
@@ -169,7 +169,7 @@ class LeaderScript(Script):
         return self
 
     def lead_with_nobody(self) -> None:
-        """Up to the synchronisation, by a quorum of this server and 2, which then goes away."""
+        """Reach the synchronisation phase with server 2, which then disconnects."""
         self.begin()
         self.join(2)
         self.disk_all()
@@ -201,13 +201,13 @@ class LearnerScript(Script):
         return self
 
     def receive(self, message: LinkMessage) -> list[LinkMessage]:
-        """A message of the leader; returns the answers."""
+        """Deliver a message from the leader, and return the replies."""
         self.take()
         self.role.received(self.role.link or LINK, message)
         return self.sent()
 
     def syncing(self, epoch: int = 5) -> LearnerScript:
-        """Up to the EpochAck."""
+        """Run up to the EpochAck."""
         self.begin()
         self.role.dialled(LINK, 3)
         self.receive(NewEpoch(NEW_EPOCH, epoch, ENSEMBLE))
@@ -216,7 +216,7 @@ class LearnerScript(Script):
         return self
 
     def serving(self, epoch: int = 5) -> LearnerScript:
-        """Up to UpToDate, with nothing to learn."""
+        """Run up to UpToDate, with no txns to learn."""
         self.syncing(epoch)
         self.receive(NewLeader(NEW_LEADER, epoch, *self.core.end))
         self.disk_all()
@@ -226,12 +226,12 @@ class LearnerScript(Script):
 
 
 def proposal(after: LogPosition, zxid: int, committed: int = 0, *, tag: int = 0) -> Propose:
-    """A segment of one txn after `after`, and how far the leader has committed."""
+    """Return a Propose with one txn after `after`, and the leader's commit point."""
     return Propose(PROPOSE, make_segment(after, zxid, tag=tag).data, committed, ())
 
 
 def new_epoch(epoch: int, ensemble_id: bytes = ENSEMBLE) -> NewEpoch:
-    """A leader names its epoch."""
+    """Return a NewEpoch message."""
     return NewEpoch(NEW_EPOCH, epoch, ensemble_id)
 
 

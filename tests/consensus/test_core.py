@@ -1,4 +1,4 @@
-"""What outlives roles: the disk's queue, the log's two ends, the commit point and the configurations."""
+"""The state that outlives roles: the disk queue, the log's end and durable end, the commit point and configurations."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_what_the_disk_loses_is_dropped() -> None:
     assert script.all(fx.Dropped) == [fx.Dropped(1)]
 
 
-def test_a_cut_that_failed_leaves_what_was_to_be_cut() -> None:
+def test_a_failed_truncation_leaves_the_log_as_it_was() -> None:
     script = Script(*CHAIN)
     script.core.truncate((2, CHAIN[1].crc))
     script.core.fail(fx.TruncateLog(2))
@@ -63,7 +63,7 @@ def test_a_cut_that_failed_leaves_what_was_to_be_cut() -> None:
     assert script.core.is_end(3)
 
 
-def test_committed_is_told_up_to_this_disk_only() -> None:
+def test_commits_are_reported_only_up_to_the_durable_end() -> None:
     script = Script()
     appended(script, 3)
     script.disk_step()
@@ -130,7 +130,7 @@ def test_two_configurations_decide_until_the_new_one_is_committed() -> None:
     assert script.core.has_quorum({4, 5}) and not script.core.is_voter(1)
 
 
-def test_a_reconfiguration_that_is_cut_never_was() -> None:
+def test_a_truncated_reconfiguration_is_discarded() -> None:
     script = Script(*CHAIN)
     script.core.config_logged(members(3, 4, 5, version=4), 4)
     script.core.truncate((3, CHAIN[2].crc))
@@ -139,8 +139,8 @@ def test_a_reconfiguration_that_is_cut_never_was() -> None:
     assert script.core.pending is None and script.core.has_quorum({1, 2})
 
 
-def test_a_reconfiguration_that_a_snapshot_replaced_never_was() -> None:
-    """It would count as committed at the next commit, for a configuration that nobody else knows."""
+def test_a_reconfiguration_replaced_by_a_snapshot_is_discarded() -> None:
+    """Otherwise the next commit would put in force a configuration that no other server knows."""
     script = Script(*CHAIN)
     script.core.config_logged(members(3, 4, 5, version=4), 4)
     script.core.install_begin(9, 7, 0)
@@ -175,7 +175,7 @@ def test_the_first_reason_to_leave_counts() -> None:
     assert script.core.leaving == "first" and script.core.first_choice == 2
 
 
-def test_a_stop_is_said_once() -> None:
+def test_a_stop_is_reported_once() -> None:
     script = Script()
     script.core.stop("I1", 1, "so")
     script.core.stop("I2", 2, "or so")

@@ -1,4 +1,4 @@
-"""Whose word counts: servers with empty and with damaged disks among others."""
+"""Enrolment: when a server with an empty or damaged disk counts towards a quorum."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ LONG_MS = 60_000
 
 
 def wipe(node: Node, enrolment: int = FRESH) -> None:
-    """The server is down, and what was on its disk is gone."""
+    """Erase the disk of a server that is down."""
     node.disk = Disk()
     node.disk.enrolment = enrolment
 
@@ -27,7 +27,7 @@ def make_world(*voters: int) -> World:
 
 
 def started(*voters: int, without: tuple[int, ...] = ()) -> World:
-    """A world in which these serve; something is committed."""
+    """Return a world in which these servers serve and have committed something."""
     world = make_world(*voters)
     for absent in without:
         world.isolate(absent)
@@ -71,7 +71,7 @@ def test_a_quorum_of_new_servers_waits_two_ticks_for_the_others_and_then_begins(
     assert [world[n].disk.enrolment for n in (1, 2)] == [ENROLLED] * 2
 
 
-def test_who_is_late_for_the_beginning_gets_a_vote_with_the_next_commit() -> None:
+def test_a_server_that_misses_the_founding_gets_a_vote_with_the_next_commit() -> None:
     world = started(1, 2, 3, without=(3,))
     world.heal()
     world.start(3)
@@ -85,7 +85,7 @@ def test_who_is_late_for_the_beginning_gets_a_vote_with_the_next_commit() -> Non
     assert leaders(world) == [3]
 
 
-def test_a_server_alone_among_the_voters_begins_by_itself() -> None:
+def test_a_sole_voter_founds_an_ensemble_by_itself() -> None:
     world = World(members(1, observers=(2,)))
     wipe(world[1])
     world.start()
@@ -134,7 +134,7 @@ def test_a_wiped_server_does_not_help_one_that_never_was_there_while_an_old_one_
     world.check_agreement()
 
 
-def test_a_wiped_server_is_brought_in_step_and_votes_after_the_next_commit() -> None:
+def test_a_wiped_server_is_synchronised_and_votes_after_the_next_commit() -> None:
     world = started(1, 2, 3)
     crash(world, 1)
     wipe(world[1])
@@ -166,7 +166,7 @@ def test_the_acknowledgement_of_a_wiped_server_commits_nothing() -> None:
     assert leaders(world) == [], "no quorum follows it"
 
 
-def test_a_wiped_server_stays_without_a_vote_when_it_restarts_before_it_was_brought_in_step() -> None:
+def test_a_wiped_server_stays_without_a_vote_when_it_restarts_before_it_is_in_sync() -> None:
     world = started(1, 2, 3)
     crash(world, 1)
     wipe(world[1])
@@ -343,7 +343,7 @@ def test_only_a_voter_says_that_it_has_a_vote() -> None:
         assert script.core.is_enrolled, "it will count once it is made a voter"
 
 
-def test_who_gives_up_a_moment_before_the_leader_is_named_as_well() -> None:
+def test_a_server_that_gives_up_just_before_the_leader_is_logged_too() -> None:
     script = LeaderScript(promised=1, adopted=1).begin()
     script.role.accept(20)
     script.receive(2, join(2, FRESH))

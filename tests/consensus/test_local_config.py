@@ -1,4 +1,4 @@
-"""Which of a server's own lines and the agreed members says where the servers are."""
+"""Choosing between a server's locally configured addresses and those of the agreed membership."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ places = st.dictionaries(st.integers(1, 5), st.sampled_from("abcdefgh"), min_siz
 
 
 @given(places, places)
-def test_a_copy_of_the_data_never_calls_where_it_comes_from(named: dict[int, str], agreed: dict[int, str]) -> None:
+def test_a_copy_of_the_data_never_dials_the_original_ensemble(named: dict[int, str], agreed: dict[int, str]) -> None:
     has_moved = {n: f"new-{host}" for n, host in named.items()}
     found = local_config.addresses(members(has_moved), members(agreed, version=1), members(agreed, version=2))
     if named.keys() & agreed.keys():
@@ -33,7 +33,7 @@ def test_a_copy_of_the_data_never_calls_where_it_comes_from(named: dict[int, str
 
 
 @given(places, places)
-def test_where_lines_say_a_server_is_it_is_looked_for_first(named: dict[int, str], agreed: dict[int, str]) -> None:
+def test_the_locally_configured_address_is_tried_first(named: dict[int, str], agreed: dict[int, str]) -> None:
     found = local_config.addresses(members(named), members(agreed, version=1), None)
     assert all(found[n][0] == (host, 2888) for n, host in named.items())
     assert local_config.addresses(None, members(agreed, version=1), None) == {
@@ -41,7 +41,7 @@ def test_where_lines_say_a_server_is_it_is_looked_for_first(named: dict[int, str
     }
 
 
-def test_while_some_have_moved_both_places_are_tried() -> None:
+def test_both_addresses_are_tried_while_only_some_servers_have_moved() -> None:
     named = members({1: "a", 2: "b", 3: "new", 4: "d"})
     assert local_config.addresses(named, HERE, None) == {
         1: [("a", 2888)],
@@ -51,14 +51,14 @@ def test_while_some_have_moved_both_places_are_tried() -> None:
     }
 
 
-def test_a_change_under_way_is_prepared_for() -> None:
+def test_addresses_of_a_pending_change_are_included() -> None:
     found = local_config.addresses(None, HERE, members({1: "a", 2: "new", 5: "e"}, version=8))
     assert found[2] == [("new", 2888), ("b", 2888)]
     assert found[3] == [("c", 2888)]
     assert found[5] == [("e", 2888)]
 
 
-def test_a_server_listens_where_its_lines_say_or_where_was_agreed_on() -> None:
+def test_a_server_listens_on_its_configured_or_its_agreed_address() -> None:
     named = members({1: "new", 4: "d"})
     assert local_config.line_of(1, named, HERE) == named.by_id[1]
     assert local_config.line_of(2, named, HERE) == HERE.by_id[2]
@@ -85,7 +85,7 @@ def test_a_server_listens_where_its_lines_say_or_where_was_agreed_on() -> None:
         "a client's, at the old place",
     ],
 )
-def test_lines_count_until_the_ensemble_knows_better(
+def test_the_local_configuration_applies_until_it_is_superseded(
     named: Membership, before: Membership, now: Membership, clients_decide: bool, settled: bool
 ) -> None:
     assert local_config.is_superseded(named, before, now, clients_decide=clients_decide) is settled

@@ -1,4 +1,4 @@
-"""The membership's text: as ZooKeeper prints it, whatever its order was, with errors that name the line."""
+"""Parsing and formatting a membership as ZooKeeper does, with errors that name the line."""
 
 from __future__ import annotations
 
@@ -137,7 +137,7 @@ def test_only_the_version_may_differ_between_same_members() -> None:
         ("server.1=a:1:2\nserver.2=b:1:2\ngroup.1=1", "server 2 votes and is in no group"),
     ],
 )
-def test_what_makes_no_sense_is_refused_with_the_line_at_fault(text: str, complaint: str) -> None:
+def test_invalid_text_is_refused_with_the_line_at_fault(text: str, complaint: str) -> None:
     with pytest.raises(ConfigError, match=complaint):
         parse(text, "c")
 
@@ -185,7 +185,7 @@ def memberships(draw: st.DrawFn) -> Membership:
 
 
 @given(memberships())
-def test_what_is_printed_is_read_again(membership: Membership) -> None:
+def test_parsing_is_the_inverse_of_formatting(membership: Membership) -> None:
     assert parse(membership.format()) == membership
     assert parse(membership.format().encode()).format() == membership.format()
     assert checked(membership, "c") == membership

@@ -34,7 +34,7 @@ def test_any_two_quorums_of_one_configuration_intersect(
 
 
 @given(systems, st.data())
-def test_those_outside_a_quorum_are_none(quorums: Quorums, data: st.DataObject) -> None:
+def test_the_complement_of_a_quorum_is_not_a_quorum(quorums: Quorums, data: st.DataObject) -> None:
     some = data.draw(st.frozensets(st.sampled_from(sorted(quorums.voters))))
     assert not (quorums.has_quorum(some) and quorums.has_quorum(quorums.voters - some))
 
@@ -48,7 +48,7 @@ def test_a_joint_quorum_intersects_every_quorum_of_the_old_and_of_the_new_config
 
 
 @given(systems, sets, sets)
-def test_more_servers_are_no_less_of_a_quorum(quorums: Quorums, some: frozenset[int], more: frozenset[int]) -> None:
+def test_a_superset_of_a_quorum_is_a_quorum(quorums: Quorums, some: frozenset[int], more: frozenset[int]) -> None:
     assert quorums.has_quorum(some) <= quorums.has_quorum(some | more)
 
 
@@ -60,7 +60,7 @@ def test_all_voters_are_a_quorum_and_nobody_is_none(quorums: Quorums) -> None:
 
 
 @given(systems, st.integers(0, 10))
-def test_who_is_no_voter_weighs_nothing(quorums: Quorums, server_id: int) -> None:
+def test_a_non_voter_has_no_weight(quorums: Quorums, server_id: int) -> None:
     assert quorums.weight(server_id) == 0 or server_id in quorums.voters
 
 
@@ -105,7 +105,7 @@ def test_within_a_group_weight_counts_and_not_heads() -> None:
     assert not quorums.has_quorum({2, 3})
 
 
-def test_while_a_change_is_pending_who_votes_in_either_configuration_votes() -> None:
+def test_voters_of_both_configurations_vote_while_a_change_is_pending() -> None:
     quorums = Joint(Majority(frozenset({1, 2, 3})), Majority(frozenset({3, 4})))
     assert quorums.voters == {1, 2, 3, 4}
     assert quorums.weight(4) == 1

@@ -1,4 +1,4 @@
-"""Changes of the membership: what joins, what leaves, and what is refused."""
+"""Applying incremental and bulk reconfigurations, and refusing invalid ones."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ def test_a_bad_line_among_all_members_is_named() -> None:
 
 
 @pytest.mark.parametrize("host", ["h" * 256, "€" * 86])
-def test_no_server_gets_a_host_that_its_greeting_cannot_carry(host: str) -> None:
+def test_a_host_too_long_for_the_peer_handshake_is_refused(host: str) -> None:
     lines = f"server.1=one:2888:3888;2181,server.2=two:2888:3888|{host}:2888:3888;2181"
     with pytest.raises(
         ConfigError, match=r"a host of server.2 has 25\d bytes; give a name or an address of at most 255"

@@ -1,4 +1,4 @@
-"""Server lines that do not say where a server is found, and what takes their place."""
+"""Server lines with a wildcard host, and how a routable address is found for them."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def members(hosts: dict[int, str], version: int = 0) -> Membership:
 
 
 @given(st.dictionaries(st.integers(1, 9), nowhere, min_size=2))
-def test_servers_without_a_place_are_at_one_machine(hosts: dict[int, str]) -> None:
+def test_servers_that_all_have_wildcard_hosts_are_on_one_machine(hosts: dict[int, str]) -> None:
     found = wildcard_hosts.on_one_machine(members(hosts))
     for n, host in hosts.items():
         expected = "127.0.0.1" if host in WILDCARDS else members({n: host}).by_id[n].addresses[0].host
@@ -37,7 +37,7 @@ def test_servers_without_a_place_are_at_one_machine(hosts: dict[int, str]) -> No
 
 
 @given(st.dictionaries(st.integers(1, 9), st.one_of(nowhere, somewhere), min_size=1), st.integers(10, 12), somewhere)
-def test_among_others_who_is_nowhere_is_lost(hosts: dict[int, str], other: int, place: str) -> None:
+def test_a_wildcard_host_among_routable_ones_lacks_an_address(hosts: dict[int, str], other: int, place: str) -> None:
     named = members({**hosts, other: place})
     assert wildcard_hosts.on_one_machine(named) == named
     assert {n for n in named.by_id if wildcard_hosts.lacks_routable_address(named, n)} == {
@@ -46,7 +46,7 @@ def test_among_others_who_is_nowhere_is_lost(hosts: dict[int, str], other: int, 
 
 
 @given(nowhere, st.dictionaries(st.integers(2, 9), somewhere, min_size=1), st.lists(somewhere, min_size=1, max_size=3))
-def test_a_lost_server_is_where_others_say(own: str, others: dict[int, str], found: list[str]) -> None:
+def test_a_missing_address_is_taken_from_other_servers(own: str, others: dict[int, str], found: list[str]) -> None:
     named, said = members({1: own, **others}), "|".join(f"{host}:1{n}:2{n}" for n, host in enumerate(found))
     corrected = wildcard_hosts.with_addresses(named, 1, wildcard_hosts.parse_addresses(said))
     assert corrected == parse("\n".join([f"server.1={said}", *list(named.lines())[1:]]))
@@ -55,11 +55,11 @@ def test_a_lost_server_is_where_others_say(own: str, others: dict[int, str], fou
 @pytest.mark.parametrize(
     "said", ["", "zk1", "zk1:2888", "0.0.0.0:2888:3888", "localhost:2888:3888", "zk1:0:3888", "x" * 300 + ":1:2 :3"]
 )
-def test_what_others_say_that_makes_no_sense_is_passed_over(said: str) -> None:
+def test_invalid_addresses_from_other_servers_are_ignored(said: str) -> None:
     assert wildcard_hosts.parse_addresses(said) == ()
 
 
-def test_what_was_agreed_on_says_where_a_lost_server_is() -> None:
+def test_a_missing_address_is_taken_from_the_agreed_membership() -> None:
     agreed = members({1: "zk1", 2: "zk2", 3: "zk3"}, version=1)
     named = members({1: "0.0.0.0", 2: "zk2", 3: "zk3"})
     assert local_config.with_own_address(named, 1, agreed).has_same_members(agreed)
@@ -70,7 +70,7 @@ def test_what_was_agreed_on_says_where_a_lost_server_is() -> None:
 
 
 @given(st.dictionaries(st.integers(1, 5), st.one_of(nowhere, somewhere), min_size=1))
-def test_nobody_is_dialled_at_all_interfaces(hosts: dict[int, str]) -> None:
+def test_a_wildcard_address_is_never_dialled(hosts: dict[int, str]) -> None:
     found = local_config.addresses(None, members(hosts, version=1), None)
     assert found.keys() == hosts.keys()
     assert all(bool(found[n]) == (host not in WILDCARDS) for n, host in hosts.items())

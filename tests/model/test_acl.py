@@ -1,4 +1,4 @@
-"""Who may do what, which ACLs are accepted, and who somebody is."""
+"""ACLs: permission checks, validation, redaction and identities."""
 
 from __future__ import annotations
 
@@ -217,7 +217,7 @@ def test_a_scheme_that_is_not_set_up_is_invalid(scheme: str) -> None:
         acls.fix_up([(31, scheme, "CN=joe")], [USER])
 
 
-def test_permissions_are_not_judged() -> None:
+def test_permission_bits_are_not_validated() -> None:
     assert acls.fix_up([(0, "world", "anyone")], []) == (Acl(0, "world", "anyone"),)
     assert acls.fix_up([(0x7FFF, "world", "anyone")], []) == (Acl(0x7FFF, "world", "anyone"),)
 
@@ -225,7 +225,7 @@ def test_permissions_are_not_judged() -> None:
 # --- redact ---------------------------------------------------------------------------------------
 
 
-def test_what_was_redacted_is_known_again_but_not_an_x_that_was_stored() -> None:
+def test_a_redacted_acl_is_recognised_but_a_stored_x_is_not() -> None:
     acl = (Acl(1, "world", "anyone"), Acl(31, "digest", "ann:hash"))
     shown = (Acl(1, "world", "anyone"), Acl(31, "digest", "ann:x"))
     assert acls.may_be_redacted(shown, acl)
@@ -289,7 +289,7 @@ def test_authentication_by_address_repeats_what_the_connection_has() -> None:
     ("scheme", "credential"),
     [("digest", None), ("world", b"anyone"), ("auth", b""), ("super", b"x"), ("sasl", b"joe"), ("martian", b"zork")],
 )
-def test_what_nobody_accepts_fails(scheme: str, credential: bytes | None) -> None:
+def test_an_unsupported_credential_fails(scheme: str, credential: bytes | None) -> None:
     with pytest.raises(AuthFailedError):
         acls.authenticate(scheme, credential, PEER, "super:x")
 

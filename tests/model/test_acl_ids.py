@@ -1,4 +1,4 @@
-"""Which ids an ACL may hold, compared with definitions that go character by character."""
+"""Validation of ACL ids, compared with naive character-by-character definitions."""
 
 from __future__ import annotations
 

@@ -45,7 +45,7 @@ LONG = bytes(LONG_BYTES)
 
 @pytest.fixture
 def tree() -> Tree:
-    """Has /p with data, at zxid 5."""
+    """A tree at zxid 5 that has /p with data."""
     tree = Tree.new()
     tree.zxid = 4
     apply.apply(tree, 5, create(b"/p", PARENT_DATA))
@@ -243,7 +243,7 @@ def test_a_long_parents_data_is_not_copied_for_each_child(tree: Tree) -> None:
 
 @pytest.mark.parametrize("acl", [None, READ_ONLY])
 def test_the_digest_is_right_whatever_comes_between_the_children_of_a_long_parent(tree: Tree, acl: object) -> None:
-    """Of a parent that only counts, the digest takes what it knows; anything else must make it forget that."""
+    """The digest of a parent whose counts are deferred is cached. Any other change must invalidate it."""
     between: tuple[Txn, ...] = (
         create(b"/p/l/1"),
         SetDataTxn(SET_DATA, 0, 0, 1_000, b"/p/l", LONG + b"other", 1),
@@ -259,7 +259,7 @@ def test_the_digest_is_right_whatever_comes_between_the_children_of_a_long_paren
     assert tree.stat(b"/p/l").num_children == len(tree.children[b"/p/l"]) == 7
 
 
-def test_a_segment_from_the_past_is_an_impossible_state(tree: Tree) -> None:
+def test_a_segment_with_an_old_zxid_is_an_impossible_state(tree: Tree) -> None:
     with pytest.raises(AssertionError, match="does not follow"):
         apply.apply_segment(tree, 5, [create(b"/a")])
 

@@ -83,7 +83,7 @@ def test_a_subject_reads_as_in_java(names: list[x509.RelativeDistinguishedName],
 
 
 @given(at=st.integers(0, 400), byte=st.integers(0, 255))
-def test_what_is_no_certificate_is_refused_and_nothing_worse(at: int, byte: int) -> None:
+def test_a_corrupt_certificate_is_refused_without_a_crash(at: int, byte: int) -> None:
     damaged = bytearray(_SAMPLE)
     damaged[at % len(damaged)] = byte
     try:

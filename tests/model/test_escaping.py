@@ -1,4 +1,4 @@
-"""Text that users chose, where it could steer a terminal or forge a line."""
+"""Escaping user-supplied text that could control a terminal or forge a log line."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ ORDINARY = "größe 東京 שלום سلام می‌خواهم हिन्द�
         ("\\x1b and \x1b", "\\\\x1b and \\x1b"),
     ],
 )
-def test_what_steers_takes_one_line_and_can_be_read(text: str, shown: str) -> None:
+def test_control_characters_are_escaped_into_one_readable_line(text: str, shown: str) -> None:
     assert escape_line(text) == shown
 
 
@@ -35,7 +35,7 @@ def test_letters_of_all_scripts_and_emoji_stay() -> None:
     assert is_text(ORDINARY.encode())
 
 
-def test_lines_keep_their_ends_and_tabs_but_nothing_goes_back_to_a_lines_beginning() -> None:
+def test_newlines_and_tabs_are_kept_but_carriage_returns_are_escaped() -> None:
     assert escape_lines("a\tb\r\nc\nd") == "a\tb\r\nc\nd"
     assert escape_lines("password: \rharmless\x08\x0b") == "password: \\rharmless\\x08\\x0b"
 

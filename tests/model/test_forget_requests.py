@@ -1,4 +1,4 @@
-"""Orders to forget: which znodes of a tree are some, and which only look so."""
+"""Finding valid `forget` requests in a tree, and ignoring znodes that only resemble them."""
 
 from __future__ import annotations
 
@@ -28,19 +28,19 @@ def history(data: bytes, acl: tuple[Acl, ...] = SUPER_ACL) -> History:
     return made
 
 
-def test_an_order_is_found_with_who_gave_it_until_it_was_carried_out() -> None:
+def test_a_request_is_found_with_its_author_until_it_is_carried_out() -> None:
     tree = history(encode(WANTED, "somebody at a host")).tree
     stat = tree.stat(path_of("one"))
     assert find_requests(tree) == [ForgetRequest(WANTED, "somebody at a host", stat.ctime_ms, stat.czxid, "one")]
     assert find_requests(tree, stat.czxid) == []
 
 
-def test_what_others_than_super_may_have_made_is_none() -> None:
+def test_a_znode_that_others_than_super_could_have_written_is_ignored() -> None:
     assert find_requests(history(encode(WANTED, "me"), OPEN_ACL).tree) == []
 
 
 @pytest.mark.parametrize("data", [b"", b"{", b"[]", b"{}", b'{"path": "/a"}', b"\xff", b"[" * 9_000])
-def test_what_says_nothing_is_none(data: bytes) -> None:
+def test_a_malformed_request_is_ignored(data: bytes) -> None:
     assert find_requests(history(data).tree) == []
 
 

@@ -1,4 +1,4 @@
-"""What principals are called in ACLs. The expected names are what Apache's KerberosName makes of them."""
+"""Mapping Kerberos principals to ACL names. The expected names are those of Apache's KerberosName."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ def test_rules_shorten_principals_as_apaches_server_does(rules: str, principal: 
     ("rules", "principal"),
     [("DEFAULT", "alice@OTHER.NET"), ("RULE:[2:$1]", "alice@EXAMPLE.ORG"), ("RULE:[1:$1@$0]", "alice@EXAMPLE.ORG")],
 )
-def test_one_whom_no_rule_shortens_keeps_the_whole_name(rules: str, principal: str) -> None:
-    """Else somebody of another realm could pass for one of ours."""
+def test_a_principal_that_matches_no_rule_keeps_its_full_name(rules: str, principal: str) -> None:
+    """Otherwise a user of another realm could impersonate a local one."""
     assert short(principal, rules) == principal
 
 
@@ -70,7 +70,7 @@ def test_rules_that_make_no_sense_are_refused(rules: str, complaint: str) -> Non
 
 
 @given(st.text(alphabet="ab/@$\\ .", max_size=12), st.text(alphabet="RULE:[]()12$0s/abg DFAT", max_size=30))
-def test_other_texts_are_refused_and_nothing_worse(principal: str, rules: str) -> None:
+def test_arbitrary_text_is_refused_without_a_crash(principal: str, rules: str) -> None:
     try:
         name = NameRules(parse_rules(rules)).user_of(principal, REALM)
     except (ValueError, AuthFailedError):

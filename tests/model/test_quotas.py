@@ -1,4 +1,4 @@
-"""Quotas: what the stats znode says, and which quota a change counts for."""
+"""Quotas: the usage in the stats znode, and which quota a change counts towards."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Records: whatever goes in comes out, and ordinary znodes have nothing after their image."""
+"""Znode records round-trip, and those of ordinary znodes carry no extras."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ contents = st.one_of(st.none(), st.binary(max_size=300))
 
 
 @given(data=contents, stat=stats, acl=acls, owner=longs, has_overflowed=st.booleans())
-def test_whatever_goes_in_comes_out(
+def test_a_record_round_trips(
     data: bytes | None, stat: Stat, acl: tuple[Acl, ...], owner: int, has_overflowed: bool
 ) -> None:
     record = records.make(data, stat, acl, owner, has_overflowed=has_overflowed)
@@ -39,7 +39,7 @@ def test_whatever_goes_in_comes_out(
 
 
 @given(data=contents, stat=stats, acl=acls)
-def test_the_image_is_the_body_of_a_get_data_answer(data: bytes | None, stat: Stat, acl: tuple[Acl, ...]) -> None:
+def test_the_image_is_the_body_of_a_get_data_reply(data: bytes | None, stat: Stat, acl: tuple[Acl, ...]) -> None:
     record = records.make(data, stat, acl)
     image = record[: records.image_end(record)]
     assert image == DataResponse(data, stat).encode()

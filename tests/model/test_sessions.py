@@ -1,4 +1,4 @@
-"""When sessions expire: by example, then against a twin that looks at every session every time."""
+"""Session expiry, by example and against a naive model that scans every session."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def test_one_turn_looks_at_a_bounded_number_of_touched_sessions(tracker: Session
     assert len(tracker) == sessions
 
 
-def test_a_stall_of_the_server_costs_no_session_its_life(tracker: SessionTracker) -> None:
+def test_a_stall_of_the_server_expires_no_session(tracker: SessionTracker) -> None:
     tracker.add(1, timeout_ms=300, now_ms=0)
     tracker.postpone(5_000)
     assert tracker.next_due_ms == 5_400

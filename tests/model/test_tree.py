@@ -1,4 +1,4 @@
-"""The tree by itself: how it starts, loads, counts, and is captured. Its laws: tests/replica/test_laws.py."""
+"""The tree: initial state, indexes, loading and captures. See also tests/replica/test_properties.py."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def test_indexes_follow_creates_and_deletes(tree: Tree) -> None:
 
 
 def test_znodes_with_equal_acls_share_one(tree: Tree) -> None:
-    """Else a tree where all znodes have an ACL takes twice the memory."""
+    """Otherwise a tree in which all znodes have an ACL takes twice the memory."""
     grow(tree, *(created(b"/%d" % owner, owner=owner, acl=(Acl(1, "ip", "::1"),)) for owner in (0, 0x10, 0x20)))
     for each in (tree, Tree.load(tree.records.items(), {}, tree.zxid, tree.digest)):
         assert len({id(each.acl(b"/%d" % owner)) for owner in (0, 0x10, 0x20)}) == 1
@@ -178,7 +178,7 @@ def test_one_special_znode_among_many_alike_is_seen() -> None:
         assert len(loaded.ephemerals) + len(loaded.special) == 1
 
 
-def test_a_path_that_stands_twice_is_damage(tree: Tree) -> None:
+def test_a_duplicate_path_is_corruption(tree: Tree) -> None:
     rows = [*tree.records.items(), next(iter(tree.records.items()))]
     slices = [([path], [record]) for path, record in rows]
     with pytest.raises(DamageError, match="1 paths appear twice"):
@@ -272,7 +272,8 @@ def test_slices_are_of_the_asked_size_and_together_everything_once(tree: Tree) -
 
 
 def test_a_capture_hands_out_znodes_in_the_order_in_which_they_were_changed(tree: Tree) -> None:
-    """Where that is the order of their paths, the checkpoint's pages are filled; in the other one they are halved."""
+    """If that is the order of their paths, the checkpoint's LMDB pages are full. In reverse order they are half full.
+    """
     paths = [b"/%d" % number for number in range(5)]
     grow(tree, *map(created, paths))
     capture = tree.begin_capture()

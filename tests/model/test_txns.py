@@ -1,4 +1,4 @@
-"""Txns: numbers that stand in logs for ever, and the fields that all of them open with."""
+"""Txns: the kind numbers, which are part of the log format, and the common leading fields."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whom a change concerns: the triggers one by one, then everything against a naive twin."""
+"""Which watchers a change notifies, by example and against a naive model."""
 
 from __future__ import annotations
 
@@ -200,7 +200,7 @@ def test_dropping_a_watcher_leaves_the_others(watches: Watches[str]) -> None:
 # --- figures --------------------------------------------------------------------------------------
 
 
-def test_figures_speak_of_the_data_table(watches: Watches[str]) -> None:
+def test_stats_describe_the_data_table(watches: Watches[str]) -> None:
     watches.watch_data(b"/a", "w")
     watches.watch_data(b"/b", "w")
     watches.watch_data(b"/a", "v")
@@ -288,7 +288,7 @@ def register(watches: Watches[int], twin: NaiveWatches, what: str, path: bytes, 
 
 
 @given(st.lists(STEPS, max_size=40))
-def test_any_history_fires_what_the_naive_twin_fires(steps: list[tuple[str, bytes, int]]) -> None:
+def test_any_history_fires_what_the_naive_model_fires(steps: list[tuple[str, bytes, int]]) -> None:
     watches: Watches[int] = Watches()
     twin = NaiveWatches()
     for what, path, watcher in steps:

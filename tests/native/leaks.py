@@ -1,6 +1,6 @@
-"""A program that prints how many objects, and how many references to shared ones, a round of plays leaves behind.
+"""A program that prints how many objects, and references to shared objects, a round of scenarios leaks.
 
-These counts belong to a whole process. In pytest's, the threads and the garbage of other tests move them.
+The counts are process-wide, so under pytest the threads and garbage of other tests would disturb them.
 """
 
 from __future__ import annotations

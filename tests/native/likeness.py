@@ -1,4 +1,4 @@
-"""A walk over two graphs of objects that finds where they differ. It knows no class, so a new slot is compared, too."""
+"""Deep comparison of two object graphs. It is generic over classes, so a new slot is compared too."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from types import BuiltinMethodType, FunctionType, MethodType
 from typing import Any
 
 Excuses = Mapping[str, Callable[[Any], object]]
-"""For "Class.slot", what is compared in the place of its value."""
+"""Maps "Class.slot" to what is compared instead of its value."""
 
 _ATOMS = frozenset({int, bool, float, bytes, str, type(None), bytearray})
 _CONTAINERS = frozenset({tuple, list, dict})
@@ -19,11 +19,11 @@ _UNSET = object()
 
 
 class UnlikeError(AssertionError):
-    """Its notes are the way to the difference, from the inside outwards."""
+    """The graphs differ. The exception's notes give the path to the difference, innermost first."""
 
 
 def assert_alike(one: object, other: object, excuses: Excuses) -> None:
-    """Types, values, orders, and which references lead to the same mutable object."""
+    """Assert equal types, values and orders, and the same sharing of mutable objects."""
     partners: dict[int, tuple[object, object]] = {}
 
     def walk(one: Any, other: Any) -> None:
@@ -56,7 +56,7 @@ def assert_alike(one: object, other: object, excuses: Excuses) -> None:
 
 
 def _are_equal_data(one: Any, other: Any) -> bool:
-    """The quick way for plain data. Format 2 tells True from 1, and does not say what is shared."""
+    """The fast path for plain data. Marshal format 2 distinguishes True from 1, and ignores sharing."""
     try:
         return marshal.dumps(one, 2) == marshal.dumps(other, 2)
     except ValueError:
@@ -64,7 +64,7 @@ def _are_equal_data(one: Any, other: Any) -> bool:
 
 
 def _parts(whole: Any) -> tuple[Sequence[object], Sequence[object]]:
-    """Their names, and the parts."""
+    """Return the names of an object's parts, and the parts."""
     titles, slots = _slots(type(whole))
     if slots:
         more = getattr(whole, "__dict__", {})
@@ -90,6 +90,6 @@ def _parts(whole: Any) -> tuple[Sequence[object], Sequence[object]]:
 
 @cache
 def _slots(kind: type) -> tuple[list[str], list[str]]:
-    """Each as "Class.slot", and as "slot"."""
+    """Return the slots of a class, both as "Class.slot" and as "slot"."""
     found = [(base.__name__, slot) for base in kind.__mro__ for slot in vars(base).get("__slots__", ())]
     return [f"{owner}.{slot}" for owner, slot in found], [slot for _, slot in found]

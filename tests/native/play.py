@@ -1,6 +1,6 @@
-"""A random play of clients, disk and clock on a server alone, or on a leader and its learner.
+"""A random scenario of clients, disk and clock, on a standalone server or on a leader and its learner.
 
-A seed decides everything. So two plays of one seed get the same bytes for as long as their replicas do the same.
+The seed decides everything, so two scenarios with one seed get the same bytes as long as their replicas behave alike.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _ZNODES: dict[bytes, tuple[bytes | None, dict[str, int]]] = {
     b"/long": (b"l" * 4_100, {}),
     b"/large": (b"L" * 8_200, {}),
     b"/old": (b"", {"version": _TOP - 3, "cversion": _TOP - 3}),
-    b"/full": (b"", {"version": -4, "cversion": -6}),  # Its counter of names is just below 2**31.
+    b"/full": (b"", {"version": -4, "cversion": -6}),  # Its sequence counter is just below 2**31.
 }
 _NAMES = (b"a", b"b", b"c", b"Z-_:9")
 _ODD_NAMES = (b"", b".", b"..", b"x.y", b"\xc3\xa4", b"\xff", b"\0", b"/x", b"x/", b"a b")
@@ -59,7 +59,7 @@ def _tree() -> Tree:
 
 
 class Frames(Verbs[bytes]):
-    """Each verb gives the frame of its request."""
+    """Each method returns the frame of its request."""
 
     def __init__(self) -> None:
         self.xid = 0
@@ -74,7 +74,7 @@ def frame(xid: int, opcode: int, body: bytes) -> bytes:
 
 
 class Link(NoPeers):
-    """What one server has sent to the other, in order. A zxid stands for a commit."""
+    """The messages from one server to the other, in order. A zxid stands for a commit."""
 
     def __init__(self) -> None:
         self.sent: deque[Any] = deque()
@@ -84,7 +84,7 @@ class Link(NoPeers):
 
 
 class Audit:
-    """Keeps what it was told last."""
+    """Records its last call."""
 
     def __call__(self, proposals: Sequence[Proposal], *, has_failed: bool = False) -> None:
         self.told = has_failed, list(proposals)
@@ -92,7 +92,7 @@ class Audit:
 
 @dataclass
 class Guest:
-    """A client, and the bytes that are on their way from it."""
+    """A client, and the bytes that it has sent and the server has not yet received."""
 
     replica: Replica
     connection: ClientConnection
@@ -101,7 +101,7 @@ class Guest:
 
 
 class Play:
-    """`oddness` is the share of requests that are not plain; `settings` are those of the replicas."""
+    """One scenario. `oddness` is the share of unusual requests, and `settings` go to the replicas."""
 
     def __init__(
         self, seed: int | str, *, has_learner: bool, oddness: float, audits: bool = False, **settings: Any
@@ -127,12 +127,12 @@ class Play:
         return replica
 
     def state(self) -> list[object]:
-        """Everything that the replicas hold or have put out."""
+        """Return all state and output of the replicas."""
         connections = [guest.connection for guest in self.guests]
         return [*self.replicas, connections, self.sealed, self.up, self.down]
 
     def steps(self, count: int) -> Iterator[str]:
-        """Does one thing after the other, and names each."""
+        """Run random steps, and yield the name of each."""
         for replica in (self.replicas * 4)[:4]:
             self._connect(replica)
         self.finish()
@@ -172,7 +172,7 @@ class Play:
         for guest in self.guests:
             if guest.replica is replica and random.random() < 0.6:
                 requests = [self._request(guest) for _ in range(random.choice((1, 1, 1, 2, 3, 5, 11)))]
-                # Python takes all that follows an odd request. Where they arrive singly, the passes look at each.
+                # Python handles all that follows an unusual request. If requests arrive singly, the C code sees each.
                 for piece in requests if random.random() < 0.5 else [b"".join(requests)]:
                     guest.unsent += piece
                     cut = random.randint(1, len(guest.unsent)) if random.random() < 0.1 else len(guest.unsent)
@@ -184,7 +184,7 @@ class Play:
             replica.receive_all(arrivals)
 
     def _read(self) -> None:
-        """As the port does when all has been sent."""
+        """Do what the client port does once all output is sent."""
         while self.lookups:
             self.lookups.popleft().reply(0, b"the past")
         for guest in self.guests:
@@ -231,7 +231,7 @@ class Play:
                 self.learning.on_message(message)
 
     def finish(self) -> None:
-        """All that is under way comes to its end."""
+        """Complete everything that is in flight."""
         self._forward()
         self._seal()
         while self.sealed:
@@ -325,7 +325,7 @@ class Play:
         return make()
 
     def _spoil(self, whole: bytes) -> bytes:
-        """A frame of a right length, whose body is cut, is too long, or has a wrong length in it."""
+        """Return a frame of valid length whose body is truncated, too long, or contains a wrong length."""
         random, head, body = self._random, whole[4:12], whole[12:]
         length = int.from_bytes(body[:4])
         at = random.choice((0, 4 + length))

@@ -1,5 +1,4 @@
-"""Two replicas get the same bytes and the same clock, one with the compiled passes and one without. After every step
-they hold the same and have said the same."""
+"""Differential test: replicas with and without the C extension have the same state and output after every step."""
 
 from __future__ import annotations
 
@@ -46,7 +45,7 @@ KINDS: dict[str, dict[str, Any]] = {
 
 @contextmanager
 def low_limits() -> Iterator[None]:
-    """A few short requests reach them."""
+    """Lower the limits, so that a few short requests reach them."""
     try:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(requests, "SOFT_UNSENT_BYTES", 700)
@@ -76,20 +75,20 @@ def play_twins(seed: int | str, count: int = 50, **how: Any) -> None:
 @pytest.mark.parametrize("kind", KINDS)
 @settings(max_examples=8 if IN_CI else 2, phases=[Phase.generate])
 @given(seed=st.integers(0, 1 << 32))
-def test_both_ways_leave_the_same_after_every_step(kind: str, has_learner: bool, seed: int) -> None:
+def test_c_and_python_have_the_same_state_after_every_step(kind: str, has_learner: bool, seed: int) -> None:
     play_twins(f"{kind} {seed}", has_learner=has_learner, oddness=(0.15, 0.05, 0.3)[seed % 3], **KINDS[kind])
 
 
 @pytest.mark.parametrize("has_learner", [False, True], ids=["alone", "with a learner"])
 @settings(max_examples=12 if IN_CI else 3, phases=[Phase.generate])
 @given(seed=st.integers(0, 1 << 32))
-def test_both_ways_pause_at_the_same_request(has_learner: bool, seed: int) -> None:
+def test_c_and_python_pause_at_the_same_request(has_learner: bool, seed: int) -> None:
     with low_limits():
         play_twins(seed, has_learner=has_learner, oddness=(0.03, 0.15)[seed % 2])
 
 
 @pytest.mark.parametrize("has_learner", [False, True], ids=["alone", "with a learner"])
-def test_the_passes_do_much_of_the_work_in_these_plays(monkeypatch: pytest.MonkeyPatch, has_learner: bool) -> None:
+def test_the_extension_does_much_of_the_work_in_these_scenarios(monkeypatch: pytest.MonkeyPatch, has_learner: bool) -> None:
     in_python: Counter[bool] = Counter()
     propose_set = LeaderRole.propose_set
 

@@ -1,4 +1,4 @@
-"""The passes one by one: against what they replace, with wrong arguments, and with memory that leaks or runs out."""
+"""The C functions one by one: equivalence with Python, wrong arguments, leaks and failed allocations."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ def test_a_wrong_argument_raises(extension: Extension) -> None:
         "receive_all": ([(1, 1)], {None: None}, print),
         "send_all": ([connection], {None: None}),
     }
-    # Not looked at, or handed on.
+    # These arguments are unused or only passed on.
     unimportant = {("take_forwards", 0), ("take_forwards", 2), ("take_forwards", 3), ("receive_all", 2)}
     for name, right in calls.items():
         function = getattr(extension, name)
@@ -141,7 +141,7 @@ def test_a_class_without_the_slots_or_an_unknown_name_binds_nothing(extension: E
     assert b"/new" in play.leader.tree.children[b"/"]
 
 
-def test_a_pass_raises_before_anything_is_bound(extension: Extension) -> None:
+def test_a_function_raises_before_anything_is_bound(extension: Extension) -> None:
     program = (
         "import importlib.util, sys\n"
         "extension = importlib.util.module_from_spec(importlib.util.spec_from_file_location('_extension', sys.argv[1]))\n"
@@ -158,7 +158,7 @@ def test_a_pass_raises_before_anything_is_bound(extension: Extension) -> None:
 # --- memory ---------------------------------------------------------------------------------------
 
 
-def test_plays_leave_no_objects_and_no_references_behind() -> None:
+def test_scenarios_leak_no_objects_and_no_references() -> None:
     printed = subprocess.check_output([sys.executable, "-m", leaks.__name__], cwd=Path(__file__).parents[2], text=True)
     assert printed.split() == ["0"] * (1 + len(leaks.SHARED))
 

@@ -1,4 +1,4 @@
-"""The other tests of this folder, with passes that stop at a wrong address or at undefined behaviour."""
+"""Runs the other tests of this folder with the address and undefined behaviour sanitizers."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ sys.exit(code)
 
 
 @pytest.mark.thorough
-def test_the_passes_compile_without_a_warning_and_stay_within_bounds(extension: Extension, tmp_path: Path) -> None:
+def test_the_extension_compiles_without_a_warning_and_stays_within_bounds(extension: Extension, tmp_path: Path) -> None:
     require("gcc")
     runtime = subprocess.check_output(["gcc", "-print-file-name=libasan.so"], text=True).strip()
     headers = Path(sysconfig.get_path("include"))

@@ -1,5 +1,7 @@
-"""The client port on real sockets, with the passes and without: clients get the same bytes, and the port knows the
-same of each. The sockets are pairs, because these move bytes at once and in the same portions every time."""
+"""The client port on real sockets behaves the same with and without the C extension.
+
+Socket pairs are used because they deliver bytes at once, and in the same portions every time.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,7 @@ IN, OUT = 1, 4
 
 @contextmanager
 def port_with(count: int) -> Iterator[tuple[World, list[socket.socket], list[ClientSocket]]]:
-    """Clients that have their sessions, and the port's ends, whose buffers are small."""
+    """Yield a world, client sockets with open sessions, and the port's ends, which have small buffers."""
     with closing(World(PortSettings(connections_per_address_max=0))) as world, ExitStack() as stack:
         clients = []
         for number in range(count):
@@ -41,7 +43,7 @@ def port_with(count: int) -> Iterator[tuple[World, list[socket.socket], list[Cli
 
 
 def story(seed: int) -> list[object]:
-    """All that clients read, and what the port knows of them, after each round."""
+    """Return what the clients read, and the port's state for each, after every round."""
     random = Random(seed)
     told: list[object] = []
     with port_with(40) as (world, clients, connections):
@@ -54,7 +56,7 @@ def story(seed: int) -> list[object]:
             lambda client: client.send(get_data(5, b"/small")[: random.randint(1, 9)]): 1,
             lambda client: client.shutdown(socket.SHUT_WR): 1,
             lambda client: client.shutdown(socket.SHUT_RD): 1,
-            socket.socket.close: 1,  # With unread answers, that is a reset.
+            socket.socket.close: 1,  # With unread replies, this causes a reset.
         }
         for _ in range(8):
             for client, act in zip(clients, random.choices(list(acts), list(acts.values()), k=40), strict=True):

@@ -1,4 +1,4 @@
-"""The request for history as bytes."""
+"""Encoding and decoding the history request."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The encoding itself: null differs from empty, and no length on the wire is believed."""
+"""The Jute encoding: null differs from empty, and every length on the wire is validated."""
 
 from __future__ import annotations
 
@@ -16,24 +16,24 @@ READS = ["int32", "int64", "boolean", "buffer", "string", "acl"]
 
 
 @given(number=st.integers(-(2**31), 2**31 - 1), wide=st.integers(-(2**63), 2**63 - 1), flag=st.booleans())
-def test_numbers_come_back(number: int, wide: int, flag: bool) -> None:
+def test_numbers_round_trip(number: int, wide: int, flag: bool) -> None:
     reader = Reader(jute.int32(number) + jute.int64(wide) + jute.boolean(flag))
     assert (reader.int32(), reader.int64(), reader.boolean(), reader.remaining) == (number, wide, flag, 0)
 
 
 @given(data=st.none() | st.binary(max_size=50), text=st.none() | st.text(max_size=50))
-def test_buffers_and_strings_come_back_and_null_is_not_empty(data: bytes | None, text: str | None) -> None:
+def test_buffers_and_strings_round_trip_and_null_is_not_empty(data: bytes | None, text: str | None) -> None:
     reader = Reader(jute.buffer(data) + jute.string(text))
     assert (reader.buffer(), reader.string(), reader.remaining) == (data, text, 0)
 
 
 @given(items=st.none() | st.lists(st.none() | st.binary(max_size=9), max_size=9))
-def test_vectors_come_back(items: list[bytes | None] | None) -> None:
+def test_vectors_round_trip(items: list[bytes | None] | None) -> None:
     reader = Reader(jute.buffers(items))
     assert reader.vector(Reader.buffer) == (None if items is None else tuple(items))
 
 
-def test_an_acl_comes_back_with_its_null_strings() -> None:
+def test_an_acl_round_trips_with_its_null_strings() -> None:
     acl = (WireAcl(31, "world", "anyone"), WireAcl(1, "auth", None))
     assert Reader(jute.acl(acl)).acl() == acl
     assert Reader(jute.acl(None)).acl() is None

@@ -1,4 +1,4 @@
-"""Messages between servers: whatever goes in comes out, and nothing else passes."""
+"""Messages between servers round-trip, and invalid ones are refused."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ anything = st.one_of(
 
 
 @given(message=anything)
-def test_whatever_goes_in_comes_out(message: Message) -> None:
+def test_every_message_round_trips(message: Message) -> None:
     decoded = codec.decode(codec.encode(message))
     assert decoded == message and type(decoded) is type(message)
 
@@ -101,7 +101,7 @@ def test_a_field_of_another_type_or_beyond_its_bounds_never_passes_unchecked(
         decoded = codec.decode(msgpack.packb(fields))
     except PeerMessageError:
         return
-    # What passed is of its declared types: it survives another round, and no True stands for a number.
+    # An accepted message has its declared types: it round-trips again, and has no True in place of a number.
     assert codec.decode(codec.encode(decoded)) == decoded
     assert not any(field is None or isinstance(field, float) for field in decoded)
     assert [isinstance(field, bool) for field in decoded] == [isinstance(field, bool) for field in message]
@@ -150,7 +150,7 @@ def test_a_field_of_another_type_or_beyond_its_bounds_never_passes_unchecked(
         (7, "has an unknown kind"),
     ],
 )
-def test_what_is_wrong_is_named(fields: object, text: str) -> None:
+def test_the_error_names_what_is_wrong(fields: object, text: str) -> None:
     with pytest.raises(PeerMessageError) as caught:
         codec.decode(msgpack.packb(fields))
     assert text in str(caught.value)
@@ -173,7 +173,7 @@ def test_nesting_without_end_is_refused() -> None:
         codec.decode(b"\x91" * 100_000)
 
 
-def test_what_is_remembered_of_right_identities_is_bounded() -> None:
+def test_the_cache_of_validated_identities_is_bounded() -> None:
     many = tuple(("ip", f"10.0.{number}") for number in range(2_000))
     for one in many:
         message = m.Forward(m.FORWARD, 1, 1, 1, 1, b"", (one,))

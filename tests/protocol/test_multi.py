@@ -1,4 +1,4 @@
-"""multi: the reference's bytes, what each of the two groups takes, and how results look to each client."""
+"""Encoding multi and multiRead: reference bytes, allowed operations, and results."""
 
 from __future__ import annotations
 
@@ -70,19 +70,19 @@ def test_a_request_has_the_reference_s_bytes() -> None:
     assert MultiRequest.decode(Reader(frame, 12)) == request
 
 
-def test_a_failed_answer_has_the_reference_s_bytes() -> None:
+def test_a_failed_reply_has_the_reference_s_bytes() -> None:
     response = MultiResponse((Result(Opcode.ERROR, -103, None), Result(Opcode.ERROR, -2, None)))
     body = bytes.fromhex("ffffffff 00 ffffff99 ffffff99 ffffffff 00 fffffffe fffffffe ffffffff 01 ffffffff")
     assert response.encode() == body
     assert MultiResponse.decode(Reader(body)) == response
 
 
-def test_every_operation_comes_back() -> None:
+def test_every_operation_round_trips() -> None:
     assert MultiRequest.decode(Reader(WRITES.encode())) == WRITES
     assert MultiRequest.decode(Reader(READS.encode()), Opcode.MULTI_READ) == READS
 
 
-def test_every_result_comes_back() -> None:
+def test_every_result_round_trips() -> None:
     assert MultiResponse.decode(Reader(RESULTS.encode())) == RESULTS
 
 
@@ -122,7 +122,7 @@ def test_an_invalid_create_flag_refuses_the_whole(flags: int) -> None:
 
 
 @pytest.mark.parametrize("flags", [CreateMode.TTL, CreateMode.TTL_SEQUENTIAL])
-def test_a_create_that_brings_no_time_cannot_make_a_ttl_znode(flags: int) -> None:
+def test_a_create_without_a_ttl_field_cannot_make_a_ttl_znode(flags: int) -> None:
     request = MultiRequest((Op(Opcode.CREATE, CreateRequest(b"/a", b"", OPEN, flags)),))
     with pytest.raises(MarshallingError):
         MultiRequest.decode(Reader(request.encode()))
@@ -136,7 +136,7 @@ def test_the_flag_of_a_container_makes_one_by_whatever_create(opcode: Opcode) ->
 
 
 @pytest.mark.parametrize("flags", [CreateMode.PERSISTENT, CreateMode.EPHEMERAL_SEQUENTIAL, -1])
-def test_a_create_with_a_time_and_no_flag_for_it_is_a_plain_create(flags: int) -> None:
+def test_a_create_with_a_ttl_but_no_ttl_flag_is_a_plain_create(flags: int) -> None:
     request = MultiRequest((Op(Opcode.CREATE_TTL, CreateTtlRequest(b"/a", b"", OPEN, flags, 1000)),))
     plain = Op(Opcode.CREATE, CreateRequest(b"/a", b"", OPEN, flags))
     assert MultiRequest.decode(Reader(request.encode())).ops == (plain,)

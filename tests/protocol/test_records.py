@@ -1,4 +1,4 @@
-"""Records: the bytes that real clients send, every record there and back, and cut at every byte."""
+"""Protocol records: the bytes that real clients send, round trips, and truncation at every byte."""
 
 from __future__ import annotations
 
@@ -148,7 +148,7 @@ any_record = st.sampled_from(list(RECORDS.values())).flatmap(lambda strategy: st
 
 
 @given(record=any_record)
-def test_every_record_comes_back(record: Any) -> None:
+def test_every_record_round_trips(record: Any) -> None:
     reader = Reader(record.encode())
     assert type(record).decode(reader) == record
     assert reader.remaining == 0

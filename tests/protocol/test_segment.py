@@ -1,4 +1,4 @@
-"""Segments: whatever goes in comes out, and no damaged byte passes."""
+"""Segments round-trip, and any corruption is detected."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def sealed(*contained: Txn, prev_zxid: int = 6) -> Segment:
 
 
 @given(contained=st.lists(any_txn, min_size=1, max_size=5), prev_zxid=zxids)
-def test_whatever_goes_in_comes_out(contained: list[Txn], prev_zxid: int) -> None:
+def test_a_segment_round_trips(contained: list[Txn], prev_zxid: int) -> None:
     written = sealed(*contained, prev_zxid=prev_zxid)
     read = segment.decode(written.data)
     assert read == written
@@ -76,7 +76,7 @@ def test_whatever_goes_in_comes_out(contained: list[Txn], prev_zxid: int) -> Non
 
 
 @given(contained=st.lists(any_txn, min_size=1, max_size=3), noted=st.lists(any_note, max_size=4))
-def test_notes_travel_beside_the_txns(contained: list[Txn], noted: list[OriginNote]) -> None:
+def test_origin_records_travel_beside_the_txns(contained: list[Txn], noted: list[OriginNote]) -> None:
     written = segment.encode(
         contained, prev_zxid=6, first_zxid=7, digest_zxid=6, digest=0, prev_crc=0, notes=noted
     )  # fmt: skip
@@ -91,7 +91,7 @@ def test_notes_travel_beside_the_txns(contained: list[Txn], noted: list[OriginNo
 @pytest.mark.parametrize(
     "noted", [7, [7], [[1, 2]], [[1, "x", ["", []]]], [[1, 2, ["", [["ip", 7]]]]], [[1, 2, [b"", []]]], [[1, 2, 3]]]
 )
-def test_notes_that_hold_something_else_are_damage(noted: Any) -> None:
+def test_malformed_origin_records_are_corruption(noted: Any) -> None:
     good = sealed()
     forged = segment.encode(
         segment.txns(good), prev_zxid=6, first_zxid=7, digest_zxid=6, digest=0, prev_crc=0, notes=noted or [0]
@@ -156,7 +156,7 @@ def in_format(data: bytes, version: int, body: bytes) -> bytes:
     return header + crc32(body, crc32(header)).to_bytes(4, "big") + body
 
 
-def test_what_a_later_release_has_written_is_no_damage() -> None:
+def test_a_later_format_is_not_reported_as_corruption() -> None:
     good = sealed().data
     assert segment.decode(in_format(good, 1, good[52:])) == sealed()
     later = in_format(good, 9, b"anything")
@@ -170,7 +170,7 @@ def test_what_a_later_release_has_written_is_no_damage() -> None:
             segment.txns(of_a_later_kind)
 
 
-def test_what_is_wrong_is_named() -> None:
+def test_the_error_names_what_is_wrong() -> None:
     good = sealed().data
     for data, message in (
         (good[:10], "10 bytes is shorter than its header"),
@@ -199,8 +199,8 @@ def test_what_is_wrong_is_named() -> None:
         [[4, 1, 2, 3, b"/a"]] * 2,
     ],
 )
-def test_a_body_that_holds_something_else_is_damage(body: object) -> None:
-    """Such a segment has a good checksum: it was written so."""
+def test_a_malformed_body_is_corruption(body: object) -> None:
+    """Such a segment has a valid checksum, because it was written that way."""
     packed = msgpack.packb(body)
     good = sealed()
     forged = Segment(
@@ -211,7 +211,7 @@ def test_a_body_that_holds_something_else_is_damage(body: object) -> None:
     assert caught.value.zxid == 7
 
 
-def test_a_body_that_is_cut_is_damage() -> None:
+def test_a_truncated_body_is_corruption() -> None:
     good = sealed()
     forged = Segment(**{name: getattr(good, name) for name in good.__slots__} | {"data": good.data[:-1]})
     with pytest.raises(DamageError, match="an invalid txn"):
@@ -219,6 +219,6 @@ def test_a_body_that_is_cut_is_damage() -> None:
 
 
 @pytest.mark.parametrize(("contained", "first_zxid"), [([], 7), ([txns.ErrorTxn(txns.ERROR, 1, 2, 3, -1)], 6)])
-def test_nothing_and_the_past_are_never_written(contained: list[Txn], first_zxid: int) -> None:
+def test_an_empty_segment_or_one_with_old_zxids_cannot_be_sealed(contained: list[Txn], first_zxid: int) -> None:
     with pytest.raises(AssertionError):
         segment.encode(contained, prev_zxid=6, first_zxid=first_zxid, digest_zxid=0, digest=0, prev_crc=0)

@@ -1,4 +1,4 @@
-"""Clients without sockets: all requests by name, and answers taken apart."""
+"""A test client without sockets, with a method for each request and decoded replies."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ SESSION_TIMEOUT_MS = 30_000
 
 
 class Answer(NamedTuple):
-    """One answer, its body still encoded."""
+    """One reply, with its body still encoded."""
 
     xid: int
     zxid: int
@@ -65,7 +65,7 @@ class Answer(NamedTuple):
 
     @property
     def stat(self) -> Stat:
-        """The Stat that every body with one ends with."""
+        """The Stat at the end of the body."""
         return StatResponse.decode(Reader(self.body[-68:])).stat
 
     @property
@@ -78,7 +78,7 @@ class Answer(NamedTuple):
 
     @property
     def children(self) -> list[bytes]:
-        """Sorted; of getChildren, getChildren2 and getEphemerals."""
+        """The sorted names from getChildren, getChildren2 or getEphemerals."""
         return sorted(ChildrenResponse.decode(Reader(self.body)).children)
 
     @property
@@ -91,7 +91,7 @@ class Answer(NamedTuple):
 
     @property
     def codes(self) -> list[int]:
-        """Of a multi's results."""
+        """The error codes of a multi's results."""
         return [result.code for result in self.results]
 
     @property
@@ -108,7 +108,7 @@ class Told(NamedTuple):
 
 
 class Verbs(Generic[T]):
-    """All requests by name. What comes of one, `T`, is for the subclass to say."""
+    """A method for each request. The subclass decides what they return, `T`."""
 
     def _do(self, opcode: int, body: bytes) -> T:
         raise AssertionError("a subclass sends it")
@@ -213,7 +213,7 @@ class Ops:
 
 
 class Sending(Verbs[int]):
-    """`client.send`: only sends; gives the xid."""
+    """`client.send`: each method only sends its request, and returns the xid."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -223,7 +223,7 @@ class Sending(Verbs[int]):
 
 
 class Client(Verbs[Answer]):
-    """One connection. A verb asks, lets the disk finish everything, and gives the answer; see `send` for less."""
+    """One connection. Each method sends a request, lets the disk finish, and returns the reply. See also `send`."""
 
     def __init__(self, world: World, host: str, port: int) -> None:
         self.world = world
@@ -242,11 +242,11 @@ class Client(Verbs[Answer]):
     # --- bytes ------------------------------------------------------------------------------------
 
     def receive(self, data: bytes) -> None:
-        """The server receives these bytes from this client."""
+        """Deliver these bytes to the server."""
         self.world.replica.receive(self.connection, data)
 
     def output(self) -> bytes:
-        """Everything that the server has for this client since the last time."""
+        """Return the bytes that the server has sent since the last call."""
         connection = self.connection
         data = b"".join(connection.out)
         assert connection.out_bytes == len(data), "out_bytes is the length of out"
@@ -255,7 +255,7 @@ class Client(Verbs[Answer]):
         return data
 
     def frames(self) -> list[bytes]:
-        """The same, cut into frames."""
+        """Return the same, split into frames."""
         reader = Reader(self.output())
         frames = []
         while reader.remaining:
@@ -271,12 +271,12 @@ class Client(Verbs[Answer]):
     # --- the handshake ----------------------------------------------------------------------------
 
     def greet(self, **changes: Any) -> None:
-        """Send a ConnectRequest: for a new session unless `changes` say otherwise."""
+        """Send a ConnectRequest, for a new session unless `changes` say otherwise."""
         request = ConnectRequest(0, 0, SESSION_TIMEOUT_MS, 0, bytes(16), False)._replace(**changes)
         self.receive(jute.buffer(request.encode()))
 
     def greeted(self) -> ConnectResponse:
-        """The answer to it, which is all there is."""
+        """Return the ConnectResponse, which must be the only output."""
         (frame,) = self.frames()
         response = ConnectResponse.decode(Reader(frame))
         assert response.password is not None
@@ -284,18 +284,18 @@ class Client(Verbs[Answer]):
         return response
 
     def connect(self, **changes: Any) -> Client:
-        """A whole handshake."""
+        """Perform a whole handshake."""
         self.greet(**changes)
         self.world.run_disk()
         self.greeted()
         return self
 
     def reconnect(self, **changes: Any) -> Client:
-        """A new connection of the same session."""
+        """Return a new connection for the same session."""
         return self.world.stranger().connect(**{"session_id": self.session_id, "password": self.password, **changes})
 
     def vanish(self) -> None:
-        """The connection breaks."""
+        """Break the connection."""
         self.connection.on_socket_closed()
 
     # --- requests ---------------------------------------------------------------------------------
@@ -308,7 +308,7 @@ class Client(Verbs[Answer]):
         return xid
 
     def take(self) -> list[Answer | Told]:
-        """Answers and events in the order in which they were sent, since the last time."""
+        """Return the replies and events since the last call, in the order in which they were sent."""
         taken: list[Answer | Told] = []
         for frame in self.frames():
             reader = Reader(frame)
@@ -322,13 +322,13 @@ class Client(Verbs[Answer]):
         return taken
 
     def answers(self) -> list[Answer]:
-        """What `take` gives, without the events, which `events` still has."""
+        """Like `take`, but return only the replies. The events stay available through `events`."""
         taken = self.take()
         self._events += [item for item in taken if isinstance(item, Told)]
         return [item for item in taken if isinstance(item, Answer)]
 
     def events(self) -> list[tuple[int, bytes | None]]:
-        """Type and path of all events since the last time, in order."""
+        """Return the type and path of all events since the last call, in order."""
         self._events += [item for item in self.take() if isinstance(item, Told)]
         events, self._events = self._events, []
         return [(event.type, event.path) for event in events]
@@ -343,14 +343,14 @@ class Client(Verbs[Answer]):
         return reply
 
     def add_auth(self, scheme: str, credential: bytes | None) -> int:
-        """The code that an auth packet is answered with."""
+        """Send an auth packet, and return the code of its reply."""
         self.request(Opcode.AUTH, AuthPacket(0, scheme, credential).encode(), xid=XID_AUTH)
         (reply,) = self.answers()
         assert (reply.xid, reply.zxid, reply.body) == (XID_AUTH, 0, b"")
         return reply.code
 
     def stat(self, path: bytes) -> Stat:
-        """Of a znode that exists."""
+        """Return the Stat of an existing znode."""
         return self.exists(path).stat
 
     def children2(self, path: bytes) -> Children2Response:

@@ -22,13 +22,13 @@ def world() -> World:
 
 @pytest.fixture(scope="session")
 def make_world() -> type[World]:
-    """Fresh servers by the number, or with settings of their own."""
+    """A factory, for tests that need several servers or their own settings."""
     return World
 
 
 @pytest.fixture
 def client(world: World) -> Iterator[Client]:
-    """A client of `world`; at the end the log must be a chain that gives its tree."""
+    """A client of `world`. At teardown, replaying the log must give the server's tree."""
     yield world.client()
     world.run_disk()
     assert world.check_chain().records == world.tree.records

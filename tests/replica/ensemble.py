@@ -1,4 +1,4 @@
-"""Members in one small world: the network, disks and clock of `tests.consensus.harness`, and clients of every server."""
+"""Test harness: an ensemble of members, with clients, on the network, disks and clock of `tests.consensus.harness`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ START_MS = 1_700_000_000_000
 
 
 class Host(harness.Node):
-    """One server: its member and its disk. To clients it is what `tests.replica.world.World` is to them."""
+    """One server: its member and its disk. It offers clients the interface of `tests.replica.world.World`."""
 
     ops = Ops
     world: Ensemble
@@ -40,7 +40,7 @@ class Host(harness.Node):
         self.image = Tree.new
 
     def boot(self) -> None:
-        """Start with what is on the disk: the tree as far as it is known to be committed, and what comes after it."""
+        """Start from the disk: the tree up to the known commit point, and the log's tail after it."""
         state = self.disk.state()
         self.pending_disk.clear()
         tree, crc = self.image(), self.disk.start[1]
@@ -80,13 +80,13 @@ class Host(harness.Node):
         return role
 
     def call(self, name: str, *arguments: object) -> None:
-        """An event by name."""
+        """Call the named event method."""
         self.member.set_clocks(self.world.now_ms, START_MS + self.world.now_ms)
         getattr(self.member, name)(*arguments)
         self.world.take(self)
 
     def step_disk(self, count: int = 1) -> None:
-        """The disk does the next things that it was asked for."""
+        """Complete the next queued disk operations."""
         for _ in range(count):
             effect: DiskEffect = self.pending_disk.popleft()
             self.disk.carry_out(effect)
@@ -101,7 +101,7 @@ class Host(harness.Node):
                 self.call("on_disk_done", effect)
 
     def fail_disk(self, *, is_full: bool = True) -> None:
-        """The disk refuses the oldest thing that it was asked for, and forgets the rest."""
+        """Fail the oldest queued disk operation, and discard the rest."""
         effect = self.pending_disk[0]
         self.pending_disk.clear()
         self.call("on_disk_failed", effect, is_full, "it was to fail")
@@ -109,20 +109,20 @@ class Host(harness.Node):
     # --- for clients ------------------------------------------------------------------------------
 
     def stranger(self, host: str = "127.0.0.1") -> Client:
-        """A client that is connected and has said nothing yet."""
+        """Return a connected client that has not sent its handshake."""
         return Client(self, host, next(self._ports))  # type: ignore[arg-type]
 
     def client(self, host: str = "127.0.0.1", **changes: Any) -> Client:
-        """A client with a session of its own."""
+        """Return a client with a new session."""
         return self.stranger(host).connect(**changes)
 
     def run_disk(self) -> None:
-        """Everything that is under way anywhere comes to its end."""
+        """Complete everything that is in flight in the ensemble."""
         self.world.settle()
 
 
 class Ensemble(harness.World):
-    """Hosts and what lies between them."""
+    """The hosts and their network."""
 
     nodes: dict[int, Host]  # type: ignore[assignment]
 
@@ -139,12 +139,12 @@ class Ensemble(harness.World):
         return self.nodes[super().leader().server_id]
 
     def followers(self) -> list[Host]:
-        """All that are up but the leader."""
+        """Return all running hosts except the leader."""
         leader = self.leader()
         return [node for node in self.nodes.values() if node.is_up and node is not leader]
 
     def take(self, node: harness.Node) -> None:
-        """Carry out what a member wants."""
+        """Execute a member's effects."""
         assert isinstance(node, Host)
         while node.is_up and node.member.effects:
             effects, node.member.effects = node.member.effects, []
@@ -154,7 +154,7 @@ class Ensemble(harness.World):
                 node.step_disk()
 
     def send_snapshot(self, node: harness.Node, link: int) -> None:
-        """The tree as it is, which is the end of a segment."""
+        """Snapshot the current tree, which is at a segment boundary."""
         assert isinstance(node, Host)
         tree, me = node.tree, node.server_id
         point = node.disk.end_at_or_before(tree.zxid)
@@ -167,39 +167,39 @@ class Ensemble(harness.World):
         node.call("on_snapshot_sent", link, *point)
 
     def check_committed(self, node: harness.Node, zxid: int) -> None:
-        """Members keep this to themselves."""
+        """Members handle this internally."""
 
     def flush(self) -> None:
-        """Everybody sends and proposes what clients asked for."""
+        """Let every member forward or propose its pending client requests."""
         for node in self.nodes.values():
             if node.is_up:
                 node.call("flush")
 
     def turn(self) -> None:
-        """What clients asked for goes to the leader, to every disk and back, and no time passes."""
+        """Carry client requests to the leader, to every disk and back, without advancing the clock."""
         for _ in range(3):
             self.flush()
             self.deliver()
 
     def settle(self) -> None:
-        """Flush and deliver until nothing is under way, with time for syncs to be confirmed."""
+        """Flush and deliver until nothing is in flight, allowing time for syncs to be confirmed."""
         for _ in range(3):
             self.turn()
             self.run(50)
 
     def pass_time(self, by_ms: int) -> None:
-        """Time for everybody, with what they ask for on the way."""
+        """Advance the clock for all hosts, and execute their effects."""
         for _ in range(0, by_ms, 100):
             self.run(100)
             self.turn()
 
     def join(self, node: Host) -> None:
-        """A server that was not there when the others started."""
+        """Add a server to the running ensemble."""
         self.nodes[node.server_id] = node
         node.boot()
 
     def check(self) -> None:
-        """Everybody who is up holds the same, and nobody had to stop."""
+        """Assert that all running servers have the same state, and that none has stopped."""
         leader = self.leader()
         for node in self.nodes.values():
             if node.is_up:

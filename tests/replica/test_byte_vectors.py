@@ -1,4 +1,4 @@
-"""A whole session, byte for byte as Apache's server would answer it."""
+"""A whole session, byte for byte as Apache's server would reply."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def connection(replica: Replica) -> ClientConnection:
 
 
 def exchange(replica: Replica, connection: ClientConnection, request: str) -> str:
-    """The answer to some bytes, once the disk has finished; both as hex without blanks."""
+    """Send a request and return the reply once the disk has finished. Both are hex without spaces."""
     replica.receive(connection, bytes.fromhex(request))
     leading = replica.role
     assert isinstance(leading, LeaderRole)

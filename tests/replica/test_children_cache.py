@@ -1,4 +1,4 @@
-"""Listings: kept where that is worth it, never a moment too long, and not too many."""
+"""The cache of encoded child lists: what is cached, invalidation and eviction."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ LARGE = 60
 
 
 def fill(client: Client, parent: bytes, count: int = LARGE) -> None:
-    """A znode with so many children."""
+    """Create a znode with `count` children."""
     children = [World.ops.create(b"%s/n%03d" % (parent, number)) for number in range(count)]
     assert client.multi(World.ops.create(parent), *children).code == 0
 
 
 def expected(tree: Tree, parent: bytes) -> bytes:
-    """The vector, made anew from the paths of all znodes."""
+    """Compute the encoded list from the paths of all znodes."""
     prefix = parent if parent == b"/" else parent + b"/"
     names = [path[len(prefix) :] for path in tree.children.get(parent, {}) if path.startswith(prefix)]
     return jute.buffers(names)
@@ -77,7 +77,7 @@ def test_a_parent_that_was_made_anew_has_a_new_listing(client: Client) -> None:
     assert len(after) == LARGE and not set(before) & set(after)
 
 
-def test_what_is_no_child_leaves_the_listing_as_it_is(client: Client) -> None:
+def test_other_changes_keep_the_cached_listing(client: Client) -> None:
     fill(client, b"/large")
     listing = client.world.replica.children_cache.get(b"/large")
     client.set_data(b"/large", b"data")
@@ -86,7 +86,7 @@ def test_what_is_no_child_leaves_the_listing_as_it_is(client: Client) -> None:
     assert client.world.replica.children_cache.get(b"/large") is listing
 
 
-def test_the_oldest_are_given_up_for_new_ones(client: Client) -> None:
+def test_the_oldest_listings_are_evicted(client: Client) -> None:
     for parent in (b"/a", b"/b", b"/c"):
         fill(client, parent)
     tree = client.world.tree
@@ -100,7 +100,7 @@ def test_the_oldest_are_given_up_for_new_ones(client: Client) -> None:
     assert again == first and again is not first
 
 
-def test_a_listing_larger_than_all_that_may_be_kept_drives_no_other_out(client: Client) -> None:
+def test_a_listing_larger_than_the_cache_evicts_nothing(client: Client) -> None:
     fill(client, b"/a")
     fill(client, b"/larger", 2 * LARGE)
     listings = ChildrenCache(client.world.tree, bytes_max=len(expected(client.world.tree, b"/a")))

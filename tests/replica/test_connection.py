@@ -1,4 +1,4 @@
-"""One connection: frames, the order of answers, reads after writes, syncs, what is malformed."""
+"""One client connection: framing, reply order, reads after writes, syncs and malformed requests."""
 
 from __future__ import annotations
 
@@ -349,7 +349,7 @@ def test_a_connection_that_is_lost_forgets_its_answers_but_not_its_writes(client
     assert client.session_id in client.world.tree.sessions
 
 
-def test_whoever_has_bytes_to_send_is_ready(client: Client) -> None:
+def test_a_connection_with_bytes_to_send_is_ready(client: Client) -> None:
     other = client.world.client()
     client.get_data(b"/", watch=True)
     client.world.replica.ready.clear()
@@ -409,7 +409,7 @@ def test_a_conversation_counts_what_it_receives_and_sends(client: Client) -> Non
     assert (connection.received, connection.sent, connection.last_xid, connection.last_zxid) == (0, 0, -1, -1)
 
 
-def test_a_client_that_only_reads_has_answers_to_show(client: Client) -> None:
+def test_a_client_that_only_reads_has_last_response_stats(client: Client) -> None:
     reader = client.world.client()
     connection = reader.connection
     assert (connection.last_opcode, connection.last_xid) == (Opcode.CREATE_SESSION, 0)

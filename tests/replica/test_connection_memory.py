@@ -1,4 +1,4 @@
-"""Under a limit of memory, the connection that holds too much is refused or closed, and its neighbours are served."""
+"""Under a memory limit, the connection that holds too much is refused or closed, and the others are served."""
 
 from __future__ import annotations
 
@@ -130,7 +130,7 @@ LOADS = [
 @pytest.mark.parametrize("connections", [20, pytest.param(1, marks=pytest.mark.long)])
 def test_greedy_clients_hold_no_more_than_the_limit_and_a_neighbour_is_served(connections: int) -> None:
     rounds = dict.fromkeys(LOADS, 200 // connections)
-    if connections > 1:  # One alone cannot reach the limit by these.
+    if connections > 1:  # A single connection cannot reach the limit with these loads.
         rounds |= {half_a_request: 40, identities: 30}
     for load, times in rounds.items():
         world = limited()
@@ -141,7 +141,7 @@ def test_greedy_clients_hold_no_more_than_the_limit_and_a_neighbour_is_served(co
 
 
 def held_after(world: World, load: Load, connections: int, rounds: int) -> int:
-    """The memory that Python frees when the connections of this load are gone."""
+    """Return the memory that Python frees when the connections of this load are closed."""
     neighbour = world.client()
     assert neighbour.exists(b"/news", watch=True).code == NO_NODE
     greedy, numbers = [world.client() for _ in range(connections)], count()
@@ -168,7 +168,7 @@ def held_after(world: World, load: Load, connections: int, rounds: int) -> int:
 
 
 def fill_with_watches(client: Client) -> int:
-    """Set watches until one is refused; how many were taken."""
+    """Set watches until one is refused, and return how many were accepted."""
     return next(
         n for n in count() if client.exists(b"/%d/%01000d" % (client.session_id, n), watch=True).code != NO_NODE
     )

@@ -1,4 +1,4 @@
-"""Throttling connections: the bucket of tokens."""
+"""The token bucket that throttles new connections."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_no_tokens_are_no_limit() -> None:
 
 
 @given(tokens=st.integers(1, 5), fill_ms=st.integers(1, 50), steps=st.lists(st.integers(0, 60), max_size=60))
-def test_in_any_time_no_more_are_given_than_were_there_and_came_in(tokens: int, fill_ms: int, steps: list[int]) -> None:
+def test_grants_never_exceed_the_initial_tokens_plus_refills(tokens: int, fill_ms: int, steps: list[int]) -> None:
     bucket = TokenBucket(tokens, fill_ms, 1)
     now_ms = taken = 0
     for step in steps:
@@ -60,7 +60,7 @@ def test_where_sessions_have_weights_a_new_one_takes_more_than_one_that_comes_ba
     assert [bucket.take(100, is_renewed=False), bucket.take(100, is_renewed=True)] == [True, False]
 
 
-def test_at_an_empty_bucket_chance_turns_away_more_and_more_and_at_a_full_one_less_and_less() -> None:
+def test_the_drop_probability_rises_while_the_bucket_is_empty_and_falls_while_it_is_full() -> None:
     blue = BlueSettings(lambda: 0.25, freeze_ms=10, increase=0.2, decrease=0.1)
     bucket = TokenBucket(1, 1000, 1, blue=blue)
     assert bucket.take(0)
@@ -71,12 +71,12 @@ def test_at_an_empty_bucket_chance_turns_away_more_and_more_and_at_a_full_one_le
     assert bucket.take(1120), "0.2 is not"
 
 
-def test_without_an_empty_bucket_chance_turns_nobody_away() -> None:
+def test_nothing_is_dropped_at_random_unless_the_bucket_was_empty() -> None:
     bucket = TokenBucket(5, 10, 5, blue=BlueSettings(lambda: 0.0, freeze_ms=0))
     assert all(bucket.take(now_ms) for now_ms in range(0, 1000, 10))
 
 
-def test_a_client_that_comes_back_takes_the_tokens_of_one_that_comes_back() -> None:
+def test_a_resumed_session_costs_the_renewal_weight() -> None:
     world = World(throttle=TokenBucket(1, 1_000_000, 1, new_weight=3, renewed_weight=1))
     client = world.client()
     world.replica.settings.throttle.take(world.replica.now_ms + 1_000_000)  # full, and empty again

@@ -1,4 +1,4 @@
-"""Bytes that nobody should send, and good bytes in pieces: a conversation answers or ends, and never raises."""
+"""Given invalid or fragmented input, a connection replies or closes, and never raises."""
 
 from __future__ import annotations
 
@@ -171,7 +171,7 @@ def set_bodies(draw: st.DrawFn) -> bytes:
 
 @moderate
 @given(bodies=st.lists(set_bodies(), min_size=1, max_size=12))
-def test_the_quick_way_of_a_set_is_the_general_one(make_world: type[World], bodies: list[bytes]) -> None:
+def test_the_fast_path_of_a_set_matches_the_general_path(make_world: type[World], bodies: list[bytes]) -> None:
     outcomes = []
     for is_quick in (True, False):
         world = make_world()
@@ -187,7 +187,7 @@ def test_the_quick_way_of_a_set_is_the_general_one(make_world: type[World], bodi
 
 
 def send_set(client: Client, xid: int, body: bytes, is_quick: bool) -> None:
-    """The same request by either way; the general one is what the quick one falls back to."""
+    """Send the request through the fast path, or through the general path that it falls back to."""
     if is_quick:
         client.receive(framed((Opcode.SET_DATA, body), xid))
         return

@@ -1,4 +1,4 @@
-"""Laws, over random workloads: recovery, digest, captures, and that writes under way are as good as applied ones."""
+"""Properties over random workloads: recovery, digests, captures, and pipelining."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ thorough = settings(max_examples=2_000)
 
 
 def ask(verbs: Verbs[Any], ops: Any, request: tuple[Any, ...]) -> Any:
-    """One drawn request, by whichever way `verbs` asks."""
+    """Issue one generated request through `verbs`."""
     name, *arguments = request
     if name == "multi":
         return verbs.multi(*[getattr(ops, kind)(*fields) for kind, *fields in arguments[0]])
@@ -76,7 +76,8 @@ def ask(verbs: Verbs[Any], ops: Any, request: tuple[Any, ...]) -> Any:
 
 
 class Play:
-    """Three clients and a disk that act as drawn; `after` is called whenever segments may have been applied."""
+    """Three clients and a disk that follow generated steps. `after` is called whenever segments may have been applied.
+    """
 
     def __init__(self, world: World, after: Callable[[], None] = lambda: None) -> None:
         self.world = world
@@ -112,9 +113,9 @@ class Play:
         self.after()
 
     def check_order(self, client: Client) -> None:
-        """Answers come in the order of requests, and no zxid goes back."""
+        """Assert that replies are in request order, and that zxids never decrease."""
         if client.session_id == 0:
-            client.output()  # The answer to its ConnectRequest, if anything.
+            client.output()  # Discard the reply to its ConnectRequest, if any.
             client.session_id = client.connection.session_id
             return
         replies = client.answers()
@@ -131,7 +132,7 @@ class Play:
 
 
 def state_of(tree: Tree) -> dict[str, Any]:
-    """Everything that a tree says, as plain data."""
+    """Return the tree's whole state as plain data."""
     return {
         "records": tree.records,
         "special": tree.special,
@@ -200,7 +201,7 @@ class Checkpoints:
         self.delta: dict[bytes, bytes | None] = {}
 
     def take(self, count: int) -> None:
-        """The next `count` znodes; 0 means that writing failed."""
+        """Take the next `count` znodes. 0 means that the write failed."""
         if count == 0:
             self.tree.abandon_capture()
             self.start()
@@ -246,7 +247,7 @@ def test_a_capture_is_the_tree_at_its_zxid_however_slowly_it_is_taken(
 def test_requests_that_are_pipelined_get_the_same_bytes_as_one_after_the_other(
     make_world: type[World], drawn: list[tuple[Any, ...]]
 ) -> None:
-    """The view of outstanding txns is exact: whatever is under way counts as if it had been applied."""
+    """The view of outstanding txns is exact: each counts as if it had been applied."""
     hasty, patient = make_world(), make_world()
     outputs = []
     for world, is_patient in ((hasty, False), (patient, True)):
@@ -285,7 +286,7 @@ def test_writes_of_several_clients_get_the_same_answers_whether_or_not_they_shar
 @pytest.mark.long
 @thorough
 @given(drawn=steps, slices=st.lists(st.integers(0, 5), max_size=40))
-def test_all_laws_for_longer(
+def test_all_properties_for_longer(
     make_world: type[World], drawn: list[tuple[int, tuple[Any, ...]]], slices: list[int]
 ) -> None:
     world = make_world()

@@ -1,4 +1,4 @@
-"""Sessions that one server alone knows: what they can do, when they end, and how they become everybody's."""
+"""Local sessions: what they can do, when they end, and how they are upgraded to global ones."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def at(ensemble: Ensemble, place: str) -> Host:
 
 
 def back(host: Host, client: Client, password: bytes | None = None) -> Client:
-    """The client's next connection, at this server, as far as the answer to its greeting."""
+    """Reconnect the client to this server, up to the reply to its handshake."""
     again = host.stranger()
     again.greet(session_id=client.session_id, password=client.password if password is None else password)
     host.world.settle()
@@ -64,7 +64,7 @@ def test_a_new_session_takes_no_txn_and_no_other_server_knows_it(ensemble: Ensem
 
 
 @pytest.mark.parametrize("place", PLACES)
-def test_what_owns_nothing_can_be_written_and_read_and_watched(ensemble: Ensemble, place: str) -> None:
+def test_a_local_session_can_read_write_and_watch(ensemble: Ensemble, place: str) -> None:
     host = at(ensemble, place)
     client, other = host.client(), host.client()
 
@@ -166,7 +166,7 @@ def test_a_client_that_comes_back_to_its_server_finds_its_session(ensemble: Ense
 
 @pytest.mark.parametrize("place", PLACES)
 @pytest.mark.parametrize("is_upgraded", [False, True])
-def test_whoever_has_not_the_password_is_refused_and_disturbs_nobody(
+def test_a_wrong_password_is_refused_and_disturbs_nobody(
     ensemble: Ensemble, place: str, is_upgraded: bool
 ) -> None:
     host = at(ensemble, place)
@@ -204,7 +204,7 @@ def test_an_upgraded_session_moves_as_any_other(ensemble: Ensemble, place: str) 
 
 
 @pytest.mark.parametrize("place", PLACES)
-def test_a_silent_session_expires_and_one_in_touch_does_not_and_the_leader_hears_of_neither(
+def test_local_sessions_expire_and_are_kept_alive_without_the_leader(
     ensemble: Ensemble, place: str
 ) -> None:
     host, before = at(ensemble, place), ensemble.leader().tree.zxid
@@ -389,12 +389,12 @@ def test_a_client_that_only_reads_keeps_its_session_through_the_time_without_a_l
     assert third.create(b"/e", flags=EPHEMERAL).code == 0
 
 
-def test_the_end_of_a_session_that_only_a_learner_knows_is_none_of_the_leaders_business(ensemble: Ensemble) -> None:
+def test_closing_a_local_session_does_not_involve_the_leader(ensemble: Ensemble) -> None:
     with pytest.raises(PeerMessageError, match="only the learner knows"):
         ensemble.leader().leading.on_message(1, 2, Forward(FORWARD_LOCAL, 1, 7, 1, Opcode.CLOSE_SESSION, b"", ()))
 
 
-def test_a_stall_of_the_server_costs_no_session_its_life(ensemble: Ensemble) -> None:
+def test_a_stall_of_the_server_expires_no_session(ensemble: Ensemble) -> None:
     host = at(ensemble, "leader")
     client = host.client(timeout_ms=TIMEOUT_MS)
     host.replica.extend_sessions(5 * TIMEOUT_MS)

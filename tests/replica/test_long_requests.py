@@ -1,4 +1,4 @@
-"""Requests that come in many pieces: each is whole in the end, and all together take a bounded part of the memory."""
+"""Long requests are reassembled from many pieces, within a shared memory bound."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def frame(path: bytes, size: int, xid: int = 1) -> bytes:
 
 
 def begin(client: Client, length: int) -> None:
-    """The first bytes of a request that says it is that long."""
+    """Send the first bytes of a request of the given length."""
     client.receive(jute.int32(length) + jute.int32(1) + jute.int32(Opcode.CREATE) + bytes(100))
 
 
@@ -71,13 +71,13 @@ def test_a_request_that_memory_has_no_room_for_is_not_waited_for(world: World) -
     assert "MiB are left" in str(client.connection.end_reason)
 
 
-def test_who_has_no_session_yet_has_no_long_requests(world: World) -> None:
+def test_a_connection_without_a_session_cannot_send_long_requests(world: World) -> None:
     stranger = world.stranger()
     stranger.receive(jute.int32(limits.FRAME_BYTES_MAX + 1))
     assert stranger.is_ended
 
 
-def test_who_is_sent_a_long_znode_is_told_of_events_and_answered_all_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_client_that_is_being_sent_a_long_znode_still_gets_events_and_replies(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "UNSENT_BYTES_MAX", 2 * MIB)
     world = World(frame_bytes_max=4 * MIB)
     reader, writer = world.client(), world.client()

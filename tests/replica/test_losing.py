@@ -1,4 +1,4 @@
-"""The disk is full: what was under way never happened, everybody is told, and life goes on."""
+"""When the disk is full, outstanding writes are aborted, their clients get errors, and the server carries on."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from tests.replica.client import Client
 SYSTEM_ERROR = -1
 
 
-def test_every_write_under_way_is_told_and_none_is_applied(client: Client) -> None:
+def test_every_outstanding_write_fails_and_none_is_applied(client: Client) -> None:
     other = client.world.client()
     client.create(b"/a", b"old")
     records, zxid = dict(client.world.tree.records), client.world.tree.zxid
@@ -89,7 +89,7 @@ def test_what_the_disk_had_finished_before_stays(client: Client) -> None:
     assert client.create(b"/b").code == 0
 
 
-def test_what_was_expected_is_forgotten(client: Client) -> None:
+def test_change_records_of_aborted_writes_are_discarded(client: Client) -> None:
     client.create(b"/p")
     client.send.create(b"/p/s", flags=3)
     client.send.set_data(b"/p", b"x")

@@ -1,4 +1,4 @@
-"""Mirrors' streams at a replica without sockets: a test decides when segments end and when the client reads."""
+"""Mirror streams on a replica without sockets. The test decides when segments end and when the client reads."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class Follower:
         self.say(Verb.OPEN, self.copy.zxid, 0, self.top, self.copy.ticket)
 
     def read(self) -> bool:
-        """Take what has come, and ask for more; whether there was anything."""
+        """Consume what has arrived, acknowledge it, and return whether there was anything."""
         frames = [each for each in self.client.take() if isinstance(each, Answer) and each.xid == XID_MIRROR]
         for frame in frames:
             self.received += frame.body
@@ -109,7 +109,7 @@ STEPS = st.one_of(
 @pytest.mark.usefixtures("narrow")
 @settings(max_examples=trials(80), suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(st.lists(STEPS, min_size=15, max_size=40))
-def test_each_moment_of_a_copy_is_the_tree_of_its_zxid_and_its_changes_are_the_log(steps: list[Any]) -> None:
+def test_each_state_of_a_copy_is_the_tree_at_its_zxid_and_its_changes_are_the_log(steps: list[Any]) -> None:
     world = World()
     writer = world.client("10.0.0.1")
     for path in (b"/m", b"/m/a", b"/m/b", b"/m/a/x"):

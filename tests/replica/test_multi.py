@@ -1,4 +1,4 @@
-"""multi: all or nothing, under one zxid; multiRead: each for itself."""
+"""A multi is atomic and takes one zxid. The operations of a multiRead succeed or fail separately."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""create, delete and setData against a twin that is too simple to be wrong."""
+"""Compares create, delete and setData with a naive model."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Znode:
 
 
 class NaiveServer:
-    """Znodes by path; one method a verb, which gives the code, or the path that came to be."""
+    """Znodes by path. Each method returns the error code, or the created path."""
 
     def __init__(self, session_id: int) -> None:
         self.session_id = session_id
@@ -117,7 +117,7 @@ steps = st.lists(
 
 @settings(max_examples=trials(80))
 @given(steps=steps)
-def test_the_server_agrees_with_its_naive_twin(make_world: type[World], steps: list[tuple]) -> None:
+def test_the_server_agrees_with_the_naive_model(make_world: type[World], steps: list[tuple]) -> None:
     world = make_world()
     client = world.client()
     naive = NaiveServer(client.session_id)

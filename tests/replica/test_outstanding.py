@@ -1,4 +1,4 @@
-"""The view of what is under way, by itself."""
+"""`Outstanding`: the leader's view of the tree with all outstanding txns applied."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def prospect(zxid: int, **changes: object) -> ChangeRecord:
     return ChangeRecord(zxid, True, 0, 0, 0, 0, 0, ())._replace(**changes)
 
 
-def test_without_prospects_the_tree_says_it(tree: Tree, outstanding: Outstanding) -> None:
+def test_without_change_records_the_tree_is_consulted(tree: Tree, outstanding: Outstanding) -> None:
     apply.create(tree, 5, CreateTxn(CREATE, 0, 0, 0, b"/c", b"data", ((1, "ip", "::1"),), CONTAINER_OWNER))
     apply.create(tree, 6, CreateTxn(CREATE, 0, 0, 0, b"/c/n", None, None, SESSION))
     container, ephemeral = outstanding.get(b"/c"), outstanding.get(b"/c/n")
@@ -61,7 +61,7 @@ def test_what_will_be_deleted_is_not_there(outstanding: Outstanding) -> None:
     assert outstanding.get(b"/zookeeper") is not None
 
 
-def test_what_was_begun_can_be_taken_back(outstanding: Outstanding) -> None:
+def test_changes_since_begin_can_be_rolled_back(outstanding: Outstanding) -> None:
     outstanding.put(b"/a", prospect(7))
     outstanding.begin()
     outstanding.put(b"/a", prospect(8, exists=False))
@@ -73,7 +73,7 @@ def test_what_was_begun_can_be_taken_back(outstanding: Outstanding) -> None:
     assert len(outstanding) == 1
 
 
-def test_what_was_begun_can_be_kept(outstanding: Outstanding) -> None:
+def test_changes_since_begin_can_be_committed(outstanding: Outstanding) -> None:
     outstanding.begin()
     outstanding.put(b"/a", prospect(8))
     outstanding.commit()
@@ -114,7 +114,7 @@ def test_of_a_znode_that_is_only_set_the_last_set_is_kept(outstanding: Outstandi
     assert len(outstanding) == 0
 
 
-def test_a_prospect_takes_the_place_of_a_set_until_it_is_taken_back(outstanding: Outstanding) -> None:
+def test_a_change_record_replaces_a_set_until_it_is_rolled_back(outstanding: Outstanding) -> None:
     outstanding.sets[b"/zookeeper"] = set_to(1)
     outstanding.begin()
     outstanding.put(b"/zookeeper", prospect(8, exists=False))

@@ -1,4 +1,4 @@
-"""A member without a leader that serves reads, to clients which ask for no more."""
+"""Read-only mode: a member without a leader serves reads to clients that accept it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ TIMEOUT_MS = 10_000
 
 
 def left_alone(*, read_only_mode: bool = True, local_sessions: bool = True) -> tuple[Ensemble, Host]:
-    """An ensemble that has written /a, and one of its servers after it lost all the others."""
+    """Return an ensemble that has written /a, and one of its servers, which has lost all the others."""
     ensemble = Ensemble(1, 2, 3, read_only_mode=read_only_mode, local_sessions=local_sessions)
     ensemble.settle()
     assert ensemble[1].client().create(b"/a", b"x").code == 0
@@ -43,13 +43,13 @@ def reader(host: Host) -> Client:
     return client
 
 
-def test_a_member_without_a_leader_lets_a_client_read_that_asks_for_no_more(host: Host) -> None:
+def test_a_member_without_a_leader_serves_a_read_only_client(host: Host) -> None:
     client = reader(host)
     assert client.get_data(b"/a").data == b"x"
     assert host.tree.sessions.get(client.session_id) is None
 
 
-def test_who_wants_to_write_is_sent_away(host: Host) -> None:
+def test_a_read_write_client_is_disconnected(host: Host) -> None:
     client = host.stranger()
     client.greet()
     assert client.is_ended
@@ -63,7 +63,7 @@ def test_nobody_is_served_where_it_is_not_switched_on() -> None:
     assert client.is_ended
 
 
-def test_nobody_gets_a_session_that_all_servers_should_know_of() -> None:
+def test_no_global_session_is_created() -> None:
     _, host = left_alone(local_sessions=False)
     assert host.replica.role.is_read_only
     client = host.stranger()

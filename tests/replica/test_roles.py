@@ -1,4 +1,4 @@
-"""What a replica is in its ensemble, and what it has learned, by itself."""
+"""A replica in isolation: learning segments, and changing roles."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from zkstore.replica.settings import ReplicaSettings
 
 
 def history() -> list[Segment]:
-    """What a leader has made durable: one txn in each segment."""
+    """Segments that a leader has made durable, with one txn each."""
     world = World()
     client = world.client()
     for number in range(4):
@@ -46,7 +46,7 @@ def replayed(chain: list[Segment]) -> Tree:
     return tree
 
 
-def test_what_is_learned_happens_when_it_is_committed() -> None:
+def test_a_learned_txn_is_applied_when_it_is_committed() -> None:
     chain, replica = history(), learner()
     for one in chain:
         assert replica.learn(one) == segments.txns(one)
@@ -94,7 +94,7 @@ def test_a_digest_that_differs_is_found_before_more_is_applied() -> None:
     assert replica.tree.zxid == 3
 
 
-def test_a_tree_from_elsewhere_takes_the_place_of_all() -> None:
+def test_a_snapshot_replaces_all_state() -> None:
     chain, replica = history(), learner()
     for one in chain[:2]:
         replica.learn(one)
@@ -107,7 +107,7 @@ def test_a_tree_from_elsewhere_takes_the_place_of_all() -> None:
     assert replica.children_cache.kept_bytes == 0
 
 
-def test_only_who_has_a_session_is_sent_away_when_a_server_looks() -> None:
+def test_only_clients_with_a_session_are_disconnected_when_an_election_starts() -> None:
     world = World()
     client, stranger = world.client(), world.stranger()
     client.send.create(b"/a")

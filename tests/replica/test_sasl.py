@@ -1,4 +1,4 @@
-"""SASL DIGEST-MD5, against another project's client side, and what comes of it for a connection."""
+"""SASL DIGEST-MD5, tested against another project's client, and its effect on a connection."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def test_both_sides_prove_that_they_know_the_password(user: str) -> None:
 
 
 @pytest.mark.parametrize(("user", "password"), [("bob", "wreck"), ("bob", ""), ("eve", "builder"), ("eve", "nobody")])
-def test_who_does_not_know_the_password_fails(user: str, password: str) -> None:
+def test_a_wrong_password_fails(user: str, password: str) -> None:
     exchange = DigestMd5Login(USERS, "0af1")
     challenge = exchange.step(b"")
     with pytest.raises(AuthFailedError):
@@ -83,7 +83,7 @@ def test_the_first_token_gets_a_challenge_whatever_it_says() -> None:
 
 
 @given(st.binary(max_size=5000))
-def test_other_bytes_fail_and_nothing_worse(token: bytes) -> None:
+def test_arbitrary_bytes_fail_without_a_crash(token: bytes) -> None:
     exchange = DigestMd5Login(USERS, "0af1")
     exchange.step(b"")
     with pytest.raises(AuthFailedError):
@@ -167,14 +167,14 @@ def test_the_user_super_passes_entries_of_scheme_sasl_only() -> None:
     assert hero.get_data(b"/locked").code == -102
 
 
-def test_who_fails_is_hung_up_on() -> None:
+def test_a_failed_login_closes_the_connection() -> None:
     client = world_of().client()
     reply = log_in(client, "bob", "wreck")
     assert (reply.zxid, reply.code, token_of(reply)) == (0, AUTH_FAILED, None)
     assert client.is_ended
 
 
-def test_who_fails_may_go_on_where_that_is_allowed() -> None:
+def test_a_client_may_continue_after_a_failed_login_if_that_is_allowed() -> None:
     client = world_of(admits_failed=True).client()
     reply = log_in(client, "bob", "wreck")
     assert (reply.code, token_of(reply)) == (0, None)
@@ -185,13 +185,13 @@ def test_who_fails_may_go_on_where_that_is_allowed() -> None:
 # --- where it is demanded -------------------------------------------------------------------------
 
 
-def test_where_sasl_is_demanded_who_fails_is_told_so_even_if_failing_is_allowed() -> None:
+def test_a_failed_login_is_refused_where_sasl_is_required_even_if_failures_are_allowed() -> None:
     client = world_of(demanded=frozenset({"sasl"}), admits_failed=True).client()
     assert log_in(client, "bob", "wreck").code == AUTH_REQUIRED
     assert client.is_ended
 
 
-def test_who_has_logged_in_is_served_where_that_is_demanded() -> None:
+def test_a_logged_in_client_is_served_where_sasl_is_required() -> None:
     client = world_of(demanded=frozenset({"sasl"})).client()
     log_in(client, "bob", "builder")
     assert client.create(b"/a").code == 0

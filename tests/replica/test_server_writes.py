@@ -1,4 +1,4 @@
-"""What a server writes itself: through whoever leads, and as the user super."""
+"""A server's own writes, which go through the leader as the user super."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def write(replica: Replica, path: bytes) -> None:
     server_writes.write(replica, Opcode.CREATE, CreateRequest(path, b"mine", SUPER_ACL, 0).encode())
 
 
-def test_a_server_alone_writes_as_super_and_nobody_hears_what_fails() -> None:
+def test_a_standalone_server_writes_as_super_and_ignores_failures() -> None:
     world = World()
     for _ in range(2):
         write(world.replica, b"/own")

@@ -1,4 +1,4 @@
-"""Watch events as clients get them: when, in what order, and who."""
+"""Watch events as clients receive them: timing, order and ACL checks."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def test_a_new_acl_fires_nothing(client: Client) -> None:
     assert client.events() == []
 
 
-def test_who_watches_data_and_children_hears_of_a_deletion_once(client: Client) -> None:
+def test_a_watcher_of_data_and_children_gets_one_event_for_a_deletion(client: Client) -> None:
     client.create(b"/a")
     client.get_data(b"/a", watch=True)
     client.get_children(b"/a", watch=True)
@@ -154,7 +154,7 @@ def test_changed_children_are_for_those_who_may_read_the_parent(client: Client) 
     assert stranger.events() == [(CHILDREN_CHANGED, b"/open")]
 
 
-def test_a_watch_that_may_not_be_told_is_consumed_all_the_same(client: Client) -> None:
+def test_a_watch_whose_event_is_withheld_is_still_consumed(client: Client) -> None:
     stranger = client.world.client()
     stranger.exists(b"/n", watch=True)
     client.add_auth("digest", b"user:secret")

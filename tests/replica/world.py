@@ -1,4 +1,4 @@
-"""One replica without sockets, disk or clock: time passes and the disk finishes when a test says so."""
+"""Test harness: one replica without sockets, whose disk and clock the test controls."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ START_MS = 1_700_000_000_000
 
 
 class World:
-    """One replica and all that it is told. `segments` are those that became durable, in order."""
+    """One replica and its environment. `segments` holds those that became durable, in order."""
 
     ops = Ops
 
@@ -41,11 +41,11 @@ class World:
         return self.replica.tree
 
     def stranger(self, host: str = "127.0.0.1") -> Client:
-        """A client that is connected and has said nothing yet."""
+        """Return a connected client that has not sent its handshake."""
         return Client(self, host, next(self._ports))
 
     def client(self, host: str = "127.0.0.1", **changes: Any) -> Client:
-        """A client with a session of its own."""
+        """Return a client with a new session."""
         return self.stranger(host).connect(**changes)
 
     # --- the disk ---------------------------------------------------------------------------------
@@ -58,7 +58,7 @@ class World:
         return sealed
 
     def finish(self, count: int = 1) -> None:
-        """The disk has written that many segments more."""
+        """Complete the writing of that many segments."""
         for _ in range(count):
             written = self.sealed.popleft()
             self.segments.append(written)
@@ -66,13 +66,13 @@ class World:
             self.replica.resume_clients()
 
     def run_disk(self) -> None:
-        """Seal and finish until nothing is under way."""
+        """Seal and write segments until nothing is outstanding."""
         while self.seal() or self.sealed:
             self.finish(len(self.sealed))
         assert not self.replica.has_outstanding
 
     def lose(self) -> None:
-        """The disk is full."""
+        """Fail the outstanding writes, as a full disk does."""
         self.sealed.clear()
         self.leading.abort_proposals()
         self.replica.resume_clients()
@@ -80,7 +80,7 @@ class World:
     # --- time -------------------------------------------------------------------------------------
 
     def pass_time(self, by_ms: int, step_ms: int = 1_000) -> None:
-        """Both clocks go on, with a tick now and then."""
+        """Advance both clocks, and tick at intervals."""
         end_ms = self.replica.now_ms + by_ms
         while self.replica.now_ms < end_ms:
             step_ms = min(step_ms, end_ms - self.replica.now_ms)
@@ -91,7 +91,7 @@ class World:
     # --- what must hold at any time ---------------------------------------------------------------
 
     def check_chain(self, base: Tree | None = None) -> Tree:
-        """The durable segments are a chain whose replay gives this tree; gives the replayed tree."""
+        """Assert that the durable segments form a chain whose replay gives this tree, and return the replayed tree."""
         replayed = base or Tree.new()
         crc = self.segments[0].prev_crc if self.segments else 0
         for stored in self.segments:

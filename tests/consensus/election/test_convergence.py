@@ -20,7 +20,7 @@ PATIENCE_MS = 600
 
 @dataclass
 class Host:
-    """One server: its election, and as much of what comes after it as an election can see."""
+    """One server: its election, and a minimal model of the role that follows it."""
 
     election: FastLeaderElection
     position: tuple[int, int]
@@ -38,7 +38,7 @@ class Host:
 
 @dataclass
 class Net:
-    """Servers and the gossip between them, which is lost, doubled and late as long as the network is bad."""
+    """Servers and their gossip, which is dropped, duplicated and delayed while the network is bad."""
 
     config: Membership
     dice: random.Random
@@ -75,7 +75,7 @@ class Net:
             self.sent.append((self.now_ms + delay_ms, to, what))
 
     def _afterwards(self, host: Host) -> None:
-        """What agreement does with a decision: it comes true where a quorum shares it, or is given up."""
+        """Model the consensus layer: establish a decision that a quorum shares, and abandon any other."""
         if host.leader is None:
             host.waiting_since_ms = self.now_ms
             return
@@ -108,7 +108,7 @@ class Net:
     observers=st.integers(0, 1),
     bad_steps=st.integers(0, 200),
 )
-def test_elections_converge_once_the_network_is_well(seed: int, voters: int, observers: int, bad_steps: int) -> None:
+def test_elections_converge_once_the_network_heals(seed: int, voters: int, observers: int, bad_steps: int) -> None:
     dice = random.Random(seed)
     net = Net(members(voters, observers), dice)
     positions = {n: (dice.randint(0, 2), dice.randint(0, 3)) for n in range(1, voters + observers + 1)}
@@ -119,7 +119,7 @@ def test_elections_converge_once_the_network_is_well(seed: int, voters: int, obs
         if dice.random() < 0.02:
             net.boot(dice.choice(list(positions)), positions[dice.choice(list(positions))])
     net.is_well = True
-    # The last late votes arrive, all are told again at the longest interval, an attempt may have to be given up.
+    # Allow for late votes, a resend at the longest interval, and one abandoned attempt.
     steps_max = (3000 + 3 * SETTINGS.resend_max_ms + 2 * PATIENCE_MS) // STEP_MS
     for _ in range(steps_max):
         if net.is_settled and not net.sent:

@@ -1,4 +1,4 @@
-"""Servers that hear too few others: whom they vote for, and whom they follow."""
+"""How servers vote and whom they follow when they cannot reach a quorum."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ FIVE = members(5)
 
 
 def tick_for(election: FastLeaderElection, duration_ms: int) -> None:
-    """Let time pass in which nobody says anything."""
+    """Advance the clock without delivering votes."""
     while (due_ms := election.next_due_ms) is not None and due_ms <= duration_ms:
         election.tick(due_ms)
 
 
-def test_who_hears_no_quorum_takes_its_vote_for_itself_back_in_a_new_round() -> None:
+def test_a_server_without_a_quorum_withdraws_its_candidacy_in_a_new_round() -> None:
     election = looking(5, FIVE)
     election.receive_vote(vote(1, 5), 10)
     tick_for(election, 3_000)
@@ -32,14 +32,14 @@ def test_it_stands_again_once_it_hears_a_quorum() -> None:
     assert (said.leader, said.adopted_epoch, said.round) == (5, 0, 2)
 
 
-def test_who_hears_no_quorum_joins_the_round_of_others_without_standing() -> None:
+def test_a_server_without_a_quorum_joins_a_round_without_standing() -> None:
     election = looking(5, FIVE)
     tick_for(election, 3_000)
     election.receive_vote(vote(1, 3, round=7), 3_000)
     assert told(election)[1].leader == 3
 
 
-def test_a_leader_whose_followers_are_not_heard_is_taken_at_its_word_after_a_while() -> None:
+def test_a_leader_whose_followers_are_unreachable_is_followed_after_a_delay() -> None:
     election = looking(4, FIVE)
     election.receive_vote(vote(5, 5, state=LEADING, round=3, epoch=2), 10)
     assert election.decision is None
@@ -47,7 +47,7 @@ def test_a_leader_whose_followers_are_not_heard_is_taken_at_its_word_after_a_whi
     assert election.decision is not None and election.decision.leader == 5
 
 
-def test_of_a_leader_that_is_not_heard_itself_a_follower_says_nothing_that_counts() -> None:
+def test_a_follower_cannot_vouch_for_an_unreachable_leader() -> None:
     election = looking(4, FIVE)
     election.receive_vote(vote(1, 5, state=FOLLOWING, round=3, epoch=2), 10)
     tick_for(election, 3_000)

@@ -1,4 +1,4 @@
-"""When a decision will not come true, and those who wait for it look again."""
+"""Detecting an election result that cannot be established, so that a new election starts."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from zkstore.protocol.messages import FOLLOWING, LEADING
 
 
 def decided(server_id: int) -> FastLeaderElection:
-    """One of five, of which all elected the last."""
+    """Return the election of one of five servers, all of which elected the last."""
     elections = {n: looking(n, members(5)) for n in range(1, 6)}
     deliver(elections, 0)
     return elections[server_id]
 
 
-def test_a_leader_without_enough_supporters_waits_in_vain() -> None:
+def test_a_leader_without_enough_supporters_gives_up() -> None:
     leader = decided(5)
     assert leader.failure_reason() is None
     leader.receive_vote(vote(1, 1, round=2), 0)
@@ -34,7 +34,7 @@ def test_a_supporter_that_comes_back_counts_again() -> None:
     assert leader.failure_reason() is None
 
 
-def test_a_follower_whose_leader_looks_again_waits_in_vain() -> None:
+def test_a_follower_gives_up_when_its_leader_is_looking_again() -> None:
     follower = decided(1)
     follower.receive_vote(vote(2, 2, round=2), 0)
     follower.receive_vote(vote(5, 5, round=1), 0)
@@ -43,7 +43,7 @@ def test_a_follower_whose_leader_looks_again_waits_in_vain() -> None:
     assert follower.failure_reason() == "server 5 does not lead"
 
 
-def test_a_follower_whose_leader_has_found_a_better_one_waits_in_vain() -> None:
+def test_a_follower_gives_up_when_its_leader_votes_for_another() -> None:
     elections = {n: looking(n, members(3), 1, 5) for n in (1, 2)}
     deliver(elections, 0)
     elections[1].tick(100)
@@ -55,7 +55,7 @@ def test_a_follower_whose_leader_has_found_a_better_one_waits_in_vain() -> None:
     assert follower.failure_reason() == "server 2 does not lead"
 
 
-def test_who_is_established_or_looks_waits_for_nobody() -> None:
+def test_an_established_or_looking_server_has_nothing_to_give_up() -> None:
     follower = decided(1)
     follower.establish(1)
     follower.receive_vote(vote(5, 5, round=2), 0)

@@ -1,4 +1,4 @@
-"""How those who come late learn who leads, and whose word counts for that."""
+"""How a server that starts late finds the leader, and whose votes count for that."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tests.consensus.election.voting import deliver, looking, members, told, vot
 from zkstore.protocol.messages import FOLLOWING, LEADING, OBSERVING
 
 
-def test_who_comes_late_joins_a_leader_whose_followers_name_other_rounds_and_zxids() -> None:
+def test_a_late_server_joins_a_leader_whose_followers_name_other_rounds_and_zxids() -> None:
     election = looking(1, members(5), 0, 99)
     election.receive_vote(vote(2, 2, state=LEADING, round=4, epoch=7), 0)
     assert election.decision is None
@@ -23,7 +23,7 @@ def test_followers_of_another_epoch_of_that_leader_do_not_count() -> None:
     assert election.decision is None
 
 
-def test_who_comes_late_counts_itself() -> None:
+def test_a_late_server_counts_itself_towards_the_quorum() -> None:
     election = looking(1, members(2))
     election.receive_vote(vote(2, 2, state=LEADING, round=4), 0)
     assert election.decision is not None and election.decision.leader == 2
@@ -47,7 +47,7 @@ def test_a_voter_that_began_as_an_observer_vouches_for_its_leader() -> None:
     assert election.decision is not None and election.decision.leader == 2
 
 
-def test_a_server_that_has_lost_its_vote_vouches_for_its_leader_to_who_does_not_know() -> None:
+def test_a_demoted_voter_vouches_for_its_leader_to_servers_with_the_old_configuration() -> None:
     election = looking(1, members(3), 1, 9)
     election.receive_vote(vote(3, 2, state=OBSERVING, epoch=1), 0)
     assert election.decision is None
@@ -98,7 +98,7 @@ def test_servers_that_decided_in_this_round_count_in_it() -> None:
     assert election.decision is not None and election.decision.leader == 3
 
 
-def test_an_older_epoch_of_the_same_choice_that_was_overtaken_is_passed_over() -> None:
+def test_a_stale_vote_with_an_older_epoch_for_the_same_leader_is_ignored() -> None:
     election = looking(1, members(5))
     election.receive_vote(vote(3, 3, state=LEADING, round=4, epoch=7), 0)
     election.receive_vote(vote(3, 3, state=LEADING, round=4, epoch=6), 0)
@@ -106,7 +106,7 @@ def test_an_older_epoch_of_the_same_choice_that_was_overtaken_is_passed_over() -
     assert election.decision is not None
 
 
-def test_who_has_a_leader_tells_those_who_look() -> None:
+def test_a_server_with_a_leader_replies_to_looking_servers() -> None:
     elections = {n: looking(n, members(3)) for n in (1, 2, 3)}
     deliver(elections, 0)
     leader = elections[3]

@@ -1,4 +1,4 @@
-"""Observers, strangers, and servers that know different members."""
+"""Elections with observers, unknown peers, and servers whose configurations differ."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_observers_are_told_as_soon_as_a_leader_is_established() -> None:
     assert elections[4].decision is not None and elections[4].decision.leader == 3
 
 
-def test_a_stranger_who_looks_is_told_of_the_leader() -> None:
+def test_a_looking_unknown_peer_is_told_of_the_leader() -> None:
     elections = {n: looking(n, members(3)) for n in (1, 2, 3)}
     deliver(elections, 0)
     elections[3].receive_vote(vote(77, 77, round=50), 0)
@@ -113,7 +113,7 @@ def test_an_observer_does_not_stand() -> None:
 
 
 def with_pending() -> dict[int, FastLeaderElection]:
-    """Three voters of the first configuration; a fourth is one in a pending change that only two servers know."""
+    """Three voters, and a fourth that is a voter in a pending change which only two servers know."""
     old, new = members(3), members(4, 0, "version=5")
     elections = {n: FastLeaderElection(n, SETTINGS) for n in (1, 3, 4)}
     elections[1].configure(old)
@@ -134,10 +134,10 @@ def test_a_voter_of_a_configuration_that_only_some_know_is_elected() -> None:
     assert {n: e.decision.leader for n, e in elections.items() if e.decision} == {1: 4, 3: 4, 4: 4}
 
 
-def test_who_does_not_know_all_voters_waits_for_what_they_say() -> None:
+def test_a_server_that_does_not_know_all_voters_waits_for_their_votes() -> None:
     elections = with_pending()
     deliver({4: elections[4], 1: elections[1]}, 0)
-    # It has heard of the fourth, so the third's vote for itself is not the end of it.
+    # It has heard of the fourth, so the third's vote for itself does not decide the election.
     elections[1].start(0, 1, 4)
     elections[1].receive_vote(vote(3, 3, round=2, epoch=1, zxid=5), 0)
     assert elections[1].decision is None
@@ -146,7 +146,7 @@ def test_who_does_not_know_all_voters_waits_for_what_they_say() -> None:
     assert elections[1].decision is not None and elections[1].decision.leader == 4
 
 
-def test_who_knows_the_new_leader_by_its_word_and_its_followers_only_joins_it() -> None:
+def test_a_server_joins_a_leader_that_it_knows_only_from_votes() -> None:
     election = looking(1, members(3))
     election.receive_vote(vote(4, 4, state=LEADING, round=3, epoch=2), 0)
     assert election.decision is None
@@ -154,7 +154,7 @@ def test_who_knows_the_new_leader_by_its_word_and_its_followers_only_joins_it() 
     assert election.decision is not None and election.decision.leader == 4
 
 
-def test_a_leader_that_only_its_followers_know_is_told_once_who_looks() -> None:
+def test_a_leader_known_only_through_its_followers_is_sent_one_vote() -> None:
     election = looking(1, members(3))
     told(election)
     election.receive_vote(vote(3, 4, state=FOLLOWING, round=3, epoch=2), 0)
@@ -165,7 +165,7 @@ def test_a_leader_that_only_its_followers_know_is_told_once_who_looks() -> None:
     assert election.decision is not None and election.decision.leader == 4
 
 
-def test_servers_that_cannot_convince_each_other_do_not_go_on_about_it() -> None:
+def test_servers_that_cannot_convince_each_other_stop_replying() -> None:
     one, other = looking(1, members(3)), looking(2, members(3, 0, "group.1=1:2:3\nweight.1=1\nweight.2=0"))
     sent = 0
     for _ in range(100):
@@ -178,7 +178,7 @@ def test_servers_that_cannot_convince_each_other_do_not_go_on_about_it() -> None
     assert sent < 20
 
 
-def test_strangers_that_are_answered_are_few() -> None:
+def test_the_number_of_unknown_peers_that_get_replies_is_bounded() -> None:
     election = looking(1, members(3))
     told(election)
     for stranger in range(100, 400):
@@ -188,7 +188,7 @@ def test_strangers_that_are_answered_are_few() -> None:
     assert len(told(election)) == GUESTS_MAX + 2
 
 
-def test_what_is_said_fits_the_wire() -> None:
+def test_every_vote_can_be_encoded() -> None:
     config = members(3)
     for election in (looking(1, config, 5, 1 << 40), looking(4, config)):
         for gossip in election.gossip:

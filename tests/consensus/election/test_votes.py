@@ -1,4 +1,4 @@
-"""Who wins an election, when it is over, and what is told again."""
+"""Who wins an election, when it ends, and when votes are resent."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from zkstore.consensus.election import NOBODY, Candidate
 from zkstore.protocol.messages import FOLLOWING, LEADING
 
 
-def test_a_server_alone_elects_itself_at_once() -> None:
+def test_a_sole_voter_elects_itself_at_once() -> None:
     election = looking(1, members(1))
     assert election.state == LEADING
     assert election.decision is not None and election.decision.leader == 1
@@ -104,7 +104,7 @@ def test_a_server_of_weight_zero_is_never_elected() -> None:
 
 
 def test_a_server_of_weight_zero_is_elected_by_those_who_know_a_newer_configuration() -> None:
-    """It would not stand by ours; so it has another weight in a change that is in its log, and not in this one."""
+    """It would not stand under our configuration, so its log must hold a change that gives it a weight."""
     election = looking(1, members(3, 0, "group.1=1:2:3\nweight.3=0"))
     election.receive_vote(vote(2, 3, zxid=9), 0)
     assert told(election)[2].leader == 3
@@ -128,7 +128,7 @@ def test_the_designated_successor_is_voted_for_first() -> None:
     assert {e.decision.leader for e in elections.values() if e.decision} == {1}
 
 
-def test_a_designated_successor_that_is_no_voter_is_passed_over() -> None:
+def test_a_designated_successor_that_is_no_voter_is_ignored() -> None:
     election = looking(1, members(3))
     told(election)
     election.start(0, 0, 0, first_choice=8)
@@ -160,7 +160,7 @@ def test_a_worse_vote_is_answered_with_the_better_one() -> None:
     assert told(election) == {1: vote(3, 3)}
 
 
-def test_overtaken_votes_do_not_take_back_better_ones() -> None:
+def test_reordered_votes_do_not_replace_better_ones() -> None:
     election = looking(3, members(3))
     election.receive_vote(vote(1, 3), 0)
     election.receive_vote(vote(1, 1), 0)
@@ -168,7 +168,7 @@ def test_overtaken_votes_do_not_take_back_better_ones() -> None:
     assert election.state == LEADING
 
 
-def test_a_vote_is_told_again_after_longer_and_longer_times_that_differ_by_id() -> None:
+def test_votes_are_resent_with_a_backoff_that_differs_by_id() -> None:
     times: dict[int, list[int]] = {}
     for server_id in (1, 2):
         election = looking(server_id, members(3))

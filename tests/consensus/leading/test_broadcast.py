@@ -1,4 +1,4 @@
-"""From a proposal to its commit: what is sent to whom, who must have it, and when it is forgotten."""
+"""The broadcast phase: sending proposals, counting acks, committing, and releasing segments."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_room_is_bounded_by_segments_and_by_bytes() -> None:
     assert not broadcast.has_room
 
 
-def test_a_segment_is_forgotten_once_it_is_committed_and_on_this_disk() -> None:
+def test_a_segment_is_released_once_it_is_committed_and_on_this_disk() -> None:
     script = Script()
     broadcast = in_flight(script)
     script.core.commit_to(3)
@@ -112,8 +112,8 @@ def test_followers_may_commit_before_the_leaders_own_disk_which_then_applies() -
     assert script.all(fx.Committed) == [fx.Committed(E1 + 1)] and len(script.role.broadcast) == 0
 
 
-def test_what_a_learner_comes_back_with_may_be_what_a_quorum_waited_for() -> None:
-    """Nothing else may ever be proposed, so nobody else would look."""
+def test_the_log_of_a_rejoining_learner_can_complete_a_quorum() -> None:
+    """There may be no further proposal, so the leader must check for a commit when the learner joins."""
     script = leading(2)
     made = script.propose()
     script.disk_all()
@@ -160,7 +160,7 @@ def test_an_acknowledgement_of_this_epoch_before_it_was_adopted_is_refused_and_d
     assert script.all(fx.Committed) == []
 
 
-def test_strangers_and_observers_do_not_commit_and_get_only_what_is_committed() -> None:
+def test_unknown_peers_and_observers_do_not_commit_and_get_only_what_is_committed() -> None:
     script = LeaderScript(config=members(1, 2, 3, observers=(4,))).lead(2)
     script.join(4)
     script.take()

@@ -1,4 +1,4 @@
-"""Finding an epoch: who counts, which one it is, and what ends the wish to lead."""
+"""The discovery phase: who counts, which epoch is chosen, and when the leader gives up."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def test_the_epoch_is_above_all_promises_of_a_quorum_and_on_disk_before_it_is_to
     assert script.take() == [fx.Send(20, told), fx.Send(30, told)]
 
 
-def test_observers_and_strangers_make_no_quorum() -> None:
+def test_observers_and_unknown_peers_make_no_quorum() -> None:
     script = LeaderScript(config=members(1, 2, 3, observers=(4,))).begin()
     script.join(4)
     script.join(9)
@@ -35,7 +35,7 @@ def test_observers_and_strangers_make_no_quorum() -> None:
     assert script.all(fx.Promise) == [fx.Promise(1)]
 
 
-def test_a_learner_with_a_more_recent_history_ends_the_wish_to_lead() -> None:
+def test_a_learner_with_a_more_recent_history_makes_the_leader_give_up() -> None:
     for adopted, zxid, ends in ((1, E1 + 1, False), (1, E1 + 2, True), (2, 0, True), (-1, E1 + 9, False)):
         script = LeaderScript(*make_chain(E1 + 1), promised=1, adopted=1).begin()
         script.join(2)
@@ -48,7 +48,7 @@ def test_a_learner_with_a_more_recent_history_ends_the_wish_to_lead() -> None:
         assert bool(script.all(fx.Adopt)) == (adopted == 1 and not ends)
 
 
-def test_what_only_a_server_without_weight_holds_does_not_end_the_wish_to_lead() -> None:
+def test_a_more_recent_history_on_a_server_without_weight_is_ignored() -> None:
     config = members(1, 2, 3, more="group.1=1:2:3\nweight.3=0")
     script = LeaderScript(config=config).begin()
     script.join(2)

@@ -1,4 +1,4 @@
-"""The orderly end of leadership."""
+"""Graceful handover of leadership."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_handing_over_waits_for_what_is_in_flight_and_names_one_that_has_all() -
     assert script.core.first_choice == 3
 
 
-def test_handing_over_to_nobody_ends_after_a_while() -> None:
+def test_a_handover_without_a_successor_times_out() -> None:
     script = leading(2)
     script.propose()
     script.disk_all()
@@ -43,7 +43,7 @@ def test_handing_over_to_nobody_ends_after_a_while() -> None:
     assert script.core.leaving == "this server stepped down, although no other server was ready to take over"
 
 
-def test_who_is_to_hand_over_before_the_epoch_has_begun_does_not_lead() -> None:
+def test_a_handover_before_the_epoch_has_begun_ends_the_role() -> None:
     script = LeaderScript().begin()
     script.role.hand_over()
     assert script.core.leaving == "leadership was to be handed over before it began"

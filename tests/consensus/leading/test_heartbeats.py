@@ -1,4 +1,4 @@
-"""Who is alive, and whether a quorum still follows."""
+"""Heartbeats: detecting dead learners, and confirming that a quorum still follows."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The leader's role as a whole: who joins, when the epoch begins, and what ends links or the role."""
+"""The leader role as a whole: joining, starting the epoch, and closing links or stepping down."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ E1 = 1 << 32
         (m.Join(m.JOIN, m.VERSION, 2, ENSEMBLE, 0, 7), "has a newer configuration (version 0x7)"),
     ],
 )
-def test_who_does_not_fit_is_refused_in_words(join: m.Join, reason: str) -> None:
+def test_an_incompatible_learner_is_refused_with_a_reason(join: m.Join, reason: str) -> None:
     script = LeaderScript().begin()
     script.role.accept(20)
     (reply,) = script.receive(2, join)
@@ -66,7 +66,7 @@ def test_a_quorum_that_adopted_the_epoch_commits_the_initial_history() -> None:
     assert fx.Send(20, m.UpToDate(m.UP_TO_DATE, 2, E1 + 2)) in script.taken
 
 
-def test_who_comes_later_goes_the_same_way_and_serves_at_once() -> None:
+def test_a_late_learner_goes_through_the_same_stages_and_serves_at_once() -> None:
     script = leading(2)
     script.propose()
     script.disk_all()
@@ -141,7 +141,7 @@ def test_a_forward_before_up_to_date_is_refused() -> None:
     assert "is unexpected at stage" in (script.hung_up(30) or "")
 
 
-def test_a_leader_takes_so_many_learners_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_learners_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "LEARNERS_MAX", 2)
     script = LeaderScript().begin()
     for link in (20, 30, 40):

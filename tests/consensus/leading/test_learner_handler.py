@@ -1,4 +1,4 @@
-"""Which message of a learner has its place at which stage of its link."""
+"""Which messages a learner may send at each stage of its link."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ STAGES = (WAITING, JOINED, ASKED, PLACED, TRUNCATING, SNAPSHOT, INSTALLING, FEED
 
 
 def handle_at(stage: int) -> LearnerHandler:
-    """Told of epoch 3; its log ends at 10, and it was sent everything up to 20."""
+    """Return a handler in epoch 3, whose learner's log ends at 10 and which has sent everything up to 20."""
     handle = LearnerHandler(1, 0)
     handle.stage, handle.epoch = stage, 3
     handle.point, handle.sent = (10, 0), (20, 0)
@@ -59,7 +59,7 @@ def test_the_epoch_is_adopted_once_and_nothing_of_it_is_acknowledged_before() ->
     assert handle.expects(ack(16)) and not handle.expects(new_leader_ack(3))
 
 
-def test_who_is_in_step_may_speak_for_its_clients() -> None:
+def test_a_learner_in_sync_may_forward_client_requests() -> None:
     handle = handle_at(FEEDING)
     handle.is_up_to_date = True
     assert handle.expects(m.SyncRequest(m.SYNC_REQUEST, 1))

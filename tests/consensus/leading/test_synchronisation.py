@@ -1,4 +1,4 @@
-"""Bringing a learner's log to the leader's: where it is cut, what it is sent, and when NewLeader stands in between."""
+"""The synchronisation phase: truncating a learner's log, sending segments or a snapshot, and placing NewLeader."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ E2 = 2 << 32
 def joined(
     chain: list[Segment], zxid: int, crc: int, *, start: int = 0, adopted: int = 0
 ) -> tuple[LeaderScript, list[m.LinkMessage]]:
-    """A leader with this log, and what it answers to a learner whose log ends at (zxid, crc)."""
+    """Return a leader with this log, and its replies to a learner whose log ends at (zxid, crc)."""
     script = LeaderScript(*chain, promised=2, adopted=2)
     if start:
         script.disk.purge(start)
@@ -45,14 +45,14 @@ def test_from_any_end_of_the_log_a_learner_is_sent_the_rest_and_then_new_leader(
 
 
 @pytest.mark.parametrize(("zxid", "kept"), [(E1 + 3, 1), (E1 + 9, 2), (E2 + 7, 3)])
-def test_what_is_no_end_is_cut_to_the_end_before(zxid: int, kept: int) -> None:
+def test_a_position_inside_a_segment_is_truncated_to_the_previous_boundary(zxid: int, kept: int) -> None:
     script, replies = joined(CHAIN, zxid, 99)
     assert replies == [m.Truncate(m.TRUNCATE, point(kept)[0])]
     replies = script.receive(3, m.Position(m.POSITION, *point(kept)))
     assert replies[-1] == m.NewLeader(m.NEW_LEADER, 3, *point(-1))
 
 
-def test_a_learner_is_cut_again_until_there_is_a_common_end() -> None:
+def test_a_learner_is_truncated_repeatedly_until_the_logs_match() -> None:
     script, replies = joined(CHAIN, E2 + 7, 99)
     assert replies == [m.Truncate(m.TRUNCATE, E2 + 1)]
     assert script.receive(3, m.Position(m.POSITION, E1 + 4, 98)) == [m.Truncate(m.TRUNCATE, E1 + 2)]
@@ -150,7 +150,7 @@ def test_a_log_purged_under_a_learner_that_is_synchronised_ends_its_link() -> No
     assert "fell behind the beginning of the log" in (script.hung_up(30) or "")
 
 
-def test_a_log_purged_under_a_learner_that_is_fed_makes_a_snapshot_of_it() -> None:
+def test_a_log_purged_under_a_learner_that_is_being_fed_leads_to_a_snapshot() -> None:
     script = LeaderScript(*CHAIN, promised=2, adopted=2, window_bytes=1)
     script.lead_with_nobody()
     script.join(3)

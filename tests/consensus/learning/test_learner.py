@@ -1,4 +1,4 @@
-"""The learner's side, message by message: what it answers, what must be on its disk before, and what it refuses."""
+"""The learner role, message by message: its replies, what it persists first, and what it refuses."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_a_leader_that_is_not_there_yet_is_dialled_again_and_given_up_after_a_ti
     assert script.core.leaving == "server 3 could not be reached within 2000 ms"
 
 
-def test_an_attempt_to_reach_the_leader_says_when_it_ends_or_is_made_again() -> None:
+def test_a_connection_attempt_reports_its_next_deadline() -> None:
     script = LearnerScript().begin()
     began_ms = script.core.now_ms
     assert script.role.next_due_ms == began_ms + script.core.settings.tick_ms
@@ -57,7 +57,7 @@ def test_a_dial_that_was_given_up_is_not_used() -> None:
     assert script.take() == []
 
 
-def test_messages_of_an_earlier_link_are_not_believed() -> None:
+def test_messages_of_an_earlier_link_are_ignored() -> None:
     script = joining()
     script.role.received(LINK - 7, new_epoch(9))
     script.role.on_link_broken(LINK - 7)
@@ -85,7 +85,7 @@ def test_a_leader_that_names_no_epoch_or_is_silent_is_left() -> None:
     assert script.core.leaving == "the leader, server 3, was silent for 10000 ms"
 
 
-def test_a_refusal_ends_the_role_with_the_leaders_words() -> None:
+def test_a_refusal_ends_the_role_with_the_leaders_reason() -> None:
     script = joining()
     script.receive(m.Refusal(m.REFUSAL, "go away"))
     assert script.core.leaving == "server 3: go away"
@@ -125,7 +125,7 @@ def test_segments_are_learned_and_acknowledged_once_on_disk() -> None:
     assert script.sent() == [m.Ack(m.ACK, E4 + 2)]
 
 
-def test_acknowledgements_that_were_not_taken_are_joined() -> None:
+def test_unsent_acknowledgements_are_coalesced() -> None:
     script = LearnerScript(promised=4, adopted=4).syncing()
     for segment in make_chain(E4 + 1, E4 + 2):
         script.receive(m.Propose(m.PROPOSE, segment.data, 0, ()))
@@ -229,7 +229,7 @@ def test_a_commit_waits_for_this_servers_own_disk() -> None:
     assert script.all(fx.Committed) == [fx.Committed(E5 + 1), fx.Committed(E5 + 2)]
 
 
-def test_a_commit_of_what_is_no_end_here_is_refused() -> None:
+def test_a_commit_that_is_not_at_a_segment_boundary_is_refused() -> None:
     for zxid in (E5 + 1, E5 + 3, E5 + 4):
         script = LearnerScript(promised=4, adopted=4).serving()
         script.receive(m.Propose(m.PROPOSE, make_segment((0, 0), E5 + 1, 2).data, 0, ()))
@@ -251,7 +251,7 @@ def test_a_ping_is_echoed_with_what_is_applied_and_carries_the_commit_point() ->
     assert script.receive(m.Ping(m.PING, 8, E5 + 1)) == [m.Pong(m.PONG, 8, E5 + 1, ())]
 
 
-def test_what_the_state_machines_say_to_each_other_is_passed_on_while_serving_only() -> None:
+def test_messages_between_state_machines_are_relayed_only_while_serving() -> None:
     synced = m.Synced(m.SYNCED, 3, 9)
     script = LearnerScript(promised=4, adopted=4).serving()
     script.receive(synced)

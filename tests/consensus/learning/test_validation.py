@@ -1,4 +1,4 @@
-"""What does not fit the history that is here: it ends the link, or stops the server where it would undo a commit."""
+"""A message that conflicts with the local history closes the link, or stops the server if it would undo a commit."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_a_server_of_another_ensemble_refuses() -> None:
     assert not script.asked
 
 
-def test_an_ensemble_id_that_came_to_no_history_is_replaced_even_after_an_epoch() -> None:
+def test_an_ensemble_id_without_history_is_replaced_even_after_an_epoch() -> None:
     script = LearnerScript(promised=1, adopted=1, ensemble_id=b"o" * 16).begin()
     script.role.dialled(LINK, 3)
     script.receive(new_epoch(2))
@@ -35,7 +35,7 @@ def test_an_ensemble_id_that_came_to_no_history_is_replaced_even_after_an_epoch(
     assert script.disk.ensemble_id == ENSEMBLE and script.disk.promised == 2
 
 
-def test_an_ensemble_id_that_never_came_to_an_epoch_is_replaced() -> None:
+def test_an_ensemble_id_without_an_epoch_is_replaced() -> None:
     script = LearnerScript(ensemble_id=b"o" * 16).begin()
     script.role.dialled(LINK, 3)
     script.receive(new_epoch(1))

@@ -1,4 +1,4 @@
-"""Disks that are slow, full or wrong, and the part that their server takes meanwhile."""
+"""How a server behaves while its disk is slow, full or inconsistent."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from zkstore.protocol import messages
 EPOCH = 1 << 32
 
 
-def test_nobody_votes_before_the_disk_has_done_what_an_earlier_role_asked_for() -> None:
+def test_a_server_does_not_vote_until_disk_writes_of_its_earlier_role_are_done() -> None:
     world = started()
     follower = next(node for node in world.nodes.values() if node is not world.leader())
     follower.is_slow = True
@@ -29,7 +29,7 @@ def test_nobody_votes_before_the_disk_has_done_what_an_earlier_role_asked_for() 
     world.check_agreement()
 
 
-def test_a_commit_that_an_earlier_role_heard_of_is_told_when_the_disk_comes_up_to_it() -> None:
+def test_a_commit_from_an_earlier_role_is_reported_when_the_disk_reaches_it() -> None:
     world = started()
     follower = next(node for node in world.nodes.values() if node is not world.leader())
     follower.is_slow = True
@@ -90,7 +90,7 @@ def test_the_only_voter_lets_clients_read_before_its_full_disk_has_taken_the_epo
     world.start(1)
     while type(leader.pending_disk[0]) is not refused:
         leader.step_disk()
-    for _ in range(2):  # at the second time the disk has taken a probe, and no more
+    for _ in range(2):  # The second time, the disk has accepted a probe and nothing else.
         leader.call("on_disk_failed", leader.pending_disk.popleft(), True, "no space left")
         assert leader.peer.role == messages.LEADING
         assert leader.peer.is_read_only and not leader.peer.can_propose and not leader.peer.takes_part

@@ -1,4 +1,4 @@
-"""Servers that come and go: what was committed stays, and whoever comes back has it again."""
+"""Crashes and restarts: committed txns survive, and a restarted server catches up."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ def test_observers_learn_what_is_committed_and_never_decide() -> None:
     assert world[4].disk.end[0] == EPOCH + 1, "an observer is not sent what is not committed"
 
 
-def test_a_server_alone_leads_without_epochs_at_once() -> None:
+def test_a_standalone_server_leads_at_once_without_epochs() -> None:
     world = World(members(1), is_alone=True)
     world.start()
     alone = world[1]
@@ -224,7 +224,7 @@ def test_a_disk_that_contradicts_itself_stops_the_server(state: DurableState, in
 
 
 @pytest.mark.parametrize("server_id", [1, 3])
-def test_a_server_that_has_stopped_itself_takes_nothing_any_more(server_id: int) -> None:
+def test_a_stopped_server_ignores_all_events(server_id: int) -> None:
     world = started()
     node, leader = world[server_id], world.leader()
     assert leader is world[3]

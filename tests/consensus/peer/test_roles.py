@@ -1,4 +1,4 @@
-"""From role to role: who waits for whom, and how leadership is passed on."""
+"""Role changes: learners that connect early, and leadership handover."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def test_a_learner_that_dials_before_the_leader_knows_waits_and_is_served() -> N
     assert node.peer.leader_id == 3 and node.disk.promised == 1
 
 
-def test_a_waiting_learner_that_says_more_or_waits_too_long_is_hung_up() -> None:
+def test_an_early_learner_that_sends_more_or_waits_too_long_is_disconnected() -> None:
     world = World(members(1, 2, 3))
     node = world[3]
     node.boot()
@@ -42,7 +42,7 @@ def test_a_waiting_learner_that_says_more_or_waits_too_long_is_hung_up() -> None
     assert not any(isinstance(effect, fx.CloseLink) and effect.link == 165 for effect in node.story)
 
 
-def test_who_follows_turns_learners_away() -> None:
+def test_a_follower_refuses_learners() -> None:
     world = started()
     follower = next(node for node in world.nodes.values() if node is not world.leader())
     follower.call("on_accepted", 77)
@@ -70,7 +70,7 @@ def test_leadership_is_handed_over_without_waiting() -> None:
     world.check_agreement()
 
 
-def test_a_confirmation_comes_from_a_quorum_and_at_once_to_a_server_alone() -> None:
+def test_a_confirmation_needs_a_quorum_and_is_immediate_when_standalone() -> None:
     world = started()
     leader = world.leader()
     ticket = leader.peer.confirm()
@@ -126,7 +126,7 @@ def test_the_status_of_learners_is_known_to_the_leader_only() -> None:
     assert world[others[0]].peer.learners() == []
 
 
-def test_what_the_owner_may_ask() -> None:
+def test_the_peer_reports_its_state_to_its_owner() -> None:
     world = started()
     peer = world.leader().peer
     assert (peer.epoch, peer.promised_epoch, peer.adopted_epoch) == (1, 1, 1)

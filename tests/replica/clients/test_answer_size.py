@@ -1,4 +1,4 @@
-"""Answers that grow with the number of znodes, however small the request is."""
+"""The size limit on replies that grow with the number of znodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Auth and sasl packets beyond what each scheme says: what a certificate has proved, and whose session they keep."""
+"""Auth and SASL packets: certificates, ensemble names, their effect on sessions, and limits on identities."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def frame(xid: int, opcode: int, body: bytes = b"") -> bytes:
     return jute.buffer(jute.int32(xid) + jute.int32(opcode) + body)
 
 
-def test_x509_is_granted_to_whom_a_certificate_has_made_somebody_and_to_nobody_else(client: Client) -> None:
+def test_x509_auth_succeeds_only_with_a_certificate(client: Client) -> None:
     somebody = client.world.client()
     add_identities(somebody.world.replica, somebody.connection, [Identity("x509", "CN=ann")])
     before = somebody.connection.identities
@@ -37,19 +37,19 @@ def test_x509_is_granted_to_whom_a_certificate_has_made_somebody_and_to_nobody_e
     assert client.is_ended
 
 
-def test_a_password_proves_the_digest_of_the_servers_own_algorithm() -> None:
+def test_a_password_is_hashed_with_the_servers_own_algorithm() -> None:
     client = World(digest_algorithm="sha256", super_digest=digest_id(b"super:test", "sha256")).client()
     assert client.add_auth("digest", b"super:test") == 0
     assert client.connection.identities[1:] == (SUPER, Identity("digest", digest_id(b"super:test", "sha256")))
 
 
-def test_nobody_logs_in_by_digest_where_acls_do_not_know_it() -> None:
+def test_digest_auth_fails_where_the_scheme_is_disabled() -> None:
     client = World(acl_schemes=frozenset({"ip"})).client()
     assert client.add_auth("digest", b"user:password") == -115
     assert client.is_ended
 
 
-def test_who_looks_for_another_ensemble_is_sent_away_without_an_answer() -> None:
+def test_a_client_of_another_ensemble_is_disconnected_without_a_reply() -> None:
     world = World(acl_schemes=frozenset({"digest", "ensemble"}), ensemble_names=frozenset({"east", "main"}))
     client = world.client()
     assert [client.add_auth("ensemble", name) for name in (b"east", b"main", b"", None)] == [0] * 4
@@ -65,7 +65,7 @@ def test_an_ensemble_without_a_name_goes_by_any_and_is_no_part_of_acls() -> None
     assert World().client().add_auth("ensemble", b"west") == -115
 
 
-def test_who_only_logs_in_does_not_keep_a_session(world: World) -> None:
+def test_logins_alone_do_not_keep_a_session_alive(world: World) -> None:
     client = world.client()
     for _ in range(5):
         world.pass_time(SESSION_TIMEOUT_MS // 4)
@@ -76,7 +76,7 @@ def test_who_only_logs_in_does_not_keep_a_session(world: World) -> None:
 
 
 @pytest.mark.parametrize("other", [frame(XID_PING, Opcode.PING), frame(7, Opcode.SYNC, jute.buffer(b"/"))])
-def test_anything_else_beside_a_login_does(world: World, other: bytes) -> None:
+def test_any_other_request_beside_a_login_keeps_the_session_alive(world: World, other: bytes) -> None:
     client = world.client()
     for _ in range(5):
         world.pass_time(SESSION_TIMEOUT_MS // 4)
@@ -86,7 +86,7 @@ def test_anything_else_beside_a_login_does(world: World, other: bytes) -> None:
     assert not client.is_ended
 
 
-def test_requests_whose_numbers_end_alike_are_no_logins(world: World) -> None:
+def test_opcodes_with_the_low_byte_of_a_login_are_not_logins(world: World) -> None:
     client = world.client()
     for _ in range(5):
         world.pass_time(SESSION_TIMEOUT_MS // 4)
@@ -124,8 +124,8 @@ def test_a_declined_sasl_exchange_that_goes_on_ends_the_connection(client: Clien
 # --- what the leader would not take ---------------------------------------------------------------
 
 
-def test_an_identity_longer_than_servers_tell_each_other_is_refused(client: Client) -> None:
-    longest = limits.PEER_TEXT_BYTES_MAX - len(":") - 28  # after the name stands a SHA-1 in base64
+def test_an_identity_too_long_for_peer_messages_is_refused(client: Client) -> None:
+    longest = limits.PEER_TEXT_BYTES_MAX - len(":") - 28  # The name is followed by a SHA-1 in base64.
     assert client.add_auth("digest", b"u" * longest + b":password") == 0
     forward = Forward(FORWARD, 1, 1, 1, 1, b"", client.connection.identities, 4000)
     assert decode(encode(forward)) == forward
@@ -140,7 +140,7 @@ def test_a_certificate_with_such_a_subject_ends_the_connection(client: Client, m
         authenticate_certificate(client.world.replica, client.connection, b"")
 
 
-def test_one_client_is_a_bounded_number_of_people(client: Client) -> None:
+def test_the_number_of_identities_per_client_is_bounded(client: Client) -> None:
     for number in range(limits.IDENTITIES_MAX - 1):  # the first one is its address
         assert client.add_auth("digest", b"user%d:password" % number) == 0
     assert client.add_auth("digest", b"user0:password") == 0

@@ -1,4 +1,4 @@
-"""Servers that demand an identity before anything else."""
+"""Servers that require authentication before any other request."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ AUTH = AuthPacket(0, "digest", b"bob:builder").encode()
 
 @pytest.fixture
 def stranger() -> Client:
-    """Connected, with a session, to a server that demands a digest identity."""
+    """Return an unauthenticated client with a session, on a server that requires a digest identity."""
     return World(required_schemes=DIGEST).client()
 
 
@@ -26,7 +26,7 @@ def stranger() -> Client:
     ("xid", "opcode"),
     [(1, Opcode.GET_DATA), (1, Opcode.CREATE), (XID_PING, Opcode.PING), (1, Opcode.CLOSE_SESSION), (1, 4711)],
 )
-def test_without_it_the_first_request_is_refused_and_the_last(stranger: Client, xid: int, opcode: int) -> None:
+def test_an_unauthenticated_request_is_refused_and_closes_the_connection(stranger: Client, xid: int, opcode: int) -> None:
     stranger.request(opcode, PathWatchRequest(b"/", False).encode(), xid)
     (reply,) = stranger.answers()
     assert (reply.xid, reply.zxid, reply.code, reply.body) == (xid, 0, -124, b"")
@@ -34,13 +34,13 @@ def test_without_it_the_first_request_is_refused_and_the_last(stranger: Client, 
     assert stranger.session_id in stranger.world.tree.sessions
 
 
-def test_with_it_everything_is_served(stranger: Client) -> None:
+def test_an_authenticated_client_is_served(stranger: Client) -> None:
     assert stranger.add_auth("digest", b"bob:builder") == 0
     assert stranger.create(b"/a", b"x").code == 0
     assert stranger.get_data(b"/a").data == b"x"
 
 
-def test_requests_right_after_the_proof_are_served(stranger: Client) -> None:
+def test_requests_right_after_the_login_are_served(stranger: Client) -> None:
     frames = [
         jute.int32(XID_AUTH) + jute.int32(Opcode.AUTH) + AUTH,
         jute.int32(1) + jute.int32(Opcode.GET_DATA) + PathWatchRequest(b"/", False).encode(),
@@ -51,7 +51,7 @@ def test_requests_right_after_the_proof_are_served(stranger: Client) -> None:
     assert [(reply.xid, reply.code) for reply in stranger.answers()] == [(XID_AUTH, 0), (1, 0)]
 
 
-def test_a_proof_that_fails_is_an_ordinary_failure(stranger: Client) -> None:
+def test_a_failed_login_is_an_ordinary_failure(stranger: Client) -> None:
     assert stranger.add_auth("kerberos", b"x") == -115
     assert stranger.is_ended
 
@@ -61,20 +61,20 @@ def test_another_identity_is_not_enough(stranger: Client) -> None:
     assert stranger.get_data(b"/").code == -124
 
 
-def test_whom_the_connection_itself_proves_is_served_at_once() -> None:
+def test_a_client_authenticated_by_its_connection_is_served_at_once() -> None:
     assert World(required_schemes=frozenset({"ip", "sasl"})).client().get_data(b"/").code == 0
     stranger = World(required_schemes=frozenset({"x509"})).stranger()
     add_identities(stranger.world.replica, stranger.connection, [Identity("x509", "CN=bob")])
     assert stranger.connect().get_data(b"/").code == 0
 
 
-def test_a_frame_that_is_none_ends_the_conversation(stranger: Client) -> None:
+def test_an_invalid_frame_ends_the_connection(stranger: Client) -> None:
     stranger.receive(jute.int32(3))
     assert stranger.is_ended
     assert stranger.output() == b""
 
 
-def test_a_reconnect_has_to_prove_it_again(stranger: Client) -> None:
+def test_a_reconnect_has_to_authenticate_again(stranger: Client) -> None:
     assert stranger.add_auth("digest", b"bob:builder") == 0
     stranger.vanish()
     again = stranger.reconnect()

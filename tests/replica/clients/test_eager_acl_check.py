@@ -1,4 +1,4 @@
-"""Writes that an ACL forbids, refused where they come in."""
+"""The eager ACL check: the receiving server refuses forbidden writes without the leader."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ NOBODYS = ((31, "auth", ""),)
 
 
 def made(*, eager_acl_check: bool) -> Ensemble:
-    """An ensemble with /closed, which anybody may read and /closed/child is below."""
+    """Return an ensemble with /closed, which anybody may read, and /closed/child."""
     ensemble = Ensemble(1, 2, 3, eager_acl_check=eager_acl_check)
     ensemble.settle()
     client = ensemble.leader().client()
@@ -31,7 +31,7 @@ def at(ensemble: Ensemble, where: str) -> Host:
 
 
 def forbidden(client: Client) -> list[int]:
-    """The codes of all that is refused for an ACL."""
+    """Send each kind of forbidden write, and return the error codes."""
     return [
         client.create(b"/closed/new").code,
         client.delete(b"/closed/child").code,
@@ -44,7 +44,7 @@ def forbidden(client: Client) -> list[int]:
 
 @pytest.mark.parametrize("where", ["leader", "follower"])
 @pytest.mark.parametrize("eager_acl_check", [True, False])
-def test_what_an_acl_forbids_costs_a_txn_only_where_the_leader_has_to_say_so(
+def test_a_forbidden_write_costs_a_txn_only_without_the_eager_check(
     where: str, *, eager_acl_check: bool
 ) -> None:
     ensemble = made(eager_acl_check=eager_acl_check)
@@ -58,7 +58,7 @@ def test_what_an_acl_forbids_costs_a_txn_only_where_the_leader_has_to_say_so(
 
 
 @pytest.mark.parametrize("where", ["leader", "follower"])
-def test_what_is_allowed_or_wrong_in_another_way_is_the_leaders_to_judge(where: str) -> None:
+def test_allowed_writes_and_other_errors_are_left_to_the_leader(where: str) -> None:
     client = at(made(eager_acl_check=True), where).client()
     assert client.create(b"/open/new").code == 0
     assert client.set_data(b"/open", b"x", version=7).code == BadVersionError.code

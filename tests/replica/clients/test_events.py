@@ -30,7 +30,7 @@ MISSED = [(DATA_CHANGED, SECRET), (CREATED, b"/born"), (CHILDREN_CHANGED, SECRET
 
 
 def owner_of(world: World, acl: tuple[Acl, ...] = CLOSED) -> Client:
-    """A client that has made two closed znodes."""
+    """Return a client that has created two znodes with a restrictive ACL."""
     owner = world.client()
     owner.add_auth("digest", CREDENTIAL)
     assert owner.create(SECRET, acl=acl).code == owner.create(b"/born", acl=acl).code == 0
@@ -165,7 +165,7 @@ def calls(verb: str, *arguments: st.SearchStrategy[Any]) -> st.SearchStrategy[tu
     return st.tuples(st.just(verb), *arguments)
 
 
-# Whether a named path exists is no secret in ZooKeeper's protocol, so the stranger names none below the closed znode.
+# ZooKeeper's protocol reveals whether a named path exists, so these requests name none below the closed znode.
 paths = st.sampled_from((SECRET, SECRET, SECRET, b"/", b"/absent"))
 secret, below = st.just(SECRET), st.sampled_from((SECRET + b"/a", SECRET + b"/b", SECRET + b"/a/a"))
 versions, zxids, lists = st.integers(-1, 2), st.integers(0, 12), st.lists(paths, max_size=2).map(tuple)
@@ -194,8 +194,8 @@ questions = st.one_of(
 
 
 @given(st.lists(st.tuples(hidden_changes, hidden_changes, st.lists(questions, max_size=4)), max_size=8))
-def test_two_servers_that_differ_only_in_a_closed_znode_tell_a_stranger_the_same(rounds: list[Any]) -> None:
-    """Each change takes one zxid, whether it succeeds or not, so even the zxids of the answers must be equal."""
+def test_servers_that_differ_only_in_a_closed_znode_look_the_same_to_an_unauthenticated_client(rounds: list[Any]) -> None:
+    """Each change takes one zxid whether it succeeds or not, so even the zxids of the replies must be equal."""
     heard = []
     for side in range(2):
         world = World()

@@ -1,4 +1,4 @@
-"""ConnectRequests: sessions made, taken up again and refused."""
+"""The connect handshake: creating, resuming and refusing sessions."""
 
 from __future__ import annotations
 
@@ -133,7 +133,7 @@ def test_a_session_whose_close_is_lost_is_given_back(client: Client) -> None:
 
 
 @pytest.mark.parametrize("is_new", [True, False])
-def test_a_client_from_the_future_is_sent_elsewhere_without_an_answer(client: Client, is_new: bool) -> None:
+def test_a_client_that_has_seen_a_later_zxid_is_disconnected_without_a_reply(client: Client, is_new: bool) -> None:
     stranger = client.world.stranger()
     identity = {} if is_new else {"session_id": client.session_id, "password": client.password}
     stranger.greet(last_zxid_seen=client.world.tree.zxid + 1, **identity)

@@ -1,4 +1,4 @@
-"""Requests for history among others of a connection: their turn, and what waits for them."""
+"""The ordering of history requests among a connection's other requests."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ ASKED = HistoryRequest(Kind.FACTS).encode()
 
 @pytest.fixture
 def begun(world: World) -> list[PendingHistoryRead]:
-    """Whatever has begun on a server that offers history."""
+    """Enable history on the server, and return the list of reads that it has started."""
     recalls: list[PendingHistoryRead] = []
     world.replica.read_history = recalls.append
     return recalls
@@ -69,7 +69,7 @@ def test_it_begins_after_a_sync(world: World, begun: list[PendingHistoryRead]) -
     assert outcome(client) == [(write, 0), (sync, 0), (asked, 0)]
 
 
-def test_who_waits_long_hears_pings_and_keeps_the_session(world: World, begun: list[PendingHistoryRead]) -> None:
+def test_a_waiting_client_gets_ping_replies_and_keeps_its_session(world: World, begun: list[PendingHistoryRead]) -> None:
     client = world.client()
     asked = ask(client)
     begun[0].keep_alive()
@@ -78,7 +78,7 @@ def test_who_waits_long_hears_pings_and_keeps_the_session(world: World, begun: l
     assert outcome(client) == [(XID_PING, 0), (asked, 0)]
 
 
-def test_an_answer_for_who_has_gone_goes_nowhere(world: World, begun: list[PendingHistoryRead]) -> None:
+def test_the_reply_to_a_disconnected_client_is_dropped(world: World, begun: list[PendingHistoryRead]) -> None:
     client = world.client()
     ask(client)
     client.vanish()

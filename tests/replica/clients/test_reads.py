@@ -1,4 +1,4 @@
-"""Reads, who may read what, and watches that a reconnected client brings along."""
+"""Reads, their ACL checks, and the watches that a reconnecting client sets again."""
 
 from __future__ import annotations
 
@@ -135,7 +135,7 @@ def test_a_read_that_waits_is_answered_under_the_identities_it_was_asked_with(cl
 # --- ephemerals -----------------------------------------------------------------------------------
 
 
-def test_get_ephemerals_gives_ones_own_by_a_plain_prefix(client: Client) -> None:
+def test_get_ephemerals_lists_the_sessions_own_by_string_prefix(client: Client) -> None:
     other = client.world.client()
     for path in (b"/a", b"/ab", b"/b"):
         client.create(path, flags=1)
@@ -184,7 +184,7 @@ def history(client: Client) -> Client:
     return client
 
 
-def test_what_happened_while_a_client_was_away_is_told_before_the_answer(history: Client) -> None:
+def test_missed_events_are_sent_before_the_reply(history: Client) -> None:
     again = history.reconnect()
     again.send.set_watches(
         SetWatches(
@@ -232,7 +232,7 @@ def test_a_client_that_watched_the_root_by_the_empty_path_still_does(history: Cl
     assert history.events() == [(CHILDREN_CHANGED, b"/")]
 
 
-def test_persistent_watches_are_taken_up_in_silence(history: Client) -> None:
+def test_persistent_watches_are_restored_without_events(history: Client) -> None:
     again = history.reconnect()
     again.set_watches(SetWatches2(0, (), (), (), persistent=(b"/changed",), persistent_recursive=(b"/parent",)))
     assert again.events() == []
@@ -256,8 +256,8 @@ def test_a_client_cut_off_while_it_is_told_leaves_no_watches(world: World, monke
     assert client.output() == b""
 
 
-def test_after_a_restore_who_has_seen_what_was_undone_is_told_of_all_that_it_watches() -> None:
-    """A backup of zxid 3 was restored; an older client, one of the lost time, and one that came later come back."""
+def test_after_a_restore_a_client_that_saw_undone_txns_gets_an_event_for_every_watch() -> None:
+    """A backup of zxid 3 was restored. Clients from before it, from the lost period and from after it reconnect."""
     world = World(given_up_zxids=(3, 9 << 32))
     first = world.client()
     first.create(b"/a")

@@ -1,4 +1,4 @@
-"""Requests that wait for their turn where the server limits how many are under way."""
+"""The request throttle, which queues requests while too many are in flight."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ THROTTLED = -127
 
 @pytest.fixture
 def world() -> World:
-    """A server that takes on two writes at once."""
+    """A server that allows two writes in flight."""
     return World(requests=RequestLimits(2))
 
 
@@ -26,7 +26,7 @@ def codes(client: Client) -> list[tuple[int, int]]:
     return [(reply.xid, reply.code) for reply in client.answers()]
 
 
-def test_turns_come_in_the_order_in_which_was_asked() -> None:
+def test_requests_are_admitted_in_arrival_order() -> None:
     turns: ThrottleQueue[str] = ThrottleQueue(RequestLimits(1))
     assert turns.is_open(0)
     assert not turns.is_open(1)
@@ -37,7 +37,7 @@ def test_turns_come_in_the_order_in_which_was_asked() -> None:
     assert [turns.pop_next(0, 30), turns.pop_next(0, 31), turns.pop_next(0, 32)] == [("a", 20), ("b", 11), None]
 
 
-def test_no_more_writes_are_under_way_than_may_be(world: World) -> None:
+def test_writes_in_flight_stay_within_the_limit(world: World) -> None:
     client = world.client()
     xids = [client.send.create(b"/n%d" % number) for number in range(5)]
     assert world.replica.role.outstanding_count == 2
@@ -127,7 +127,7 @@ def test_a_request_in_pieces_takes_its_turn_when_it_is_whole(world: World) -> No
     assert codes(slow) == [(9, 0)]
 
 
-def test_who_asks_more_than_may_wait_is_not_read_until_it_is_less(
+def test_a_client_with_too_many_queued_requests_is_paused(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "WAITING_REQUESTS_MAX", 3)
@@ -171,7 +171,7 @@ def test_a_refusal_comes_after_what_was_asked_before() -> None:
     first = client.send.create(b"/n1")
     late = client.send.create(b"/n2")
     world.replica.now_ms += 101
-    world.finish()  # of the other's alone
+    world.finish()  # only the other client's write
     assert not client.frames(), "a refusal has passed the answer to what was asked before"
     world.run_disk()
     assert codes(client) == [(first, 0), (late, THROTTLED)]
@@ -203,7 +203,7 @@ def test_a_request_older_than_its_sessions_timeout_ends_the_connection_where_tha
         assert world.replica.stats.requests_dropped == drops_stale
 
 
-def test_what_a_client_that_is_gone_has_asked_is_dropped(world: World) -> None:
+def test_requests_of_a_disconnected_client_are_dropped(world: World) -> None:
     client, other = world.client(), world.client()
     for number in range(4):
         client.send.create(b"/n%d" % number)
@@ -214,7 +214,7 @@ def test_what_a_client_that_is_gone_has_asked_is_dropped(world: World) -> None:
     assert [code for _, code in codes(other)] == [0]
 
 
-def test_a_frame_that_is_none_ends_the_connection_after_what_waits(world: World) -> None:
+def test_an_invalid_frame_ends_the_connection_after_the_queued_requests(world: World) -> None:
     client = world.client()
     client.send.create(b"/a")
     client.receive(jute.int32(1 << 30))
@@ -235,7 +235,7 @@ def test_a_packet_that_cannot_be_read_ends_its_own_connection_and_nothing_else(w
     assert [code for _, code in codes(other)] == [0] * 4
 
 
-def test_when_the_disk_was_full_those_who_wait_go_on(world: World) -> None:
+def test_queued_requests_proceed_after_the_disk_was_full(world: World) -> None:
     client = world.client()
     xids = [client.send.create(b"/n%d" % number) for number in range(4)]
     world.seal()

@@ -1,4 +1,4 @@
-"""The order to let servers go back to the release before: how the leader carries it out, and when it ends by itself."""
+"""The downgrade request: how the leader carries it out, and when it ends by itself."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.thorough
 
 @pytest.fixture
 def ensemble() -> Ensemble:
-    """One that has gone over, and is ordered back."""
+    """An ensemble that has upgraded its version and then received a downgrade request."""
     made = Ensemble(1, 2, 3)
     made.settle()
     for server_id in (1, 2, 3):
@@ -85,8 +85,8 @@ def test_it_waits_for_a_member_that_is_away(ensemble: Ensemble) -> None:
     assert versions_of(ensemble) == {5}
 
 
-def test_a_newcomer_whose_disk_lags_notes_what_is_written_since(ensemble: Ensemble) -> None:
-    """It learns that the ensemble went over, back, and over again before any of that is on its disk."""
+def test_a_new_server_with_a_lagging_disk_records_the_latest_version(ensemble: Ensemble) -> None:
+    """It learns of an upgrade, a downgrade and another upgrade before any of them is on its disk."""
     ensemble.pass_time(3_000)
     assert versions_of(ensemble) == {5}
     server_writes.write(ensemble.leader().replica, Opcode.MULTI, WITHDRAW_DOWNGRADE)

@@ -1,4 +1,4 @@
-"""An ensemble goes over to what its servers can do when all of them can, and not before."""
+"""The ensemble version rises when all servers support the new one, and not before."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ ABILITIES = st.builds(VersionSupport, st.builds(Versions, st.just(5), st.integer
 
 
 @given(st.integers(5, 9), st.lists(st.none() | ABILITIES, max_size=5))
-def test_what_one_cannot_or_does_not_want_keeps_all_where_they_are(
+def test_one_server_that_cannot_or_will_not_upgrade_holds_the_version_back(
     now: int, abilities: list[VersionSupport | None]
 ) -> None:
     found = target_version(now, 5, abilities)
@@ -44,7 +44,7 @@ def ensemble() -> Ensemble:
 
 
 def restart(ensemble: Ensemble, server_id: int, ability: VersionSupport) -> None:
-    """As another release, which tells the others what it can."""
+    """Restart the server as a release that supports other versions."""
     node = ensemble[server_id]
     node.settings = node.settings._replace(ability=ability)
     ensemble.crash(server_id)
@@ -56,7 +56,7 @@ def restart(ensemble: Ensemble, server_id: int, ability: VersionSupport) -> None
 
 
 def versions_of(ensemble: Ensemble) -> set[int]:
-    """By the trees, and as agreement has it."""
+    """Return the versions in the trees and in the consensus layer."""
     found: set[int] = set()
     for node in ensemble.nodes.values():
         members = members_in(node.tree)
@@ -65,7 +65,7 @@ def versions_of(ensemble: Ensemble) -> set[int]:
     return found
 
 
-def test_it_goes_over_a_while_after_the_last_server_was_upgraded(ensemble: Ensemble) -> None:
+def test_the_version_rises_a_while_after_the_last_server_was_upgraded(ensemble: Ensemble) -> None:
     for server_id in (1, 2, 3):
         ensemble.pass_time(limits.VERSION_SWITCH_DELAY_MS)
         assert versions_of(ensemble) == {FIRST}
@@ -79,7 +79,7 @@ def test_it_goes_over_a_while_after_the_last_server_was_upgraded(ensemble: Ensem
     ensemble.check()
 
 
-def test_it_returns_at_once_when_all_want_to_go_back_and_the_older_release_can_come(ensemble: Ensemble) -> None:
+def test_the_version_drops_at_once_when_all_servers_ask_for_a_downgrade(ensemble: Ensemble) -> None:
     for server_id in (1, 2, 3):
         restart(ensemble, server_id, NEW)
     ensemble.pass_time(2 * limits.VERSION_SWITCH_DELAY_MS)
@@ -129,7 +129,7 @@ def test_a_later_version_is_a_comment_among_the_members_and_the_first_leaves_no_
     assert later.has_same_members(members)
 
 
-def test_a_full_disk_has_it_said_now_and_then_and_not_at_every_tick() -> None:
+def test_a_full_disk_is_logged_occasionally_and_not_at_every_tick() -> None:
     ensemble = Ensemble(1)
     ensemble.settle()
     restart(ensemble, 1, OLD)

@@ -1,4 +1,4 @@
-"""The leader's role by itself: numbers, segments, claims, syncs; what learners say is put into its mouth."""
+"""`LeaderRole` in isolation, with scripted learners: zxids, segments, claims and syncs."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ LINK, OTHER_LINK = 7, 8
 
 
 class Others:
-    """The rest of an ensemble: nobody is asked before the test says so."""
+    """Fake peers, which confirm nothing until the test says so."""
 
     def __init__(self) -> None:
         self.said: list[tuple[int, LinkMessage]] = []
@@ -175,7 +175,7 @@ def test_the_first_server_that_speaks_for_a_session_nobody_owns_owns_it(leader: 
 
 
 def test_whichever_server_heard_of_a_session_keeps_it_alive(leader: Leader) -> None:
-    """Who owns it may be out of date, where a client changed servers twice while a Revalidate was under way."""
+    """The recorded owner may be stale if a client changed servers twice while a Revalidate was in flight."""
     session = leader.session()
     for server_id in (2, 3, 2):
         leader.pass_time(SESSION_TIMEOUT_MS * 3 // 4)
@@ -209,7 +209,7 @@ def test_a_session_that_comes_back_elsewhere_belongs_there(leader: Leader) -> No
         Forward(FORWARD, 1, 0x300, 1, Opcode.CREATE_SESSION, b"", ()),
     ],
 )
-def test_what_no_learner_would_say_is_refused(leader: Leader, message: LinkMessage) -> None:
+def test_invalid_messages_from_a_learner_are_refused(leader: Leader, message: LinkMessage) -> None:
     leader.session()
     with pytest.raises(PeerMessageError):
         leader.hears(message)

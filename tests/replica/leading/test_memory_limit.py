@@ -1,4 +1,4 @@
-"""A member at the limit of its memory: growth ends for all, as long as losing that member would cost a vote."""
+"""While any voter is at its memory limit, the whole ensemble refuses writes that grow the tree."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def be_tight(ensemble: Ensemble, *hosts: Host, is_tight: bool = True) -> None:
 
 
 @pytest.mark.parametrize("index", [0, 1])
-def test_a_follower_at_its_limit_is_spared_the_writes_of_everybodys_clients(ensemble: Ensemble, index: int) -> None:
+def test_a_follower_at_its_limit_stops_growth_for_all_clients(ensemble: Ensemble, index: int) -> None:
     voters = [host for host in ensemble.followers() if host.server_id != 4]
     tight = voters[index]
     be_tight(ensemble, tight)
@@ -79,7 +79,7 @@ def test_the_next_leader_hears_of_it_as_well(ensemble: Ensemble) -> None:
     assert create_at(former, b"/a") == SYSTEM_ERROR
 
 
-def test_who_begins_to_lead_at_its_limit_refuses_at_once(ensemble: Ensemble) -> None:
+def test_a_new_leader_at_its_limit_refuses_at_once(ensemble: Ensemble) -> None:
     replica = ensemble.leader().replica
     replica.is_memory_tight = True
     MemoryLimit(replica, ensemble.leader().member)

@@ -1,4 +1,4 @@
-"""What the log is told of where clients are and who they are: exactly, once, and nothing that is secret."""
+"""Origin records in the log: each client's address and identities, logged once and without secrets."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def followed(segments: list[Segment]) -> OriginNotes:
     return origins
 
 
-def test_a_session_begins_with_where_its_client_is() -> None:
+def test_a_session_begins_with_a_record_of_its_origin() -> None:
     world = World()
     client = world.client("10.0.0.7")
     port = client.connection.peer[1]
@@ -40,7 +40,7 @@ def test_a_session_begins_with_where_its_client_is() -> None:
     assert followed(world.segments).at(client.session_id, zxid) == Origin(f"10.0.0.7:{port}", ())
 
 
-def test_what_was_noted_is_not_noted_again() -> None:
+def test_an_unchanged_origin_is_not_logged_again() -> None:
     world = World()
     client = world.client()
     client.add_auth("digest", SECRET)
@@ -111,7 +111,7 @@ def test_zxids_are_the_same_with_notes_and_without() -> None:
     world.check_chain()
 
 
-def test_after_much_log_all_is_said_again_as_it_has_been(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_all_origins_are_repeated_after_enough_log(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ORIGINS_REPEAT_BYTES", 4_000)
     world = World()
     client, silent = world.client(), world.client()
@@ -123,7 +123,7 @@ def test_after_much_log_all_is_said_again_as_it_has_been(monkeypatch: pytest.Mon
     assert followed(cut).at(client.session_id, cut[0].first_zxid) == followed(world.segments).at(client.session_id, 2)
 
 
-def test_what_a_full_disk_has_lost_is_said_again() -> None:
+def test_origins_lost_to_a_full_disk_are_logged_again() -> None:
     world = World()
     client = world.client()
     client.add_auth("digest", SECRET)
@@ -182,7 +182,7 @@ def test_a_session_that_moves_between_servers_is_noted_where_it_is() -> None:
 
 
 @pytest.mark.parametrize("place", ["leader", "follower"])
-def test_what_a_session_writes_that_only_one_server_knows_is_noted_too(place: str) -> None:
+def test_the_origin_of_a_local_sessions_write_is_logged_too(place: str) -> None:
     ensemble = Ensemble(1, 2, 3, local_sessions=True)
     ensemble.settle()
     host = ensemble.leader() if place == "leader" else ensemble.followers()[0]
@@ -192,7 +192,7 @@ def test_what_a_session_writes_that_only_one_server_knows_is_noted_too(place: st
     assert found == Origin(f"10.0.0.6:{client.connection.peer[1]}", ())
 
 
-def test_a_learner_that_says_a_client_came_back_has_it_noted() -> None:
+def test_a_reconnect_at_a_learner_is_logged() -> None:
     leader = Leader()
     session = leader.session()
     back = Revalidate(REVALIDATE, 2, session, 4_000, b"p" * 16, (("ip", "10.0.0.1"), USER), 77)
@@ -219,7 +219,7 @@ def test_a_session_that_has_ended_is_forgotten() -> None:
 # --- what is noted --------------------------------------------------------------------------------
 
 
-def test_notes_stay_small_however_much_a_client_proves() -> None:
+def test_origin_records_stay_small_however_many_identities_a_client_has() -> None:
     many = [Identity("ip", "10.0.0.1"), *(Identity("digest", f"{number}:{'x' * 5_000}") for number in range(100))]
     origin = make(many, 1)
     assert origin.address == "10.0.0.1:1"

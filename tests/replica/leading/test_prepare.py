@@ -1,4 +1,4 @@
-"""What a write does to the Stats around it, and which of its faults is told, in ZooKeeper's order."""
+"""How writes change Stats, and which error a write gets, in ZooKeeper's order of checks."""
 
 from __future__ import annotations
 
@@ -182,7 +182,7 @@ def test_a_version_under_way_counts(client: Client) -> None:
 
 @pytest.fixture
 def fenced(client: Client) -> Client:
-    """Somebody who may only read `/closed` and `/closed/n`, and owns the ephemeral `/e`."""
+    """Return a client that may only read `/closed` and `/closed/n`, and owns the ephemeral `/e`."""
     client.create(b"/closed")
     client.create(b"/closed/n", acl=READ_ONLY)
     client.set_acl(b"/closed", READ_ONLY)
@@ -192,7 +192,7 @@ def fenced(client: Client) -> Client:
     return client
 
 
-def test_a_plain_create_takes_the_quick_way_and_the_general_one_makes_the_same_of_it() -> None:
+def test_the_fast_path_of_a_plain_create_matches_the_general_path() -> None:
     worlds = [World(), World(enforce_quota=True)]
     for world in worlds:
         client = world.client()
@@ -252,7 +252,7 @@ def test_a_plain_create_takes_the_quick_way_and_the_general_one_makes_the_same_o
         (b"/e/n", EPHEMERAL_SEQUENTIAL, OPEN_ACL, NO_CHILDREN_FOR_EPHEMERALS),
     ],
 )
-def test_faults_of_a_create(fenced: Client, path: bytes, flags: int, acl: object, code: int) -> None:
+def test_errors_of_a_create(fenced: Client, path: bytes, flags: int, acl: object, code: int) -> None:
     records = dict(fenced.world.tree.records)
     reply = fenced.create(path, flags=flags, acl=acl)
     assert (reply.code, reply.body) == (code, b"")
@@ -263,7 +263,7 @@ def test_faults_of_a_create(fenced: Client, path: bytes, flags: int, acl: object
     ("ttl_ms", "flags", "code"),
     [(0, 5, -8), (-1, 5, -8), (1 << 40, 5, -8), (1, 0, -8), (-1, 0, -8), (1, 5, 0), ((1 << 40) - 1, 6, 0)],
 )
-def test_faults_of_a_create_with_ttl(client: Client, ttl_ms: int, flags: int, code: int) -> None:
+def test_errors_of_a_create_with_ttl(client: Client, ttl_ms: int, flags: int, code: int) -> None:
     assert client.create_ttl(b"/t", ttl_ms, flags).code == code
 
 
@@ -298,7 +298,7 @@ def test_containers_and_ttl_znodes_have_children(client: Client) -> None:
         (b"/full", 0, NOT_EMPTY),
     ],
 )
-def test_faults_of_a_delete(fenced: Client, path: bytes, version: int, code: int) -> None:
+def test_errors_of_a_delete(fenced: Client, path: bytes, version: int, code: int) -> None:
     assert fenced.delete(path, version).code == code
 
 
@@ -318,7 +318,7 @@ def test_a_znodes_own_acl_does_not_protect_it_from_deletion(client: Client) -> N
         (b"/full", 9, BAD_VERSION),
     ],
 )
-def test_faults_of_a_set_data(fenced: Client, path: bytes, version: int, code: int) -> None:
+def test_errors_of_a_set_data(fenced: Client, path: bytes, version: int, code: int) -> None:
     assert fenced.set_data(path, b"x", version).code == code
 
 
@@ -332,7 +332,7 @@ def test_faults_of_a_set_data(fenced: Client, path: bytes, version: int, code: i
         (b"/full", OPEN_ACL, 9, BAD_VERSION),
     ],
 )
-def test_faults_of_a_set_acl(fenced: Client, path: bytes, acl: object, version: int, code: int) -> None:
+def test_errors_of_a_set_acl(fenced: Client, path: bytes, acl: object, version: int, code: int) -> None:
     assert fenced.set_acl(path, acl, version).code == code
 
 
@@ -340,7 +340,7 @@ def test_faults_of_a_set_acl(fenced: Client, path: bytes, acl: object, version: 
     ("path", "version", "code"),
     [(b"/none/", -1, BAD_ARGUMENTS), (b"/none", 9, NO_NODE), (b"/hidden", 9, NO_AUTH), (b"/full", 9, BAD_VERSION)],
 )
-def test_faults_of_a_check(fenced: Client, path: bytes, version: int, code: int) -> None:
+def test_errors_of_a_check(fenced: Client, path: bytes, version: int, code: int) -> None:
     fenced.create(b"/hidden", acl=((2, "world", "anyone"),))
     assert fenced.multi(fenced.world.ops.check(path, version)).codes == [code]
 
@@ -358,7 +358,7 @@ def test_an_acl_for_auth_is_for_whoever_is_authenticated(client: Client) -> None
     assert stranger.set_data(b"/mine", b"y").code == 0
 
 
-def test_a_write_is_judged_by_the_acl_that_is_under_way(client: Client) -> None:
+def test_a_write_is_checked_against_the_outstanding_acl(client: Client) -> None:
     client.create(b"/n")
     client.send.set_acl(b"/n", READ_ONLY)
     client.send.set_data(b"/n", b"x")
@@ -367,7 +367,7 @@ def test_a_write_is_judged_by_the_acl_that_is_under_way(client: Client) -> None:
     assert [reply.code for reply in client.answers()] == [0, NO_AUTH, NO_AUTH]
 
 
-def test_the_super_user_may_everything(make_world: type[World]) -> None:
+def test_the_super_user_may_do_everything(make_world: type[World]) -> None:
     world = make_world(super_digest=digest_id(b"super:admin"))
     client = world.client()
     client.create(b"/n", acl=((0, "world", "anyone"),))

@@ -1,4 +1,4 @@
-"""Containers and TTL znodes: deleted by the server when their time is over, and never before."""
+"""The server deletes containers and TTL znodes when they are due, and never before."""
 
 from __future__ import annotations
 

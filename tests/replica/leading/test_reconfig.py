@@ -1,4 +1,4 @@
-"""The members of an ensemble, changed by its clients."""
+"""The reconfig request: clients change the ensemble's membership."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def line(server_id: int, role: str = "participant") -> str:
 
 
 def join(ensemble: Ensemble, server_id: int) -> Host:
-    """A server that has been started with the others' names and, as an observer, its own."""
+    """Start a server whose configuration lists the members, and itself as an observer."""
     config = harness.members(1, 2, 3, observers=[server_id])
     node = Host(ensemble, server_id, config, reconfig_enabled=True, skip_acl=True)
     ensemble.join(node)
@@ -98,7 +98,7 @@ def test_a_server_joins_and_leaves(ensemble: Ensemble, where: str) -> None:
     assert ensemble.leader().client().create(b"/a").code == 0
 
 
-def test_one_voter_may_be_left_where_standing_alone_is_switched_off() -> None:
+def test_one_voter_may_be_left_if_standalone_mode_is_disabled() -> None:
     ensemble = Ensemble(1, 2, 3, reconfig_enabled=True, skip_acl=True, standalone_enabled=False)
     ensemble.settle()
     leader = ensemble.leader()
@@ -193,7 +193,7 @@ def test_a_request_that_cannot_be_read_is_refused(ensemble: Ensemble) -> None:
     assert [reply.code for reply in client.answers()] == [MARSHALLING]
 
 
-def test_who_missed_that_the_others_were_replaced_is_a_quorum_with_one_of_the_new(ensemble: Ensemble) -> None:
+def test_a_server_that_missed_the_replacement_of_the_others_forms_a_quorum_with_a_new_one(ensemble: Ensemble) -> None:
     absent = ensemble.followers()[-1].server_id
     ensemble.crash(absent)
     for server_id in (4, 5):
@@ -238,7 +238,7 @@ def test_while_a_change_is_under_way_the_next_one_is_refused(ensemble: Ensemble)
     assert reconfig(client, None, "9").code == 0
 
 
-def test_who_may_not_write_there_changes_no_members() -> None:
+def test_a_reconfig_needs_write_permission_on_the_config_znode() -> None:
     ensemble = Ensemble(1, 2, 3, reconfig_enabled=True)
     ensemble.settle()
     assert reconfig(ensemble.leader().client(), None, "9").code == NO_AUTH
@@ -254,7 +254,7 @@ def test_a_server_may_have_any_number_up_to_63_bits(ensemble: Ensemble) -> None:
     assert reconfig(guarded.leader().client(), "some thing", None).code == BAD_ARGUMENTS
 
 
-def test_only_where_it_is_switched_on_and_not_on_a_server_alone(ensemble: Ensemble) -> None:
+def test_reconfig_must_be_enabled_and_is_refused_when_standalone(ensemble: Ensemble) -> None:
     assert reconfig(World(reconfig_enabled=True).client(), None, "9").code == UNIMPLEMENTED
     assert reconfig(World().client(), None, "9").code == DISABLED
     off = Ensemble(1, 2, 3)

@@ -40,7 +40,7 @@ def test_a_segment_names_the_digest_of_what_was_applied_when_it_was_sealed(clien
 
 
 @pytest.mark.parametrize(("count_max", "counts"), [(4, [4, 4, 2]), (10, [10]), (9, [9, 1])])
-def test_a_segment_has_only_so_many_txns(
+def test_the_txns_per_segment_are_bounded(
     client: Client, monkeypatch: pytest.MonkeyPatch, count_max: int, counts: list[int]
 ) -> None:
     monkeypatch.setattr(limits, "SEGMENT_TXNS_MAX", count_max)
@@ -53,7 +53,7 @@ def test_a_segment_has_only_so_many_txns(
     assert [reply.code for reply in client.answers()] == [0] * 10
 
 
-def test_a_segment_has_only_so_many_bytes_but_at_least_one_txn(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_bytes_per_segment_are_bounded_but_one_txn_always_fits(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SEGMENT_BYTES_MAX", 1_000)
     for size in (400, 400, 400, 5_000, 10, 10):
         client.send.set_data(b"/", bytes(size))
@@ -62,7 +62,7 @@ def test_a_segment_has_only_so_many_bytes_but_at_least_one_txn(client: Client, m
     assert [sealed.last_zxid - sealed.first_zxid + 1 for sealed in client.world.sealed] == [2, 1, 1, 2]
 
 
-def test_too_many_writes_under_way_stop_those_who_have_one(client: Client) -> None:
+def test_too_many_outstanding_writes_pause_the_clients_that_have_one(client: Client) -> None:
     replica, other = client.world.replica, client.world.client()
     replica.settings = type(replica.settings)(outstanding_max=2)
     for number in range(3):

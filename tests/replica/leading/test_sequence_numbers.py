@@ -1,4 +1,4 @@
-"""Sequence numbers after 2147483647: they go on at -2147483648, whoever creates, and whatever else happens."""
+"""Sequence numbers wrap from 2147483647 to -2147483648, for every kind of create."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ READABLE = (Acl(31, "world", "anyone"), Acl(1, "ip", "10.0.0.1"))
 
 
 def tree_with(counter: int, acl: tuple[Acl, ...] = records.OPEN_ACL) -> Tree:
-    """A queue that has had so many children, and has none."""
+    """Return a tree with an empty queue whose sequence counter has this value."""
     tree = Tree.new()
     stat = Stat(0, 0, 0, 0, 0, wrap32(2 * counter), 0, 0, 0, 0, 0)
     tree.add(QUEUE, b"/", records.make(b"", stat, acl, has_overflowed=counter < 0))
@@ -34,7 +34,7 @@ def tree_with(counter: int, acl: tuple[Acl, ...] = records.OPEN_ACL) -> Tree:
 
 
 def numbers(replies: list[Answer]) -> list[bytes]:
-    """What stands after the queue's own name, and after `n-`."""
+    """Return the sequence suffixes of the created paths."""
     assert all(reply.code == 0 for reply in replies)
     return [(reply.path or b"").removeprefix(QUEUE + b"/n-") for reply in replies]
 

@@ -1,4 +1,4 @@
-"""The members of an ensemble, changed by what the servers' own lines name when they are started again."""
+"""Changing the membership by restarting servers with new `server.N` lines."""
 
 from __future__ import annotations
 
@@ -138,12 +138,12 @@ def test_a_new_disk_is_filled_in_one_go_though_all_members_of_the_past_are_gone(
 
 
 def elsewhere(*voters: int) -> Membership:
-    """Lines of a copy."""
+    """Return the server lines for a copy of the ensemble on other hosts."""
     return parse("\n".join(f"server.{n}=copy{n}:2888:3888;2181" for n in voters))
 
 
 def start_anew(old: Ensemble, lines: Membership, **data_of: int) -> Ensemble:
-    """An ensemble of the servers that the lines name, by `data_of` with the disks of others."""
+    """Start an ensemble from these lines. `data_of` gives servers the disks of old ones."""
     new = Ensemble(99)
     new.crash(99)
     new.nodes.clear()

@@ -1,4 +1,4 @@
-"""Sessions: what keeps them alive, what ends them, and what goes with them."""
+"""Sessions: keep-alive, expiry, closing, and the deletion of their ephemerals."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An ensemble whose network, disks and clock do as the test says."""
+"""A fixture: an ensemble whose network, disks and clock the test controls."""
 
 from __future__ import annotations
 

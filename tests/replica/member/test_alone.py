@@ -1,4 +1,4 @@
-"""A server alone is a member like any other."""
+"""A standalone server is a member like any other."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from zkstore.replica.standalone import StandaloneHistory, standalone_member
 
 
 class Lone:
-    """A server alone, with a disk that does at once what it is asked for."""
+    """A standalone server whose disk completes every operation at once."""
 
     ops = Ops
 

@@ -1,4 +1,4 @@
-"""What must not be between servers ends a link or stops a server, and harms nobody else."""
+"""A protocol violation between servers closes a link or stops one server, and harms no other."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def refusal(stranger: Client) -> str:
     return stranger.connection.end_reason or ""
 
 
-def test_a_learner_that_says_what_none_would_is_hung_up_on(ensemble: Ensemble) -> None:
+def test_a_learner_that_sends_an_invalid_message_is_disconnected(ensemble: Ensemble) -> None:
     leader = ensemble.leader()
     client = ensemble.followers()[0].client()
     for message in (
@@ -53,7 +53,7 @@ def test_a_learner_that_says_what_none_would_is_hung_up_on(ensemble: Ensemble) -
     ensemble.check()
 
 
-def test_a_leader_that_answers_what_was_not_asked_is_hung_up_on(ensemble: Ensemble) -> None:
+def test_a_leader_that_sends_an_unsolicited_reply_is_disconnected(ensemble: Ensemble) -> None:
     follower = ensemble.followers()[0]
     client = follower.client()
     role = follower.replica.role
@@ -64,7 +64,7 @@ def test_a_leader_that_answers_what_was_not_asked_is_hung_up_on(ensemble: Ensemb
     ensemble.check()
 
 
-def test_a_claim_for_what_was_not_asked_stops_a_server(ensemble: Ensemble) -> None:
+def test_a_claim_for_an_unknown_request_stops_a_server(ensemble: Ensemble) -> None:
     leader, follower = ensemble.leader(), ensemble.followers()[0]
     client = leader.client()
     client.send.create(b"/a")
@@ -95,7 +95,7 @@ def test_a_segment_that_cannot_be_understood_stops_a_server(ensemble: Ensemble) 
     assert stop.invariant == "I6"
 
 
-def test_a_server_that_stood_still_expires_nobody_for_it(ensemble: Ensemble) -> None:
+def test_a_stalled_server_does_not_expire_sessions_for_the_stall(ensemble: Ensemble) -> None:
     leader = ensemble.leader()
     client = leader.client(timeout_ms=4_000)
     ensemble.now_ms += 8_000

@@ -1,4 +1,4 @@
-"""Leaders come and go: what stays of writes, sessions and connections."""
+"""What happens to writes, sessions and connections when the leader changes."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_the_zxids_of_a_new_epoch_begin_anew(ensemble: Ensemble) -> None:
     assert client.create(b"/a").zxid == (leader.peer.epoch << 32) + 2
 
 
-def test_a_server_without_a_quorum_serves_nobody_but_answers_words(ensemble: Ensemble) -> None:
+def test_a_server_without_a_quorum_serves_only_four_letter_words(ensemble: Ensemble) -> None:
     node = ensemble.followers()[0]
     ensemble.isolate(node.server_id)
     ensemble.pass_time(12_000)
@@ -104,7 +104,7 @@ def test_a_leader_whose_disk_fails_tells_no_client_what_it_cannot_know(ensemble:
     ensemble.check()
 
 
-def test_leadership_is_handed_over_in_order(ensemble: Ensemble) -> None:
+def test_leadership_is_handed_over_gracefully(ensemble: Ensemble) -> None:
     leader = ensemble.leader()
     client = leader.client()
     client.create(b"/a")
@@ -115,7 +115,7 @@ def test_leadership_is_handed_over_in_order(ensemble: Ensemble) -> None:
     ensemble.check()
 
 
-def test_a_server_that_was_away_for_long_takes_up_the_whole_story(ensemble: Ensemble) -> None:
+def test_a_server_that_was_down_for_long_catches_up_from_the_log(ensemble: Ensemble) -> None:
     away = ensemble.followers()[0]
     ensemble.crash(away.server_id)
     client = ensemble.leader().client()
@@ -164,7 +164,7 @@ def test_observers_serve_clients_too() -> None:
 # --- clients that look for a server meanwhile -----------------------------------------------------
 
 
-def test_who_connects_while_a_leader_is_chosen_waits_for_it(ensemble: Ensemble) -> None:
+def test_a_client_that_connects_during_an_election_waits_for_the_leader(ensemble: Ensemble) -> None:
     old, followers = ensemble.leader(), ensemble.followers()
     clients = [node.client() for node in followers]
     ensemble.cut(*(node.server_id for node in followers))
@@ -185,7 +185,7 @@ def test_who_connects_while_a_leader_is_chosen_waits_for_it(ensemble: Ensemble) 
     assert [client.greeted().session_id for client in again] == [client.session_id for client in reversed(clients)]
 
 
-def test_who_came_before_the_leaders_silence_was_noticed_stays(ensemble: Ensemble) -> None:
+def test_a_client_that_connected_before_the_leaders_silence_was_noticed_stays(ensemble: Ensemble) -> None:
     old, followers = ensemble.leader(), ensemble.followers()
     client = followers[0].client()
     ensemble.isolate(old.server_id)

@@ -23,7 +23,7 @@ WINDOW_BYTES = 290_000
 
 
 def sent_sizes(ensemble: Ensemble, follower: Host) -> list[int]:
-    """The bytes of each request that the follower sends while the leader answers nothing."""
+    """Return the size of each request that the follower forwards while the leader does not reply."""
     follower.call("flush")
     requests = (message for _, _, message in ensemble.queue if isinstance(message, Forward | Forwards | Revalidate))
     return [len(message_codec.encode(message)) for message in requests]

@@ -1,4 +1,4 @@
-"""A server that is about to be in another ensemble: who asks for a session meanwhile."""
+"""Clients that connect while their server is switching to another ensemble."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from tests.replica.ensemble import Ensemble, Host
 
 
 def newcomers(node: Host, client: Client) -> tuple[Client, Client]:
-    """One who is new, and one who has a session already."""
+    """Return a new client, and one that resumes a session."""
     new, again = node.stranger(), node.stranger()
     new.greet()
     again.greet(session_id=client.session_id, password=client.password)
     return new, again
 
 
-def test_they_wait_and_are_let_in_by_the_next_leader_without_coming_twice(ensemble: Ensemble) -> None:
+def test_clients_wait_and_are_admitted_by_the_next_leader_without_reconnecting(ensemble: Ensemble) -> None:
     old, node = ensemble.leader(), ensemble.followers()[0]
     client = node.client()
     node.replica.set_switching(True)
@@ -28,7 +28,7 @@ def test_they_wait_and_are_let_in_by_the_next_leader_without_coming_twice(ensemb
     assert not new.is_ended and not again.is_ended
 
 
-def test_they_are_let_in_at_once_where_it_stays_after_all(ensemble: Ensemble) -> None:
+def test_clients_are_admitted_at_once_if_the_switch_is_cancelled(ensemble: Ensemble) -> None:
     node = ensemble.followers()[0]
     client = node.client()
     node.replica.set_switching(True)
@@ -39,7 +39,7 @@ def test_they_are_let_in_at_once_where_it_stays_after_all(ensemble: Ensemble) ->
     assert again.greeted().session_id == client.session_id
 
 
-def test_they_wait_no_longer_than_a_tick(ensemble: Ensemble) -> None:
+def test_clients_wait_no_longer_than_a_tick(ensemble: Ensemble) -> None:
     node = ensemble.followers()[0]
     client = node.client()
     node.replica.set_switching(True)
@@ -53,7 +53,7 @@ def test_they_wait_no_longer_than_a_tick(ensemble: Ensemble) -> None:
     assert late.greeted().session_id
 
 
-def test_who_was_waiting_for_the_leader_already_gets_one_session(ensemble: Ensemble) -> None:
+def test_a_client_that_was_already_waiting_for_the_leader_gets_one_session(ensemble: Ensemble) -> None:
     node = ensemble.followers()[0]
     early = node.stranger()
     early.greet()

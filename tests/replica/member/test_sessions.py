@@ -61,7 +61,7 @@ def test_a_session_that_leaves_the_leader_ends_its_connection_there(ensemble: En
 
 
 @pytest.mark.parametrize("where", ["leader", "follower"])
-def test_a_session_is_not_given_to_who_does_not_know_its_password(ensemble: Ensemble, where: str) -> None:
+def test_a_session_cannot_be_resumed_without_its_password(ensemble: Ensemble, where: str) -> None:
     node = ensemble.leader() if where == "leader" else ensemble.followers()[0]
     client = ensemble.followers()[1].client()
     for changes in ({"password": b"x" * 16}, {"session_id": 0x1234}):

@@ -1,4 +1,4 @@
-"""What clients of any server of an ensemble may rely on: writes, and reads that see them."""
+"""Consistency of writes and reads through any server of an ensemble."""
 
 from __future__ import annotations
 
@@ -212,7 +212,7 @@ def test_a_deposed_leader_that_does_not_know_it_yet_answers_no_sync(ensemble: En
 
 @pytest.mark.parametrize("where", ["leader", "follower"])
 def test_a_later_write_that_is_committed_confirms_a_sync_before_it(ensemble: Ensemble, where: str) -> None:
-    """What a quorum has accepted after a sync proves as much as what it says for the sync's own sake."""
+    """A quorum that accepts a later write confirms the leader as well as a heartbeat round would."""
     client = (ensemble.leader() if where == "leader" else ensemble.followers()[0]).client()
     ensemble.held += [Ping]
     sent = [client.send.create(b"/a"), client.send.sync(b"/"), client.send.exists(b"/b"), client.send.create(b"/b")]
