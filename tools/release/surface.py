@@ -111,6 +111,7 @@ def flags() -> dict[str, list[str] | None]:
     found: dict[str, list[str] | None] = {"settings": sorted(setting.key for setting in SETTINGS)}
     for command in COMMANDS:
         found[command] = _flags_in(partial(zkstore, [command, "--help"]))
+    found["serve"] = _flags_in(partial(zkstore, ["serve", "--help-all"]))  # Its --help has only the common flags.
     for question in QUESTIONS:
         found[f"inspect data {question}"] = _flags_in(partial(zkstore, ["inspect", "data", question, "--help"]))
     for launcher in sorted(_TOOLS.glob("[!_]*.py")):

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from zkstore.cli.serve import program as serve
+from zkstore.cli.serve.flags import HELP_ALL
 from zkstore.consensus.membership import WILDCARDS, Member, host_and_port
 from zkstore.errors import ConfigError, StorageError, ZkStoreError
 from zkstore.model.paths import CONFIG
@@ -70,7 +71,7 @@ write from now on, so you get history, undo and backups. It also serves clients.
   --data-dir   a directory that no other server has used (default: ./data)
   --new        start empty, as for another ensemble; the old data moves to former-* in the data directory
   --my-id N    the observer's id, 1 to 254, which no other server has; by default derived from host and directory
-  FLAGS        any flag of `zkstore serve --help`. If port 8080 is taken, the web UI gets the next free port
+  FLAGS        any flag of `zkstore serve --help-all`. If port 8080 is taken, the web UI gets the next free port
 
 examples:
   zkstore observe zk1:2888,zk2:2888,zk3:2888 --client-port 2182 --data-dir observed
@@ -83,6 +84,8 @@ def main(arguments: list[str]) -> int:
     if not arguments or arguments[0] in ("-h", "--help"):
         print(_USAGE.rstrip())
         return 0 if arguments else 2
+    if HELP_ALL in arguments:
+        return serve.main([HELP_ALL], command="observe", usage=_ARGUMENTS)
     target, *flags = arguments
     if target.startswith("-"):
         print(f"{_USAGE.splitlines()[0]}; --help tells all", file=sys.stderr)

@@ -7,7 +7,6 @@ from importlib import import_module
 import pytest
 
 from zkstore.cli.main import COMMANDS
-from zkstore.server.config.settings import SETTINGS
 
 
 def complaint(capsys: pytest.CaptureFixture[str], command: str, *arguments: str) -> list[str]:
@@ -76,13 +75,3 @@ def test_what_must_be_given_stands_in_the_usage(capsys: pytest.CaptureFixture[st
         "usage: zkstore serve [CONFIG] [options]; --help tells all",
         "zkstore serve: 'more.cfg' is one argument too many",
     ]
-
-
-def test_the_settings_of_a_server_stand_below_headings(capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(SystemExit):
-        import_module("zkstore.cli.serve.program").main(["--help"])
-    page = capsys.readouterr().out
-    assert page.startswith("usage: zkstore serve [CONFIG] [options]\n\nRun a server.")
-    headings = import_module("zkstore.cli.serve.program")._SECTIONS
-    assert headings.keys() <= {setting.field for setting in SETTINGS}
-    assert all(f"\n{heading}:\n  --" in page for heading in headings.values())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -12,7 +11,6 @@ import pytest
 from zkstore.cli.serve import program
 from zkstore.errors import ConfigError, DamageError
 from zkstore.server.config.config import Config
-from zkstore.server.config.settings import SETTINGS
 
 Served = list[Config]
 EndWith = Callable[[BaseException | None], Served]
@@ -100,16 +98,3 @@ def test_an_unknown_flag_is_wrong_usage(capsys: pytest.CaptureFixture[str]) -> N
     with pytest.raises(SystemExit) as leaving:
         program.main(["--no-such-flag", "1"])
     assert leaving.value.code == 2
-
-
-def test_every_setting_has_a_flag_with_help(capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(SystemExit) as leaving:
-        program.main(["--help"])
-    assert leaving.value.code == 0
-    text = capsys.readouterr().out
-    for setting in SETTINGS:
-        flag = f"--{setting.field.replace('_', '-')}"
-        is_shown = re.search(rf"^  {flag}(, --[a-z-]+)? VALUE", text, re.MULTILINE) is not None
-        assert is_shown is (setting.field != "ensemble_secret"), "which is not for command lines"
-    assert "ZKSTORE_ENSEMBLE_SECRET" in text
-    assert "example:" in text

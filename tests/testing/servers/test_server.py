@@ -119,7 +119,7 @@ def test_a_server_that_cannot_start_leaves_no_directory(tmp_path: Path, monkeypa
 def test_a_setting_that_there_is_not_leaves_no_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     for kind in (Server, Ensemble):
-        with pytest.raises(TypeError, match="no setting tick; `zkstore serve --help` lists"):
+        with pytest.raises(TypeError, match="no setting tick; `zkstore serve --help-all` lists"):
             kind(tick=100)
     assert list(tmp_path.iterdir()) == []
 

@@ -50,6 +50,8 @@ class Parser(argparse.ArgumentParser):
             allow_abbrev=False,
         )
         self._short_usage = usage
+        self.options_by_key = {"dataLogDir": "--log-directory"}
+        """The option to suggest when the user types a zoo.cfg key as an option."""
 
     def add_log_directory(self) -> None:
         """`--log-directory`: for a log on a disk of its own."""
@@ -96,11 +98,10 @@ class Parser(argparse.ArgumentParser):
         import difflib  # only needed after a typing error
 
         name = word.partition("=")[0]
-        other_name = f"({name.lstrip('-')})"  # of a setting, in a zoo.cfg
-        near = [action.option_strings[0] for action in self._actions if other_name in (action.help or "")]
         bare = name.lstrip("-")
         known = self._option_string_actions
-        near = near or [each for each in (f"--{bare}", *_HABITS.get(bare, ())) if each in known]
+        candidates = (self.options_by_key.get(bare, ""), f"--{bare}", *_HABITS.get(bare, ()))
+        near = [each for each in candidates if each in known]
         argument, advice = _NOT_OPTIONS.get(bare, (None, ""))
         if not near and argument in ("", *(action.dest for action in self._actions)):
             return f"there is no option {name}; {advice}"

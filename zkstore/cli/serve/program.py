@@ -15,54 +15,21 @@ import trio
 
 from zkstore.admin import side_services
 from zkstore.admin.four_letter_words import word_handlers
-from zkstore.cli.common.parsing import Parser
 from zkstore.cli.serve import hide_arguments
+from zkstore.cli.serve.flags import parse_flags
 from zkstore.common import failpoints
 from zkstore.errors import ConfigError, ZkStoreError
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.server.access import owner_token
-from zkstore.server.access.authentication import HOW_TO_LOG_IN
 from zkstore.server.config import config as configuration
 from zkstore.server.config import setting_values, settings
 from zkstore.server.config.config import Config
-from zkstore.server.config.setting_values import Setting
-from zkstore.server.config.sources import PREFIX
-from zkstore.server.process import UNTIL_STDIN_ENDS, serve, stop_on_stdin_eof
+from zkstore.server.process import serve, stop_on_stdin_eof
 from zkstore.server.runtime import logs
 
 logger = logging.getLogger(__name__)
 
-_SECTIONS = {
-    "data_dir": "common settings",
-    "secure_client_host": "TLS with clients",
-    "listen_backlog": "connections, requests and sessions",
-    "checkpoint_txns": "disk, history, memory and speed",
-    "throttle_tokens": "throttling",
-    "container_check_ms": "containers, TTL znodes and quotas",
-    "reconfig_enabled": "access control",
-    "four_letter_words": "monitoring, local sessions, read-only mode, and logging",
-    "admin_enabled": "the HTTP port",
-    "my_id": "members of an ensemble",
-}
-"""Headings of the help page, each by the first setting below it."""
-
-_FLAGLESS = "ensemble_secret"  # There is a file and a variable for it, and command lines are for all to see.
-
 _INTERRUPTED = 128 + signal.SIGINT  # as shells count a command that Ctrl-C has ended
-
-_EPILOG = f"""\
-Settings come from flags, ZKSTORE_* variables (ZKSTORE_CLIENT_PORT=2181), CONFIG, the variables of ZooKeeper's container
-images (ZOO_*, ZOOKEEPER_*), and defaults, in this order.
-
-example:
-  zkstore serve --data-dir /var/lib/zkstore --client-port 2181
-  zkstore serve /etc/zookeeper/zoo.cfg
-  zkstore serve --ensemble 3 --data-dir /tmp/three
-  zkstore serve --secure-client-port 2281 --tls-certificate-file server.pem --tls-ca-file ca.pem
-
-TLS files and the file of SASL users that change are read again, and on SIGHUP; open connections keep what they have.
-{HOW_TO_LOG_IN}.
-"""
 
 
 def main(
@@ -77,7 +44,7 @@ def main(
     `prepare` is called when all settings are known, and may change them or raise ZkStoreError. Another `command` that
     starts a server is named in its complaints, with its own `usage`.
     """
-    options = vars(_parser(command, usage).parse(arguments))
+    options = vars(parse_flags(arguments, command, usage))
     config_path = options.pop("config")
     count = options.pop("ensemble")
     if options.pop("until_stdin_ends"):
@@ -175,49 +142,3 @@ def _tell(errors: BaseExceptionGroup[ZkStoreError | PermissionError]) -> int:
             logger.critical("%s", error)
             code = 2 if isinstance(error, ConfigError) else 1
     return code
-
-
-def _help(setting: Setting) -> str:
-    """Flags are seen by everybody on the machine, so of a secret it says where else that can stand."""
-    text = f"{setting.help} ({setting.key})"
-    return (
-        f"{text}; put it in CONFIG or {PREFIX}{setting.field.upper()} instead, because `ps` shows flags"
-        if setting.secret
-        else text
-    )
-
-
-def _parser(command: str, usage: str | None) -> Parser:
-    parser = Parser(
-        command,
-        "Run a server. It prints one line when it accepts clients; its log goes to stderr.",
-        epilog=_EPILOG,
-        usage=usage,
-    )
-    parser.add_argument(
-        "config", nargs="?", type=Path, metavar="CONFIG", help="a zoo.cfg, or a TOML file whose name ends in .toml"
-    )
-    parser.add_argument(
-        "--ensemble",
-        type=int,
-        choices=range(1, 10),
-        metavar="N",
-        help="run an ensemble of N servers on this machine, for trying things out. They take the first free ports"
-        " from --client-port on, and keep their files below --data-dir (default: ./ensemble)",
-    )
-    parser.add_argument(
-        UNTIL_STDIN_ENDS,
-        action="store_true",
-        help="stop cleanly when standard input ends; for programs that start a server and may be killed",
-    )
-    section = parser.add_argument_group()
-    for setting in settings.SETTINGS:
-        if setting.field in _SECTIONS:
-            section = parser.add_argument_group(_SECTIONS[setting.field])
-        if setting.field == _FLAGLESS:
-            continue
-        names = [f"--{setting.field.replace('_', '-')}"]
-        if setting.field == "client_host":
-            names.append("--host")
-        section.add_argument(*names, dest=setting.field, metavar="VALUE", help=_help(setting))
-    return parser

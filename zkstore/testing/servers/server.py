@@ -46,7 +46,7 @@ class ServerFailedError(ZkStoreError):
 def refuse_unknown(settings: Mapping[str, object]) -> None:
     """Raise TypeError if a key is not a server setting."""
     if unknown := sorted(settings.keys() - BY_NAME.keys()):
-        raise TypeError(f"a server has no setting {', '.join(unknown)}; `zkstore serve --help` lists what it has")
+        raise TypeError(f"a server has no setting {', '.join(unknown)}; `zkstore serve --help-all` lists what it has")
 
 
 class Server:

@@ -1,0 +1,175 @@
+"""The flags of `zkstore serve` and its two help pages: `--help` for the common flags, and `--help-all`."""
+
+from __future__ import annotations
+
+import argparse
+from enum import Enum
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from zkstore.cli.common.parsing import Parser
+from zkstore.server.access.authentication import HOW_TO_LOG_IN
+from zkstore.server.config import setting_values
+from zkstore.server.config.config import Config
+from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.config.setting_values import Setting
+from zkstore.server.config.settings import ENSEMBLE_FIELDS, SETTINGS
+from zkstore.server.config.sources import PREFIX
+from zkstore.server.process import UNTIL_STDIN_ENDS
+
+HELP_ALL: Final = "--help-all"
+
+_COMMON: Final = frozenset(
+    {"data_dir", "data_log_dir", "client_host", "client_port", "secure_client_port", "connections_per_address_max"}
+    | {"tls_certificate_file", "tls_key_file", "tls_ca_file", "sasl_users_file", "tick_ms", "memory_bytes_max"}
+    | {"history_bytes_max", "history_enabled", "four_letter_words", "log_level", "admin_host", "admin_port"}
+    | {"metrics_port", "my_id", "ensemble_secret_file"}
+)
+"""The settings that `--help` shows."""
+
+_HEADINGS: Final = {
+    "data_dir": "directories and the client port",
+    "secure_client_host": "TLS with clients",
+    "listen_backlog": "connections, requests and sessions",
+    "checkpoint_txns": "disk, history, memory and speed",
+    "throttle_tokens": "throttling",
+    "container_check_ms": "containers, TTL znodes and quotas",
+    "reconfig_enabled": "access control",
+    "four_letter_words": "monitoring, local sessions, read-only mode, and logging",
+    "admin_enabled": "the HTTP port",
+    "metrics_enabled": "the metrics port for Prometheus",
+    "audit_enabled": "the audit log",
+    "observe": "observing an Apache ZooKeeper ensemble",
+    "my_id": "members of an ensemble",
+    "quorum_tls": "TLS between servers",
+}
+"""The headings of `--help-all`, keyed by the first setting under each."""
+
+_WITHOUT_FLAG: Final = "ensemble_secret"  # Every local user can read a command line. Use the file or the variable.
+
+_METAVARS: Final[dict[object, str]] = {
+    setting_values.directory: "DIR",
+    setting_values.listening_host: "ADDRESS",
+    setting_values.ratio: "RATIO",
+    setting_values.log_level: "LEVEL",
+    **dict.fromkeys((setting_values.file, setting_values.store, setting_values.audit_file), "FILE"),
+    **dict.fromkeys((setting_values.byte_count, setting_values.frame_bytes), "SIZE"),
+    **dict.fromkeys((setting_values.boolean, setting_values.yes_or_no), "BOOL"),
+    **dict.fromkeys((setting_values.tls_version, setting_values.tls_versions), "VERSION"),
+    **dict.fromkeys((setting_values.name, setting_values.digest_algorithm), "NAME"),
+    **dict.fromkeys((setting_values.names, setting_values.host_names), "NAMES"),
+    **dict.fromkeys((setting_values.words, setting_values.auth_providers), "SCHEMES"),
+    setting_values.four_letter_words: "WORDS",
+    setting_values.ciphers: "CIPHERS",
+    setting_values.client_auth: "MODE",
+    setting_values.peer_type: "ROLE",
+    setting_values.super_digest: "DIGEST",
+    setting_values.passwords: "USERS",
+    setting_values.kerberos_rules: "RULES",
+    setting_values.url_path: "PATH",
+    setting_values.metrics_provider: "CLASS",
+}
+"""Placeholders for flag values, by the setting's parser."""
+
+_METAVARS_BY_WORD: Final = {"port": "PORT", "ms": "MS", "password": "PASSWORD", "user": "NAME", "observe": "SERVERS"}
+"""Placeholders for the remaining settings, by a word in the setting's name. Any other value is a plain number."""
+
+_EXAMPLES: Final = """\
+examples:
+  zkstore serve --data-dir /var/lib/zkstore --client-port 2181
+  zkstore serve /etc/zookeeper/zoo.cfg
+  zkstore serve --ensemble 3 --data-dir /tmp/three"""
+
+_SHORT_EPILOG: Final = f"""\
+{_EXAMPLES}
+
+These are the common flags. To see all of them with their zoo.cfg keys, use
+{HELP_ALL}."""
+
+_FULL_EPILOG: Final = f"""\
+Settings come from these sources, and the first one wins: flags, ZKSTORE_* variables (ZKSTORE_CLIENT_PORT=2181), CONFIG,
+the variables of ZooKeeper's container images (ZOO_*, ZOOKEEPER_*), defaults. Each zoo.cfg key is shown in parentheses.
+
+{_EXAMPLES}
+  zkstore serve --secure-client-port 2281 --tls-certificate-file server.pem --tls-ca-file ca.pem
+
+The server reloads TLS files and the SASL users file when they change, and on SIGHUP. Open connections are not affected.
+{HOW_TO_LOG_IN}.
+"""
+
+
+def parse_flags(arguments: list[str], command: str, usage: str | None) -> argparse.Namespace:
+    """Parse the command line, or print help or a usage error and exit. Settings are returned as text, or None."""
+    shows_all = HELP_ALL in arguments
+    parser = Parser(
+        command,
+        "Run a server. It prints one line when it accepts clients, and logs to stderr.",
+        epilog=_FULL_EPILOG if shows_all else _SHORT_EPILOG,
+        usage=usage,
+    )
+    parser.formatter_class = partial(argparse.RawDescriptionHelpFormatter, max_help_position=32)
+    parser.add_argument(
+        "config", nargs="?", type=Path, metavar="CONFIG", help="a zoo.cfg, or a file whose name ends in .toml"
+    )
+    parser.add_argument(HELP_ALL, action="help", help="show all flags and exit")
+    parser.add_argument(
+        "--ensemble",
+        type=int,
+        choices=range(1, 10),
+        metavar="N",
+        help="run N servers on this machine, for experiments. They use the first free ports from --client-port on,"
+        " and keep their files in --data-dir (default: ./ensemble)",
+    )
+    parser.add_argument(
+        UNTIL_STDIN_ENDS,
+        action="store_true",
+        help="stop cleanly when standard input ends; for programs that start a server and may be killed"
+        if shows_all
+        else argparse.SUPPRESS,
+    )
+    _add_settings(parser, shows_all=shows_all)
+    return parser.parse(arguments)
+
+
+def _add_settings(parser: Parser, *, shows_all: bool) -> None:
+    group = parser.add_argument_group("common settings")
+    for setting in SETTINGS:
+        if shows_all and setting.field in _HEADINGS:
+            group = parser.add_argument_group(_HEADINGS[setting.field])
+        if setting.field == _WITHOUT_FLAG:
+            continue
+        flag = f"--{setting.field.replace('_', '-')}"
+        names = [flag, "--host"] if setting.field == "client_host" else [flag]
+        text = _help(setting, with_key=shows_all) if shows_all or setting.field in _COMMON else argparse.SUPPRESS
+        group.add_argument(*names, dest=setting.field, metavar=_metavar(setting), help=text)
+        parser.options_by_key[setting.key] = flag
+
+
+def _metavar(setting: Setting) -> str:
+    by_word = (_METAVARS_BY_WORD[word] for word in setting.field.split("_") if word in _METAVARS_BY_WORD)
+    return _METAVARS.get(setting.parse) or next(by_word, "N")
+
+
+def _help(setting: Setting, *, with_key: bool) -> str:
+    notes = [setting.key] if with_key else []
+    if "default" not in setting.help and (default := _default_text(setting)):
+        notes.append(f"default: {default}")
+    text = f"{setting.help} ({'; '.join(notes)})" if notes else setting.help
+    if setting.secret:
+        text += f"; put it in CONFIG or {PREFIX}{setting.field.upper()} instead, because `ps` shows flags"
+    return text
+
+
+def _default_text(setting: Setting) -> str:
+    owner = EnsembleConfig if setting.field in ENSEMBLE_FIELDS else Config
+    field = owner.__dataclass_fields__.get(setting.field)
+    match None if field is None else field.default:
+        case None:
+            return ""
+        case bool(value):
+            return str(value).lower()
+        case frozenset(items) | tuple(items):
+            return ",".join(sorted(getattr(item, "name", item).replace("TLSv1_", "TLSv1.") for item in items))
+        case value:
+            return str(value.value if isinstance(value, Enum) else value)
