@@ -42,8 +42,9 @@ class TreeAt(Protocol):
 
 
 def zxid_of(moment: str, end_zxid: int, source: Callable[[], Source]) -> int:
-    """Resolve a point in time (`storage.inspection.time_parsing`) to a zxid, or raise StorageError. Only times need `source`.
+    """Resolve a point in time to a zxid, or raise StorageError.
 
+    `storage.inspection.time_parsing` defines the syntax. `source` is called only if the point is not a zxid already.
     The result is never after `end_zxid`, because the log of an ensemble member may contain uncommitted txns.
     """
     zxid = time_parsing.zxid_of(moment)

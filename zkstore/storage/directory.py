@@ -293,7 +293,8 @@ def _check_not_foreign(root: Path, purpose: str) -> None:
         raise DirectoryUnusableError(
             "an import or a restore into this directory is in progress, or was interrupted",
             where=root,
-            advice=f"Wait for it to finish, or run it again; to start with an empty tree, delete {root / IMPORT_TEMP_NAME}",
+            advice="Wait for it to finish, or run it again;"
+            f" to start with an empty tree, delete {root / IMPORT_TEMP_NAME}",
         )
     if apache_entry:
         raise DirectoryUnusableError(

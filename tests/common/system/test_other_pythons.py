@@ -1,4 +1,4 @@
-"""zkstore on Pythons that lack what Linux has, imitated in child processes; and that only `tests.common.system` names any of it."""
+"""Portability: zkstore runs on Pythons without Linux's features, and only `common.system` refers to those."""
 
 from __future__ import annotations
 

@@ -128,7 +128,7 @@ def test_a_changed_line_is_found_and_told_how_to_be_meant(tmp_path: Path) -> Non
         ('{"path": "/x", "stat": {"version": 5000000000}}', "line 2.*does not fit"),
         ('{"path": "/x", "stat": {"czxid": "0x1ffffffffffffffff"}}', "line 2.*more than 64 bits"),
         ('{"path": "/x", "data_base64": "?"}', "line 2"),
-        ('{"path": "/x", "owner": "0x5"}', "/x is an ephemeral of the session 0x5"),
+        ('{"path": "/x", "owner": "0x5"}', "/x is an ephemeral of session 0x5"),
         ('{"path": "/x/y"}', "children of /x, and no line"),
         ('{"session": "0x5"}', "line 2.*timeout_ms"),
         ('{"session": "0x5", "timeout_ms": 3000000000}', "line 2.*3,000,000,000 ms"),

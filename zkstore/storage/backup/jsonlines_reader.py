@@ -227,7 +227,7 @@ class _LineParser:
                 )
             if owner and owner not in self._sessions:
                 raise StorageError(
-                    f"{shorten(paths.text_of(path))} is an ephemeral of the session {hex_text(owner)}, which has no line",
+                    f"{shorten(paths.text_of(path))} is an ephemeral of session {hex_text(owner)}, which has no line",
                     where=self._file,
                     advice="Add one, or make its owner 0x0",
                 )
