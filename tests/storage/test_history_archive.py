@@ -44,6 +44,22 @@ def test_a_server_that_runs_has_its_past_copied(tmp_path: Path, log_directory: s
     assert kept.parent == tmp_path / "data"
 
 
+def test_every_file_and_directory_of_a_copy_is_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    store = begin(tmp_path)
+    snapshot = store.directory.snapshots / "0000000000000001"
+    snapshot.mkdir(parents=True)
+    (snapshot / "data.mdb").write_bytes(b"image")
+    synced: list[Path] = []
+    monkeypatch.setattr(history_archive, "sync_file", synced.append)
+    monkeypatch.setattr(history_archive, "sync_directory", synced.append)
+
+    kept = history_archive.copy(store.directory, HISTORY_BYTES_MAX)
+    store.close()
+
+    assert {kept / "log" / "data.mdb", kept / "snapshots" / snapshot.name / "data.mdb"} <= set(synced)
+    assert set(synced) == {kept, *kept.rglob("*")}
+
+
 def test_the_oldest_copies_go_where_all_take_more_than_history_may(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

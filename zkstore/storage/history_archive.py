@@ -18,7 +18,7 @@ from typing import Final
 
 from zkstore.storage import directory_moves
 from zkstore.storage.directory import DataDirectory
-from zkstore.storage.durable_files import disk_usage_bytes, make_directory, sync_directory, to_storage_error
+from zkstore.storage.durable_files import disk_usage_bytes, make_directory, sync_directory, sync_file, to_storage_error
 from zkstore.storage.lock import DirectoryLock
 
 _PAST: Final = "past-"
@@ -29,8 +29,9 @@ _MOVED_NAMES: Final = ("tree", "tree.damaged", "snapshots", "clean", "format")
 def copy(directory: DataDirectory, bytes_max: int) -> Path:
     """Copy the log and the snapshots, which must not be written concurrently, and return the new directory.
 
-    Older copies are removed until all fit into `bytes_max`, or only the new one is left. On failure, this removes the
-    partial copy and raises StorageError.
+    The copy is durable when this returns, so the caller may discard the original. Older copies are removed until all
+    fit into `bytes_max`, or only the new one is left. On failure, this removes the partial copy and raises
+    StorageError.
     """
     target = _new_archive_path(directory, _PAST)
     free_bytes = bytes_max - disk_usage_bytes(directory.log) - disk_usage_bytes(directory.snapshots)
@@ -44,7 +45,7 @@ def copy(directory: DataDirectory, bytes_max: int) -> Path:
         if directory.snapshots.exists():
             shutil.copytree(directory.snapshots, target / "snapshots", copy_function=_link)
         shutil.copy2(directory.format, target / "format")
-        sync_directory(target)
+        _sync_recursively(target)
     except (OSError, shutil.Error) as error:
         shutil.rmtree(target, ignore_errors=True)
         raise to_storage_error(error if isinstance(error, OSError) else OSError(str(error)), target) from error
@@ -90,6 +91,16 @@ def _new_archive_path(directory: DataDirectory, prefix: str) -> Path:
             break
         target = named.with_name(f"{named.name}-{number}")
     return target
+
+
+def _sync_recursively(directory: Path) -> None:
+    """Fsync every file and directory below `directory`, and then the directory itself."""
+    for entry in directory.iterdir():
+        if entry.is_dir():
+            _sync_recursively(entry)
+        else:
+            sync_file(entry)
+    sync_directory(directory)
 
 
 def _link(source: str, target: str) -> None:
