@@ -69,6 +69,26 @@ def test_damaged_data_is_moved_and_what_was_promised_is_kept(tmp_path: Path) -> 
     store.close()
 
 
+@pytest.mark.parametrize(
+    ("damaged", "label"),
+    [
+        ("log/data.mdb", "log"),
+        ("snapshots/0000000000000001", "snapshots"),
+        ("tree/data.mdb", "tree"),
+        ("tree.incoming", "tree"),
+        ("format", "format"),
+        ("clean", "clean"),
+        (".", "data"),
+    ],
+)
+def test_the_label_names_the_damaged_part_wherever_the_data_directory_is(
+    tmp_path: Path, damaged: str, label: str
+) -> None:
+    directory = make_data(tmp_path / "var" / "log" / "zkstore")
+    quarantined = quarantine.begin(directory, DamageError("damage", where=directory.root / damaged))
+    assert quarantined.path.name.endswith(f"-{label}")
+
+
 def test_a_log_directory_of_its_own_keeps_its_damaged_log(tmp_path: Path) -> None:
     directory = make_data(tmp_path / "data", tmp_path / "log")
     path = begin_anew(directory)

@@ -39,9 +39,7 @@ class QuarantinePaths(NamedTuple):
 
 def begin(directory: DataDirectory, damage: DamageError) -> QuarantinePaths:
     """Move all data into quarantine. The store must be closed. Raises StorageError."""
-    where = str(damage.where or directory.root)
-    what = next((part for part in ("log", "snapshots", "tree", "format", "clean") if f"/{part}" in where), "data")
-    name = f"{QUARANTINE_PREFIX}{time.strftime('%Y-%m-%dT%H-%M-%S')}-{what}"
+    name = f"{QUARANTINE_PREFIX}{time.strftime('%Y-%m-%dT%H-%M-%S')}-{_damaged_part(directory, damage)}"
     path = directory.root / name
     with _locked(directory):
         make_directory(path)
@@ -80,6 +78,21 @@ def finish(aside: QuarantinePaths, log: Log) -> None:
         sync_directory(aside.path)
     except OSError as error:
         raise to_storage_error(error, aside.path) from error
+
+
+def _damaged_part(directory: DataDirectory, damage: DamageError) -> str:
+    """Return the name of the part of the data directory that is damaged, or "data" if the error names none."""
+    where = Path(damage.where or directory.root).resolve()
+    parts = {
+        directory.log: "log",
+        directory.snapshots: "snapshots",
+        directory.tree: "tree",
+        directory.incoming: "tree",
+        directory.damaged: "tree",
+        directory.format: "format",
+        directory.clean: "clean",
+    }
+    return next((name for path, name in parts.items() if where.is_relative_to(path.resolve())), "data")
 
 
 @contextmanager
