@@ -1,16 +1,17 @@
-"""Looks for bytes that a client could send and that would break the server.
+"""Fuzz the server with bytes that a client could send.
 
     python tools/fuzz_wire.py --seconds 600
     python tools/fuzz_wire.py --seconds 600 --corpus DIR
     python tools/fuzz_wire.py INPUT ...
 
-Attacks the decoder of every record, and conversations over a replica (`targets.py`). Where atheris is installed
-(`pip install atheris`), it chooses the bytes by the code that they reach; else hypothesis does, by its own rules.
-Inputs that reach new code are kept in DIR for the next run; of an hour's, a hundred that reach what the good inputs do
-not are in tests/protocol/corpus. One that breaks a promise ends the run with its traceback, and is written into DIR, or
-here; given as INPUT it fails again.
+The targets are every record's decoder and client connections to a replica (`targets.py`). If atheris is installed
+(`pip install atheris`), fuzzing is coverage-guided. Otherwise hypothesis generates the inputs.
 
-Ends with 0 if every promise was kept.
+Inputs that reach new code are kept in DIR for the next run. tests/protocol/corpus holds some that reach code the seeds
+do not. An input that fails a check ends the run with a traceback, and is saved in DIR or the current directory. Pass
+it as INPUT to reproduce the failure.
+
+Exits with 0 if all checks passed.
 """
 
 from __future__ import annotations
@@ -27,14 +28,14 @@ from collections.abc import Sequence
 from pathlib import Path
 
 INPUT_BYTES_MAX = 2048
-"""Longer ones are slower, and reach no other code."""
+"""Longer inputs are slower and reach no new code."""
 
 INPUT_S_MAX = 20
-"""An input that takes so long would stop a server."""
+"""An input that takes this long counts as a hang."""
 
 
 def main(arguments: Sequence[str]) -> int:
-    """0 if every promise was kept; where one was not, it ends with a traceback, or with the exit code of atheris."""
+    """Return 0 if all checks passed. A failure ends in a traceback, or in atheris's exit code."""
     options = _parser().parse_args(arguments)
     if options.inputs:
         return replay(options.inputs)
@@ -55,7 +56,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def replay(inputs: Sequence[Path]) -> int:
-    """Each input once; one that breaks a promise ends the program with its traceback."""
+    """Run each input once. An input that fails a check raises."""
     from tools.fuzz import targets
 
     for path in inputs:
@@ -65,7 +66,7 @@ def replay(inputs: Sequence[Path]) -> int:
 
 
 def guided(seconds: int, corpus: Path | None) -> int:
-    """By atheris, in a child process, because it never returns to who called it."""
+    """Fuzz with atheris. It runs in a child process, because it never returns to its caller."""
     with tempfile.TemporaryDirectory() as seeds:
         found = corpus or Path(seeds)
         found.mkdir(parents=True, exist_ok=True)
@@ -90,7 +91,7 @@ def _run_atheris(seconds: int, found: Path, seeds: Path, failures: Path) -> None
 
 
 def unguided(seconds: int, failures: Path) -> int:
-    """By hypothesis: bytes at random, and good inputs with pieces of them changed."""
+    """Fuzz with hypothesis, using random bytes and mutations of valid inputs."""
     from hypothesis import HealthCheck, given, seed, settings
     from hypothesis import strategies as st
 
@@ -103,7 +104,7 @@ def unguided(seconds: int, failures: Path) -> int:
     @settings(max_examples=200, deadline=None, database=None, suppress_health_check=list(HealthCheck))
     @given(st.one_of(st.binary(max_size=400), changed))
     def attack(data: bytes) -> None:
-        """Keeps every input that breaks a promise, also those found on the way to the smallest."""
+        """Run one input and save it if it fails. This includes the inputs tried while shrinking."""
         try:
             targets.attack(data)
         except BaseException:
@@ -122,7 +123,7 @@ def unguided(seconds: int, failures: Path) -> int:
 
 
 def _change(data: bytes, changes: list[tuple[int, int, bytes]]) -> bytes:
-    """Put pieces in the place of others; the positions count from the start, around the end."""
+    """Replace slices of `data` with other bytes. Positions wrap around at the end."""
     for position, size, piece in changes:
         at = position % (len(data) + 1)
         data = data[:at] + piece + data[at + size :]

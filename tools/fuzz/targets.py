@@ -1,13 +1,13 @@
-"""What the fuzzer attacks: bytes in, and everything that must hold afterwards. Pure: no clock, no chance, no files.
+"""The fuzz targets and their checks. They use no clock, randomness or files.
 
 An input's first byte chooses the target:
 
-    RECORD      one more byte chooses a record of the protocol; the rest is decoded as that
-    STREAM      one byte of settings; the rest is what a stranger sends on a new connection
-    REQUESTS    one byte of settings; then steps of two clients: a kind, a size, and so many bytes of body
+    RECORD      the next byte chooses a protocol record; the rest is decoded as that record
+    STREAM      the next byte chooses the settings; the rest is sent on a new connection
+    REQUESTS    the next byte chooses the settings; the rest is steps of two clients, each a kind, a size and a body
 
-A broken promise is an AssertionError; whatever else is raised is one, too. The seeds at the end are good inputs of
-every kind, for a fuzzer to start from.
+A failed check raises AssertionError, and any other exception is a failure too. `seeds` returns valid inputs of every
+kind for a fuzzer to start from.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ from zkstore.protocol.responses import (
 
 
 class FuzzedRecord(Protocol):
-    """A record of the protocol."""
+    """A protocol record that can be encoded and decoded."""
 
     @classmethod
     def decode(cls, reader: Reader) -> FuzzedRecord: ...
@@ -118,7 +118,7 @@ REQUESTS_BY_OPCODE: Final[dict[Opcode, FuzzedRecord | None]] = {
     Opcode.WHO_AM_I: None,
     Opcode.PING: None,
     Opcode.CLOSE_SESSION: None,
-    Opcode.CHECK: CheckVersionRequest(b"/a", 0),  # alone it is an opcode that nobody knows
+    Opcode.CHECK: CheckVersionRequest(b"/a", 0),  # an unknown opcode outside a multi
 }
 _ANSWERS: Final[tuple[FuzzedRecord, ...]] = (
     CONNECT,
@@ -154,7 +154,7 @@ _SEGMENT: Final = segment.encode(
 
 
 def attack(data: bytes) -> None:
-    """One input. Raises where a promise is broken, and returns nothing else."""
+    """Run one input, and raise if a check fails."""
     if len(data) < 2:
         return
     if data[0] % 3 == RECORD:
@@ -169,7 +169,7 @@ def attack(data: bytes) -> None:
 
 
 def _decode(chosen: int, data: bytes) -> None:
-    """Decoding gives a record or a clean error; a record's own bytes decode to the same record."""
+    """Check that decoding either raises a clean error or returns a record that survives a round trip."""
     number = chosen % (len(EXAMPLES) + 3)
     if number < len(EXAMPLES):
         _decode_record(number, data)
@@ -204,7 +204,7 @@ def _decode_record(number: int, data: bytes) -> None:
 
 
 def _expect_damage_only(data: bytes, body: bytes | None = None) -> None:
-    """A segment that is none says so. With `body`, the header is good and its body that."""
+    """Check that a bad segment raises only DamageError. `body`, if given, replaces the body after a valid header."""
     try:
         read = segment.decode(data)
         if body is not None:
@@ -222,13 +222,13 @@ def _segment_body_bytes(data: bytes) -> int:
     return int(body_bytes)
 
 
-# --- conversations --------------------------------------------------------------------------------
+# --- connections ----------------------------------------------------------------------------------
 
-_BYTEWISE_MAX: Final = 200  # beyond it, byte by byte costs more than it finds
+_BYTEWISE_MAX: Final = 200  # longer inputs are too slow to feed byte by byte
 
 
 def _play_stream(chosen: int, data: bytes) -> None:
-    """Anything on a new connection, whole and byte by byte: the same comes of it."""
+    """Send `data` on a new connection, both whole and byte by byte, and check that the results are equal."""
     outcomes = []
     splits = [[data], [data[at : at + 1] for at in range(len(data))]]
     for pieces in splits if len(data) <= _BYTEWISE_MAX else splits[:1]:
@@ -249,7 +249,7 @@ _STEPS_MAX: Final = 60
 
 
 def _play_requests(chosen: int, data: bytes) -> None:
-    """Framed requests of two clients, right and wrong, while the disk works, fills up, and time passes."""
+    """Send valid and invalid requests from two clients, while the disk writes or fills up and time passes."""
     world = FuzzWorld(chosen)
     clients = [world.client(), world.client()]
     for kind, body in _steps(data):
@@ -284,16 +284,16 @@ def _steps(data: bytes) -> Iterator[tuple[int, bytes]]:
         at += 2 + size
 
 
-# --- good inputs ----------------------------------------------------------------------------------
+# --- valid inputs ---------------------------------------------------------------------------------
 
 
 def step(what: Opcode | str, body: bytes = b"", flags: int = 0) -> bytes:
-    """One step of a REQUESTS input."""
+    """Encode one step of a REQUESTS input."""
     return bytes([_KINDS.index(what) | flags, len(body)]) + body
 
 
 def seeds() -> list[bytes]:
-    """Every record, every request, handshakes and a segment."""
+    """Return valid inputs that cover every record, every request, handshakes and a segment."""
     found = [bytes([RECORD, number]) + record.encode() for number, record in enumerate(EXAMPLES)]
     found.append(bytes([RECORD, len(EXAMPLES)]) + _SEGMENT.data)
     found.append(bytes([RECORD, len(EXAMPLES) + 1]) + _SEGMENT.data[-_segment_body_bytes(_SEGMENT.data) :])

@@ -1,6 +1,6 @@
-"""A replica with clients but without sockets, disk or clock, for the fuzzer: it plays them all, and checks the whole.
+"""The fuzzer's test bed: a replica with fake clients, disk and clock, and the checks on its state.
 
-Deterministic: the same calls give the same bytes, so an input that fails once fails always.
+It is deterministic, so an input that fails once always fails.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ SETTINGS: Final[tuple[dict[str, Any], ...]] = (
     {"extended_types": False, "skip_acl": True},
     {"requests": RequestLimits(1, wait_ms_max=5_000, drops_stale=True), "reconfig_enabled": True},
 )
-"""Settings under which other code runs; an input names one."""
+"""Settings that enable different code paths. Each input selects one entry."""
 
 _ANSWERED_AT_ONCE: Final = frozenset({Opcode.AUTH, Opcode.SASL, Opcode.PING})
 _LENGTH: Final = Struct(">i")
@@ -43,7 +43,7 @@ _TIMEOUT_MS: Final = 10_000
 
 
 class FuzzWorld:
-    """One replica and all that it is told."""
+    """One replica, with the clients, disk and clock that drive it."""
 
     def __init__(self, settings: int = 0) -> None:
         passwords = (number.to_bytes(16, "big") for number in range(1, 1 << 32))
@@ -64,13 +64,13 @@ class FuzzWorld:
     # --- clients ----------------------------------------------------------------------------------
 
     def stranger(self) -> FuzzedClient:
-        """Connected, and silent so far."""
+        """Return a client that has connected but sent nothing."""
         client = FuzzedClient(self, self.replica.open_connection(("127.0.0.1", 4000 + len(self.clients))))
         self.clients.append(client)
         return client
 
     def client(self, session_id: int = 0, password: bytes = bytes(16)) -> FuzzedClient:
-        """One that has asked for a session, and got its answer."""
+        """Return a client that has completed the handshake."""
         client = self.stranger()
         request = ConnectRequest(0, 0, _TIMEOUT_MS, session_id, password, False)
         self.replica.receive(client.connection, jute.buffer(request.encode()))
@@ -81,13 +81,13 @@ class FuzzWorld:
         return client
 
     def reconnect(self, client: FuzzedClient) -> FuzzedClient:
-        """The same session on a new connection, while the old one is still open."""
+        """Resume the client's session on a new connection, while the old one is still open."""
         return self.client(client.connection.session_id, client.password)
 
     # --- the disk and the clock -------------------------------------------------------------------
 
     def run_disk(self, segments: int) -> bool:
-        """Seal what there is and write so many segments; whether anything was to be done."""
+        """Seal the open segment and write up to `segments` segments. Return whether a segment was sealed."""
         sealed = self.leading.next_segment()
         if sealed is not None:
             self._sealed.append(sealed)
@@ -99,28 +99,28 @@ class FuzzWorld:
         return sealed is not None
 
     def lose(self) -> None:
-        """The disk is full."""
+        """Abort all proposals that are not durable, as when the disk is full."""
         self._sealed.clear()
         self.leading.abort_proposals()
         self.replica.resume_clients()
 
     def pass_time(self, by_ms: int) -> None:
-        """On both clocks, with one tick at the end."""
+        """Advance both clocks, then tick once."""
         self.replica.now_ms += by_ms
         self.replica.time_ms += by_ms
         self.replica.tick()
 
     def settle(self) -> None:
-        """Until nothing is under way: the disk has written all, and every client has read all."""
+        """Run until the disk has written everything and every client has read its replies."""
         while self.run_disk(len(self._sealed) + 1) or self._sealed or sum(client.read() for client in self.clients):
             pass
         self.replica.ready.clear()
         self.replica.notices.clear()
 
-    # --- what must hold ---------------------------------------------------------------------------
+    # --- checks ---------------------------------------------------------------------------------------
 
     def check(self) -> None:
-        """Everything that can be checked of a settled world, which is at its end afterwards."""
+        """Run all checks on a settled world. This closes all connections and expires all sessions."""
         assert not self.replica.has_outstanding, "something is under way for ever"
         for client in self.clients:
             client.check()
@@ -139,7 +139,7 @@ class FuzzWorld:
         self._check_tree()
 
     def _check_tree(self) -> None:
-        """The log and the znodes alone both give this tree; the latter compares the digest as well."""
+        """Check that replaying the log and loading the znodes both rebuild this tree. Loading verifies the digest."""
         tree = self.replica.tree
         replayed = Tree.new()
         for written in self._durable:
@@ -155,11 +155,11 @@ class FuzzWorld:
 
 
 class FuzzedClient:
-    """One connection.
+    """A client with one connection.
 
     Attributes:
-        output: what came back, without the answer to the handshake.
-        password: of its session.
+        output: the bytes received, without the handshake's reply.
+        password: the session's password.
     """
 
     def __init__(self, world: FuzzWorld, connection: ClientConnection) -> None:
@@ -172,12 +172,12 @@ class FuzzedClient:
         self._may_be_cut = False
 
     def receive(self, data: bytes) -> None:
-        """Any bytes; what they ask for, nobody knows."""
+        """Feed arbitrary bytes to the server. The replies to this client are no longer checked."""
         self._may_be_cut = True
         self._feed(data)
 
     def request(self, opcode: Opcode, body: bytes, *, in_two_pieces: bool = False) -> None:
-        """A framed request, right or wrong."""
+        """Send a correctly framed request, whose body may be invalid."""
         self._last_xid += 1
         frame = jute.buffer(jute.int32(self._last_xid) + jute.int32(opcode) + body)
         middle = len(frame) // 2 if in_two_pieces else 0
@@ -195,7 +195,7 @@ class FuzzedClient:
         self._world.replica.receive(self.connection, data)
 
     def read(self) -> bool:
-        """Take what there is, and let the conversation go on; whether there was anything."""
+        """Collect the server's output and resume the connection if it is paused. Return whether there was progress."""
         connection, replica = self.connection, self._world.replica
         came = b"".join(connection.out)
         assert len(came) == connection.out_bytes, "the count of unsent bytes is wrong"
@@ -212,7 +212,7 @@ class FuzzedClient:
         self.connection.on_socket_closed()
 
     def check(self) -> None:
-        """All due answers came, in order; or the conversation has ended, and what came until then is right."""
+        """Check that the replies came in order, and that none is missing unless the connection or session ended."""
         connection = self.connection
         is_over = connection.state in (ConnectionState.ENDED, ConnectionState.CLOSING)
         assert is_over or not connection.waiting, f"{connection!r} waits for ever"
@@ -224,7 +224,7 @@ class FuzzedClient:
         assert is_over or answered == self._due, f"{connection!r} was not answered {self._due[len(answered) :]}"
 
     def _replies(self) -> Iterator[tuple[int, int, bytes]]:
-        """The answers: xid, code, body. Events are looked at, and left out."""
+        """Yield (xid, code, body) for each reply. Watch events are validated and skipped."""
         at, output = 0, self.output
         while at < len(output):
             (length,) = _LENGTH.unpack_from(output, at)
@@ -239,5 +239,5 @@ class FuzzedClient:
 
 
 def _trace_mask(asking: ClientConnection, rest: bytes) -> bytes | None:
-    """The one word that has an argument, eight bytes of it."""
+    """Handle `stmk`, the only four-letter word with an argument (eight bytes)."""
     return b"mask" if len(rest) >= 8 else None

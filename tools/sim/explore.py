@@ -1,14 +1,14 @@
-"""Explore all courses that three servers can take from a given moment on, and check the safety of agreement in each.
+"""Model-check the safety of consensus: try every interleaving of three servers from a given start state.
 
-    python tools/explore.py                      the scenarios
-    python tools/explore.py "new leader"         one, to its end
-    python tools/explore.py --states 1000000     all, each up to so many states
-    python tools/explore.py --walks 1000         long courses at random instead, seeds from --seed on
-    python tools/explore.py --takeovers 1000     courses of a takeover from Apache's servers, in the same way
+    python tools/explore.py                      all scenarios
+    python tools/explore.py "new leader"         one scenario, exhaustively
+    python tools/explore.py --states 1000000     all scenarios, each up to this many states
+    python tools/explore.py --walks 1000         long random walks instead, with seeds from --seed
+    python tools/explore.py --takeovers 1000     random walks through a takeover from an Apache ensemble
 
-From the root of the source `python -m tools.explore` does the same.
+In the source root, `python -m tools.explore` does the same.
 
-Exit code 1 if an invariant was broken; the shortest way there is printed.
+Exits with 1 if an invariant is violated, and prints the trace that leads there.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ from zkstore.server.takeover.participant_state import TakeoverStage
 
 _WALK_STEPS_MAX = 2_000
 _SERVER_STATES_MAX = 100_000
-"""Walks share what servers were seen to do, until that takes a few hundred megabytes."""
+"""Walks share a cache of server states. It is reset at this size, which takes a few hundred megabytes."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run, and print; returns the exit code."""
+    """Run the model checker, print the results, and return the exit code."""
     parser = argparse.ArgumentParser(prog="explore", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     names = "\n".join(f"  {name}: {scenario.what}" for name, scenario in SCENARIOS.items())
     parser.add_argument("scenario", nargs="*", metavar="SCENARIO", help=f"one or more of\n{names}")
@@ -60,7 +60,7 @@ def _explore(name: str, states_max: int) -> int:
     began = time.perf_counter()
 
     def figures(report: ExplorationReport) -> str:
-        """One line; the rate is that of the whole time so far."""
+        """Format a progress line. The rate is the average since the start."""
         rate = report.states / max(time.perf_counter() - began, 1e-6)
         counts = f"{report.states:,} states, {report.transitions:,} transitions, depth {report.depth}"
         return f"  {counts}, {rate:,.0f} states/s"
@@ -96,7 +96,7 @@ def _walk(seeds: range) -> int:
 
 
 def _take_over(seeds: range) -> int:
-    """From each stage on, with three and five old voters; some are without a delay, so that there must be an end."""
+    """Walk takeovers from each stage, with three and five old voters. Walks without delays also check liveness."""
     anything = Courses(Chances(proposals=3, partings=1, deaths=1, crashes=1, returns=1, failures=2))
     prompt = Courses(Chances(proposals=3, deaths=1, failures=1), is_prompt=True)
     stages = (TakeoverStage.FOLLOWING, TakeoverStage.PREPARED, TakeoverStage.PASSED, TakeoverStage.ARMED)

@@ -1,4 +1,4 @@
-"""Runs the servers, with their clients, through simulated failures, one seed after the other, and says what came of it.
+"""Run servers and clients through simulated faults, one seed after another, and report the results.
 
     python tools/simulate.py --seeds 300
     python tools/simulate.py --minutes 30 --first-seed 100000 --jobs 8
@@ -6,12 +6,12 @@
     python tools/simulate.py --seed 4711 --trace
     python tools/simulate.py --replay failure.json --trace
 
-A seed makes a world: servers, disks, networks, clocks, clients, and a plan of faults, which is printed. Where something
-is wrong, the case is made smaller for as long as it fails alike, written to a file for `--replay`, and printed with the
-trace of its run. With `--recipes`, the clients are real ones that take locks and keep mirrors.
+A seed determines the servers, disks, networks, clocks, clients and fault plan. A failing case is shrunk for as long as
+it fails in the same way. It is then saved for `--replay`, and printed with its trace. With `--recipes`, real clients
+take locks and keep mirrors.
 
-Ends with 0 if nothing was wrong, with 1 if something was, with 2 if there is no such case. Ctrl-C ends all workers, and
-what was done until then is reported; it ends with 130 then, if nothing was wrong.
+Exits with 0 if all seeds passed, 1 if one failed, and 2 if the case cannot be read. Ctrl-C stops all workers and
+reports the results so far; the exit code is then 130, unless a seed failed.
 """
 
 from __future__ import annotations
@@ -43,24 +43,24 @@ _CLEAR_LINE: Final = "\r\x1b[K"
 
 @dataclass(frozen=True)
 class SeedRun:
-    """What is done with a seed."""
+    """A picklable callable that runs one seed."""
 
     servers: int | None
     is_bare: bool
     has_recipes: bool = False
 
     def case(self, seed: int) -> Case:
-        """What the seed means."""
+        """Return the case for a seed."""
         return programs.make(seed) if self.has_recipes else planning.make(seed, self.servers, is_bare=self.is_bare)
 
     def __call__(self, seed: int) -> Outcome:
-        """Make its case, and run it."""
+        """Build the seed's case and run it."""
         return simulation.run(self.case(seed))
 
 
 @dataclass
 class Work:
-    """What was done, and how long it took: `cpu_s` is the processors' time, of all workers."""
+    """The results of a range of seeds. `cpu_s` is the CPU time of all workers together."""
 
     tally: Tally
     failures: list[Outcome | Died]
@@ -70,12 +70,12 @@ class Work:
 
     @property
     def simulated_s(self) -> float:
-        """In all worlds together."""
+        """The simulated time of all runs together."""
         return self.tally.simulated_us / 1e6
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Simulate or replay, and print; 1 if a seed failed, 130 if it was interrupted before one did."""
+    """Simulate or replay, and print the results. Return 1 if a seed failed, else 130 if interrupted."""
     parser = _parser()
     options = parser.parse_args(arguments)
     if options.recipes and (options.bare or options.servers not in (None, 3)):
@@ -94,7 +94,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def _work(options: argparse.Namespace) -> Work:
-    """Run the seeds, until they are done, time is up, there were failures enough, or somebody says stop."""
+    """Run seeds until they are done, time is up, enough have failed, or the user interrupts."""
     started, cpu_before_s = time.monotonic(), _cpu_s()
     work = Work(Tally(), [])
     seeds = _seeds(options, started)
@@ -122,7 +122,7 @@ def _seed_run(options: argparse.Namespace) -> SeedRun:
 
 
 def _cpu_s() -> float:
-    """Of this process, and of its children that have ended."""
+    """Return the user CPU time of this process and of its finished children."""
     times = os.times()
     return times.user + times.children_user
 
@@ -132,14 +132,14 @@ def _seed_of(failure: Outcome | Died) -> int:
 
 
 class Progress:
-    """One line that is written over again and again, where somebody looks on."""
+    """A progress line that is redrawn in place. It is shown only on a terminal."""
 
     def __init__(self, stream: TextIO, started: float) -> None:
         self._stream = stream if stream.isatty() else None
         self._started = self._shown = started
 
     def show(self, work: Work) -> None:
-        """How far it has come."""
+        """Redraw the line, unless it was drawn very recently."""
         now = time.monotonic()
         if self._stream is not None and now - self._shown >= _PROGRESS_S:
             self._shown = now
@@ -149,7 +149,7 @@ class Progress:
             self._stream.flush()
 
     def clear(self) -> None:
-        """Nothing of it stays."""
+        """Erase the line."""
         if self._stream is not None:
             self._stream.write(_CLEAR_LINE)
             self._stream.flush()
@@ -223,7 +223,7 @@ def _print_trace(outcome: Outcome, lines: int) -> None:
 
 
 def _report_failure(failure: Outcome | Died, options: argparse.Namespace) -> dict[str, Any]:
-    """Shrink, write, print. What the report says of it."""
+    """Shrink, save and print a failing case. Return its entry for the report."""
     if isinstance(failure, Died):
         if not options.json:
             print(f"{failure}; look at it with --seed {failure.seed}")

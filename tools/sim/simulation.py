@@ -1,4 +1,4 @@
-"""Runs of cases: one, or one seed after the other, and what came of them."""
+"""Runs a case, shrinks a failing one, and sums up the outcomes of many."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from tools.sim.world.world import World
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """One run.
+    """The result of one run.
 
     Attributes:
-        digest: of the trace: equal for equal runs.
-        simulated_us: how long it lasted in the world.
-        served_us: how long it took to serve once all was well; -1 if it did not.
-        lines: of the trace, where it was asked for.
+        digest: the hash of the trace. Identical runs have the same digest.
+        simulated_us: the simulated duration.
+        served_us: the time from the end of the faults until the ensemble served, or -1 if it never did.
+        lines: the trace, if it was requested.
     """
 
     case: Case
@@ -37,7 +37,7 @@ class Outcome:
 
 
 def run(case: Case, *, with_trace: bool = False) -> Outcome:
-    """Run a case from its beginning to its end."""
+    """Run a case from start to end."""
     kind = ProgramWorld if case.recipe else ServingWorld if case.clients else World
     world = kind(case, with_trace=with_trace)
     world.run()
@@ -72,7 +72,7 @@ def _violations(world: World) -> tuple[Violation, ...]:
 
 
 def smallest(outcome: Outcome, *, runs_max: int = 400) -> Case:
-    """A small case that breaks the same invariant as that outcome did."""
+    """Return a smaller case that violates the same invariant as `outcome`."""
     broken = outcome.violations[0].invariant
     reason = _gist(outcome.violations[0])
 
@@ -84,13 +84,13 @@ def smallest(outcome: Outcome, *, runs_max: int = 400) -> Case:
 
 
 def _gist(violation: Violation) -> str:
-    """What tells one failure from another of the same invariant, where code breaks down."""
+    """Return the text that tells apart failures of the "code" invariant, which covers all exceptions."""
     return violation.text[:24] if violation.invariant == "code" else ""
 
 
 @dataclass(slots=True)
 class Tally:
-    """The sum of many outcomes."""
+    """Totals over many outcomes."""
 
     runs: int = 0
     simulated_us: int = 0
@@ -103,12 +103,12 @@ class Tally:
     plans: Counter[str] = field(default_factory=Counter)
 
     def add(self, outcome: Outcome) -> None:
-        """One more."""
+        """Add one outcome to the totals."""
         self.runs += 1
         self.simulated_us += outcome.simulated_us
         self.events += outcome.events
         self.operations += outcome.operations
-        # Of two that took as long, the first: outcomes of several processes come in any order.
+        # Break ties by the lowest seed, because outcomes from several processes arrive in any order.
         if (-outcome.served_us, outcome.case.seed) < (-self.slowest_us, self.slowest_seed):
             self.slowest_us, self.slowest_seed = outcome.served_us, outcome.case.seed
         self.faults.update(outcome.faults)

@@ -1,4 +1,4 @@
-"""Seeds over several processes: each seed is run as it would be alone, and one that kills its process is named."""
+"""Runs seeds in several processes, with the same results as in one. A seed that kills its worker is reported."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from typing import NamedTuple
 from tools.sim.simulation import Outcome
 
 Run = Callable[[int], Outcome]
-"""What is done with a seed. For several processes it must be something that can be pickled."""
+"""Runs one seed. It must be picklable if there are several processes."""
 
 
 class Died(NamedTuple):
-    """A worker (from 1) has ended in the midst of a seed, and what is known of why."""
+    """A worker (numbered from 1) that died while it ran a seed, with its signal or exit code."""
 
     seed: int
     worker: int
@@ -34,9 +34,9 @@ class _Worker(NamedTuple):
 
 
 def outcomes(seeds: Iterator[int], run: Run, jobs: int) -> Generator[Outcome | Died, None, None]:
-    """What comes of each seed, as soon as it is known; with `jobs` 1 in this process, in their order.
+    """Yield each seed's outcome as soon as it is known. With one job, run them in this process, in order.
 
-    The next seed is taken when a worker is free for it. Close the generator to end all workers.
+    The next seed is taken when a worker becomes free. Closing the generator terminates all workers.
     """
     if jobs == 1:
         yield from map(run, seeds)
@@ -45,7 +45,7 @@ def outcomes(seeds: Iterator[int], run: Run, jobs: int) -> Generator[Outcome | D
     busy: dict[Connection, tuple[_Worker, int]] = {}
 
     def employ(worker: _Worker) -> None:
-        """Where no seed is left, the worker waits to be dismissed."""
+        """Give the worker the next seed. If none is left, it stays idle."""
         seed = next(seeds, None)
         if seed is not None:
             busy[worker.connection] = worker, seed
@@ -74,7 +74,7 @@ def _hire(number: int, run: Run) -> _Worker:
     context = get_context("spawn")
     ours, theirs = context.Pipe()
     process = context.Process(target=_work, args=(theirs, run), name=f"worker {number}", daemon=True)
-    # Ctrl-C goes to all processes of a terminal; this one tells the others when to end.
+    # Ctrl-C goes to the whole process group. Workers ignore it, and the parent terminates them.
     before = signal.signal(signal.SIGINT, signal.SIG_IGN)
     try:
         process.start()
@@ -100,7 +100,7 @@ def _obituary(worker: _Worker, seed: int) -> Died:
 
 
 def _work(connection: Connection, run: Run) -> None:
-    """A worker's life: until nobody is there any more to give it seeds."""
+    """Run the seeds that arrive on the pipe, until the parent closes it."""
     try:
         while True:
             connection.send(run(connection.recv()))

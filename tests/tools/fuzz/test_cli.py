@@ -1,4 +1,4 @@
-"""The fuzzer: that it runs, and that what it checks can fail."""
+"""The fuzzer runs, and its checks can fail."""
 
 from __future__ import annotations
 
@@ -24,33 +24,33 @@ GET = PathWatchRequest(b"/a", True).encode()
 CORPUS = Path(__file__).parents[2] / "protocol" / "corpus"
 
 
-def test_two_seconds_of_it_break_no_promise(tmp_path: Path) -> None:
+def test_two_seconds_of_fuzzing_find_no_failure(tmp_path: Path) -> None:
     command = [sys.executable, CHECKOUT / "tools/fuzz_wire.py", "--seconds", "2", "--corpus", str(tmp_path)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_without_atheris_hypothesis_chooses_the_bytes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_hypothesis_generates_the_inputs_without_atheris(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.unguided(1, tmp_path) == 0
     assert "every promise was kept" in capsys.readouterr().out
     assert not list(tmp_path.iterdir())
 
 
-def test_every_seed_is_a_good_input() -> None:
+def test_every_seed_is_a_valid_input() -> None:
     found = seeds()
     assert len(found) == len(set(found)) > 300
     for seed in found:
         attack(seed)
 
 
-def test_what_an_hour_of_it_found_breaks_no_promise() -> None:
+def test_the_stored_corpus_passes_all_checks() -> None:
     kept = sorted(CORPUS.iterdir())
     assert len(kept) > 50
     for path in kept:
         attack(path.read_bytes())
 
 
-def test_an_input_that_breaks_a_promise_is_kept_and_fails_again(
+def test_a_failing_input_is_saved_and_fails_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Reader, "boolean", lambda reader: {}[reader])
@@ -63,7 +63,7 @@ def test_an_input_that_breaks_a_promise_is_kept_and_fails_again(
     assert cli.replay(kept) == 0
 
 
-def test_the_requests_of_an_input_are_answered() -> None:
+def test_the_requests_of_an_input_get_replies() -> None:
     world = FuzzWorld()
     client = world.client()
     client.request(Opcode.CREATE, CREATE)
@@ -74,7 +74,7 @@ def test_the_requests_of_an_input_are_answered() -> None:
     world.check()
 
 
-def test_an_answer_that_does_not_come_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_reply_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     world = FuzzWorld()
     client = world.client()
     monkeypatch.setattr(client.connection.__class__, "reply", lambda *_: None)
@@ -83,13 +83,13 @@ def test_an_answer_that_does_not_come_is_noticed(monkeypatch: pytest.MonkeyPatch
         world.check()
 
 
-def test_a_watch_that_outlives_its_connection_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_watch_that_outlives_its_connection_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Watches, "drop", lambda *_: None)
     with pytest.raises(AssertionError, match="a watch outlives its connection"):
         attack(bytes([REQUESTS, 0]) + step(Opcode.EXISTS, GET))
 
 
-def test_a_record_that_reads_otherwise_than_it_was_written_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_record_that_does_not_survive_a_round_trip_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(PathWatchRequest, "encode", lambda record: CREATE)
     number = targets.EXAMPLES.index(PathWatchRequest(b"/a", True))
     with pytest.raises(AssertionError, match="came back as"):

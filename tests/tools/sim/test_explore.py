@@ -1,4 +1,4 @@
-"""`tools/explore.py`: what it prints, and how it ends."""
+"""The output and exit codes of `tools/explore.py`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_the_command_prints_what_it_explored(capsys: pytest.CaptureFixture[str])
     assert "no invariant broken; stopped at the bound" in out
 
 
-def test_the_command_prints_the_way_to_a_broken_invariant(
+def test_the_command_prints_the_trace_to_a_violation(
     capsys: pytest.CaptureFixture[str], monkeypatch: Patch
 ) -> None:
     one_acknowledgement_commits(monkeypatch)

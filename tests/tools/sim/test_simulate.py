@@ -1,4 +1,4 @@
-"""The command that runs the simulator: what it reports, and how a failure can be looked at again."""
+"""The simulator's command line: its reports, and replaying a failure."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from zkstore.consensus.leading.broadcast import Broadcast
 ROOT = Path(__file__).resolve().parents[3]
 
 
-def test_a_sound_run_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_passing_run_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
     assert simulate.main(["--seeds", "2", "--first-seed", "5"]) == 0
     said = capsys.readouterr().out
     assert said.startswith("seeds      2, of which 0 failed: []")
@@ -30,7 +30,7 @@ def test_a_sound_run_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
         assert word in said
 
 
-def test_a_report_as_json(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_report_can_be_json(capsys: pytest.CaptureFixture[str]) -> None:
     assert simulate.main(["--seeds", "2", "--json", "--bare", "--servers", "3"]) == 0
     report = json.loads(capsys.readouterr().out)
     assert report["seeds"] == 2 and report["failures"] == []
@@ -87,7 +87,7 @@ def test_ctrl_c_ends_all_workers_and_reports_what_was_done(jobs: str) -> None:
     rest = b"".join(_left_to_read(ours))
     os.close(ours)
     assert rest.endswith(b"\r\x1b[K") and b"Traceback" not in rest
-    wait_until(lambda: _is_gone(run.pid))  # What Python keeps beside its workers sees them end first.
+    wait_until(lambda: _is_gone(run.pid))  # multiprocessing's resource tracker exits after the workers.
 
 
 def _is_gone(group: int) -> bool:
@@ -99,7 +99,7 @@ def _is_gone(group: int) -> bool:
 
 
 def _left_to_read(terminal: int) -> Iterator[bytes]:
-    """Until nobody has its other end open, which Linux reports as an error."""
+    """Read until the other end is closed, which Linux reports as an error."""
     with suppress(OSError):
         while data := os.read(terminal, 4096):
             yield data
@@ -110,7 +110,7 @@ def test_minutes_end_a_run(capsys: pytest.CaptureFixture[str]) -> None:
     assert capsys.readouterr().out.startswith("seeds      0,")
 
 
-def test_one_seed_is_told_in_full(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_single_seed_prints_its_full_trace(capsys: pytest.CaptureFixture[str]) -> None:
     assert simulate.main(["--seed", "5", "--bare", "--trace"]) == 0
     said = capsys.readouterr().out
     assert said.startswith("seed 5, plan ")
@@ -120,7 +120,7 @@ def test_one_seed_is_told_in_full(capsys: pytest.CaptureFixture[str]) -> None:
     assert "hash " in said
 
 
-def test_a_failure_is_made_smaller_and_can_be_replayed(
+def test_a_failure_is_shrunk_and_can_be_replayed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def too_soon(broadcast: Broadcast) -> int:
@@ -153,7 +153,7 @@ def test_failures_are_listed_in_json(
 
 
 @pytest.mark.parametrize("content", [None, "no json", '{"format": 7}'])
-def test_what_is_no_case_is_not_replayed(
+def test_an_invalid_case_file_is_not_replayed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], content: str | None
 ) -> None:
     path = tmp_path / "case.json"

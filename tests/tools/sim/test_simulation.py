@@ -1,4 +1,4 @@
-"""Whole runs: the servers hold what they promise, and a seed means one run and no other."""
+"""Whole simulation runs: the servers keep their guarantees, and a seed determines its run."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.first, pytest.mark.request_path]
 ROOT = Path(__file__).parents[3]
 REPEATED = (0, 5)
 FULL = 14
-"""A seed with disks that are full."""
+"""A seed whose plan fills disks."""
 
 
 def run_serving(seed: int) -> Outcome:
@@ -44,7 +44,7 @@ def run_bare(seed: int) -> Outcome:
 
 @cache
 def first_run(seed: int) -> Outcome:
-    """What others are compared with."""
+    """Return the reference run that others are compared with."""
     return run_serving(seed)
 
 
@@ -53,7 +53,7 @@ def only_rolls(case: Case) -> bool:
 
 
 def run_all(seeds: range, run: Run) -> Tally:
-    """On all cores: several hundred seeds are minutes of work."""
+    """Run the seeds on all cores, because several hundred take minutes."""
     tally = Tally()
     with closing(workers.outcomes(iter(seeds), run, os.cpu_count() or 1)) as outcomes:
         for outcome in outcomes:
@@ -74,9 +74,9 @@ def test_nothing_is_violated_in_a_few_runs(run: Callable[[int], Outcome], seeds:
 @pytest.mark.parametrize(
     "runs", [pytest.param(13, marks=pytest.mark.thorough), pytest.param(900, marks=pytest.mark.long)]
 )
-def test_nothing_is_violated_and_every_rule_is_looked_at(runs: int) -> None:
+def test_nothing_is_violated_and_every_rule_is_checked(runs: int) -> None:
     tally = run_all(range(runs), run_serving)
-    # Some rules apply in few runs, V4 only where servers are replaced and nothing else happens. These runs come first.
+    # Some rules apply in few runs: V4 only when server replacement is the sole fault. Those runs come first.
     further = sorted(range(runs, runs + 60), key=lambda seed: not only_rolls(planning.make(seed)))
     for seed in further:
         if all(tally.checks[name] for name in (*RULES, *VERSIONS)):
@@ -86,7 +86,7 @@ def test_nothing_is_violated_and_every_rule_is_looked_at(runs: int) -> None:
         tally.add(outcome)
     only_agreement = run_all(range(max(12, runs // 3)), run_bare)
     assert [name for name in (*RULES, *VERSIONS) if not tally.checks[name]] == []
-    # "code" is broken, if ever, without being looked at; and agreement alone knows no releases.
+    # "code" has no check to count, and runs of consensus only have no releases.
     assert [name for name in INVARIANTS if not only_agreement.checks[name]] == [*VERSIONS, "code"]
     assert tally.operations > 200 * tally.runs
 
@@ -99,7 +99,7 @@ def test_the_same_seed_gives_the_same_run() -> None:
 
 
 @pytest.mark.skipif(native.extension is None, reason="the compiled passes are not built, or are switched off")
-def test_the_compiled_passes_take_part_and_change_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_c_extension_is_used_and_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     with_passes = [first_run(seed) for seed in (*REPEATED, FULL)]
     in_python = []
     propose_set = LeaderRole.propose_set
@@ -154,7 +154,7 @@ def test_a_case_that_was_stored_runs_as_before() -> None:
     assert simulation.run(Case.from_json(json.loads(stored))).digest == first_run(REPEATED[1]).digest
 
 
-def test_a_server_alone_serves_through_crashes_and_a_full_disk() -> None:
+def test_a_standalone_server_serves_through_crashes_and_a_full_disk() -> None:
     planned = planning.make(1, 3, is_bare=True)
     plan = (
         fx.DiskFull(1_000, 1, 500),
@@ -171,7 +171,7 @@ def test_a_server_alone_serves_through_crashes_and_a_full_disk() -> None:
     assert all(outcome.faults[type(fault).__name__] == 1 for fault in plan)
 
 
-def test_a_full_disk_costs_a_server_that_decides_alone_no_write_that_anybody_saw() -> None:
+def test_a_sole_voter_with_a_full_disk_loses_no_visible_write() -> None:
     planned = replace(planning.make(1, 3), is_grouped=False, weights=(), older=(), go_over_ms=0, calm_ms=6_000)
     full = tuple(fx.DiskFull(at_ms, 1, 300) for at_ms in range(1_000, 5_500, 700))
     alone = replace(planned, voters=(1,), observers=(), spares=(), drifts_ppm=(0,), faults=full, epoch_counter_max=40)
@@ -203,13 +203,13 @@ def test_a_follower_that_rejoins_its_leader_may_ask_for_a_waiting_clients_sessio
     assert (outcome.faults["role Lead"], outcome.faults["role Follow"]) == (1, 5)
 
 
-def test_groups_that_weigh_alike_elect_and_commit() -> None:
+def test_groups_of_equal_weight_elect_and_commit() -> None:
     case = next(case for case in map(planning.make, range(27, 1_000)) if case.is_grouped)
     outcome = simulation.run(case)
     assert outcome.violations == () and outcome.checks["I18"] > 50
 
 
-def test_a_wiped_disk_costs_nothing_while_a_quorum_remembers() -> None:
+def test_a_wiped_disk_loses_nothing_while_a_quorum_has_the_data() -> None:
     planned = replace(planning.make(3, 3, is_bare=True), is_grouped=False, observers=(), spares=(), drifts_ppm=(0,) * 3)
     faults = tuple(fx.WipeDisk(at_ms, server, 50) for at_ms, server in ((1_500, 1), (3_000, 2), (4_500, 3), (6_000, 1)))
     outcome = simulation.run(replace(planned, faults=faults, calm_ms=6_000))
@@ -221,7 +221,7 @@ def test_a_wiped_disk_costs_nothing_while_a_quorum_remembers() -> None:
     assert outcome.faults["WipeDisk"] == 1
 
 
-def test_weights_decide_and_may_be_given_anew() -> None:
+def test_weights_decide_quorums_and_can_be_reconfigured() -> None:
     planned = replace(planning.make(3, 5, is_bare=True), observers=(), spares=(), drifts_ppm=(0,) * 5)
     changes = tuple(fx.Reconfigure(at_ms, 1, "regroup") for at_ms in range(1_500, 5_000, 500))
     case = replace(planned, is_grouped=True, weights=((1, 0), (2, 5)), faults=changes, calm_ms=6_000)
@@ -230,7 +230,7 @@ def test_weights_decide_and_may_be_given_anew() -> None:
     assert outcome.faults["Reconfigure"] >= 5
 
 
-def test_epochs_follow_each_other_where_they_run_out_of_zxids() -> None:
+def test_a_new_epoch_starts_when_the_zxid_counter_runs_out() -> None:
     case = replace(planning.make(2, 3, is_bare=True), faults=(), epoch_counter_max=20)
     outcome = simulation.run(case)
     assert outcome.violations == ()

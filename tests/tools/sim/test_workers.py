@@ -1,4 +1,4 @@
-"""Seeds in several processes: the same outcomes, and a process that dies is named."""
+"""Several processes give the same outcomes as one, and a worker that dies is reported."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_one_process_runs_the_seeds_in_their_order() -> None:
     assert [outcome.case.seed for outcome in found if isinstance(outcome, Outcome)] == [4, 2]
 
 
-def test_a_worker_that_dies_is_named_and_the_others_go_on() -> None:
+def test_a_dead_worker_is_reported_and_the_others_continue() -> None:
     found = list(workers.outcomes(iter(range(4)), run_bare_and_die, 2))
     (died,) = [one for one in found if isinstance(one, Died)]
     assert died.seed == FATAL and died.worker in (1, 2) and died.pid > 0
@@ -53,7 +53,7 @@ def test_a_worker_that_dies_is_named_and_the_others_go_on() -> None:
     assert sorted(one.case.seed for one in found if isinstance(one, Outcome)) == [0, 2, 3]
 
 
-def test_when_all_have_died_it_is_over(capfd: pytest.CaptureFixture[str]) -> None:
+def test_the_run_ends_when_all_workers_have_died(capfd: pytest.CaptureFixture[str]) -> None:
     found = list(workers.outcomes(iter(range(9)), run_and_leave, 2))
     assert sorted((one.seed, one.reason) for one in found if isinstance(one, Died)) == [
         (0, "exit code 7"),

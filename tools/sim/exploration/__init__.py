@@ -1,11 +1,11 @@
-"""All courses that a small ensemble can take: the real `consensus.peer.Peer`, and around it the smallest world there is.
+"""A model checker that runs the real `consensus.peer.Peer` through every interleaving of a small ensemble.
 
-scenarios  where an exploration begins, and how much may happen in it
-explorer   breadth first through all states, each once; or one course at random
-search     the search itself
-world      a state of everything, and what follows from one thing that happens
-states     the states of single servers as numbers, so that each step is computed once
-server     one server: a peer, a disk, a state machine that only counts
-disk       what is on its disk
-observer   the invariants, and the published properties that they stand for
+scenarios  start states, and bounds on the events that may follow
+explorer   lists the enabled actions; searches exhaustively or takes random walks
+search     the breadth-first search
+world      the global state, and the transition that one action causes
+states     numbers the states of single servers, so that each step is computed once
+server     one server: a peer, a disk and a minimal state machine
+disk       that server's disk
+observer   the invariants, and the published properties that they correspond to
 """

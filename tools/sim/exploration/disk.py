@@ -1,6 +1,6 @@
-"""The disk of one server of an exploration, and what the segments on it say.
+"""A server's disk in the model checker, and the segments on it.
 
-A segment has one txn; its code says who shall vote from then on, as bits, if it is a reconfiguration.
+Each segment has one txn. For a reconfiguration, the txn's code is a bit mask of the new voters.
 """
 
 from __future__ import annotations
@@ -20,20 +20,20 @@ from zkstore.protocol.messages import ENROLLED
 from zkstore.protocol.segment import Segment
 
 _CONFIG: Final = b"config"
-"""The key of a snapshot's row that holds the configuration; the others are points."""
+"""The key of the snapshot row that holds the configuration. All other rows are log positions."""
 
 SIZE_MAX: Final = 5
-"""Servers of the largest ensemble that is explored."""
+"""The largest ensemble that can be explored."""
 
 
 def membership(voters: Iterable[int], version: int = 0) -> Membership:
-    """A configuration of servers whose addresses say nothing."""
+    """Return a configuration of these voters, with dummy addresses."""
     lines = [f"server.{server_id}=h{server_id}:1:2" for server_id in sorted(voters)]
     return parse("\n".join([*lines, f"version={version:x}"]))
 
 
 def new_config(segment: Segment) -> Membership | None:
-    """The configuration that a segment makes: the bits of its txn's code are the voters."""
+    """Return the configuration that a segment proposes, or None if it is not a reconfiguration."""
     [txn] = segments.txns(segment)
     assert isinstance(txn, ErrorTxn)
     voters = [server_id for server_id in range(1, SIZE_MAX + 1) if txn.code & 1 << server_id]
@@ -41,7 +41,7 @@ def new_config(segment: Segment) -> Membership | None:
 
 
 def new_segment(server_id: int, zxid: int, prev: LogPosition, committed_zxid: int, voters: Iterable[int]) -> Segment:
-    """What only this server proposes there."""
+    """Return a segment whose content is unique to this server and zxid."""
     txn = ErrorTxn(ERROR, server_id, 0, 0, sum(1 << voter for voter in voters))
     return segments.encode(
         [txn], prev_zxid=prev[0], first_zxid=zxid, digest_zxid=committed_zxid, digest=0, prev_crc=prev[1]
@@ -50,9 +50,10 @@ def new_segment(server_id: int, zxid: int, prev: LogPosition, committed_zxid: in
 
 @dataclass
 class SmallDisk:
-    """What is on the disk; a `History` for the peer. `points` is the whole history, `log` what is kept of it.
+    """The contents of a disk, and the peer's log reader.
 
-    The checkpoint is at `start`, and `config` is the configuration there, if it is not the first one.
+    `points` is the whole history, and `log` is the part that has not been purged. The checkpoint is at `start`.
+    `config` is the configuration in the checkpoint, or None if it is still the initial one.
     """
 
     promised_epoch: int = 0
@@ -71,27 +72,27 @@ class SmallDisk:
         return self.points[-1]
 
     def end_at_or_before(self, zxid: int) -> LogPosition | None:
-        """See `History`."""
+        """Return the last segment end at or before `zxid`, or None if that is before the log's start."""
         ends = [self.start, *((segment.last_zxid, segment.crc) for segment in self.log)]
         return max((end for end in ends if end[0] <= zxid), default=None)
 
     def read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
-        """See `History`. One at a time: it makes more states."""
+        """Return only the next segment. Reading one at a time exposes more interleavings."""
         return [segment for segment in self.log if segment.prev_zxid == after_zxid]
 
     def durable_state(self) -> DurableState:
-        """What a server finds here when it starts."""
+        """Return the state that a server recovers from this disk."""
         committed = max([self.start[0], *(segment.digest_zxid for segment in self.log)])
         return DurableState(
             self.promised_epoch, self.adopted_epoch, *self.end, committed, self.ensemble_id, self.enrolment
         )
 
     def seen(self) -> DiskView:
-        """For the observer."""
+        """Return the observer's view of this disk."""
         return DiskView(self.promised_epoch, self.adopted_epoch, self.points)
 
     def purge(self, zxid: int) -> None:
-        """The checkpoint is at `zxid` now, and the log begins there."""
+        """Move the checkpoint to `zxid` and drop the log up to there."""
         for segment in self.log:
             if segment.last_zxid <= zxid:
                 self.config = new_config(segment) or self.config
@@ -99,13 +100,13 @@ class SmallDisk:
         self.log = [segment for segment in self.log if segment.last_zxid > zxid]
 
     def rows(self) -> tuple[tuple[bytes, bytes], ...]:
-        """The checkpoint, as a snapshot of it travels."""
+        """Return the checkpoint as snapshot rows."""
         upto = self.points[: self.points.index(self.start) + 1]
         points = tuple((zxid.to_bytes(8), crc.to_bytes(8)) for zxid, crc in upto)
         return points if self.config is None else (*points, (_CONFIG, self.config.format().encode()))
 
     def write(self, effect: fx.DiskEffect) -> tuple[LogPosition, ...]:
-        """Do one thing; returns the points that are gone."""
+        """Apply one disk effect, and return the log positions that it removed."""
         before = self.points
         match effect:
             case fx.Promise(epoch):

@@ -1,9 +1,9 @@
-"""Through all states of a small ensemble: breadth first, every state once, the safety of agreement in each.
+"""Visits every state of a small ensemble, breadth first, and checks the safety of consensus in each.
 
-From each state, everything that may happen next is tried: a message arrives, a disk finishes the oldest thing asked of
-it, a server decides to lead or to follow, a leader proposes, changes the voters or gives up, a link breaks at one end
-(with or without what was under way), a server crashes or starts. How often the latter things happen is bounded;
-messages and disks are not. Because it is breadth first, the way to a violation is one of the shortest there are.
+Every enabled action is tried in every state: a message arrives; a disk completes its oldest write; a server decides to
+lead or follow; a leader proposes, reconfigures or gives up; a link breaks at one end, with or without losing messages
+in flight; a server crashes or starts. Decisions and faults are bounded, while deliveries and disk writes are not.
+Because the search is breadth first, the trace to a violation is as short as possible.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ from tools.sim.exploration.states import Servers
 from tools.sim.exploration.world import Action, Spent, Transition, WorldState
 
 _SHARES: Final = (0.85, 0.12, 0.03)
-"""How often a walk lets messages and disks get on, lets servers decide something, and lets something go wrong."""
+"""The weights with which a random walk picks pending I/O, a server's decision, or a fault."""
 
 
 @dataclass
 class ExplorationReport:
-    """What an exploration came to.
+    """The result of a search or a random walk.
 
     Attributes:
-        states: different ones; `transitions` led to them.
-        depth: of the last state, in actions.
-        server_states: different ones of single servers.
-        is_complete: whether there was nothing left to try.
-        checks: how often the observer was told of something to check, by its method.
-        violation: the first one, and `trace` the way to it; a walk's is there in any case.
-        knowledge: what the observer knew at the end of a walk.
+        states: the number of distinct states, reached by `transitions` steps.
+        depth: the number of actions that lead to the last state.
+        server_states: the number of distinct states of single servers.
+        is_complete: whether the state space was exhausted.
+        checks: the number of calls to each observer method.
+        violation: the first violation. `trace` holds the actions that led to it; a walk always fills `trace`.
+        knowledge: the observer's state at the end of a walk.
     """
 
     states: int = 0
@@ -51,7 +51,7 @@ class ExplorationReport:
 
 
 class Exploration:
-    """`size` servers, of which all or `voters` vote at the beginning, and all states they can be in."""
+    """The state space of `size` servers. `voters` are the initial voters; the default is all servers."""
 
     def __init__(self, size: int = 3, most: Spent | None = None, voters: frozenset[int] | None = None) -> None:
         assert size <= SIZE_MAX, f"at most {SIZE_MAX} servers"
@@ -63,7 +63,7 @@ class Exploration:
         self.checks: Counter[str] = Counter()
 
     def beginning(self) -> WorldState:
-        """All servers down, with empty disks."""
+        """Return the state in which all servers are down and have empty disks."""
         servers = [SmallServer(server_id, self.config, SmallDisk()) for server_id in range(1, self.size + 1)]
         numbers = tuple(self.servers.add(server) for server in servers)
         return WorldState(numbers, (), Knowledge(), Spent())
@@ -76,7 +76,7 @@ class Exploration:
         progress: Callable[[ExplorationReport], None] | None = None,
         every: int = 10_000,
     ) -> ExplorationReport:
-        """Try everything from `start` on, until nothing is left, `states_max` were found or an invariant is broken."""
+        """Search from `start` until no state is left, `states_max` is reached or an invariant is violated."""
         report = ExplorationReport(checks=self.checks)
 
         def met() -> None:
@@ -88,7 +88,7 @@ class Exploration:
         return report
 
     def walk(self, start: WorldState, dice: Random, *, steps_max: int) -> ExplorationReport:
-        """One course at random, far longer than `explore` comes; work under way is mostly done first."""
+        """Take one random path, which goes far deeper than `explore` can. Pending I/O is favoured."""
         report, state = ExplorationReport(states=1, checks=self.checks), start
         while report.violation is None and report.transitions < steps_max:
             choices = [list(self._work(state)), list(self._decisions(state)), list(self._faults(state))]
@@ -109,23 +109,23 @@ class Exploration:
         return report
 
     def play(self, state: WorldState, *script: Action) -> WorldState:
-        """The state after these actions, with everything delivered and on the disks after each; nothing is counted."""
+        """Apply `script`, finishing all I/O after each action. The script does not count against the bounds."""
         for action in script:
             state = self.after(state, action)
             while (step := next(self._work(state), None)) is not None:
                 state = self.after(state, step)
         return state._replace(spent=Spent())
 
-    # --- what may happen --------------------------------------------------------------------------
+    # --- enabled actions ------------------------------------------------------------------------------
 
     def actions(self, state: WorldState) -> Iterator[Action]:
-        """Everything that may happen next."""
+        """Yield every action that is enabled in `state`."""
         yield from self._work(state)
         yield from self._decisions(state)
         yield from self._faults(state)
 
     def _work(self, state: WorldState) -> Iterator[Action]:
-        """What is under way, on links and to disks."""
+        """Yield the pending message deliveries and disk writes."""
         for place, link in enumerate(state.links):
             if link.leader_link and link.up:
                 yield Action("receives from", link.leader, link.learner, place, message=link.up[0])
@@ -175,8 +175,8 @@ class Exploration:
                     if link.leader_link:
                         yield Action("loses its link to", link.leader, link.learner, place, is_lossy)
 
-    # --- and what comes of it ---------------------------------------------------------------------
+    # --- transitions ----------------------------------------------------------------------------------
 
     def after(self, state: WorldState, action: Action) -> WorldState:
-        """The next state. Raises InvariantBroken, or an AssertionError of the server's own."""
+        """Return the next state. Raises InvariantViolation, or the server's own AssertionError."""
         return Transition(self.servers, self.checks, self.config.voters, state).take(action)

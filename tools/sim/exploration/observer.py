@@ -1,10 +1,10 @@
-"""The observer of an exploration: it knows everything, and what it remembers is a value, for every state has its own.
+"""The model checker's invariants. The observer's memory is an immutable value, because it is part of each state.
 
-Each property of the published protocol, and what checks it. Left: Zab's paper (Junqueira, Reed, Serafini, DSN 2011);
-then the name in ZooKeeper's TLA+ models (zookeeper-specifications), our invariant, and the method of `SmallObserver`.
+The table maps each property in the Zab paper (Junqueira, Reed, Serafini, DSN 2011) to its name in ZooKeeper's TLA+
+models (zookeeper-specifications), to our invariant, and to the `ModelObserver` method that checks it.
 
     paper                              TLA+ models             invariant  checked by
-    one established leader an epoch    Leadership              I1         `led`
+    one established leader per epoch   Leadership              I1         `led`
     a leader is followed by a quorum   Leadership              I1         `led`
     f.p and f.a never decrease         -                       I2         `wrote`, `promise_acknowledged`
     a transaction is one (zxid, value) -                       I3         `proposed`
@@ -16,14 +16,14 @@ then the name in ZooKeeper's TLA+ models (zookeeper-specifications), our invaria
     local primary order                LocalPrimaryOrder       I8         `applied`
     global primary order               GlobalPrimaryOrder      I9         `applied`
     primary integrity                  PrimaryIntegrity        I10        `proposed`
-    an ack is sent from the disk       -                       I11        `acknowledged`
+    an ack follows the disk write      -                       I11        `acknowledged`
     ACK of NEWLEADER: f.a = e, H held  -                       I12        `adoption_acknowledged`
     deliver only after COMMIT of H     -                       I13        `followed`
-    TRUNC takes nothing committed      -                       I14        `dropped`
+    TRUNC removes nothing committed    -                       I14        `dropped`
     (reconfiguration, ATC 2012)        -                       I18        `check_durability`, `led`
 
-The simulator checks the same, and more, on whole servers by `invariants.Observer`. The unit is the segment: a point is
-the (zxid, CRC) of its end, and the CRC stands for everything before it. Every history here begins with (0, 0).
+The simulator checks these and more on whole servers, with `invariants.Observer`. A point is the (zxid, CRC) of a
+segment's end, and the CRC covers everything before it. Every history here begins with (0, 0).
 """
 
 from __future__ import annotations
@@ -38,18 +38,18 @@ from zkstore.model.zxid import counter_of, epoch_of
 
 
 class InvariantBroken(AssertionError):
-    """Something happened that must never happen; the text begins with the invariant's name."""
+    """An invariant was violated. The message begins with the invariant's name."""
 
 
 class Knowledge(NamedTuple):
-    """All that has to be remembered of what happened so far.
+    """What the observer must remember about the execution so far.
 
     Attributes:
         committed: the longest sequence that any server has applied.
         proposed: every point that was ever proposed.
-        leaders: (epoch, server) of every leader that was established.
-        adopted: (epoch, server) of every server on whose disk the epoch was adopted.
-        configs: (point, voters) of every reconfiguration that was proposed.
+        leaders: (epoch, server) for every leader that was established.
+        adopted: (epoch, server) for every epoch that a server has durably adopted.
+        configs: (point, voters) for every proposed reconfiguration.
     """
 
     committed: tuple[LogPosition, ...] = (BEGINNING,)
@@ -60,7 +60,7 @@ class Knowledge(NamedTuple):
 
 
 class DiskView(NamedTuple):
-    """What lies on a server's disk; `points` is its history, what only a checkpoint holds of it, too."""
+    """The contents of a server's disk. `points` is the whole history, including the part in the checkpoint."""
 
     promised_epoch: int
     adopted_epoch: int
@@ -68,11 +68,11 @@ class DiskView(NamedTuple):
 
 
 class SmallObserver:
-    """Is told of every step; raises InvariantBroken at the first one that must not be.
+    """Checks each step, and raises InvariantViolation at the first illegal one.
 
     Attributes:
-        voters: of the configuration at the beginning; the majority decides.
-        knowledge: keep it, and put it back to look at another course of events.
+        voters: the initial voters. A quorum is a simple majority.
+        knowledge: the observer's state. Save and restore it to explore another branch.
     """
 
     def __init__(self, voters: frozenset[int], knowledge: Knowledge) -> None:
@@ -82,7 +82,7 @@ class SmallObserver:
     # --- disks ------------------------------------------------------------------------------------
 
     def wrote(self, server: int, before: DiskView, after: DiskView) -> None:
-        """A disk has changed."""
+        """Check a disk write: epochs never decrease, and nothing is newer than the promised epoch."""
         if before.promised_epoch > after.promised_epoch or before.adopted_epoch > after.adopted_epoch:
             _broken("I2", f"an epoch on the disk of server {server} went back: {before} to {after}")
         if max(after.adopted_epoch, epoch_of(after.points[-1][0])) > after.promised_epoch:
@@ -92,15 +92,16 @@ class SmallObserver:
             self.knowledge = self.knowledge._replace(adopted=adopted)
 
     def dropped(self, server: int, points: tuple[LogPosition, ...]) -> None:
-        """Segments were removed from a log."""
+        """Check that the segments removed from a log were not committed."""
         gone = set(points) & set(self.knowledge.committed)
         if gone:
             _broken("I14", f"server {server} removed what is committed: {_text(gone)}")
 
     def check_durability(self, disks: dict[int, DiskView], known_before: int) -> None:
-        """What was applied anywhere is on the disks of a quorum, at any time, whichever servers are down.
+        """Check that everything applied anywhere is on the disks of a quorum, whether those servers are up or down.
 
-        `known_before`: how much was committed before this step; what a reconfiguration changes, both sides must have.
+        `known_before` is the length of the committed history before this step. A newly committed reconfiguration must
+        be on a quorum of both the old and the new voters.
         """
         committed = self.knowledge.committed
         for place in range(min(known_before, len(committed) - 1), len(committed)):
@@ -117,31 +118,31 @@ class SmallObserver:
                     )
 
     def _voters_at(self, committed: tuple[LogPosition, ...]) -> frozenset[int]:
-        """The voters, once this is committed."""
+        """Return the voters that are in effect after `committed`."""
         configs = dict(self.knowledge.configs)
         return next((configs[point] for point in reversed(committed) if point in configs), self.voters)
 
-    # --- what servers say -------------------------------------------------------------------------
+    # --- messages -------------------------------------------------------------------------------------
 
     def promise_acknowledged(self, server: int, epoch: int, disk: DiskView) -> None:
-        """EpochAck was sent, or by the leader NewEpoch."""
+        """Check that the promise is on disk when a learner sends EpochAck or a leader sends NewEpoch."""
         if disk.promised_epoch < epoch:
             _broken("I2", f"server {server} spoke of its promise {epoch}, which is not on its disk: {disk}")
 
     def acknowledged(self, server: int, zxid: int, disk: DiskView) -> None:
-        """Ack was sent."""
+        """Check that `zxid` is on disk when its Ack is sent."""
         if disk.points[-1][0] < zxid:
             _broken("I11", f"server {server} acknowledged {zxid:#x}; on its disk: {disk}")
 
     def adoption_acknowledged(self, server: int, epoch: int, initial: LogPosition, disk: DiskView) -> None:
-        """NewLeaderAck was sent; `initial` is the end of the history that NewLeader named."""
+        """Check the disk when NewLeaderAck is sent. `initial` is the end of the history named in NewLeader."""
         if disk.adopted_epoch != epoch or initial not in disk.points:
             _broken("I12", f"server {server} acknowledged epoch {epoch} and {_text([initial])}; on its disk: {disk}")
 
     # --- roles ------------------------------------------------------------------------------------
 
     def led(self, server: int, epoch: int, log: tuple[LogPosition, ...]) -> None:
-        """A leader is established; `log` is its history then."""
+        """Check a newly established leader, whose history is `log`."""
         known = self.knowledge
         others = {other for led, other in known.leaders if led == epoch}
         if others:
@@ -154,12 +155,12 @@ class SmallObserver:
         self.knowledge = known._replace(leaders=known.leaders | {(epoch, server)})
 
     def followed(self, server: int, epoch: int, leader: int) -> None:
-        """A learner serves clients."""
+        """Check that a learner serves clients only under an established leader."""
         if (epoch, leader) not in self.knowledge.leaders:
             _broken("I13", f"server {server} serves under {leader} in epoch {epoch}, which is not established")
 
     def stopped(self, server: int, invariant: str, text: str) -> None:
-        """A server says that an invariant is broken, which no disk here gives a reason for."""
+        """Report a server that stopped on an invariant of its own. No disk here fails, so that is always a bug."""
         _broken(invariant, f"server {server} stops: {text}")
 
     # --- the history ------------------------------------------------------------------------------
@@ -172,7 +173,7 @@ class SmallObserver:
         applied: tuple[LogPosition, ...],
         voters: frozenset[int] | None = None,
     ) -> None:
-        """A leader proposed a segment, having applied `applied`; `voters` is who shall vote from then on."""
+        """Check a proposal by a leader that has applied `applied`. `voters` is set for a reconfiguration."""
         known = self.knowledge
         if (epoch, server) not in known.leaders:
             _broken("I6", f"server {server} proposes in epoch {epoch}, which it does not lead")
@@ -186,7 +187,7 @@ class SmallObserver:
         self.knowledge = known._replace(proposed=known.proposed | {point}, configs=configs)
 
     def applied(self, server: int, points: tuple[LogPosition, ...]) -> None:
-        """A server has applied all of these, oldest first, since the beginning."""
+        """Check the whole sequence that a server has applied, oldest first."""
         known = self.knowledge
         if not (_begins_with(points, known.committed) or _begins_with(known.committed, points)):
             _broken("I5", f"server {server} applied {_text(points)}; others: {_text(known.committed)}")

@@ -1,6 +1,6 @@
-"""Where explorations begin, and how much may happen in them. Each is a moment at which implementations have erred.
+"""The model checker's start states and bounds. Each is a situation in which implementations have had bugs.
 
-A scenario's script is played without a fault; from its end on, everything is tried.
+A scenario's script is played as written, and the search starts from the resulting state.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from tools.sim.exploration.world import Action, Spent, WorldState
 
 
 class Scenario(NamedTuple):
-    """A beginning, and what may happen then.
+    """A start state, and bounds on the events that may follow.
 
     Attributes:
-        what: for people.
-        script: what happens first.
-        most: how often which thing may happen then.
-        voters: at the beginning; None for all three servers.
-        reconfigurations: voters that a leader may wish for.
+        what: a description for the user.
+        script: the actions that lead to the start state.
+        bounds: how often each kind of event may happen after that.
+        voters: the initial voters, or None for all three servers.
+        reconfigurations: the sets of voters that a leader may propose.
     """
 
     what: str
@@ -29,7 +29,7 @@ class Scenario(NamedTuple):
     reconfigurations: tuple[tuple[int, ...], ...] = ()
 
     def begin(self) -> tuple[Exploration, WorldState]:
-        """Play the script."""
+        """Play the script, and return the exploration and its start state."""
         exploration = Exploration(voters=self.voters)
         state = exploration.play(exploration.beginning(), *self.script)
         exploration.most, exploration.reconfigurations = self.most, self.reconfigurations
@@ -49,7 +49,7 @@ _LEFT_BEHIND: Final = (
 _DEPOSED: Final = (
     *_ESTABLISHED,
     Action("proposes", 3),
-    # Both learners look for another leader; the old one does not know, and goes on.
+    # Both learners look for a new leader. The old leader does not know this, and keeps proposing.
     Action("loses its link to", 1, 3, 0, is_lossy=True),
     Action("loses its link to", 2, 3, 0, is_lossy=True),
     Action("proposes", 3),
@@ -72,7 +72,7 @@ SCENARIOS: Final = {
         _ESTABLISHED,
         Spent(proposals=1, crashes=1, leads=1, follows=2),
     ),
-    # Not with a leader that gives up besides: that did not end within three million states. Walks do it.
+    # Letting a leader give up as well makes the state space too large. Random walks cover that case.
     "two new leaders": Scenario(
         "one new leader after the other, each with one follower, under two proposals",
         _ESTABLISHED,
@@ -125,4 +125,4 @@ WALK: Final = Scenario(
     Spent(leads=30, follows=60, proposals=20, crashes=8, breaks=8, give_ups=8, purges=2, reconfigurations=4),
     reconfigurations=((1, 2), (2, 3), (3,), (1, 2, 3)),
 )
-"""For walks at random: far too much to try all of it."""
+"""The scenario for random walks. It is far too large to search exhaustively."""

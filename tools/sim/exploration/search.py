@@ -1,4 +1,4 @@
-"""Breadth first through all states that there are, each once: so the way to a violation is one of the shortest."""
+"""A breadth-first search that visits each state once, so the trace to a violation is as short as possible."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ A = TypeVar("A")
 
 
 class Found(Protocol):
-    """What is told of a search, while it lasts and afterwards; see `explorer.ExplorationReport`."""
+    """The fields that a search updates as it runs. See `explorer.ExplorationReport`."""
 
     states: int
     transitions: int
@@ -30,7 +30,10 @@ def breadth_first(
     states_max: int,
     met: Callable[[], None] = lambda: None,
 ) -> None:
-    """Until nothing is left, `states_max` were found or `after` raises an AssertionError. `met` is called for each."""
+    """Search until no state is left, `states_max` is reached or `after` raises AssertionError.
+
+    `on_new_state` is called for each state that is discovered.
+    """
     report.states = 1
     origin: dict[S, tuple[S, A] | None] = {start: None}
     frontier: deque[tuple[S, int]] = deque([(start, 0)])

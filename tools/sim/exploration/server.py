@@ -1,7 +1,7 @@
-"""One server of an exploration: a real `Peer`, the smallest disk there is, and a state machine that only counts.
+"""One server in the model checker: a real `Peer`, a minimal disk, and a state machine that only records positions.
 
-The election is left out: it is a hint, so an exploration may let any server believe whatever it likes of it. A server
-is made to decide by the votes of an election that it then seems to have seen.
+The election is not modelled. Its result is only a hint, so any server may be given any result. The model forces a
+decision by feeding the server the votes that would lead to it.
 """
 
 from __future__ import annotations
@@ -41,14 +41,14 @@ from zkstore.protocol.messages import (
 )
 
 _PAUSE_MS: Final = 3_000
-"""Longer than a server waits before it looks for a leader again, shorter than any time limit."""
+"""Longer than the pause before a server looks for a leader again, and shorter than any timeout."""
 
 _LONG_MS: Final = 600_000
-"""Longer than any time limit."""
+"""Longer than any timeout."""
 
 
 class ServerEvent(NamedTuple):
-    """Something that happens to one server. `kind` is one of the methods of `SmallServer` below."""
+    """An input to one server. `kind` names a method of `ModelServer`."""
 
     kind: str
     link: int = 0
@@ -58,21 +58,21 @@ class ServerEvent(NamedTuple):
 
 
 class Sent(NamedTuple):
-    """A message on a link; None is the link's end."""
+    """A message sent on a link. None means that the link was closed."""
 
     link: int
     message: LinkMessage | None
 
 
 class DialledLink(NamedTuple):
-    """A link that the server wants to another."""
+    """A request to open a link to another server."""
 
     link: int
     server_id: int
 
 
 class Fact(NamedTuple):
-    """What an observer is told: a method of `SmallObserver` and its arguments."""
+    """A call to the observer: the name of a `ModelObserver` method, and its arguments."""
 
     name: str
     arguments: tuple[Any, ...]
@@ -82,7 +82,7 @@ Output: TypeAlias = Sent | DialledLink | Fact
 
 
 class ServerSummary(NamedTuple):
-    """What the world needs to know of a server in order to say what may happen to it."""
+    """The part of a server's state that determines which actions are enabled."""
 
     is_up: bool
     may_decide: bool
@@ -97,7 +97,7 @@ class ServerSummary(NamedTuple):
 
 @dataclass
 class SmallServer:
-    """The state of one server; each event is a method, and leaves what came of it in `out`."""
+    """The state of one server. Each event is a method, which appends its outputs to `out`."""
 
     server_id: int
     config: Membership
@@ -115,7 +115,7 @@ class SmallServer:
     # --- events -----------------------------------------------------------------------------------
 
     def boot(self, event: ServerEvent) -> None:
-        """The server starts with what is on its disk."""
+        """Start the server from its disk."""
         settings = PeerSettings(self.server_id, fresh_ensemble_id=bytes([self.server_id]) * 16)
         state = self.disk.durable_state()
         config, pending = self.disk.config or self.config, []
@@ -134,13 +134,13 @@ class SmallServer:
         self.peer.start()
 
     def crash(self, event: ServerEvent) -> None:
-        """Whatever is not on the disk is gone."""
+        """Lose everything that is not on disk."""
         self.peer, self.leading = None, None
         self.work.clear()
         self.history, self.initial, self.configs, self.links, self.round = (BEGINNING,), BEGINNING, (), 0, 0
 
     def write(self, event: ServerEvent) -> None:
-        """The disk finishes the oldest thing asked of it."""
+        """Complete the oldest pending disk write."""
         before, effect = self.disk.seen(), self.work.popleft()
         gone = self.disk.write(effect)
         self._tell("wrote", self.server_id, before, self.disk.seen())
@@ -149,47 +149,47 @@ class SmallServer:
         self._peer.on_disk_done(effect)
 
     def lead(self, event: ServerEvent) -> None:
-        """An election ends with this server as its leader."""
+        """End an election with this server as the leader."""
         self._begin_to_look()
         for other in self._others():
             self._peer.on_vote(Vote(VOTE, other, LOOKING, self.round, self.server_id, limits.EPOCH_MAX, 0, 0))
 
     def follow(self, event: ServerEvent) -> None:
-        """It is told that another server leads."""
+        """End an election with `event.server_id` as the leader."""
         self._begin_to_look()
         for other in self._others():
             state = LEADING if other == event.server_id else FOLLOWING
             self._peer.on_vote(Vote(VOTE, other, state, 1, event.server_id, limits.EPOCH_MAX, 0, 0))
 
     def give_up(self, event: ServerEvent) -> None:
-        """Time limits pass: nobody was heard of."""
+        """Let all timeouts expire without a message from any peer."""
         self._peer.now_ms += _LONG_MS
         self._peer.tick()
-        # The heartbeat before it hangs up would only be lost with the link.
+        # Drop the last heartbeat, which would only be lost with the link.
         self._peer.effects = [e for e in self._peer.effects if not isinstance(e, fx.Send) or not _is_ping(e)]
 
     def accepted(self, event: ServerEvent) -> None:
-        """Another server's link."""
+        """Accept a link from another server."""
         self.links = event.link
         self._peer.on_accepted(event.link)
 
     def dialled(self, event: ServerEvent) -> None:
-        """Its own link stands."""
+        """Complete an outgoing link."""
         self._peer.on_dialled(event.link, event.server_id)
 
     def broke(self, event: ServerEvent) -> None:
-        """A link has ended."""
+        """Report a broken link to the peer."""
         self._peer.on_link_broken(event.link)
 
     def receive(self, event: ServerEvent) -> None:
-        """A message has come."""
+        """Deliver a message to the peer."""
         assert event.message is not None
         if isinstance(event.message, NewLeader):
             self.initial = (event.message.last_zxid, event.message.last_crc)
         self._peer.on_message(event.link, event.message)
 
     def propose(self, event: ServerEvent) -> None:
-        """The leader proposes a segment that nobody else could; with `voters`, a new configuration."""
+        """Propose a segment that is unique to this leader. With `event.voters`, it is a reconfiguration."""
         peer, epoch = self._peer, self.leading
         assert epoch is not None
         prev_zxid = self.history[-1][0]
@@ -204,10 +204,10 @@ class SmallServer:
         peer.propose(segment, None, config)
 
     def purge(self, event: ServerEvent) -> None:
-        """What is committed goes into the checkpoint, and out of the log."""
+        """Move the committed segments from the log into the checkpoint."""
         self.disk.purge(self._peer.committed_zxid)
 
-    # --- what comes of them -----------------------------------------------------------------------
+    # --- effects --------------------------------------------------------------------------------------
 
     @property
     def _peer(self) -> Peer:
@@ -215,7 +215,7 @@ class SmallServer:
         return self.peer
 
     def _others(self) -> list[int]:
-        """All servers that may have a vote; the peer knows which do."""
+        """Return every other possible server id. The peer knows which of them vote."""
         return [other for other in range(1, SIZE_MAX + 1) if other != self.server_id]
 
     def _begin_to_look(self) -> None:
@@ -230,7 +230,7 @@ class SmallServer:
         self.out.append(Fact(name, arguments))
 
     def take(self) -> list[Output]:
-        """All that came of the event."""
+        """Carry out the peer's effects, and return the event's outputs."""
         if self.peer is not None:
             self._take()
         out, self.out = self.out, []
@@ -271,7 +271,7 @@ class SmallServer:
                 self._change(effect)
 
     def _change(self, effect: fx.Effect) -> None:
-        """The state machine's part."""
+        """Apply an effect that is meant for the state machine."""
         match effect:
             case fx.Learned(segment):
                 self.history += ((segment.last_zxid, segment.crc),)
@@ -303,7 +303,7 @@ class SmallServer:
                 self._tell("stopped", self.server_id, invariant, text)
 
     def _check(self, message: LinkMessage) -> None:
-        """What a message says must be on the disk before it is said (R2)."""
+        """Have the observer check that whatever a message claims is already on disk (R2)."""
         disk = self.disk.seen()
         match message:
             case NewEpoch(_, epoch) | EpochAck(_, epoch):
@@ -314,7 +314,7 @@ class SmallServer:
                 self._tell("adoption_acknowledged", self.server_id, epoch, self.initial, disk)
 
     def _send_snapshot(self, link: int) -> None:
-        """The checkpoint is the log's start, so that there is a rest to be fed."""
+        """Send the checkpoint. It is at the log's start, so the learner still needs the log afterwards."""
         start = self.disk.start
         self.out.append(Sent(link, SnapshotBegin(SNAPSHOT_BEGIN, *start, 0)))
         self.out.append(Sent(link, SnapshotRows(SNAPSHOT_ROWS, self.disk.rows())))
@@ -322,7 +322,7 @@ class SmallServer:
         self._peer.on_snapshot_sent(link, *start)
 
     def summary(self) -> ServerSummary:
-        """For the world."""
+        """Return the summary from which the explorer derives the enabled actions."""
         peer = self.peer
         return ServerSummary(
             is_up=peer is not None,

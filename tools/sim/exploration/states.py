@@ -1,8 +1,8 @@
-"""The states of single servers as numbers, and every step between them that was met.
+"""Numbers the states of single servers, and caches the steps between them.
 
-Everything that a server does follows from its state and one event, so each pair is computed once and remembered. Equal
-states have one number. What is left out of the comparison is time and what only counts attempts: here, a time-out is an
-event that may come at any time; and the election, which is a hint that scenarios give as they like.
+A server's behaviour depends only on its state and one event, so each pair is computed once. Equal states share a
+number. The comparison ignores times and retry counters, because a timeout is an event that can happen at any point.
+It also ignores the election, whose result the scenarios choose freely.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _LEFT_OUT: Final = frozenset(
 
 
 class Servers:
-    """All states of servers that were met, and all steps between them."""
+    """Every server state seen so far, and the steps between them."""
 
     def __init__(self) -> None:
         self.summaries: list[ServerSummary] = []
@@ -31,7 +31,7 @@ class Servers:
         self._steps: dict[tuple[int, ServerEvent], tuple[int, tuple[Output, ...]]] = {}
 
     def add(self, server: SmallServer) -> int:
-        """The number of this state."""
+        """Return the number of this state, and assign one if the state is new."""
         key = _canonical(server, {})
         number = self._numbers.get(key)
         if number is None:
@@ -41,7 +41,7 @@ class Servers:
         return number
 
     def step(self, number: int, event: ServerEvent) -> tuple[int, tuple[Output, ...]]:
-        """The state after the event, and what came of it."""
+        """Return the state after the event, and the event's outputs."""
         found = self._steps.get((number, event))
         if found is None:
             server: SmallServer = pickle.loads(self._frozen[number])
@@ -51,7 +51,7 @@ class Servers:
         return found
 
     def forget_steps(self) -> None:
-        """Compute every step afresh: the servers' code is not what it was."""
+        """Clear the cached steps. Call this after patching the servers' code."""
         self._steps.clear()
 
     def __len__(self) -> int:
@@ -59,7 +59,7 @@ class Servers:
 
 
 def _canonical(value: Any, seen: dict[int, int]) -> Any:
-    """A value that is equal and hashes alike for equal states, whatever order sets and dicts have."""
+    """Return a hashable value that is equal for equal states, regardless of the order of sets and dicts."""
     if value is None or isinstance(value, int | str | bytes):
         return value
     if isinstance(value, Segment):

@@ -1,4 +1,4 @@
-"""The state of everything in an exploration, and what follows from one thing that happens."""
+"""The model checker's global state, and the transition that one action causes."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from tools.sim.exploration.states import Servers
 from zkstore.protocol.messages import LinkMessage
 
 _END: Final = None
-"""Stands in a link's queue where the other side has closed it."""
+"""Marks the point in a link's queue at which the sender closed the link."""
 
 
 class ExploredLink(NamedTuple):
-    """A link from a learner to a leader; an end's number is 0 once that server has done with it."""
+    """A link from a learner to a leader. An end's link number becomes 0 when that server closes it."""
 
     learner: int
     learner_link: int
@@ -26,7 +26,7 @@ class ExploredLink(NamedTuple):
 
 
 class Spent(NamedTuple):
-    """How often things happened that are bounded; and, as `Exploration.most`, how often they may."""
+    """How often each bounded event has happened or, as `Exploration.bounds`, may happen."""
 
     leads: int = 0
     follows: int = 0
@@ -39,7 +39,7 @@ class Spent(NamedTuple):
 
 
 class WorldState(NamedTuple):
-    """Everything, as a value. `servers` are numbers of `Servers`, the first one is server 1's."""
+    """The immutable global state. `servers` holds `StateCache` numbers, starting with server 1."""
 
     servers: tuple[int, ...]
     links: tuple[ExploredLink, ...]
@@ -48,7 +48,7 @@ class WorldState(NamedTuple):
 
 
 class Action(NamedTuple):
-    """What happens next. `link` is a place in `WorldState.links`; `is_lossy`: what was under way on it is lost."""
+    """One step. `link` is an index into `WorldState.links`. With `is_lossy`, the messages in flight are lost."""
 
     kind: str
     server: int
@@ -85,7 +85,7 @@ _METHODS: Final = {
 
 
 class Transition:
-    """From one state to the next."""
+    """Computes the next state. Each kind of action is a method."""
 
     def __init__(self, database: Servers, checks: Counter[str], voters: frozenset[int], state: WorldState) -> None:
         self.database = database
@@ -97,7 +97,7 @@ class Transition:
         self._before = state
 
     def take(self, action: Action) -> WorldState:
-        """The state after the action. Raises InvariantBroken, or an AssertionError of the server's own."""
+        """Return the state after the action. Raises InvariantViolation, or the server's own AssertionError."""
         getattr(self, _METHODS[action.kind])(action)
         return self._state()
 
@@ -113,7 +113,7 @@ class Transition:
     # --- actions ----------------------------------------------------------------------------------
 
     def receive(self, action: Action) -> None:
-        """The first message of a queue arrives; or its end."""
+        """Deliver the first item in a link's queue: a message, or the close."""
         index, link = action.link, self.links[action.link]
         if link.leader == action.server:
             number, message = link.leader_link, link.up[0]
@@ -128,59 +128,59 @@ class Transition:
             self._do(action.server, ServerEvent("receive", number, message=message))
 
     def write(self, action: Action) -> None:
-        """A disk finishes something."""
+        """Complete a disk write."""
         self._do(action.server, ServerEvent("write"))
 
     def boot(self, action: Action) -> None:
-        """A server starts."""
+        """Start a server."""
         self._do(action.server, ServerEvent("boot"))
 
     def lead(self, action: Action) -> None:
-        """A server decides to lead."""
+        """Make a server decide to lead."""
         self.spent = self.spent._replace(leads=self.spent.leads + 1)
         self._do(action.server, ServerEvent("lead"))
 
     def follow(self, action: Action) -> None:
-        """A server decides to follow."""
+        """Make a server decide to follow."""
         self.spent = self.spent._replace(follows=self.spent.follows + 1)
         self._do(action.server, ServerEvent("follow", server_id=action.other))
 
     def propose(self, action: Action) -> None:
-        """A leader proposes."""
+        """Make a leader propose a segment."""
         self.spent = self.spent._replace(proposals=self.spent.proposals + 1)
         self._do(action.server, ServerEvent("propose"))
 
     def reconfigure(self, action: Action) -> None:
-        """A leader proposes other voters."""
+        """Make a leader propose new voters."""
         self.spent = self.spent._replace(reconfigurations=self.spent.reconfigurations + 1)
         self._do(action.server, ServerEvent("propose", voters=action.voters))
 
     def give_up(self, action: Action) -> None:
-        """A leader has heard of nobody for long."""
+        """Make a leader time out."""
         self.spent = self.spent._replace(give_ups=self.spent.give_ups + 1)
         self._do(action.server, ServerEvent("give_up"))
 
     def purge(self, action: Action) -> None:
-        """A server shortens its log."""
+        """Make a server purge its log."""
         self.spent = self.spent._replace(purges=self.spent.purges + 1)
         self._do(action.server, ServerEvent("purge"))
 
     def crash(self, action: Action) -> None:
-        """A server goes down; the others see its links end."""
+        """Crash a server. Its peers see their links to it close."""
         self.spent = self.spent._replace(crashes=self.spent.crashes + 1)
         self._do(action.server, ServerEvent("crash"))
         for link in [link for link in self.links if action.server in (link.learner, link.leader)]:
             self._close(link, action.server, action.is_lossy)
 
     def lose(self, action: Action) -> None:
-        """One end of a link notices that it broke; the other end will."""
+        """Break a link at one end. The other end notices later."""
         self.spent = self.spent._replace(breaks=self.spent.breaks + 1)
         link = self.links[action.link]
         number = link.learner_link if link.learner == action.server else link.leader_link
         self._close(link, action.server, action.is_lossy)
         self._do(action.server, ServerEvent("broke", number))
 
-    # --- what servers do --------------------------------------------------------------------------
+    # --- servers' outputs -----------------------------------------------------------------------------
 
     def _do(self, server: int, event: ServerEvent) -> None:
         number, out = self.database.step(self.servers[server - 1], event)
@@ -221,7 +221,7 @@ class Transition:
         self._do(server, ServerEvent("dialled", dialled.link, leader))
 
     def _close(self, link: ExploredLink, server: int, is_lossy: bool) -> None:
-        """One end has done with the link; the other end finds out after what is still under way."""
+        """Close one end of a link. The other end notices after the messages that are still in flight."""
         index = self.links.index(link)
         if server == link.learner:
             other, under_way = link.leader_link, () if is_lossy else link.up

@@ -1,13 +1,12 @@
-"""Bugs of the past, put back into the servers of the simulated world to see whether the simulator finds them.
+"""Mutation tests for the simulator: known bugs are put back into the servers, and the simulator must find them.
 
-A simulator that finds nothing proves nothing. Each exhibit is a bug of ZooKeeper, etcd, a Raft library or zkstore, as a
-patch that lasts for one run. The simulator must find it within the number of seeds that it states, counted from 0, and
-the same seed must find nothing without the patch.
+Each mutant is a bug from ZooKeeper, etcd, a Raft library or zkstore, as a patch that lasts for one run. The simulator
+must find it within the stated number of seeds, counted from 0. The same seed must pass without the patch.
 
-The museum keeps only bugs that the ordinary tests do not find. Patches reach into private members, so every redesign
-has to mend them: if a quick test can show a bug, write that test instead.
+Only bugs that the ordinary tests miss belong here. Patches use private members and must be repaired after every
+redesign, so if a fast test can show a bug, write that test instead.
 
-`client_bugs` has the bugs of clients' recipes, put into zkstore's own client.
+`server_bugs` patches the servers, and `client_bugs` patches the recipes of zkstore's client.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Plans biased to the faults that matter to one bug or another, and random within.
+"""Random fault plans that are biased towards the faults that a particular bug needs.
 
-Most bugs need none: the plans of any seed find them. A focus saves seeds where several rare things must come together;
-it knows what kind of faults that is, and neither the moments nor the servers.
+Many bugs need no bias. A bias saves seeds when several rare events must coincide. It fixes the kinds of faults, and
+leaves their timing and targets random.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from tools.harness.plans.faults import AFTER, BEFORE, LEADER, Fault
 from tools.harness.plans.schedules import SCHEDULES
 
 Focus = Callable[[Case, Random], Case]
-"""Makes of a seed's case one with other faults."""
+"""Turns a seed's case into one with different faults."""
 
 
 def plan(*names: str) -> Focus:
-    """One of these schedules, and nothing beside it."""
+    """Return a bias that uses only one of the named schedules."""
 
     def focus(case: Case, random: Random) -> Case:
         name = random.choice(names)
@@ -31,7 +31,7 @@ def plan(*names: str) -> Focus:
 
 
 def checkpoints(case: Case, random: Random) -> Case:
-    """Servers take checkpoints and start again from them."""
+    """Make servers take checkpoints and restart from them."""
     planned: list[Fault] = []
     at_ms = 1_500
     while at_ms < case.calm_ms - 1_500:
@@ -43,13 +43,13 @@ def checkpoints(case: Case, random: Random) -> Case:
 
 
 def moved(case: Case, random: Random) -> Case:
-    """All servers are brought to other machines, once or twice."""
+    """Move all servers to other machines, once or twice."""
     moves: list[Fault] = [fx.Move(at_ms, random.choice((0, 100, 1_000))) for at_ms in (2_000, 4_500)]
     return _with(case, "moved", moves[: random.choice((1, 2))])
 
 
 def ordered_back(case: Case, random: Random) -> Case:
-    """The numbers of queues pass their end, and then all servers go back by an order."""
+    """Overflow the sequence numbers, then downgrade all servers with a downgrade request."""
     case = replace(_of_three(case), clients=6, think_us=20_000, has_operator=False, go_over_ms=50, checkpoint_ms=0)
     case = replace(case, children_created=mixed_versions.LAST_NUMBER - random.randrange(3))
     back: Fault = fx.Roll(random.randrange(2_000, 5_000), 100, False, random.random() < 0.7)
@@ -57,7 +57,7 @@ def ordered_back(case: Case, random: Random) -> Case:
 
 
 def lagging(case: Case, random: Random) -> Case:
-    """A server comes back epochs behind, and crashes in the midst of it, while those that know more come and go."""
+    """Bring a server back several epochs behind and crash it during sync, while the others crash and restart."""
     planned: list[Fault] = []
     case = _of_three(case)
     for round_ms in range(800, case.calm_ms - 2_000, 4_000):
@@ -77,8 +77,10 @@ def lagging(case: Case, random: Random) -> Case:
 
 
 def relay(case: Case, random: Random) -> Case:
-    """Three servers, and one of them is down: the leader, most of the time. It comes back about when the next one goes,
-    and may have left a write that nobody else has."""
+    """Keep crashing the leader of three servers.
+
+    Each returns at about the time that the next one crashes, and may hold a write that no other server has.
+    """
     planned: list[Fault] = []
     case = replace(case, calm_ms=16_000)
     asks = [LeaderRequest(900, 1, 20)]
@@ -97,7 +99,7 @@ def relay(case: Case, random: Random) -> Case:
 
 
 def replaced(case: Case, random: Random) -> Case:
-    """One of three voters is away while two others come and the rest leave. Then it comes back, and some are gone."""
+    """Keep one of three voters down while two servers join and the other two leave. Then lose some servers."""
     away, *leaving = random.sample((1, 2, 3), 3)
     changes = [(4, "voter"), (5, "voter"), *((server, "leave") for server in leaving)]
     planned: list[Fault] = [fx.Crash(1_000, away, 10_000, 0, False)]
@@ -109,22 +111,22 @@ def replaced(case: Case, random: Random) -> Case:
 
 
 def wiped(case: Case, random: Random) -> Case:
-    """Of three disks one is wiped, while another lags behind and the third, which knows all, is about to go."""
+    """Wipe one of three disks while a second server lags, shortly before the up-to-date server goes down."""
     return _with(_of_three(case), "wiped disks", SCHEDULES["wiped disks"](_of_three(case), random))
 
 
 def crowded(case: Case, random: Random) -> Case:
-    """No server fails, and so many clients write that one segment carries the requests of several."""
+    """Use no server faults, and so many clients that one segment carries requests from several."""
     return replace(_with(replace(_of_three(case), calm_ms=1_200), "crowded", []), clients=12, think_us=20_000)
 
 
 def _of_three(case: Case) -> Case:
-    """The case with three voters, and nobody else: it takes two failures to go wrong, and not three."""
+    """Reduce the case to three voters, so that two failures are enough to trigger a bug."""
     return replace(case, voters=case.voters[:3], observers=(), spares=(), drifts_ppm=case.drifts_ppm[:3])
 
 
 def _with(case: Case, name: str, planned: list[Fault]) -> Case:
-    """The case, with these faults only; what strikes its clients stays."""
+    """Replace the case's server faults with `planned`, and keep its client faults."""
     of_clients: list[Fault] = [fault for fault in case.faults if isinstance(fault, fx.ClientsCut | fx.ClientsBlocked)]
     faults = sorted(planned + of_clients, key=lambda fault: fault.at_ms)
     return replace(case, plan=name, faults=tuple(faults))

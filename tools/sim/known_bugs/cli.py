@@ -1,10 +1,10 @@
-"""Puts each bug of the museum back into the simulated servers, and says which seed found it.
+"""Put each known bug back into the simulated servers, and print the seed that finds it.
 
     python tools/museum.py
     python tools/museum.py --only "a snapshot holds more than its zxid says" --trace
     python tools/museum.py --first-seed 10000
 
-Ends with 0 if every bug was found within the number of seeds that it states, else with 1.
+Exits with 0 if every bug was found within its stated number of seeds, and with 1 otherwise.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _TRACE_LINES: Final = 60
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Show the exhibits, and print; 1 if a bug was not found, 2 if none has that name."""
+    """Search for the selected bugs. Return 1 if one was missed, and 2 if no name matches."""
     options = _parser().parse_args(arguments)
     shown = [exhibit for exhibit in EXHIBITS if options.only is None or options.only in exhibit.name]
     if not shown:
@@ -46,7 +46,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _show(exhibit: Exhibit, options: argparse.Namespace) -> bool:
-    """Whether it was found."""
+    """Search for one bug, print the result, and return whether it was found."""
     first = options.first_seed
     started = time.monotonic()
     found = exhibit.search(range(first, first + exhibit.seeds_max))

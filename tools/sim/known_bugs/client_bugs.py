@@ -1,4 +1,4 @@
-"""The traps of locks and mirrors that other clients fell into, each put into zkstore's client as an exhibit."""
+"""Bugs that other clients had in their locks and caches, each as a mutant of zkstore's client."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _TWO_HOLDERS = {"one holder", "belief", "cancelled"}
 
 
 def trap(name: str, origin: str, falls: set[str], *faults: str, **changes: Any) -> Callable[[Build], Exhibit]:
-    """See `mutant`. Only these `faults` strike, so that few seeds do; `changes` are other fields of the case."""
+    """Like `mutant`, but inject only these `faults`, so that few seeds suffice. `changes` overrides case fields."""
 
     def focus(case: Case, _: Random) -> Case:
         fields: dict[str, Any] = {"recipe": "lock", "faults": (), "go_over_ms": 0, "program_faults": faults}
@@ -42,7 +42,7 @@ def trap(name: str, origin: str, falls: set[str], *faults: str, **changes: Any) 
 
 
 def always(value: object) -> property:
-    """An attribute that ignores what is assigned to it."""
+    """Return a property that always has `value` and ignores assignments."""
     return property(lambda _: value, lambda _, __: None)
 
 
@@ -56,7 +56,9 @@ def always(value: object) -> property:
     LOST_ANSWER,
 )
 def creates_again(patches: Patches) -> None:
-    """The first znode stood in line, and its owner did not know. Everybody waited behind it, the owner too."""
+    """The first create had succeeded without its owner knowing. Every contender waited behind that znode, including the
+    owner.
+    """
 
     def create(self: ProtectedZnode, *arguments: Any) -> Any:
         self.__class__ = forgetful
@@ -68,7 +70,8 @@ def creates_again(patches: Patches) -> None:
 
 @trap("the search for one's znode finds that of an old session", "Curator 1018, 1121, 1137", _TWO_HOLDERS, CUT_OFF)
 def adopts_old_znode(patches: Patches) -> None:
-    """The GUID outlived the session, and nobody compared the znode's owner. The znode vanished under its new holder."""
+    """The GUID outlived the session, and the znode's owner was not checked. The znode vanished while the lock was held.
+    """
     prefixes: dict[object, str] = {}
 
     def new_prefix(*arguments: Any) -> str:
@@ -83,7 +86,7 @@ def adopts_old_znode(patches: Patches) -> None:
         return await original(self, *arguments)
 
     async def leave_to_expire(self: Session, dial: object, address: object) -> None:
-        """zkstore's client closes its old session first, which would hide the bug."""
+        """Do not close the old session. zkstore's client does, which would hide the bug."""
 
     make_prefix = patches.set(lock, "new_prefix", new_prefix)
     original = patches.set(ProtectedZnode, "create", create)
@@ -92,7 +95,7 @@ def adopts_old_znode(patches: Patches) -> None:
 
 @trap("a repeated unlock deletes the next holder's znode", "etcd 22082", {"own znode", "belief"}, LOST_ANSWER)
 def unlocks_twice(patches: Patches) -> None:
-    """An unlock named the lock and not its holder. Its answer was lost, and the repetition struck the next holder."""
+    """An unlock named the lock, not its holder. Its reply was lost, and the retry released the next holder's lock."""
 
     async def delete(self: ProtectedZnode, name: str) -> bool:
         try:
@@ -110,7 +113,7 @@ def unlocks_twice(patches: Patches) -> None:
 
 @trap("a release is cancelled half-way", "redis-py 3847, 4258", {"turn at last", "nothing left"}, CANCELLATION)
 def releases_unshielded(patches: Patches) -> None:
-    """The release awaited something in a task that was cancelled. The program had let go, and the znode stayed."""
+    """The release awaited in a cancelled task. The program had left the lock, but the znode remained."""
 
     async def withdraw(self: lock.Lock, given_up: Claim) -> None:
         await trio.lowlevel.checkpoint()
@@ -121,7 +124,7 @@ def releases_unshielded(patches: Patches) -> None:
 
 @trap("a lock's parents stay for ever", "kazoo 334, 563", {"nothing left"}, children_created=0)
 def keeps_parents(patches: Patches) -> None:
-    """The parents were plain znodes. Each path that had ever been locked stayed, with no way to opt out."""
+    """The parents were persistent znodes. Every path that had ever been locked remained, with no way to opt out."""
 
     async def make_path(self: Operations, path: str, acl_of: object, container: bool) -> None:
         await original(self, path, acl_of, False)
@@ -129,12 +132,12 @@ def keeps_parents(patches: Patches) -> None:
     original = patches.set(Operations, "_make_path", make_path)
 
 
-# --- the line -------------------------------------------------------------------------------------
+# --- the wait queue -------------------------------------------------------------------------------
 
 
 @trap("the line is sorted by numbers that wrap", "kazoo 730", {"one holder", "fences"}, children_created=2**31 - 6)
 def sorts_by_number(patches: Patches) -> None:
-    """After 2147483647 came a lower number. The newcomer saw itself first in line while another held the lock."""
+    """The sequence number wrapped after 2147483647. A new contender sorted first while another held the lock."""
 
     async def in_order(ops: object, path: str, names: list[str], czxids: object) -> Any:
         return parse_contenders(names)
@@ -144,7 +147,7 @@ def sorts_by_number(patches: Patches) -> None:
 
 @trap("every waiter watches the holder", "ZooKeeper's recipes", {"no herd"})
 def wakes_everybody(patches: Patches) -> None:
-    """Each release woke all waiters. All of them read the line again, and all but one went back to sleep."""
+    """Each release woke all waiters. They all listed the contenders again, and all but one went back to waiting."""
 
     async def watch_the_way(self: Claim, own: Any, ahead: list[Any], blocker: Any) -> Any:
         return await original(self, own, ahead, ahead[0])
@@ -157,7 +160,7 @@ def wakes_everybody(patches: Patches) -> None:
 
 @trap("a holder waits for a server to tell it that its session is gone", "kazoo 2, Curator 727", _TWO_HOLDERS, CUT_OFF)
 def has_no_deadline(patches: Patches) -> None:
-    """The holder was cut off, so no server could tell it. Its body went on beside that of the next holder."""
+    """The holder was partitioned, so no server could notify it. It kept running alongside the next holder."""
 
     def update(self: Deadline) -> None:
         self.at_s = math.inf
@@ -174,7 +177,7 @@ def has_no_deadline(patches: Patches) -> None:
     tick_ms=200,
 )
 def trusts_pings(patches: Patches) -> None:
-    """A server that has lost its leader answers pings for syncLimit ticks. The leader expired the session meanwhile."""
+    """A server without a leader replies to pings for syncLimit ticks. Meanwhile the leader expired the session."""
 
     patches.set(Deadline, "rely", lambda self, now_s: None)
     patches.set(Deadline, "stop_relying", lambda self: None)
@@ -182,7 +185,7 @@ def trusts_pings(patches: Patches) -> None:
 
 @trap("the deadline is on a clock that stops while the machine sleeps", "etcd 10811", {"belief"}, ASLEEP)
 def sleeps_through(patches: Patches) -> None:
-    """The laptop's lid was closed for longer than the session lasted. Afterwards the holder saw time left."""
+    """The machine slept for longer than the session timeout. After waking, the holder thought it had time left."""
 
     def start(self: Session) -> None:
         original(self)
@@ -193,7 +196,7 @@ def sleeps_through(patches: Patches) -> None:
 
 @trap("a holder's writes are not guarded", "Kleppmann 2016", {"guarded writes"}, STOPPED)
 def writes_unguarded(patches: Patches) -> None:
-    """The holder checked its lock and then stood still. Its write arrived when the lock was another's."""
+    """The holder checked its lock and was then paused. Its write arrived after the lock had changed hands."""
 
     def transaction(self: Held) -> Any:
         self.check()
@@ -208,14 +211,14 @@ def stands_still_silently(patches: Patches) -> None:
     patches.set(Session, "_note_lateness", lambda self, late_s: None)
 
 
-# --- copies ---------------------------------------------------------------------------------------
+# --- mirrors --------------------------------------------------------------------------------------
 
 _WRONG_COPY = {"true copy", "each change once", "turn at last"}
 
 
 @trap("a copy tells changes by the version alone", "Curator 911", _WRONG_COPY, CUT_OFF, recipe="mirror")
 def compares_versions(patches: Patches) -> None:
-    """A znode that was made anew had version 0 again. The copy saw no change and kept the old data."""
+    """A recreated znode had version 0 again. The cache saw no change and kept the old data."""
 
     def compare(self: MirrorCopy, found: dict[str, Any], zxid: int, *, is_exact: bool) -> Any:
         same = {
@@ -231,7 +234,7 @@ def compares_versions(patches: Patches) -> None:
 
 @trap("a copy trusts its persistent watch after a reconnection", "Accumulo 5256", _WRONG_COPY, CUT_OFF, recipe="mirror")
 def misses_the_gap(patches: Patches) -> None:
-    """The watch was set again, and nothing was read again. What had happened meanwhile never reached the copy."""
+    """The watch was restored, but nothing was reread. Changes made while disconnected never reached the cache."""
 
     def begin(self: Any, link: mirror_sources.MirrorUpdater, connection: int) -> None:
         original(self, link, connection)

@@ -1,8 +1,8 @@
-"""What an exhibit is: one bug of the past, put back into the servers of the simulated world, and what must find it.
+"""Mutants: known bugs that can be patched into the simulated servers, and the invariants that must catch them.
 
-The servers know nothing of this: a bug is a handful of attributes of their classes, replaced for as long as a
-`with exhibit.put_in()` lasts. A bug is found when a run of one of its seeds breaks an invariant that the exhibit names;
-that the servers break down in some other way, as patched programs do, does not count.
+The server code has no hooks for this. A mutant replaces a few class attributes within `with mutant.applied()`. It
+counts as found only when a run violates one of the invariants that the mutant names. Other failures of the patched
+code do not count.
 """
 
 from __future__ import annotations
@@ -27,20 +27,20 @@ _ABSENT: Final = object()
 
 
 class Patches:
-    """Attributes that are something else for a while."""
+    """A set of attribute replacements that can be undone."""
 
     def __init__(self) -> None:
         self._before: list[tuple[Any, str, Any]] = []
 
     def set(self, owner: Any, name: str, value: Any) -> Any:
-        """Replace a class's or a module's attribute; returns what it was."""
+        """Replace an attribute of a class or module, and return its old value."""
         was = getattr(owner, name)
         self._before.append((owner, name, vars(owner).get(name, _ABSENT)))
         setattr(owner, name, value)
         return was
 
     def undo(self) -> None:
-        """All is as it was."""
+        """Restore all attributes, in reverse order."""
         while self._before:
             owner, name, before = self._before.pop()
             if before is _ABSENT:
@@ -50,7 +50,7 @@ class Patches:
 
 
 class Sighting(NamedTuple):
-    """Where a bug was found: by which seed, of those tried in order from 0."""
+    """The first seed that found a bug, and the violation that it caused."""
 
     seed: int
     violation: Violation
@@ -58,16 +58,16 @@ class Sighting(NamedTuple):
 
 @dataclass(frozen=True)
 class Exhibit:
-    """One bug.
+    """One known bug.
 
     Attributes:
         name: what is wrong, in a few words.
-        origin: whose bug it was, with its number and year where it has them.
-        story: what happened.
-        falls: invariants and rules, any of which may be the first to be broken.
-        seeds_max: it must be found within so many seeds, from 0 on.
-        is_bare: agreement alone, or whole servers with clients.
-        focus: None where the plans of any seed do.
+        origin: the project that had the bug, with its issue number and year if known.
+        description: what happened.
+        violates: the invariants and rules that count as finding the bug.
+        seeds_max: the number of seeds, counted from 0, within which it must be found.
+        is_bare: True to run consensus only, False to run whole servers with clients.
+        bias: changes each seed's fault plan. None if ordinary plans find the bug.
     """
 
     name: str
@@ -80,12 +80,12 @@ class Exhibit:
     build: Callable[[Patches], None]
 
     def case(self, seed: int) -> Case:
-        """What the seed means here."""
+        """Return the case for a seed, with this mutant's bias."""
         return case_of(seed, self.focus, is_bare=self.is_bare)
 
     @contextmanager
     def put_in(self) -> Iterator[None]:
-        """The bug is in all servers."""
+        """Patch the bug into all servers for the duration of the block."""
         patches = Patches()
         try:
             self.build(patches)
@@ -94,7 +94,7 @@ class Exhibit:
             patches.undo()
 
     def search(self, seeds: range | None = None) -> Sighting | None:
-        """Run the seeds, in order, until one finds the bug."""
+        """Run the seeds in order until one finds the bug."""
         for seed in range(self.seeds_max) if seeds is None else seeds:
             with self.put_in():
                 outcome = simulation.run(self.case(seed))
@@ -105,13 +105,13 @@ class Exhibit:
 
 
 def case_of(seed: int, focus: Focus | None, *, is_bare: bool) -> Case:
-    """The case of a seed, with a focus or without one."""
+    """Return the case for a seed, with the bias applied if there is one."""
     case = replace(planning.make(seed, is_bare=is_bare), local_sessions=False, upgrades_sessions=False, historians=0)
     return case if focus is None else focus(case, Random(f"focus {seed}"))
 
 
 def broken(violation: Violation) -> str:
-    """What a violation breaks; where a server has seen it itself and stopped, what that server said."""
+    """Return the violated invariant. If a server stopped itself, return the invariant that it named."""
     stop = _STOPS.match(violation.text) if violation.invariant == "code" else None
     return stop[1] if stop else violation.invariant
 
@@ -125,7 +125,7 @@ def exhibit(
     is_bare: bool = True,
     focus: Focus | None = None,
 ) -> Callable[[Callable[[Patches], None]], Exhibit]:
-    """Make an exhibit of a function that puts the bug in; its docstring is the story."""
+    """Turn a function that patches a bug in into a `Mutant`. Its docstring becomes the description."""
     assert falls <= {*INVARIANTS, *RULES, *RECIPE_RULES}, f"{falls} are not all of them invariants or rules"
 
     def make(build: Callable[[Patches], None]) -> Exhibit:

@@ -1,4 +1,4 @@
-"""The exhibits: each is a function that puts one bug in, and its docstring tells the bug's story."""
+"""The server mutants. Each function patches in one bug, and its docstring describes the original."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from zkstore.replica.role import UNKNOWN_TXN
 
 
 def without_patience(patches: Patches) -> None:
-    """A server that has looked for a while takes a leader at its word. That would hide the bug, so turn it off."""
+    """Stop a server from trusting a leader's claim after a long election. That fallback would hide the bug."""
     patches.set(FastLeaderElection, "_is_late", False)
 
 
@@ -42,11 +42,12 @@ def without_patience(patches: Patches) -> None:
     focus=biased_plans.lagging,
 )
 def refuses_to_boot(patches: Patches) -> None:
-    """Log and epoch were two files, and a crash between the two writes left the log ahead. The server refused to start
-    with an inconsistent epoch, though what it had was the beginning of a sound history."""
+    """The log and the epoch were separate files, and a crash between the two writes left the log ahead. The server
+    refused to start because of the inconsistent epoch, although it held a prefix of a valid history.
+    """
 
     def elect(self: Peer) -> None:
-        """Stops instead, where the log is ahead."""
+        """Stop the server if its log is ahead of its epoch."""
         core = self._core
         if core.epoch_of_log() > core.adopted_epoch:
             core.stop("I2", core.durable[0], f"epoch {core.adopted_epoch} is adopted, and the log is of a later one")
@@ -64,12 +65,13 @@ def refuses_to_boot(patches: Patches) -> None:
     focus=biased_plans.replaced,
 )
 def counts_by_old_members(patches: Patches) -> None:
-    """A server came back after the others had been replaced. It and one of the new ones were a quorum, but it waited
-    for the votes of servers that were gone for good, and did not believe the new one, which it did not know."""
+    """A server returned after the others had been replaced. It formed a quorum with one of the new members, but it
+    ignored that unknown server and waited for votes from the removed ones.
+    """
     without_patience(patches)
 
     def heard(self: FastLeaderElection, vote: Vote, now_ms: int) -> str | None:
-        """As if nobody's configuration were newer."""
+        """Ignore that a vote has a newer configuration."""
         wrong: str | None = original(self, vote._replace(config_version=0), now_ms)
         return wrong
 
@@ -85,8 +87,9 @@ def counts_by_old_members(patches: Patches) -> None:
     focus=biased_plans.moved,
 )
 def looks_at_the_old_place(patches: Patches) -> None:
-    """What had been agreed on counted for more than the servers' own lines. Brought to other machines, with lines that
-    name these, they called at the old addresses and listened there, and never found each other."""
+    """The committed configuration took precedence over the local `server.N` lines. After a move to new machines, the
+    servers dialled and listened on their old addresses and never found each other.
+    """
     patches.set(
         Peer,
         "addresses",
@@ -106,11 +109,12 @@ def looks_at_the_old_place(patches: Patches) -> None:
     focus=biased_plans.lagging,
 )
 def adopted_too_early(patches: Patches) -> None:
-    """A follower wrote the new epoch to its file while the history that belongs to it was still on its way to the log.
-    After a crash it had a high epoch and a short log, won the election with it, and committed writes were cut off."""
+    """A follower stored the new epoch before that epoch's history had reached its log. After a crash it won the
+    election with a high epoch and a short log, and committed writes were truncated.
+    """
 
     def ask(self: SimulatedDisk, effect: DiskEffect) -> None:
-        """The epoch is there at once if it would have to wait for a segment."""
+        """Store the epoch immediately, ahead of any pending appends."""
         if isinstance(effect, Adopt) and any(isinstance(other, Append) for other in (*self._writing, *self._queue)):
             self.adopted_epoch = effect.epoch
             self._owner.disk_changed(effect, [])
@@ -127,11 +131,12 @@ def adopted_too_early(patches: Patches) -> None:
     focus=biased_plans.plan("late joiner"),
 )
 def snapshot_in_memory(patches: Patches) -> None:
-    """A follower took a snapshot into memory and went on from there as if it had been stored. The next leader sent it
-    what followed, and after a power cut there was nothing for it to follow."""
+    """A follower loaded a snapshot into memory and continued as if it were on disk. The next leader sent only later
+    transactions, so a power cut left a gap before them.
+    """
 
     def snapshot(self: Learner, message: Any) -> str | None:
-        """Goes on with its last message, and not when it is installed."""
+        """Continue after the snapshot's last message, without waiting for the install."""
         wrong: str | None = original(self, message)
         if wrong is None and isinstance(message, SnapshotEnd):
             self.stage = learner.SYNCING
@@ -154,11 +159,12 @@ def snapshot_in_memory(patches: Patches) -> None:
     focus=biased_plans.plan("isolated leader with a tail"),
 )
 def snapshot_beyond_the_commit(patches: Patches) -> None:
-    """A server took its snapshot of a tree that had transactions of its log's uncommitted tail in it. The log could be
-    cut back to what the others had; the snapshot could not."""
+    """A server took a snapshot of a tree that included the uncommitted tail of its log. The log could be truncated to
+    match the other servers, but the snapshot could not.
+    """
 
     def image(self: PeerHost) -> CheckpointImage:
-        """With all that has been learned applied, and then as it was before."""
+        """Take the image with all logged segments applied, then restore the state."""
         before = self.applied, self.digest
         for segment in self._learned:
             self.applied = (segment.last_zxid, segment.crc)
@@ -178,11 +184,12 @@ def snapshot_beyond_the_commit(patches: Patches) -> None:
     focus=biased_plans.checkpoints,
 )
 def fuzzy_snapshot(patches: Patches) -> None:
-    """A snapshot was taken while writes went on, so it held later changes than its name. What was replayed on top had
-    partly been applied already, and not every transaction can bear that."""
+    """A snapshot was taken while writes continued, so it held changes later than its zxid. Replay then applied some
+    transactions twice, and not all of them are idempotent.
+    """
 
     def image(self: PeerHost) -> CheckpointImage:
-        """The state of now, by the name of one segment earlier."""
+        """Label the current state with the zxid of the previous segment."""
         taken: CheckpointImage = original(self)
         earlier = self._disk.log.end_at_or_before(taken.zxid - 1)
         return taken if earlier is None or earlier[0] == 0 else taken._replace(zxid=earlier[0], crc=earlier[1])
@@ -198,15 +205,16 @@ def fuzzy_snapshot(patches: Patches) -> None:
     focus=biased_plans.checkpoints,
 )
 def index_ahead_of_the_state(patches: Patches) -> None:
-    """The index of the last entry applied was stored before what the entry changed. After a crash in between, the
-    member skipped entries, and its state differed from the others' for good."""
+    """The applied index was stored before the entry's changes were. After a crash in between, the member skipped
+    entries, and its state diverged permanently.
+    """
 
     def apply_to(self: PeerHost, zxid: int) -> None:
         before[self.server_id] = self.digest
         original(self, zxid)
 
     def image(self: PeerHost) -> CheckpointImage:
-        """The zxid of now, with the state of one segment earlier."""
+        """Label the previous segment's state with the current zxid."""
         taken: CheckpointImage = take(self)
         digest = before.get(self.server_id, taken.digest)
         return CheckpointImage(taken.zxid, taken.crc, digest, BareState(digest, taken.content.config))
@@ -224,8 +232,9 @@ def index_ahead_of_the_state(patches: Patches) -> None:
     focus=biased_plans.wiped,
 )
 def empty_disk_votes(patches: Patches) -> None:
-    """A server whose disk had been wiped took part in elections as if it had never known anything. Together with one
-    that lagged behind it was a quorum, and what the two had acknowledged before was gone."""
+    """A server with a wiped disk voted as if it were new. It formed a quorum with a lagging server, and acknowledged
+    writes were lost.
+    """
 
     def wipe(self: SimulatedDisk) -> None:
         original(self)
@@ -245,11 +254,12 @@ def empty_disk_votes(patches: Patches) -> None:
     focus=biased_plans.plan("reconfigured under fire"),
 )
 def half_commits(patches: Patches) -> None:
-    """The commit point was found by sorting what every member has and taking the middle one. Of four members that is
-    what two of them have."""
+    """The commit point was the median of the members' log positions. With four members, only two of them have reached
+    it.
+    """
 
     def agreed_point(quorums: Any, points: dict[int, int]) -> int | None:
-        """Of an even number, the higher of the two in the middle."""
+        """Take the higher of the two middle values when the number of voters is even."""
         voters = quorums.voters
         reached = sorted((points.get(server_id, 0) for server_id in voters), reverse=True)
         return reached[(len(reached) - 1) // 2] or None
@@ -265,17 +275,18 @@ def half_commits(patches: Patches) -> None:
     focus=biased_plans.relay,
 )
 def committed_by_counting(patches: Patches) -> None:
-    """A new leader took an entry of an earlier term for committed once a majority had it. A server with a later term
-    and without the entry could still be elected, and replace it."""
+    """A new leader considered an entry of an earlier term committed once a majority had it. A server with a later term
+    and without the entry could still be elected and overwrite it.
+    """
 
     def own_adopted(self: Leader) -> None:
-        """Its own disk counts before a quorum has adopted the epoch."""
+        """Count the leader's own disk before a quorum has adopted the epoch."""
         original(self)
         self.broadcast.acked.setdefault(self.core.server_id, self.core.durable[0])
         _count_all(self)
 
     def acked(self: Leader, handle: Any, zxid: int) -> str | None:
-        """Counts also while the followers still come in step."""
+        """Count acks while the followers are still synchronising."""
         wrong: str | None = take(self, handle, zxid)
         if wrong is None and self.phase == SYNCING:
             self.broadcast.acked[handle.server_id] = handle.acked_zxid
@@ -306,11 +317,12 @@ def _count_all(leader: Leader) -> None:
     focus=biased_plans.crowded,
 )
 def answers_exchanged(patches: Patches) -> None:
-    """Requests that were committed were matched to those that waited by their order, and two orders could differ. A
-    client got the answer that was meant for another one."""
+    """Committed requests were matched to waiting requests by position, but the two orders could differ. A client
+    received a reply that was meant for another client.
+    """
 
     def claim(self: LearnerRole, txns: Any, claims: tuple[Any, ...]) -> list[Proposal]:
-        """Two neighbours of one opcode exchange tickets, where their conversations have nothing else here."""
+        """Swap the tickets of two adjacent requests with one opcode, if each is its connection's only one here."""
         waiting = [self._forwarded[ticket] for _, ticket, _, _ in claims]
         asking = [proposal.connection for proposal in waiting]
         for index, (one, other) in enumerate(pairwise(waiting)):
@@ -334,12 +346,11 @@ def answers_exchanged(patches: Patches) -> None:
     is_bare=False,
 )
 def carried_out_twice(patches: Patches) -> None:
-    """When an answer was slow, the request was sent once more behind the client's back. Both were carried out, though
-    it had asked for one."""
-    patches.set(native, "extension", None)  # They would forward most sets themselves.
+    """When a reply was slow, the request was resent without the caller's knowledge. Both copies were executed."""
+    patches.set(native, "extension", None)  # The C extension would forward most setData requests itself.
 
     def forward(self: LearnerRole, connection: Any, session_id: int, xid: int, opcode: int, body: bytes) -> Proposal:
-        """Some sets of data go twice; for the second answer nobody waits."""
+        """Forward some setData requests twice. No client waits for the second reply."""
         proposal: Proposal = original(self, connection, session_id, xid, opcode, body)
         if opcode == Opcode.SET_DATA and self._ticket % 16 == 0:
             self._ticket += 1
@@ -363,8 +374,9 @@ def carried_out_twice(patches: Patches) -> None:
     focus=biased_plans.ordered_back,
 )
 def lowered_in_name(patches: Patches) -> None:
-    """The order was carried out at once. There were queues whose numbers had gone on below zero, and the servers of the
-    release before could not count on."""
+    """The downgrade request was granted immediately. Some sequence numbers had already wrapped below zero, and servers
+    of the older release could not continue them.
+    """
 
     patches.set(Reconfiguration, "_has_overflowed", lambda self: False)
     patches.set(Reconfiguration, "downgrade_blockers", lambda self: ())
@@ -379,8 +391,9 @@ def lowered_in_name(patches: Patches) -> None:
     focus=biased_plans.ordered_back,
 )
 def past_forgotten(patches: Patches) -> None:
-    """The queue that hindered the order was deleted, and no znode had such a number any more. But the log had, and a
-    server of the release before began with its log."""
+    """The queue that blocked the downgrade was deleted, so no znode had a wrapped number any more. The log still had
+    one, and a server of the older release replayed that log.
+    """
 
     note_version = StateMachine._note_version
 

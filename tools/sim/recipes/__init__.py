@@ -1,9 +1,9 @@
-"""The real client and its recipes, in programs on simulated machines, beside the simulated servers.
+"""Runs the real client and its recipes in simulated processes, against the simulated servers.
 
-process  a trio run that the world's agenda steps, pauses and puts to sleep
-dialer   the `dial=` that leads into the simulated network
-program  what all programs share: a client, and the faults that strike one program
-locks    programs that take locks, leases and leads, and what must hold for them
-mirrors  programs that change a subtree or mirror it, and what must hold for them
-world    the plan of a seed, and one run
+process  a trio run that the simulator steps, pauses and suspends
+dialer   the `dial=` that connects a client to the simulated network
+program  the base class of all programs: a client, and the faults injected into one program
+locks    programs that use locks, semaphores and elections, and their checker
+mirrors  programs that change or mirror a subtree, and their checker
+world    builds a seed's case, and runs it
 """

@@ -1,4 +1,4 @@
-"""A process's way into the simulated network: the `dial=` of a real client, with the faults of one client alone."""
+"""Connects a real client to the simulated network through `dial=`, and injects faults into that client only."""
 
 from __future__ import annotations
 
@@ -16,29 +16,29 @@ _HOST: Final = "server"
 
 
 def connect_string(servers: tuple[int, ...]) -> str:
-    """The names by which an uplink finds these servers."""
+    """Return the connect string that an `Uplink` resolves to these servers."""
     return ",".join(f"{_HOST}{server_id}" for server_id in servers)
 
 
 class Tap(Protocol):
-    """Sees all bytes of one client."""
+    """Observes all traffic of one client."""
 
     def sent(self, data: bytes) -> bool:
-        """The client sends these; True if the connection is to break before their answer."""
+        """Observe outgoing bytes. Return True to break the connection before their reply."""
 
     def received(self, data: bytes) -> None:
-        """These reach the client."""
+        """Observe incoming bytes."""
 
 
 class Uplink:
-    """All connections of one process. While it is down, bytes wait in both directions, as TCP would resend them."""
+    """All connections of one process. While it is down, bytes are delayed in both directions, as with TCP."""
 
     def __init__(self, doors: Doors, process: SimulatedProcess, tap: Tap) -> None:
         self.doors = doors
         self.process = process
         self.tap = tap
         self.streams: list[DoorStream] = []
-        self.rewrite: Callable[[bytes], bytes] = lambda data: data  # what becomes of the client's bytes
+        self.rewrite: Callable[[bytes], bytes] = lambda data: data  # applied to outgoing bytes
         self._outages = 0
         self._came_up_us = -1
         self._waiting: list[Callable[[], object]] = []
@@ -49,7 +49,7 @@ class Uplink:
         return DoorStream(self, int(address.host.removeprefix(_HOST)))
 
     def go_down(self) -> None:
-        """Nothing passes any more; several outages add up."""
+        """Begin an outage. Outages nest."""
         self._outages += 1
 
     def come_up(self) -> None:
@@ -61,11 +61,11 @@ class Uplink:
 
     @property
     def came_up_now(self) -> bool:
-        """Whether what arrives now may have waited."""
+        """Whether an outage ended at this instant, so that what arrives now may have been delayed."""
         return self._came_up_us == self.doors.now_us
 
     def carry(self, action: Callable[[], object]) -> None:
-        """Do it now, or when the link is up again."""
+        """Run `action` now, or when the link is up again."""
         if self._outages:
             self._waiting.append(action)
         else:
@@ -73,7 +73,7 @@ class Uplink:
 
 
 class DoorStream(trio.abc.Stream):
-    """One connection: a stream for the client, and an `Ear` for the world."""
+    """One connection: a trio stream for the client, and a socket listener for the simulated network."""
 
     def __init__(self, uplink: Uplink, server_id: int) -> None:
         self.server_id = server_id
@@ -87,7 +87,7 @@ class DoorStream(trio.abc.Stream):
         uplink.streams.append(self)
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
-        """See `trio.abc.ChangeStream`, also for what follows."""
+        """Implements `trio.abc.Stream`, as do the next three methods."""
         await self.wait_send_all_might_not_block()
         self._loses_answer |= self._uplink.tap.sent(bytes(data))
         self._uplink.carry(partial(self._door.send, self._uplink.rewrite(bytes(data))))
@@ -117,7 +117,7 @@ class DoorStream(trio.abc.Stream):
         await trio.lowlevel.checkpoint()
 
     def received(self, data: bytes) -> None:
-        """See `Ear`, also for what follows."""
+        """Take bytes from the simulated network."""
         self._deliver(None if self._loses_answer else data)
 
     def closed(self) -> None:

@@ -1,7 +1,7 @@
-"""Programs that take a lock, a lease or the lead again and again, and the judge who knows who really holds it.
+"""Programs that repeatedly take a lock, a lease or leadership, and the checker that knows the true holder.
 
-A holder *believes* that it holds whenever its body runs and `held.check()` passes. Its znode is the one whose czxid is
-its fence.
+A holder *believes* that it holds the lock while its critical section runs and `held.check()` passes. Its fence is the
+czxid of its znode.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _STUBBORN_S: Final = 5.0
 
 @dataclass(eq=False)
 class Holding:
-    """One body, while it runs. A stubborn one has shielded itself from cancellation."""
+    """A critical section that is running. `is_shielded` means that it has shielded itself from cancellation."""
 
     program: Program
     fence: int
@@ -47,10 +47,10 @@ class Holding:
 
 
 class Contest:
-    """A `Cast`: contenders for one path, and in some runs an operator who deletes their znodes.
+    """A `RecipeWorkload` of contenders for one path. In some runs an operator deletes their znodes.
 
     Attributes:
-        broken: the fences whose znodes the operator deletes. Their holders cannot know that in time.
+        broken: the fences whose znodes the operator deletes. Their holders cannot find out in time.
     """
 
     def __init__(self, stage: ProgramStage) -> None:
@@ -69,21 +69,21 @@ class Contest:
         self._highest = self._highest_exclusive = 0
         self._woken: defaultdict[tuple[int, str], set[str]] = defaultdict(set)
 
-    # --- what programs do -------------------------------------------------------------------------
+    # --- events from programs -------------------------------------------------------------------------
 
     def entered(self, holding: Holding) -> None:
-        """A body begins."""
+        """Record that a critical section has begun."""
         self.stage.counts["turns"] += 1
         self.stage.tell(f"{holding} enters")
         self._holdings.append(holding)
 
     def left(self, holding: Holding) -> None:
-        """A body has ended."""
+        """Record that a critical section has ended."""
         self.stage.tell(f"{holding} leaves")
         self._holdings.remove(holding)
 
     def believes(self, holding: Holding) -> None:
-        """`held.check()` has just passed."""
+        """Check a holder whose `held.check()` has just passed."""
         if holding.fence in self.broken:
             return
         check, standing = self.stage.check, self._standing.values()
@@ -106,18 +106,18 @@ class Contest:
         check("one holder", is_allowed and len(fences) == len(inside), f"{' and '.join(map(str, inside))} all hold it")
 
     def woken(self, program: Program, zxid: int, path: str) -> None:
-        """One event has made a program read the line again."""
+        """Check for a herd effect after a watch event has made a program list the contenders again."""
         if self._owners.get(path) != program.name:
             woken = self._woken[zxid, path]
             woken.add(program.name)
-            # All readers behind a writer have their turn at once.
+            # All readers that wait behind a writer are woken together.
             allowed = len(self.programs) if self.stage.case.recipe == "read-write lock" and "__lock__" in path else 1
             self.stage.check("no herd", len(woken) <= allowed, f"{path} at {zxid:#x} woke {', '.join(sorted(woken))}")
 
-    # --- what servers do --------------------------------------------------------------------------
+    # --- events from servers --------------------------------------------------------------------------
 
     def committed(self, zxid: int, txn: Txn) -> None:
-        """See `Cast`, also for what follows."""
+        """Track the contenders' znodes, and check guarded writes."""
         for part in parts_of(txn):
             if isinstance(part, CreateTxn) and parent_of(part.path) == self.path.encode():
                 self.stage.tell(f"{part.path.decode()} of {(part.data or b'').decode()} is created at {zxid:#x}")
@@ -157,12 +157,12 @@ class Contest:
 
 
 class ContendingProgram(Program):
-    """One or two tasks that share a client and a lock's object, and take their turns."""
+    """One or two tasks that share a client and take the lock repeatedly."""
 
     def __init__(self, contest: Contest, name: str) -> None:
         super().__init__(contest.stage, name)
         self._contest = contest
-        self._event: tuple[int, int, str] | None = None  # its time, zxid and path, if it came alone
+        self._event: tuple[int, int, str] | None = None  # (time, zxid, path) of a watch event that came by itself
 
     async def work(self, client: Client) -> None:
         """See `Program`."""
@@ -232,7 +232,7 @@ class ContendingProgram(Program):
         self._contest.believes(holding)
 
     def received(self, data: bytes) -> None:
-        """See `Tap`, also for what follows."""
+        """Remember a watch event that arrives by itself, so that `sent` can tell what it triggered."""
         first, *others = frames_of(data)
         is_alone = not others and self.stage.agenda.now_us > self.process.ran_since_us and not self.uplink.came_up_now
         self._event = None
@@ -250,7 +250,7 @@ class ContendingProgram(Program):
 
 
 class LockBreaker(Program):
-    """Deletes a contender's znode now and then, as you do to break a lock."""
+    """Occasionally deletes a contender's znode, as an operator does to break a lock."""
 
     def __init__(self, contest: Contest) -> None:
         super().__init__(contest.stage, "operator")

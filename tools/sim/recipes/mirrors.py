@@ -1,4 +1,4 @@
-"""Programs that change a subtree, programs that mirror it, and the judge who knows each state that it has had."""
+"""Programs that change a subtree, programs that mirror it, and the checker that knows its every state."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from zkstore.model.txns import Txn, paths_of
 from zkstore.protocol.mirror import PROBE
 
 Versions: TypeAlias = dict[str, tuple[bytes | None, int, int]]
-"""What changes tell of each znode: its data, czxid and mzxid."""
+"""The data, czxid and mzxid of each znode, which is what a mirror's changes report."""
 
 _TOP: Final = "/services"
 _PATHS: Final = tuple(_TOP + below for below in ("", "/a", "/b", "/c", "/a/x", "/a/y"))
@@ -29,12 +29,12 @@ _REFUSED: Final = (NoNodeError, NodeExistsError, NotEmptyError, NoChildrenForEph
 
 
 def versions_of(znodes: Mapping[str, Znode]) -> Versions:
-    """See `Versions`."""
+    """Reduce znodes to their `Versions`."""
     return {path: (data, stat.czxid, stat.mzxid) for path, (data, stat) in znodes.items()}
 
 
 class MirroredSubtree:
-    """A `Cast`: writers and mirrors of one subtree."""
+    """A `RecipeWorkload` of writers and mirrors of one subtree."""
 
     def __init__(self, stage: ProgramStage) -> None:
         self.stage = stage
@@ -50,15 +50,15 @@ class MirroredSubtree:
         return all(writer.has_finished for writer in self._writers)
 
     def at(self, zxid: int) -> dict[str, Znode]:
-        """The subtree as of that moment."""
+        """Return the subtree as of `zxid`."""
         return self._states[bisect_right(self._zxids, zxid) - 1]
 
     def changed_before(self, zxid: int) -> int:
-        """The zxid of the last change before that one."""
+        """Return the zxid of the last change before `zxid`."""
         return self._zxids[bisect_right(self._zxids, zxid - 1) - 1]
 
     def committed(self, zxid: int, txn: Txn) -> None:
-        """See `Cast`, also for what follows."""
+        """Record the subtree's new state if the txn touched it."""
         if any(is_at_or_below(path, _TOP.encode()) for path in paths_of(txn)):
             self.stage.tell(f"{type(txn).__name__} of {b', '.join(paths_of(txn)).decode()} at {zxid:#x}")
             found = {path: self.stage.tree.records.get(path.encode()) for path in _PATHS}
@@ -76,7 +76,7 @@ class MirroredSubtree:
 
 
 class SubtreeWriter(Program):
-    """Creates, sets and deletes a few znodes, and often makes one anew."""
+    """Creates, sets, deletes and recreates a few znodes."""
 
     async def work(self, client: Client) -> None:
         """See `Program`."""
@@ -100,7 +100,7 @@ class SubtreeWriter(Program):
 
 
 class Mirrorer(Program):
-    """Keeps a mirror and reads its changes. Every second one is told that its servers have no streams, as Apache's."""
+    """Keeps a mirror and reads its changes. Every second one sees servers without change streams, like Apache's."""
 
     def __init__(self, subtree: MirroredSubtree, number: int) -> None:
         super().__init__(subtree.stage, f"mirror{number}")
@@ -121,7 +121,7 @@ class Mirrorer(Program):
                 return
 
     async def _look_on(self, mirror: Mirror, told: Versions) -> None:
-        """Return once the writers have finished, and both the mirror and its reader have all that they wrote."""
+        """Keep checking the mirror. Return when the writers are done, and the mirror and its reader have caught up."""
         stage, zxid = self.stage, mirror.zxid
         while True:
             await self.think()

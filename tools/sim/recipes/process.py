@@ -1,7 +1,7 @@
-"""A simulated process: a trio run of its own, which the world's agenda steps, on clocks that the world sets.
+"""A simulated process: a separate trio run that the simulator steps, on simulated clocks.
 
-Each run is a guest of the agenda (trio's guest mode). Trio allows one run in a thread, so a process puts its run in
-place for its turn and takes it out afterwards. That and the seeded scheduler need trio's private names.
+Each run uses trio's guest mode, with the simulator's scheduler as the host loop. Trio allows one run per thread, so a
+process swaps its run in for its turn and out afterwards. This and seeded task scheduling need trio's private names.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ from tools.sim.world.clock import Agenda
 
 _TRIO: Final[Any] = _run
 _STEPS_MAX: Final = 20_000
-"""A program that takes more steps without ever waiting is in a busy loop."""
+"""A program that takes this many steps without waiting is in a busy loop."""
 
 _DISPOSAL_JUMPS_MAX: Final = 200
 
 
 class SimulatedProcess(trio.abc.Clock):
-    """One program on one machine. It is also its event loop's clock, which stands still while the machine sleeps.
+    """One program on one machine. It is also its event loop's clock, which stops while the machine sleeps.
 
     Attributes:
-        current: the process whose turn it is.
-        error: what ended the program, if an exception did.
-        ran_since_us: when it last went on after a pause.
+        current: the process that is running now.
+        error: the exception that ended the program, if any.
+        ran_since_us: when it last resumed after a pause.
     """
 
     current: ClassVar[SimulatedProcess | None] = None
@@ -62,18 +62,18 @@ class SimulatedProcess(trio.abc.Clock):
     # --- clocks -----------------------------------------------------------------------------------
 
     def start_clock(self) -> None:
-        """See `trio.abc.Clock`, also for what follows."""
+        """Implements `trio.abc.Clock`, as do the next two methods."""
 
     def current_time(self) -> float:
         now_us = self._agenda.now_us if self._asleep_since_us is None else self._asleep_since_us
         return (now_us - self._slept_us) / 1e6
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
-        """Trio never waits here: the agenda does."""
+        """Return 0, because the simulator does the waiting for trio."""
         return 0.0
 
     def time_since_boot(self) -> float:
-        """The clock that goes on while the machine sleeps."""
+        """Read the clock that keeps running while the machine sleeps."""
         return self._agenda.now_us / 1e6
 
     # --- for the world ----------------------------------------------------------------------------
@@ -90,7 +90,7 @@ class SimulatedProcess(trio.abc.Clock):
                 clock=self,
             )
         if signal.getsignal(signal.SIGINT) is not on_interrupt:
-            signal.signal(signal.SIGINT, on_interrupt)  # Ctrl-C is for the simulator.
+            signal.signal(signal.SIGINT, on_interrupt)  # Ctrl-C must reach the simulator.
         self._take_turn()
 
     def post(self, action: Callable[[], object]) -> None:
@@ -99,18 +99,18 @@ class SimulatedProcess(trio.abc.Clock):
         self._agenda.call_in(0, self._take_turn)
 
     def after_steps(self, count: int, action: Callable[[], object]) -> None:
-        """Call `action` within the run, after so many more rounds of its scheduler."""
+        """Call `action` within the run, after `count` more steps of trio's scheduler."""
         self._at_step.setdefault(self._steps + count, []).append(action)
 
     def pause(self, for_us: int, *, is_sleep: bool) -> None:
-        """Stand still as after SIGSTOP or in a blocking call; with `is_sleep`, as under a laptop's lid."""
+        """Pause as after SIGSTOP or in a blocking call. With `is_sleep`, suspend the whole machine."""
         if not self.is_paused:
             self.is_paused = True
             self._asleep_since_us = self._agenda.now_us if is_sleep else None
             self._agenda.call_in(for_us, self._resume)
 
     def dispose(self) -> None:
-        """Cancel what still runs and skip its waits. The world stands still meanwhile."""
+        """Cancel the program and skip its waits. Simulated time does not advance meanwhile."""
         self.is_paused, self._asleep_since_us = False, None
         self._at_step.clear()
         self._inbox.append(self._scope.cancel)
@@ -122,7 +122,7 @@ class SimulatedProcess(trio.abc.Clock):
 
     @contextmanager
     def entered(self) -> Iterator[None]:
-        """Make this process's run the thread's, to step it or to look at its objects."""
+        """Make this process's run the thread's current one, in order to step or inspect it."""
         context = vars(_TRIO.GLOBAL_RUN_CONTEXT)
         assert not context, "another trio run has this thread"
         hooks, scheduler, is_seeded = sys.get_asyncgen_hooks(), _TRIO._r, _TRIO._ALLOW_DETERMINISTIC_SCHEDULING
@@ -137,7 +137,7 @@ class SimulatedProcess(trio.abc.Clock):
             sys.set_asyncgen_hooks(*hooks)
             _TRIO._r, _TRIO._ALLOW_DETERMINISTIC_SCHEDULING, SimulatedProcess.current = scheduler, is_seeded, None
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- internals ------------------------------------------------------------------------------------
 
     async def _live(self) -> None:
         with self._scope:

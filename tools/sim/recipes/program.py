@@ -1,4 +1,4 @@
-"""What all programs share: the stage that they see, a real client, and the faults that strike one program."""
+"""The base class of simulated programs: their view of the world, a real client, and per-program faults."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from zkstore.model.txns import Txn
 from zkstore.protocol.opcodes import Opcode
 
 UNANSWERED: Final = (ConnectionLossError, SessionLostError, SessionExpiredError, SessionMovedError, SystemFailureError)
-"""How a plain request may fail while there are faults."""
+"""The errors with which a plain request may fail during faults."""
 
 STOPPED: Final = "stopped process"
 ASLEEP: Final = "sleeping machine"
@@ -56,12 +56,12 @@ _WRITES: Final = frozenset({Opcode.CREATE, Opcode.CREATE2, Opcode.DELETE, Opcode
 
 
 class ProgramStage(Protocol):
-    """The world as programs and their judges see it.
+    """The world as programs and their checkers see it.
 
     Attributes:
-        tree: as of the last txn that any server has committed.
+        tree: the tree as of the last txn that any server has committed.
         is_calm: the faults have ended.
-        is_resting: the servers serve again, and programs finish what they do.
+        is_resting: the servers are serving again, and programs should finish their work.
     """
 
     case: Case
@@ -73,29 +73,29 @@ class ProgramStage(Protocol):
     is_resting: bool
 
     def check(self, rule: str, holds: bool, text: str) -> None:
-        """Count a look at a rule of `RECIPE_RULES`; `text` says what is wrong unless it `holds`."""
+        """Count one check of a rule in `RECIPE_RULES`. Unless it `holds`, report `text` as a violation."""
 
     def strike_now(self, fault: Fault) -> None:
-        """Bring about a fault of the servers that the plan does not have, unless the faults have ended."""
+        """Inject a server fault that is not in the plan, unless the faults have ended."""
 
     def tell(self, text: str) -> None:
         """Add a line to the trace."""
 
 
 class Cast(Protocol):
-    """The programs of one run, and their judge."""
+    """The programs of one run, and their checker."""
 
     programs: list[Program]
 
     def committed(self, zxid: int, txn: Txn) -> None:
-        """The stage's tree has just taken this txn."""
+        """Observe a txn that has just been applied to the context's tree."""
 
     def loose_ends(self) -> Iterator[tuple[str, str]]:
-        """The rules that do not hold yet, each with its reason. Some time after the faults, there must be none."""
+        """Yield (rule, reason) for each rule that does not hold yet. All must hold soon after the faults end."""
 
 
 class Program:
-    """One process with one client. It works until the stage rests, and keeps its session until it is told to leave."""
+    """One process with one client. It works until `is_resting`, and keeps its session until `leave` is called."""
 
     def __init__(self, stage: ProgramStage, name: str) -> None:
         self.stage = stage
@@ -113,16 +113,16 @@ class Program:
         self._leaves = trio.Event()
 
     async def work(self, client: Client) -> None:
-        """Use the client until the stage rests."""
+        """Use the client until the context's `is_resting` is set."""
         raise NotImplementedError
 
     def start(self) -> None:
-        """Start the process, and its faults."""
+        """Start the process and schedule its faults."""
         self.process.start()
         self._plan_fault()
 
     def leave(self) -> None:
-        """Close the client and end."""
+        """Close the client and exit."""
         self.process.post(self._leaves.set)
 
     @property
@@ -131,11 +131,11 @@ class Program:
         return self.process.is_paused or self.stage.agenda.now_us - self.process.ran_since_us < self.timeout_ms * 1000
 
     async def think(self) -> None:
-        """Do nothing for a while."""
+        """Sleep for a random think time."""
         await trio.sleep(self.random.expovariate(1e6 / self.stage.case.think_us))
 
     async def nap(self, seconds: float) -> None:
-        """Sleep, but no longer than a pause lasts: work that a pause interrupts goes on before any server is heard."""
+        """Sleep, but wake when a pause ends, so that interrupted work resumes before any server's message is read."""
         with trio.move_on_after(seconds) as scope:
             self._naps.append(scope)
             try:
@@ -157,14 +157,14 @@ class Program:
             await self._leaves.wait()
 
     def logged(self, record: logging.LogRecord) -> None:
-        """Its client has written to the log."""
+        """Trace a log record of this program's client, and fail on errors."""
         text = f"{self.name} logs: {logging.Formatter().format(record)}"
         self.stage.tell(text)
         self._standstills_told += "stood still" in text
         self.stage.check("no crash", record.levelno < logging.ERROR, text)
 
     def recipe_tasks(self) -> list[str]:
-        """The names of the tasks that are inside a recipe's code."""
+        """Return the names of the tasks that are inside a recipe's code."""
         with self.process.entered():
             root = trio.lowlevel.current_root_task()
         tasks, names = [root] if root else [], []
@@ -178,7 +178,7 @@ class Program:
     # --- the uplink's tap -------------------------------------------------------------------------
 
     def sent(self, data: bytes) -> bool:
-        """See `Tap`, also for what follows."""
+        """Count the requests, and decide whether to lose the reply to a write. See `Tap`."""
         opcodes = opcodes_of(data)
         self.stage.counts["requests"] += len(opcodes)
         is_lost = not _WRITES.isdisjoint(opcodes) and self._faults.random() < self._lost_answers
@@ -221,7 +221,7 @@ class Program:
         self._plan_fault()
 
     def strike_soon(self) -> None:
-        """Let a fault strike this program within a few of its steps."""
+        """Inject a fault into this program within its next few steps."""
         random = self._faults
         for_us = math.ceil(self.timeout_ms * 1000 * random.choice(_TIMEOUTS_LONG) * random.uniform(0.8, 1.2))
         faults = {
@@ -252,7 +252,7 @@ class Program:
             self.stage.agenda.call_in(for_us, self.uplink.come_up)
 
     def _cut_off_server(self, for_us: int) -> None:
-        """The client still reaches its server, but that reaches no other."""
+        """Partition the client's server from the other servers. The client can still reach it."""
         if self.uplink.streams and self._strikes(SERVER_CUT_OFF):
             server_id = self.uplink.streams[-1].server_id
             self.stage.strike_now(Partition(self.stage.agenda.now_us // 1000, for_us // 1000, (server_id,)))
@@ -260,7 +260,7 @@ class Program:
 
 @contextmanager
 def simulated_system(programs: list[Program]) -> Iterator[None]:
-    """Give clients their process's clock and random numbers, and show each program what its client logs."""
+    """Give each client its process's clock and random numbers, and route its log records to its program."""
 
     def loop() -> TrioLoop:
         made = TrioLoop(loops.clock_s)
@@ -274,7 +274,7 @@ def simulated_system(programs: list[Program]) -> Iterator[None]:
         return uuid.UUID(int=current().process.random.getrandbits(128), version=4)
 
     class ToProgram(logging.Handler):
-        """A handler also gets the records of the loggers below its own."""
+        """Passes records of `zkstore.client` and its child loggers to the running program."""
 
         def emit(self, record: logging.LogRecord) -> None:
             current().logged(record)
@@ -288,7 +288,7 @@ def simulated_system(programs: list[Program]) -> Iterator[None]:
 
 
 def frames_of(data: bytes) -> Iterator[bytes]:
-    """The payloads in these bytes. The simulated network never splits a frame."""
+    """Yield the payload of each frame. The simulated network never splits a frame."""
     while data:
         end = 4 + int.from_bytes(data[:4])
         yield data[4:end]
@@ -296,5 +296,5 @@ def frames_of(data: bytes) -> Iterator[bytes]:
 
 
 def opcodes_of(data: bytes) -> list[int]:
-    """The opcodes of the requests in these bytes. A handshake, which has 0 for an xid, has none."""
+    """Return the opcodes of the requests in `data`. A handshake, which has 0 in place of an xid, is skipped."""
     return [int.from_bytes(frame[4:8], signed=True) for frame in frames_of(data) if any(frame[:4])]

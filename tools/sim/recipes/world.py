@@ -1,7 +1,7 @@
-"""The world with real clients: three servers and their faults, and programs that all use one recipe.
+"""The world with real clients: three servers with faults, and programs that all use one recipe.
 
-A run has three parts: work under faults; the time until the servers serve again; and rest, in which every program must
-finish what it began, and nothing of it may stay.
+A run has three phases: work under faults, recovery until the servers serve again, and a quiet phase in which every
+program must finish and leave nothing behind.
 """
 
 from __future__ import annotations
@@ -45,12 +45,12 @@ _LAST_NUMBER: Final = 2**31 - 1
 
 
 def make(seed: int) -> Case:
-    """The case of a seed: the servers' faults of any plan, but for changes of members, and some more for clients."""
+    """Return a seed's case: any plan's server faults except membership changes, plus faults that affect clients."""
     case = planning.make(seed, len(_VOTERS), is_bare=True)
     random = Random(f"programs of case {seed}")
     faults = [fault for fault in case.faults if not isinstance(fault, fx.Reconfigure | fx.NewLines | fx.Move)]
     if random.random() < 0.3:
-        faults.clear()  # Servers that stay up give more turns for the programs' own faults to strike.
+        faults.clear()  # With stable servers, programs take more turns and meet more faults of their own.
     for _ in range(random.randrange(4)):
         at_ms, for_ms, server = random.randrange(case.calm_ms), random.randrange(500, 5_000), random.choice(_VOTERS)
         cut, blocked = fx.ClientsCut(at_ms, server, 500), fx.ClientsBlocked(at_ms, server, for_ms)
@@ -62,9 +62,9 @@ def make(seed: int) -> Case:
         clients=random.choice((3, 4, 5)),
         think_us=random.choice((100_000, 300_000)),
         children_created=random.choice((0, 0, _LAST_NUMBER - random.randrange(20))),
-        # With the higher limit, a server that is cut off answers pings for longer than a session lasts.
+        # With the higher limit, a partitioned server replies to pings for longer than a session lasts.
         sync_limit=random.choice((5, 20)),
-        # After 2147483647 comes -2147483648 once an ensemble has gone over to the later version, and 0 before that.
+        # 2147483647 is followed by -2147483648 once the ensemble has switched to the newer version, and by 0 before.
         go_over_ms=random.choice((0, 100)),
         faults=tuple(sorted(faults, key=lambda fault: fault.at_ms)),
         drifts_ppm=case.drifts_ppm[: len(_VOTERS)],
@@ -78,10 +78,10 @@ def make(seed: int) -> Case:
 
 
 class ProgramWorld(ServingWorld):
-    """See the module; it is the programs' `Stage`.
+    """The world in which the programs run, and their `ProgramContext`.
 
     Attributes:
-        checks: how often each rule of `RECIPE_RULES` was looked at.
+        checks: how often each rule in `RECIPE_RULES` was checked.
     """
 
     def __init__(self, case: Case, *, with_trace: bool = False) -> None:
@@ -96,7 +96,7 @@ class ProgramWorld(ServingWorld):
             self.agenda.call_in(program.random.randrange(500_000), program.start)
 
     def check(self, rule: str, holds: bool, text: str) -> None:
-        """See `Stage`, also for what follows."""
+        """Implements `ProgramContext`, as do the next two methods."""
         assert rule in RECIPE_RULES, f"there is no rule {rule!r}"
         self.checks[rule] += 1
         if not holds:
@@ -112,7 +112,7 @@ class ProgramWorld(ServingWorld):
             self.trace.line(self.agenda.now_us, 0, text)
 
     def make_host(self, node: Node) -> SimulatedHost:
-        """See `World`. It reads what mirrors have missed from its log, which takes a while."""
+        """Return a host that resumes mirrors from its log, after a delay."""
         host, life = super().make_host(node), node.life
         assert isinstance(host, MemberHost), "servers with clients are whole"
         replica, files = host.replica, SimulatedFiles(node.disk, self._recollection)
@@ -127,7 +127,7 @@ class ProgramWorld(ServingWorld):
         return host
 
     def is_told(self, message: object) -> bool:
-        """See `World`. What servers say to each other would bury what programs do."""
+        """Keep the servers' messages out of the trace, where they would bury the programs' lines."""
         return False
 
     def run(self) -> None:
@@ -147,10 +147,10 @@ class ProgramWorld(ServingWorld):
             violations = list(self.observer.violations)
             for program in self.cast.programs:
                 program.process.dispose()
-            self.observer.violations[:] = violations  # Disposal breaks all rules: the world stands still for it.
+            self.observer.violations[:] = violations  # Disposal stops time, so it causes false violations.
 
     def _is_done(self) -> bool:
-        """The agenda asks after each step, so the tree follows the commits at once."""
+        """Called after each step of the scheduler, which keeps `tree` up to date with the commits."""
         return self._has_failed() or super()._is_done()
 
     def _has_failed(self) -> bool:
@@ -167,7 +167,7 @@ class ProgramWorld(ServingWorld):
         return bool(self.observer.violations)
 
     def _settle(self, loose_ends: Callable[[], list[tuple[str, str]]]) -> None:
-        """Go on until there are no loose ends; those that outlast the wait are violations."""
+        """Run until nothing is unfinished. Whatever is still unfinished at the deadline is a violation."""
         until_us = self.agenda.now_us + _SETTLE_US_MAX
         while not self.observer.violations and loose_ends() and self.agenda.now_us < until_us:
             self.agenda.run(self.agenda.now_us + _LOOK_US, self._has_failed)

@@ -1,10 +1,10 @@
-"""Every order in which a takeover can go: zkstore's own decisions, and around them a small model of Apache's servers.
+"""A model checker for takeovers: zkstore's real decision logic, run against a small model of Apache's servers.
 
-What decides is the real code: `zkstore/server/takeover/participant_state.py` at each new server, `takeover.py` in the operator's
-command. Crashes, cuts, delays and late thaws come between any two of their steps.
+The code under test is each new server's `ParticipantState` and the `Coordinator` in the operator's command. Crashes,
+partitions, delays and late resumptions can come between any two of their steps.
 
-apache_model  Apache's servers: who leads, what is logged, what was acknowledged
-frozen_logic  the real code, as values
-world         a state of everything, what may follow, and the laws
-transitions   small takeovers of which all states are tried, and long ones at random
+apache_model  Apache's servers: the leader, the logs, and the acknowledged txns
+frozen_logic  the real code's state as immutable values
+world         the global state, its transitions, and the invariants
+transitions   exhaustive search of small takeovers, and random walks through long ones
 """

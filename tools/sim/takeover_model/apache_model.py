@@ -1,9 +1,13 @@
-"""Apache's servers as far as a takeover meets them: who leads, what is in their logs, and what has been acknowledged.
+"""A model of the parts of an Apache ensemble that matter to a takeover: leader, logs and acknowledged txns.
 
-A value: each function gives the state after one thing that happens. Kept as in Apache's servers are: a leader commits
-what a quorum of voters has logged, the queue to each learner is first in, first out, and also answers its questions;
-a learner that comes is sent all that its leader has proposed; one that was deposed goes on until it notices. Simpler
-than there: an election and the synchronisation of its quorum happen at once, and so does writing to a disk.
+The state is immutable, and each function returns the state after one event. As in Apache's servers:
+
+- A leader commits what a quorum of voters has logged.
+- The queue to each learner is FIFO, and also carries the replies to the learner's requests.
+- A learner that joins is sent everything that its leader has proposed.
+- A deposed leader continues until it notices.
+
+Unlike in Apache's servers, a disk write is atomic, and so is an election together with the sync of its quorum.
 """
 
 from __future__ import annotations
@@ -14,10 +18,10 @@ from zkstore.model.zxid import make
 
 NOBODY: Final = -1
 ANSWER: Final = 0
-"""In a queue from the leader, where a number is the zxid of a proposal, and minus the zxid that of a commit."""
+"""The reply to a barrier request. Other items from the leader are a proposal's zxid or a commit's negated zxid."""
 
 QUESTION: Final = 0
-"""In a queue to the leader, where a number is the zxid that is acknowledged."""
+"""A barrier request. Other items to the leader are acknowledged zxids."""
 
 
 class OldVoter(NamedTuple):
@@ -25,9 +29,9 @@ class OldVoter(NamedTuple):
 
     Attributes:
         log: the zxids of its txns.
-        epoch: the newest that it has accepted.
-        leader: whom it follows; itself where it leads, NOBODY while it looks for somebody.
-        is_alive: its process is there.
+        epoch: the newest epoch that it has accepted.
+        leader: the voter that it follows: itself if it leads, and NOBODY while it is looking.
+        is_alive: its process exists.
         is_frozen: its process is stopped, and can be continued.
     """
 
@@ -39,17 +43,18 @@ class OldVoter(NamedTuple):
 
     @property
     def runs(self) -> bool:
-        """Whether it can do anything."""
+        """Whether its process is alive and not stopped."""
         return self.is_alive and not self.is_frozen
 
 
 class LearnerLink(NamedTuple):
-    """What is under way between a leader and one that learns from it.
+    """The connection between a leader and one learner.
 
     Attributes:
-        leader: whom it leads to; `epoch` is the one it leads.
-        down: proposals and answers; `up`: acknowledgements and questions.
-        acked: up to which zxid the leader knows the learner's log to reach.
+        leader: the leader, which leads `epoch`.
+        down: proposals, commits and replies in flight to the learner.
+        up: acks and requests in flight to the leader.
+        acked: the last zxid that the leader knows the learner to have logged.
     """
 
     leader: int
@@ -60,11 +65,11 @@ class LearnerLink(NamedTuple):
 
 
 class OldEnsemble(NamedTuple):
-    """All of them.
+    """The whole Apache ensemble.
 
     Attributes:
-        links: that of each learner, None where it has none: first the voters', then those of servers without a vote.
-        acknowledged: all txns that any client may have been told to be done.
+        links: each learner's link, or None. The voters come first, then the non-voting servers.
+        acknowledged: every txn that a client may have seen succeed.
     """
 
     voters: tuple[OldVoter, ...]
@@ -73,16 +78,16 @@ class OldEnsemble(NamedTuple):
 
     @property
     def quorum(self) -> int:
-        """How many voters it takes."""
+        """The number of voters in a majority."""
         return len(self.voters) // 2 + 1
 
     def leads(self, number: int) -> bool:
-        """Whether this voter believes that it leads, and can act upon it."""
+        """Return whether this voter is running and believes that it leads."""
         return self.voters[number].leader == number and self.voters[number].runs
 
 
 def beginning(voters: int, learners: int) -> OldEnsemble:
-    """The last voter leads, everybody else has joined it, and nothing was written."""
+    """Return an empty ensemble in which the last voter leads and all other servers have joined it."""
     old = elect(OldEnsemble((OldVoter(),) * voters, (None,) * (voters + learners)), tuple(range(voters)))
     for learner in range(voters, voters + learners):
         old = join(old, learner, voters - 1)
@@ -93,7 +98,7 @@ def beginning(voters: int, learners: int) -> OldEnsemble:
 
 
 def propose(old: OldEnsemble, leader: int) -> OldEnsemble:
-    """A client writes: the leader logs it, and sends it to all who learn from it."""
+    """Log a client's write at the leader, and send it to all of its learners."""
     voter = old.voters[leader]
     zxid = max(last_zxid(voter.log), make(voter.epoch, 0)) + 1
     links = tuple(
@@ -103,7 +108,7 @@ def propose(old: OldEnsemble, leader: int) -> OldEnsemble:
 
 
 def hear(old: OldEnsemble, learner: int) -> OldEnsemble:
-    """A leader takes the oldest thing that a learner has said, and commits what a quorum has logged."""
+    """Deliver a learner's oldest message to its leader, which commits what a quorum has logged."""
     link = old.links[learner]
     assert link is not None
     said, up = link.up[0], link.up[1:]
@@ -118,7 +123,7 @@ def hear(old: OldEnsemble, learner: int) -> OldEnsemble:
 
 
 def _commit(old: OldEnsemble, leader: int, zxid: int) -> OldEnsemble:
-    """All up to there is acknowledged. Observers are told; what voters make of it changes nothing."""
+    """Acknowledge everything up to `zxid`. Only observers are sent the commit; for voters it changes nothing here."""
     if zxid <= committed_zxid(old, leader):
         return old
     links = list(old.links)
@@ -130,7 +135,7 @@ def _commit(old: OldEnsemble, leader: int, zxid: int) -> OldEnsemble:
 
 
 def committed_zxid(old: OldEnsemble, leader: int) -> int:
-    """The newest txn of this leader's log that is acknowledged."""
+    """Return the newest acknowledged zxid in this leader's log."""
     return max(old.acknowledged.intersection(old.voters[leader].log), default=0)
 
 
@@ -138,7 +143,7 @@ def committed_zxid(old: OldEnsemble, leader: int) -> int:
 
 
 def take(old: OldEnsemble, learner: int) -> tuple[OldEnsemble, int]:
-    """A learner takes the oldest thing that its leader has said, which is also given back. A voter logs it."""
+    """Deliver the leader's oldest message to a learner, and return it too. A voter logs and acks a proposal."""
     link = old.links[learner]
     assert link is not None
     said, down = link.down[0], link.down[1:]
@@ -149,14 +154,14 @@ def take(old: OldEnsemble, learner: int) -> tuple[OldEnsemble, int]:
 
 
 def say(old: OldEnsemble, learner: int, said: int) -> OldEnsemble:
-    """A learner acknowledges a txn, or asks."""
+    """Queue an ack or a barrier request from a learner."""
     link = old.links[learner]
     assert link is not None
     return _linked(old, learner, link._replace(up=(*link.up, said)))
 
 
 def join(old: OldEnsemble, learner: int, leader: int) -> OldEnsemble:
-    """A learner comes to whom it takes for the leader, and gets its log: that of a voter is the same from then on."""
+    """Connect a learner to a leader. A voter's log is replaced by the leader's."""
     voter = old.voters[leader]
     if learner < len(old.voters):
         old = _changed(old, learner, log=voter.log, epoch=voter.epoch, leader=leader)
@@ -164,16 +169,16 @@ def join(old: OldEnsemble, learner: int, leader: int) -> OldEnsemble:
 
 
 def lose(old: OldEnsemble, learner: int) -> OldEnsemble:
-    """A learner's connection ends, with all that was under way."""
+    """Close a learner's connection, and lose the messages in flight."""
     old = _linked(old, learner, None)
     return _changed(old, learner, leader=NOBODY) if learner < len(old.voters) else old
 
 
-# --- who leads ------------------------------------------------------------------------------------
+# --- elections ------------------------------------------------------------------------------------
 
 
 def elect(old: OldEnsemble, group: tuple[int, ...]) -> OldEnsemble:
-    """These voters, a quorum that looks for a leader, take the one with the newest log, and have its log."""
+    """Elect the voter with the newest log from `group`, a quorum of looking voters, and sync the others to it."""
     leader = max(group, key=lambda number: (old.voters[number].epoch, last_zxid(old.voters[number].log), number))
     epoch = max(old.voters[number].epoch for number in group) + 1
     old = _changed(old, leader, epoch=epoch, leader=leader)
@@ -184,38 +189,38 @@ def elect(old: OldEnsemble, group: tuple[int, ...]) -> OldEnsemble:
 
 
 def resign(old: OldEnsemble, leader: int) -> OldEnsemble:
-    """A leader sees that it has no quorum, and ends all connections."""
+    """Make a leader without a quorum step down and close its connections."""
     for learner, link in enumerate(old.links):
         if link is not None and link.leader == leader:
             old = lose(old, learner)
     return _changed(old, leader, leader=NOBODY)
 
 
-# --- what is done to them -------------------------------------------------------------------------
+# --- process control ------------------------------------------------------------------------------
 
 
 def freeze(old: OldEnsemble, number: int) -> OldEnsemble:
-    """SIGSTOP."""
+    """Stop a voter, as with SIGSTOP."""
     return _changed(old, number, is_frozen=True)
 
 
 def thaw(old: OldEnsemble, number: int) -> OldEnsemble:
-    """SIGCONT."""
+    """Continue a voter, as with SIGCONT."""
     return _changed(old, number, is_frozen=False)
 
 
 def kill(old: OldEnsemble, number: int) -> OldEnsemble:
-    """SIGKILL: what it had sent still arrives."""
+    """Kill a voter, as with SIGKILL. Messages that it has already sent still arrive."""
     return _changed(old, number, is_alive=False, is_frozen=False, leader=NOBODY)
 
 
 def start(old: OldEnsemble, number: int) -> OldEnsemble:
-    """A process with what the last one had on disk; it looks for a leader."""
+    """Restart a voter from its disk. It looks for a leader."""
     return _changed(lose(old, number), number, is_alive=True)
 
 
 def last_zxid(log: tuple[int, ...]) -> int:
-    """Of a log; 0 where it is empty."""
+    """Return the last zxid of a log, or 0 if it is empty."""
     return log[-1] if log else 0
 
 

@@ -1,4 +1,4 @@
-"""The real code's objects as values: one is frozen as bytes, and each step from one to the next is computed once."""
+"""Turns the real takeover objects into immutable values by pickling them, and caches the steps between them."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from zkstore.server.takeover.coordinator import Coordinator
 from zkstore.server.takeover.participant_state import ParticipantState
 
 Frozen = bytes
-"""A `ParticipantState` or a `Coordinator`."""
+"""A pickled `ParticipantState` or `Coordinator`."""
 
 GONE: Final = b""
-"""In place of one whose process has ended."""
+"""Stands in for an object whose process has ended."""
 
 
 def freeze(decider: ParticipantState | Coordinator) -> Frozen:
-    """Its state; the same bytes for equal ones, so sets are filled in one order."""
+    """Pickle the state. Sets are rebuilt in sorted order, so that equal states give equal bytes."""
     for name, value in vars(decider).items():
         if isinstance(value, set):
             in_order = sorted(value)
@@ -27,7 +27,7 @@ def freeze(decider: ParticipantState | Coordinator) -> Frozen:
 
 @lru_cache(maxsize=1 << 18)
 def after(frozen: Frozen, method: str, *arguments: Any) -> tuple[Frozen, Any]:
-    """The state after a call, and what the call returns."""
+    """Return the state after a method call, and the call's result."""
     decider = pickle.loads(frozen)
     reply = getattr(decider, method)(*arguments)
     return freeze(decider), reply
@@ -35,27 +35,27 @@ def after(frozen: Frozen, method: str, *arguments: Any) -> tuple[Frozen, Any]:
 
 @lru_cache(maxsize=1 << 18)
 def succession(frozen: Frozen) -> ParticipantState:
-    """To look at, not to change."""
+    """Unpickle a `ParticipantState`. The object is cached, so do not modify it."""
     found: ParticipantState = pickle.loads(frozen)
     return found
 
 
 @lru_cache(maxsize=1 << 18)
 def takeover(frozen: Frozen) -> Coordinator:
-    """To look at, not to change."""
+    """Unpickle a `Coordinator`. The object is cached, so do not modify it."""
     found: Coordinator = pickle.loads(frozen)
     return found
 
 
 @lru_cache(maxsize=1 << 18)
 def without_action(frozen: Frozen, place: int) -> Frozen:
-    """The command has taken one of the actions that it is to do."""
+    """Return the coordinator with the pending action at index `place` removed."""
     command: Coordinator = pickle.loads(frozen)
     del command.actions[place]
     return freeze(command)
 
 
 def forget() -> None:
-    """Compute every step afresh: the code is not what it was."""
+    """Clear the caches. Call this after patching the code under test."""
     for remembered in (after, succession, takeover, without_action):
         remembered.cache_clear()

@@ -1,4 +1,4 @@
-"""What may follow a moment of a takeover: all of it, or something at random."""
+"""Lists the events that are enabled in a takeover's state, and explores them exhaustively or at random."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tools.sim.takeover_model.world import (
 from zkstore.server.takeover.participant_state import TakeoverStage
 
 _HORIZON: Final = 2 * HOLD + 2
-"""When nothing depends on the time any more."""
+"""After this many clock steps, nothing depends on time any more."""
 
 
 _RARE: Final = frozenset({"pass_time", "thaw"})
@@ -35,7 +35,7 @@ _STEPS_MAX: Final = 400
 
 @dataclass
 class CoursesReport:
-    """What came of them: see `exploration.explorer.ExplorationReport`."""
+    """The result of a search or a random walk. See `exploration.explorer.ExplorationReport`."""
 
     states: int = 0
     transitions: int = 0
@@ -47,9 +47,9 @@ class CoursesReport:
 
 
 class Courses:
-    """All that can become of a moment, within `most`.
+    """Explores the states of a takeover within `bounds`.
 
-    With `is_prompt`, time passes only when nothing else is to be done: then there must be an end.
+    With `is_prompt`, time passes only when no other event is enabled. Some ensemble must then end up serving.
     """
 
     def __init__(self, most: Chances, *, is_prompt: bool = False) -> None:
@@ -57,7 +57,7 @@ class Courses:
         self._is_prompt = is_prompt
 
     def explore(self, start: Moment, *, states_max: int) -> CoursesReport:
-        """Try everything."""
+        """Search exhaustively from `start`."""
         report = CoursesReport()
         breadth_first(
             report, start, lambda each: (*self.work(each), *self.faults(each)), self.after, states_max=states_max
@@ -65,7 +65,7 @@ class Courses:
         return report
 
     def walk(self, start: Moment, dice: Random) -> CoursesReport:
-        """One course at random, in which time mostly waits for what is to be done."""
+        """Take one random path. Time rarely passes while other events are enabled."""
         report, moment = CoursesReport(states=1), start
         while len(report.trace) < _STEPS_MAX and report.violation is None:
             work, faults = self.work(moment), self.faults(moment)
@@ -85,20 +85,20 @@ class Courses:
         return report
 
     def lead_on(self, moment: Moment, stage: TakeoverStage) -> Moment:
-        """Without a fault and without a loss of time, until all new servers have come so far."""
+        """Run without faults or delays until all new servers have reached `stage`."""
         while any(successor.part.stage is not stage for successor in moment.successors):
             moment = self.after(moment, self.work(moment)[0])
         return moment
 
     def play(self, moment: Moment, script: Sequence[Happening]) -> Moment:
-        """One course that was written down. Raises UnsafeTakeoverError."""
+        """Play a fixed sequence of events. Raises UnsafeTakeoverError."""
         for happening in script:
             assert happening in (*self.work(moment), *self.faults(moment)), f"it cannot be that {happening}"
             moment = self.after(moment, happening)
         return moment
 
     def work(self, moment: Moment) -> list[Happening]:
-        """What goes on without a fault."""
+        """Return the enabled events that are not faults."""
         found = [*self._old_work(moment), *self._new_work(moment), *self._command_work(moment)]
         if moment.clock < _HORIZON and not (self._is_prompt and found):
             found.append(Happening("pass_time"))
@@ -128,7 +128,7 @@ class Courses:
                 yield Happening("resign", leader)
 
     def _joining(self, moment: Moment, learner: int) -> Iterator[Happening]:
-        """The leader of the newest epoch is believed."""
+        """Yield the event in which a learner joins the leader with the newest epoch, if it can."""
         old, number = moment.old, learner - len(moment.old.voters)
         leaders = [leader for leader in range(len(old.voters)) if old.leads(leader)]
         if not leaders:
@@ -185,7 +185,7 @@ class Courses:
                     yield Happening("report", number)
 
     def faults(self, moment: Moment) -> list[Happening]:
-        """What may go wrong, and what clients ask for."""
+        """Return the enabled faults and client writes."""
         old, spent, most = moment.old, moment.spent, self._most
         voters = range(len(old.voters))
         found = []
@@ -206,7 +206,7 @@ class Courses:
         return found
 
     def after(self, moment: Moment, happening: Happening) -> Moment:
-        """What comes of it. Raises UnsafeTakeoverError, also where it is over and nobody serves."""
+        """Return the next state. Raises UnsafeTakeoverError, also for a final state in which no ensemble serves."""
         following = Unfolding(moment).take(happening)
         if self._is_prompt and not self.work(following) and not is_served(following):
             raise UnsafeTakeoverError("no end: neither the old servers nor the new ones serve")
@@ -214,13 +214,13 @@ class Courses:
 
 
 def has_quorum(moment: Moment, leader: int) -> bool:
-    """Whether enough voters that run follow it."""
+    """Return whether a quorum of running voters follows this leader."""
     voters = moment.old.voters
     return sum(voter.runs and voter.leader == leader for voter in voters) >= moment.old.quorum
 
 
 def is_served(moment: Moment) -> bool:
-    """Whether clients' writes are done by somebody."""
+    """Return whether the old or the new ensemble can commit writes."""
     succeeded = sum(successor.has_succeeded for successor in moment.successors)
     old = any(moment.old.leads(leader) and has_quorum(moment, leader) for leader in range(len(moment.old.voters)))
     return old or succeeded > len(moment.successors) // 2

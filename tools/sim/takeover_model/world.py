@@ -1,7 +1,7 @@
-"""A takeover at one moment, what comes of the next thing that happens, and what must never be.
+"""The global state of a takeover, its transitions, and its invariants.
 
-Time counts in steps that are the same for all. Nothing is quick by itself: what is under way may arrive after any other
-thing, and after any time.
+Time advances in discrete steps on one global clock. The model is asynchronous: a message in flight can arrive after
+any other event, and after any delay.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from zkstore.server.takeover.coordinator import (
 from zkstore.server.takeover.participant_state import Founding, ParticipantState, Place, TakeoverRequest, TakeoverStage
 
 HOLD: Final = 2
-"""For how long the held are stopped, at least."""
+"""The minimum number of clock steps for which a held voter stays stopped."""
 
 NAME: Final = "1" * 32
 
 
 class Successor(NamedTuple):
-    """One of the new servers: its part of the takeover, and what is on its disk."""
+    """One of the new servers: its takeover state, and the contents of its disk."""
 
     decider: Frozen
     log: tuple[int, ...] = ()
@@ -37,24 +37,24 @@ class Successor(NamedTuple):
 
     @property
     def part(self) -> ParticipantState:
-        """To look at."""
+        """Its takeover state, for reading only."""
         return frozen_logic.succession(self.decider)
 
     @property
     def has_succeeded(self) -> bool:
-        """Whether it serves in an ensemble of its own."""
+        """Whether it has taken over, and serves in the new ensemble."""
         return self.note is not None and self.note[1]
 
 
 class Chances(NamedTuple):
-    """How often things happened that are bounded; and, as `Courses.most`, how often they may.
+    """How often each bounded event has happened or, as the explorer's bounds, may happen.
 
     Attributes:
-        proposals: writes that clients ask for.
-        partings: the leader is cut off from all voters, not from the new servers.
-        deaths: of the command.
-        crashes: of old voters; `returns`: their starts.
-        failures: of new servers, which start again at once.
+        proposals: client writes.
+        partings: partitions of the leader from all voters, but not from the new servers.
+        deaths: deaths of the operator's command.
+        crashes: crashes of old voters. `returns` counts their restarts.
+        failures: crashes of new servers, which restart immediately.
     """
 
     proposals: int = 0
@@ -66,7 +66,7 @@ class Chances(NamedTuple):
 
 
 class Moment(NamedTuple):
-    """Everything. `thaws_at` says of each old voter from when on it may run again, 0 if it was not stopped."""
+    """The global state. `thaws_at` holds the earliest time at which each old voter may resume, or 0 if not stopped."""
 
     old: OldEnsemble
     successors: tuple[Successor, ...]
@@ -77,7 +77,7 @@ class Moment(NamedTuple):
 
 
 class Happening(NamedTuple):
-    """What comes next: the name of a method of `Unfolding`, and whom it is about."""
+    """One step: the name of a `Transition` method, and the numbers of the servers that it concerns."""
 
     kind: str
     who: int = 0
@@ -88,16 +88,16 @@ class Happening(NamedTuple):
 
 
 class UnsafeTakeoverError(AssertionError):
-    """A law is broken."""
+    """An invariant of the takeover was violated."""
 
 
 def place_of(voter: int) -> Place:
-    """Where an old voter's port is."""
+    """Return the address of an old voter's election port."""
     return f"old{voter}", 3888
 
 
 def first_moment(voters: int, successors: int) -> Moment:
-    """All follow the leader, who is the last of the voters, and the command has just begun."""
+    """Return the state in which the last voter leads, all others follow, and the command has just started."""
     old = apache_model.beginning(voters, successors)
     places = [place_of(voter) for voter in range(voters)]
     order = TakeoverRequest(NAME, old.voters[-1].epoch, tuple(places[:-1]), HOLD, 0, left=tuple(places[-1:]))
@@ -107,7 +107,7 @@ def first_moment(voters: int, successors: int) -> Moment:
 
 
 class Unfolding:
-    """From one moment to the next."""
+    """Computes the next state. Each kind of event is a method."""
 
     def __init__(self, moment: Moment) -> None:
         self._before = moment
@@ -120,14 +120,14 @@ class Unfolding:
         self._voters = len(moment.thaws_at)
 
     def take(self, happening: Happening) -> Moment:
-        """What comes of it. Raises UnsafeTakeoverError."""
+        """Return the state after the event. Raises UnsafeTakeoverError."""
         getattr(self, happening.kind)(happening.who, happening.whom)
         self._check_laws()
         successors, thaws_at = tuple(self._successors), tuple(self._thaws_at)
         return Moment(self._old, successors, self._command, thaws_at, self._clock, self._spent)
 
     def _check_laws(self) -> None:
-        """Each new server that serves has all that was ever acknowledged, also later, and all have the same."""
+        """Check that all new servers that serve have the same history, and that it has every txn ever acknowledged."""
         histories = set()
         for number, successor in enumerate(self._successors):
             if successor.note is not None and successor.note[1]:
@@ -146,16 +146,16 @@ class Unfolding:
     # --- Apache's servers -------------------------------------------------------------------------
 
     def propose(self, leader: int, _: int) -> None:
-        """A client writes."""
+        """Let a client write."""
         self._count("proposals")
         self._old = apache_model.propose(self._old, leader)
 
     def hear(self, learner: int, _: int) -> None:
-        """The leader hears the oldest thing that this one has said."""
+        """Deliver this learner's oldest message to its leader."""
         self._old = apache_model.hear(self._old, learner)
 
     def take_in(self, learner: int, _: int) -> None:
-        """This learner hears the oldest thing that its leader has said."""
+        """Deliver the leader's oldest message to this learner."""
         self._old, said = apache_model.take(self._old, learner)
         number = learner - self._voters
         if number < 0:
@@ -169,13 +169,13 @@ class Unfolding:
             self._successors[number] = successor._replace(log=(*successor.log, said))
 
     def lose(self, learner: int, _: int) -> None:
-        """The connection to its leader ends."""
+        """Close a learner's connection to its leader."""
         self._old = apache_model.lose(self._old, learner)
         if learner >= self._voters:
             self._decide(learner - self._voters, "lost")
 
     def join(self, learner: int, leader: int) -> None:
-        """It comes to a leader, and is brought in step."""
+        """Connect a learner to a leader, and synchronise it."""
         self._old = apache_model.join(self._old, learner, leader)
         number, voter = learner - self._voters, self._old.voters[leader]
         if number >= 0:
@@ -184,22 +184,22 @@ class Unfolding:
             self._decide(number, "committed", apache_model.committed_zxid(self._old, leader))
 
     def elect(self, *_: int) -> None:
-        """All that look for a leader find one."""
+        """Elect a leader among all looking voters."""
         self._old = apache_model.elect(self._old, looking(self._old))
 
     def resign(self, leader: int, _: int) -> None:
-        """It has no quorum."""
+        """Make a leader without a quorum step down."""
         self._old = apache_model.resign(self._old, leader)
 
     def thaw(self, voter: int, _: int) -> None:
-        """It runs again by itself."""
+        """Resume a stopped voter."""
         self._thaws_at[voter] = 0
         self._old = apache_model.thaw(self._old, voter)
 
     # --- faults -----------------------------------------------------------------------------------
 
     def part(self, leader: int, _: int) -> None:
-        """No voter hears of the leader any more, and it does not know yet."""
+        """Partition the leader from all voters, without it noticing yet."""
         self._count("partings")
         for learner in range(self._voters):
             link = self._old.links[learner]
@@ -207,17 +207,17 @@ class Unfolding:
                 self._old = apache_model.lose(self._old, learner)
 
     def crash(self, voter: int, _: int) -> None:
-        """An old server ends by itself."""
+        """Crash an old server."""
         self._count("crashes")
         self._old = apache_model.kill(self._old, voter)
 
     def come_back(self, voter: int, _: int) -> None:
-        """An old server that has crashed is started."""
+        """Restart a crashed old server."""
         self._count("returns")
         self._old = apache_model.start(self._old, voter)
 
     def fail(self, number: int, _: int) -> None:
-        """A new server's process ends, and another one goes on with what is on disk."""
+        """Crash a new server, and restart it from its disk."""
         self._count("failures")
         self._old = apache_model.lose(self._old, self._voters + number)
         successor = self._successors[number]
@@ -229,41 +229,41 @@ class Unfolding:
         self._successors[number] = successor._replace(decider=frozen_logic.freeze(part))
 
     def die(self, *_: int) -> None:
-        """The operator's command ends in the middle of things."""
+        """Kill the operator's command."""
         self._count("deaths")
         self._command = GONE
 
     # --- new servers ------------------------------------------------------------------------------
 
     def pass_time(self, *_: int) -> None:
-        """For everybody alike."""
+        """Advance the global clock by one step."""
         self._clock += 1
         for number in range(len(self._successors)):
             self._decide(number, "tick", self._clock)
 
     def look_at(self, number: int, voter: int) -> None:
-        """A new server connects to an old one's port. A stopped process takes the connection, too."""
+        """Let a new server probe an old server's port. A stopped process still accepts the connection."""
         if self._old.voters[voter].is_alive:
             self._decide(number, "answered", place_of(voter))
         else:
             self._decide(number, "refused", place_of(voter), self._clock)
 
     def ask(self, number: int, _: int) -> None:
-        """The question whose answer is the barrier."""
+        """Send the request whose reply is the barrier."""
         self._old = apache_model.say(self._old, self._voters + number, QUESTION)
 
     def doubt(self, number: int, _: int) -> None:
-        """A new server has its leader propose something: whether it is committed tells who lives."""
+        """Let a new server have its leader propose a txn. A commit shows that the old ensemble is alive."""
         link = self._old.links[self._voters + number]
         assert link is not None
         self._old = apache_model.propose(self._old, link.leader)
 
     def spread(self, number: int, other: int) -> None:
-        """A new server that has taken over tells another one."""
+        """Let a new server that has taken over notify another one."""
         self._decide(other, "succeed", NAME)
 
     def _decide(self, number: int, method: str, *arguments: object) -> str:
-        """Have the real code decide, and its note on disk."""
+        """Call a method of the real `ParticipantState`, and store its record on disk."""
         successor = self._successors[number]
         decider, reply = frozen_logic.after(successor.decider, method, *arguments)
         part = frozen_logic.succession(decider)
@@ -277,7 +277,7 @@ class Unfolding:
     # --- the command ------------------------------------------------------------------------------
 
     def act(self, place: int, _: int) -> None:
-        """The command does one of the things that are to be done."""
+        """Let the command carry out one of its pending actions."""
         action = frozen_logic.takeover(self._command).actions[place]
         self._command = frozen_logic.without_action(self._command, place)
         match action:
@@ -306,7 +306,7 @@ class Unfolding:
                 return self._decide(number, "withdraw", NAME)
 
     def _stop(self, voter: int) -> None:
-        """A voter that may have turned to another leader is not stopped."""
+        """Stop a voter, unless it no longer follows the original leader."""
         if not self._follows(voter):
             self._hear_of("fail", "it does not follow the leader")
             return
@@ -319,7 +319,7 @@ class Unfolding:
         return self._old.voters[voter].leader == self._voters - 1
 
     def _kill(self, voter: int) -> None:
-        """A stopped voter is killed only if it has stayed stopped."""
+        """Kill a voter. A held voter is killed only if it has stayed stopped."""
         if voter in held(self._voters) and not self._old.voters[voter].is_frozen:
             self._hear_of("ran_again", voter)
         else:
@@ -327,7 +327,7 @@ class Unfolding:
             self._hear_of("killed", voter)
 
     def report(self, number: int, _: int, wrong: str = "") -> None:
-        """The command hears how far a new server is."""
+        """Deliver a new server's progress report to the command."""
         part = self._successors[number].part
         name = NAME if part.stage is not TakeoverStage.FOLLOWING else ""
         self._hear_of(
@@ -339,10 +339,10 @@ class Unfolding:
 
 
 def held(voters: int) -> range:
-    """Those that the command stops: all but the leader, who is the last one in the beginning."""
+    """Return the voters that the command stops: all but the last, which is the initial leader."""
     return range(voters - 1)
 
 
 def looking(old: OldEnsemble) -> tuple[int, ...]:
-    """The voters that look for a leader."""
+    """Return the running voters that are looking for a leader."""
     return tuple(number for number, voter in enumerate(old.voters) if voter.runs and voter.leader == NOBODY)

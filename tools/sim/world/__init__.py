@@ -1,4 +1,4 @@
-"""The simulated world: clocks, disks, networks and machines, the servers on them, and one case's run from start to end.
+"""The simulated world: clocks, disks, networks, machines and the servers on them. Start with `world`.
 
-Everything here is deterministic: time is the agenda's, chance a `random.Random` that is handed in.
+Everything here is deterministic. Time comes from the `Scheduler`, and randomness from a seeded `random.Random`.
 """

@@ -1,8 +1,8 @@
-"""The simulated network between clients and servers: byte streams that keep their order until they break.
+"""The simulated network between clients and servers: ordered byte streams that can break.
 
-Towards the client a `Door` is a `clients.ClientSocket`; towards the server, a number that the server's `Porch` is told
-of. While the way to a server is blocked, bytes wait, as TCP would send them again; nobody is told. A server that lost
-its power says nothing either: its clients find out by their own clocks, or when it is back and knows nothing of them.
+A client holds a `SimulatedSocket`. The server's `SimulatedListener` knows the same connection by a number. While a
+server is blocked, bytes are silently delayed, as with TCP retransmission. A server that loses power is silent too. Its
+clients find out by their own timeouts, or when it restarts and resets their connections.
 """
 
 from __future__ import annotations
@@ -23,35 +23,35 @@ _HELD_US: Final = 5_000
 
 
 class Porch(Protocol):
-    """A server as its clients' network sees it. Calls for a life that is over do nothing."""
+    """A server as the client network sees it. Calls for an earlier incarnation are ignored."""
 
     server_id: int
     life: int
 
     @property
     def is_up(self) -> bool:
-        """Whether a process listens."""
+        """Whether a process is listening."""
 
     @property
     def has_power(self) -> bool:
-        """Whether its machine answers at all."""
+        """Whether its machine responds at all."""
 
     @property
     def is_choked(self) -> bool:
-        """Whether it reads no more just now."""
+        """Whether it has stopped reading for now."""
 
     def client_accepted(self, life: int, door: int) -> None:
-        """A client has connected."""
+        """Handle a new connection."""
 
     def client_came(self, life: int, door: int, data: bytes) -> None:
-        """Bytes of a client."""
+        """Handle bytes from a client."""
 
     def client_broke(self, life: int, door: int) -> None:
-        """The client is gone."""
+        """Handle a closed connection."""
 
 
 class _Way:
-    """One direction: what is on its way, in order; None is the end."""
+    """One direction of a connection: the data in flight, in order. None marks the close."""
 
     __slots__ = ("arrives_us", "data", "is_open", "is_pumping")
 
@@ -63,7 +63,7 @@ class _Way:
 
 
 class Door:
-    """One connection, in the client's hands. `life` is the server's that accepted it, -1 before."""
+    """The client's end of a connection. `incarnation` is that of the server that accepted it, or -1 until then."""
 
     __slots__ = ("_doors", "down", "ear", "is_heard", "life", "number", "porch", "up")
 
@@ -78,7 +78,7 @@ class Door:
         self.down = _Way()
 
     def send(self, data: bytes) -> None:
-        """See `clients.ClientSocket`, also for what follows."""
+        """Send bytes to the server."""
         self._doors.put(self, self.up, data)
 
     def close(self) -> None:
@@ -90,7 +90,7 @@ class Doors:
     """All connections between clients and servers.
 
     Attributes:
-        counts: connections made, those broken by `cut`, and bursts of bytes.
+        counts: the numbers of connections made, connections broken by `cut`, and chunks delivered to servers.
     """
 
     def __init__(self, agenda: Agenda, random: Random) -> None:
@@ -104,11 +104,11 @@ class Doors:
 
     @property
     def now_us(self) -> int:
-        """See `clients.ClientWorld`, also for what follows."""
+        """The simulated time."""
         return self._agenda.now_us
 
     def connect(self, server_id: int, ear: Ear) -> Door:
-        """Takes a while; `ear` hears that it is closed if no process listens, and nothing while the machine is away."""
+        """Start to connect. The socket closes if no process listens, and hangs while the machine is unreachable."""
         self._number += 1
         self.counts["connections"] += 1
         door = Door(self, self._number, self._porches[server_id], ear)
@@ -121,24 +121,24 @@ class Doors:
     # --- for servers ------------------------------------------------------------------------------
 
     def join(self, porch: Porch) -> None:
-        """A server that clients may connect to from now on, whether it is up or not."""
+        """Register a server that clients can connect to, whether or not it is up."""
         self._porches[porch.server_id] = porch
 
     def answer(self, door: int, data: bytes) -> None:
-        """Bytes for a client; they vanish where it is gone."""
+        """Send bytes to a client. They are dropped if it is gone."""
         found = self._doors.get(door)
         if found is not None:
             self.put(found, found.down, data)
 
     def hang_up(self, door: int) -> None:
-        """Close: what was sent arrives, then the client hears of it."""
+        """Close a connection. The client receives the data in flight, and then the close."""
         found = self._doors.pop(door, None)
         if found is not None:
             self.put(found, found.down, None)
             found.up.is_open = False
 
     def end_life(self, server_id: int, life: int, *, is_power: bool) -> None:
-        """A server is gone. Its system closes the connections, if it is still there."""
+        """Handle a server's crash. Its OS closes the connections, unless the machine lost power."""
         for door in [door for door in self._doors.values() if (door.porch.server_id, door.life) == (server_id, life)]:
             if is_power:
                 del self._doors[door.number]
@@ -149,19 +149,19 @@ class Doors:
     # --- faults -----------------------------------------------------------------------------------
 
     def block(self, server_id: int) -> None:
-        """No client reaches that server, nor it them; several blocks add up."""
+        """Block traffic between a server and all clients. Blocks nest."""
         self._blocked[server_id] = self._blocked.get(server_id, 0) + 1
 
     def unblock(self, server_id: int) -> None:
-        """Take one block away."""
+        """Remove one block."""
         self._blocked[server_id] -= 1
 
     def heal(self) -> None:
-        """All is well again."""
+        """Remove all blocks."""
         self._blocked.clear()
 
     def cut(self, server_id: int, share: float) -> int:
-        """Break some of a server's connections: both ends hear of it, what is under way is lost. Gives how many."""
+        """Reset a random share of a server's connections, losing the data in flight. Return how many were reset."""
         doors = [door for door in self._doors.values() if door.porch.server_id == server_id]
         doors = [door for door in doors if self._random.random() < share]
         for door in doors:
@@ -172,7 +172,7 @@ class Doors:
             self.put(door, door.down, None)
         return len(doors)
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- internals ------------------------------------------------------------------------------------
 
     def _delay(self) -> int:
         return _LATENCY_US + self._random.randrange(_JITTER_US)
@@ -181,7 +181,7 @@ class Doors:
         return not door.porch.has_power or self._blocked.get(door.porch.server_id, 0) > 0
 
     def _knock(self, door: Door) -> None:
-        """The connection is being made, as long as the client waits for it."""
+        """Try to establish the connection, and retry for as long as the client waits."""
         if not door.is_heard:
             return
         if self._is_away(door):
@@ -211,7 +211,7 @@ class Doors:
             self._agenda.call_at(way.data[0][0], self._pump, door, way)
 
     def _pump(self, door: Door, way: _Way) -> None:
-        """What has arrived is delivered, as far as it can be."""
+        """Deliver the next chunk, or retry later if it cannot be delivered."""
         way.is_pumping = False
         if not way.data:
             return
@@ -234,7 +234,7 @@ class Doors:
     def _arrive_up(self, door: Door, data: bytes | None) -> None:
         if door.number not in self._doors:
             if door.porch.life != door.life:
-                self.put(door, door.down, None)  # Nobody knows of it: the client's system is told so.
+                self.put(door, door.down, None)  # The restarted server resets the unknown connection.
         elif data is None:
             del self._doors[door.number]
             door.porch.client_broke(door.life, door.number)

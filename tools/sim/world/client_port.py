@@ -1,4 +1,4 @@
-"""The conversations of one server's one life, fed and emptied as the server's own client port does it."""
+"""The simulated client port, which feeds and drains a replica's connections as the real port does."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ _PORTS: Final = 60_000
 
 
 class Guests:
-    """Conversations by the doors that they came through.
+    """The client connections of one server process, by socket number.
 
-    `flush` after everything that happens to the server: what it has to say goes out, who was held up goes on.
+    Call `flush` after every event at the server, to send pending output and resume blocked connections.
 
     Attributes:
-        held_bytes_max: the most that one client ever had to wait with.
+        held_bytes_max: the most input that was ever buffered for one blocked client.
     """
 
     def __init__(self, doors: Doors, replica: Replica) -> None:
@@ -35,17 +35,17 @@ class Guests:
 
     @property
     def holds_up(self) -> bool:
-        """Whether somebody's bytes wait here."""
+        """Whether input from a blocked client is buffered."""
         return bool(self._held)
 
     def accepted(self, door: int) -> None:
-        """Somebody has come."""
+        """Open a connection for a new client."""
         connection = self._replica.open_connection(("10.0.0.1", _FIRST_PORT + door % _PORTS))
         self._by_door[door] = connection
         self._door_of[connection] = door
 
     def came(self, door: int, data: bytes) -> None:
-        """Bytes of a client."""
+        """Feed a client's bytes to the replica, or buffer them while its connection is blocked."""
         connection = self._by_door.get(door)
         if connection is None:
             return
@@ -54,11 +54,11 @@ class Guests:
             self.held_bytes_max = max(self.held_bytes_max, len(held))
             return
         self._replica.receive(connection, data)
-        # A quick read's answer does not make it ready: the code that feeds a conversation collects its output.
+        # A reply to an immediate read does not mark the connection ready. The caller must collect the output.
         self._replica.ready[connection] = None
 
     def broke(self, door: int) -> None:
-        """A client has gone."""
+        """Close the connection of a client that has gone."""
         connection = self._by_door.pop(door, None)
         if connection is not None:
             del self._door_of[connection]
@@ -66,7 +66,7 @@ class Guests:
             connection.on_socket_closed()
 
     def flush(self) -> None:
-        """Send what there is, and go on with input that waited for it."""
+        """Send pending output, and feed the input that was waiting for it."""
         for connection in [one for one in self._held if not self._replica.is_blocked(one)]:
             self._feed_held(connection)
         while self._replica.ready:

@@ -1,7 +1,7 @@
-"""Simulated time: one agenda of what is to happen, and for each server a clock that does not tell it quite.
+"""Simulated time: a discrete-event scheduler, and a drifting clock for each server.
 
-True time is the world's, in whole microseconds from 0. What is due at the same moment happens in the order in which it
-was put on the agenda, so nothing depends on chance.
+True time is counted in whole microseconds from 0. Events that are due at the same time run in the order in which they
+were scheduled, which keeps runs deterministic.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ from collections.abc import Callable
 from typing import Any, Final
 
 EPOCH_MS: Final = 1_700_000_000_000
-"""What calendars say when the world begins."""
+"""The wall-clock time at which a simulation starts."""
 
 
 class Agenda:
-    """What will happen, and when.
+    """The queue of future events.
 
     Attributes:
-        now_us: true time.
-        count: how much has happened.
+        now_us: the true time.
+        count: the number of events that have run.
     """
 
     def __init__(self) -> None:
@@ -29,16 +29,16 @@ class Agenda:
         self._number = 0
 
     def call_at(self, time_us: int, action: Callable[..., None], *arguments: Any) -> None:
-        """Call that once the time has come; what is due in the past is done at once."""
+        """Schedule `action` for `time_us`. A time in the past counts as now."""
         self._number += 1
         heapq.heappush(self._heap, (max(time_us, self.now_us), self._number, action, arguments))
 
     def call_in(self, delay_us: int, action: Callable[..., None], *arguments: Any) -> None:
-        """Call that after a while."""
+        """Schedule `action` after a delay."""
         self.call_at(self.now_us + delay_us, action, *arguments)
 
     def run(self, until_us: int, is_over: Callable[[], bool]) -> None:
-        """Let everything happen that is due before `until_us`, or until `is_over`, which is asked after each step."""
+        """Run the events that are due before `until_us`. Stop early if `is_over()` is true after an event."""
         heap = self._heap
         while heap and heap[0][0] < until_us:
             self.now_us, _, action, arguments = heapq.heappop(heap)
@@ -50,9 +50,9 @@ class Agenda:
 
 
 class Clock:
-    """One server's two clocks: one that never goes back, but runs a little fast or slow, and the calendar, which jumps.
+    """One server's clocks: a monotonic clock that drifts, and a wall clock that can also jump.
 
-    `drift_ppm`: by how many millionths the first runs fast; `offset_ms`: where it began.
+    `drift_ppm` is how fast they run, in parts per million. `offset_ms` is the monotonic clock's initial value.
     """
 
     def __init__(self, agenda: Agenda, drift_ppm: int, offset_ms: int) -> None:
@@ -63,14 +63,14 @@ class Clock:
 
     @property
     def now_ms(self) -> int:
-        """The clock that never goes back."""
+        """The monotonic clock."""
         return self._offset_ms + self._agenda.now_us * self._rate // 1_000_000_000
 
     @property
     def time_ms(self) -> int:
-        """What the server believes the time of day to be, in milliseconds since 1970."""
+        """The wall clock, in milliseconds since 1970."""
         return EPOCH_MS + self._agenda.now_us * self._rate // 1_000_000_000 + self._jumped_ms
 
     def jump(self, by_ms: int) -> None:
-        """The calendar is set to another time."""
+        """Step the wall clock."""
         self._jumped_ms += by_ms

@@ -1,16 +1,15 @@
-"""A simulated disk: what is on it, what is on its way there, and what may be left of that after a crash.
+"""A simulated disk: its contents, its pending writes, and what survives a crash.
 
-It promises what the server's own storage does (`storage.log`, `storage.checkpoint`), and not a bit more:
+It gives exactly the guarantees of the real storage (`storage.log`, `storage.checkpoint`), and no more:
 
-- Effects are carried out in the order in which they were asked for; appends that wait together become one write.
-- A crash leaves some first part of the write that is under way: of joined appends any number of the first, never half
-  of one, for recovery drops what was torn. A fact, a cut and an install happen in one step, or not at all. Nothing of
-  what was queued after is there.
-- What is on disk may be there before anybody was told, and the crash may come between the two.
-- A snapshot that was arriving lies beside what there was before, and is forgotten.
-- A full disk refuses, and is as before. A failing disk may have done what it says that it has not; its server must
-  start again before it may trust it.
-- Bits may rot. Segments are kept as bytes and decoded by the production code, which must see it.
+- Effects are carried out in order. Appends that wait together are batched into one write.
+- A crash keeps a prefix of the write in progress. That is a whole number of appends, because recovery drops a torn
+  one. Metadata updates, truncations and installs are atomic. Everything queued later is lost.
+- An effect can be durable before the server is notified, and a crash can come between the two.
+- An incoming snapshot is stored beside the old state, and a crash discards it.
+- A full disk rejects a write and is unchanged. A failing disk may have carried out a write that it reports as failed,
+  so its server must restart before it trusts the disk again.
+- Bits can rot. Segments are kept as bytes and decoded by the production code, which must detect the corruption.
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ Row = tuple[bytes, bytes]
 
 
 class CheckpointImage(NamedTuple):
-    """A whole state as a checkpoint holds it. `content` is the owner's and is never changed."""
+    """The state in a checkpoint. `content` is opaque to the disk, and is never modified."""
 
     zxid: int
     crc: int
@@ -58,15 +57,15 @@ class CheckpointImage(NamedTuple):
 
 
 class Images(Protocol):
-    """What a state looks like, which the disk does not know."""
+    """Builds checkpoint images for the disk, which does not know their format."""
 
     def built(self, zxid: int, crc: int, digest: int, rows: list[Row], sessions: Sessions) -> CheckpointImage | None:
-        """The image that arrived rows make; None if it does not have that digest."""
+        """Build an image from received rows. Return None if it does not have this digest."""
 
 
 @dataclass(slots=True)
 class DiskPace:
-    """How quick a disk is just now; `stalled_until_us` and what else is wrong with it, faults set."""
+    """A disk's current speed and faults. Fault injection changes these fields."""
 
     write_us: int
     jitter_us: int
@@ -95,14 +94,14 @@ class SimulatedLog:
         return len(self._segments)
 
     def end_at_or_before(self, zxid: int) -> LogPosition | None:
-        """See `History`."""
+        """Return the last segment end at or before `zxid`, or None if that is before the log's start."""
         index = bisect_right(self._ends, zxid)
         if index:
             return self._segments[index - 1].last_zxid, self._segments[index - 1].crc
         return self.start if zxid >= self.start[0] else None
 
     def read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
-        """See `History`. Raises DamageError."""
+        """Return the segments after `after_zxid`, up to `bytes_max` but at least one. Raises DamageError."""
         found: list[Segment] = []
         size = 0
         for index in range(bisect_right(self._ends, after_zxid), len(self._segments)):
@@ -114,11 +113,11 @@ class SimulatedLog:
         return found
 
     def holds(self, zxid: int, crc: int) -> bool:
-        """Whether this history contains that end, or begins after it."""
+        """Return whether the log contains this position, or starts at or after it."""
         return zxid <= self.start[0] or self.end_at_or_before(zxid) == (zxid, crc)
 
     def all(self) -> list[Segment]:
-        """Everything, decoded from its bytes as at the start of a server. Raises DamageError."""
+        """Decode all segments from their bytes, as recovery does. Raises DamageError."""
         found = []
         zxid, crc = self.start
         for segment in self._segments:
@@ -130,13 +129,13 @@ class SimulatedLog:
         return found
 
     def append(self, segment: Segment) -> None:
-        """Put it after the end, where it must fit."""
+        """Append a segment, which must continue the log."""
         assert (segment.prev_zxid, segment.prev_crc) == self.end, "the log is a chain"
         self._segments.append(segment)
         self._ends.append(segment.last_zxid)
 
     def cut(self, zxid: int) -> list[Segment]:
-        """Remove what ends after `zxid`, which must be an end; what was removed is returned."""
+        """Truncate the log after `zxid`, which must end a segment. Return the removed segments."""
         point = self.end_at_or_before(zxid)
         assert point is not None and point[0] == zxid, f"no segment ends at {zxid:#x}"
         index = bisect_right(self._ends, zxid)
@@ -147,7 +146,7 @@ class SimulatedLog:
         return removed
 
     def drop_before(self, zxid: int, kept: int) -> None:
-        """Forget the segments that end at or before `zxid` but for the last `kept`, and never the last of all."""
+        """Purge the segments that end at or before `zxid`, except the last `kept`. The final segment always stays."""
         index = min(bisect_right(self._ends, zxid) - kept, len(self._segments) - 1)
         if index > 0:
             self.start = self._segments[index - 1].last_zxid, self._segments[index - 1].crc
@@ -156,12 +155,12 @@ class SimulatedLog:
             del self._segments[:index], self._ends[:index]
 
     def restart(self, start: LogPosition) -> None:
-        """Drop all; the next segment continues `start`."""
+        """Drop all segments. The next one continues from `start`."""
         self.start = start
         self._segments, self._ends, self.rotten = [], [], {}
 
     def rot(self, at: float, bit: int) -> bool:
-        """One bit of a segment, `at` from 0 (the oldest) to 1, turns over. False if there is none."""
+        """Flip one bit in the segment at `at`, from 0 (oldest) to 1 (newest). Return False if the log is empty."""
         if not self._segments:
             return False
         segment = self._segments[min(int(at * len(self._segments)), len(self._segments) - 1)]
@@ -177,27 +176,27 @@ class SimulatedLog:
 
 
 class DiskOwner(Protocol):
-    """Is told what happens to the disk."""
+    """Receives a disk's notifications."""
 
     def disk_changed(self, effect: DiskEffect, removed: list[Segment]) -> None:
-        """`effect` is on disk now, told or not; `removed` is what a cut or an install took away."""
+        """Observe that `effect` is durable, before the server knows. `removed` is what was truncated or replaced."""
 
     def disk_done(self, effects: list[DiskEffect]) -> None:
-        """Tell the server that these are on disk."""
+        """Notify the server that these effects are durable."""
 
     def disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
-        """Tell the server that this one and all after it are not."""
+        """Notify the server that this effect and all later ones have failed."""
 
 
 class SimulatedDisk:
-    """One server's.
+    """One server's disk.
 
     Attributes:
-        promised_epoch, adopted_epoch, ensemble_id, enrolment, log, checkpoint: what is on it.
-        overflowed_zxid: of the last txn in the log that the first release cannot read.
-        ensemble_version: what only this version of zkstore has may be there, too: a release that lacks it looks here.
-        pace: how quick it is, and what is wrong with it.
-        trusted: False once it has failed, until the server starts again.
+        promised_epoch, adopted_epoch, ensemble_id, enrolment, log, checkpoint: its contents.
+        overflowed_zxid: the zxid of the last txn in the log that release 0.1.0 cannot read.
+        ensemble_version: the newest version whose data it may hold. An older release checks this before it starts.
+        condition: its speed and faults.
+        trusted: False from a failure until the server restarts.
     """
 
     def __init__(self, agenda: Agenda, random: Random, pace: DiskPace, images: Images, owner: DiskOwner) -> None:
@@ -224,21 +223,21 @@ class SimulatedDisk:
         self._incoming: tuple[InstallBegin, list[Row]] | None = None
         self._drafts = 0
 
-    # --- what the server asks for -----------------------------------------------------------------
+    # --- requests from the server ---------------------------------------------------------------------
 
     @property
     def is_busy(self) -> bool:
-        """Whether something that was asked for is not done, or was not told."""
+        """Whether a write is in progress, or is complete but not yet reported."""
         return bool(self._writing or self._untold)
 
     def ask(self, effect: DiskEffect | SetEnsembleVersion) -> None:
-        """Carry this out after all that was asked for before. Of a `SetEnsembleVersion` nobody is told."""
+        """Queue an effect after all earlier ones. The completion of a `SetEnsembleVersion` is not reported."""
         self._queue.append(effect)
         if not self._writing:
             self._begin()
 
     def go_over(self, version: int, overflowed_zxid: int, *, is_ending: bool = False) -> None:
-        """As `storage.store.Store.set_version`."""
+        """Record the ensemble version, like `storage.store.Store.set_version`."""
         overflowed_zxid = max(self.overflowed_zxid, overflowed_zxid)
         if version == FIRST < self.ensemble_version and overflowed_zxid > self.log.start[0]:
             if is_ending and self.checkpoint is not None and overflowed_zxid <= self.checkpoint.zxid:
@@ -248,7 +247,7 @@ class SimulatedDisk:
         self.ensemble_version, self.overflowed_zxid = version, overflowed_zxid if version > FIRST else 0
 
     def settle(self, image: CheckpointImage, kept: int, ensemble_version: int, overflowed_zxid: int) -> bool:
-        """What a server leaves behind that stops in order; False if the disk takes nothing."""
+        """Write the checkpoint and version of a clean shutdown. Return False if the disk is full or failing."""
         assert not self.is_busy, "something is under way"
         if self.pace.is_full or self.pace.is_failing:
             return False
@@ -259,11 +258,11 @@ class SimulatedDisk:
         return True
 
     def take_checkpoint(self, image: CheckpointImage, kept: int, lasts_us: int) -> None:
-        """In the background: the image becomes the checkpoint, and of the log before it `kept` segments stay."""
+        """Write a checkpoint in the background, then purge the log before it, except for `kept` segments."""
         turn = self._drafts
 
         def finish() -> None:
-            """A snapshot installed meanwhile is newer. What a crash interrupts leaves the old one."""
+            """Keep the checkpoint, unless a crash or a snapshot install has happened meanwhile."""
             if turn == self._drafts and (self.checkpoint is None or self.checkpoint.zxid <= image.zxid):
                 self.checkpoint = image
                 self.log.drop_before(image.zxid, kept)
@@ -272,7 +271,7 @@ class SimulatedDisk:
             self._agenda.call_in(lasts_us * self.pace.factor, finish)
 
     def crash(self, part: float) -> None:
-        """The server is gone. Of the write under way, the first `part` (0 to 1) is on disk."""
+        """Crash the server. The first `part` (0 to 1) of the write in progress becomes durable."""
         writing, self._writing = self._writing, []
         self._queue.clear()
         self._untold.clear()
@@ -285,7 +284,7 @@ class SimulatedDisk:
         self.trusted = True
 
     def wipe(self) -> None:
-        """Nothing is on it any more; its server is down."""
+        """Erase the disk. Its server must be down."""
         assert not self._writing, "nobody wipes the disk of a server that runs"
         self.promised_epoch = self.adopted_epoch = 0
         self.ensemble_id, self.enrolment = None, FRESH
@@ -293,7 +292,7 @@ class SimulatedDisk:
         self.log.restart(BEGINNING)
         self.checkpoint = None
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- internals ------------------------------------------------------------------------------------
 
     def _begin(self) -> None:
         queue, pace = self._queue, self.pace
@@ -318,7 +317,7 @@ class SimulatedDisk:
         self._agenda.call_in(lasts_us, self._end, self._turn)
 
     def _note_version(self) -> None:
-        """Before anything later is written, as `server.member.disk_tasks.Writer`."""
+        """Record a pending version before any later write, like the real server's disk writer."""
         if self._to_note is not None:
             self.go_over(*self._to_note)
             self._to_note = None
@@ -351,7 +350,7 @@ class SimulatedDisk:
             self._owner.disk_done(effects)
 
     def _fail(self, writing: list[DiskEffect]) -> None:
-        """What was done but not told is told first, for only what follows has failed."""
+        """Fail the current write. Earlier writes that succeeded are reported first."""
         untold, self._untold = self._untold, []
         self._turn += 1
         self._queue.clear()

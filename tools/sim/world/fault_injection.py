@@ -1,4 +1,4 @@
-"""How each planned fault is brought about in a world, and how it ends."""
+"""Injects each kind of planned fault into a world, and schedules its end."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _GHOST_LINK = -1
 
 
 class GhostServer:
-    """A second connection with no server behind it: it repeats a server's first word, hangs, and goes away."""
+    """A duplicate connection with no server behind it. It replays a server's Join, hangs, and then closes."""
 
     is_up = True
     has_power = True
@@ -31,23 +31,23 @@ class GhostServer:
     def __init__(self, world: NodeWorld, server_id: int, haunted: int, first_word: bytes) -> None:
         self.server_id = server_id
         world.ghosts += 1
-        self.life = -world.ghosts  # No life of the server's own has this number.
+        self.life = -world.ghosts  # No real incarnation has a negative number.
         self._world = world
         self._haunted = haunted
         self._first_word = first_word
 
     def haunt(self, for_ms: int) -> None:
-        """Dial, and go away after a while."""
+        """Dial the target, and close the connection after `for_ms`."""
         network = self._world.network
         network.dial(self, _GHOST_LINK, self._haunted)
         self._world.agenda.call_in(for_ms * 1000, network.hang_up, self.server_id, self.life, _GHOST_LINK)
 
     def link_dialled(self, life: int, link: int, server_id: int) -> None:
-        """Say the first word."""
+        """Send the recorded Join."""
         self._world.network.send(self.server_id, self.life, link, self._first_word)
 
     def gossip_came(self, life: int, data: bytes) -> None:
-        """Nobody listens; nor below."""
+        """Ignore the event, as do the methods below."""
 
     def link_accepted(self, life: int, wire: Wire) -> int:
         return 1
@@ -61,7 +61,7 @@ _CHECKPOINT_US: Final = 10_000
 
 
 def strike(world: NodeWorld, fault: Fault) -> bool:
-    """Bring the fault about; False if there is nobody whom it could strike."""
+    """Inject a fault. Return False if it has no target right now."""
     if isinstance(fault, fx.Partition):
         return _partition(world, fault)
     if isinstance(fault, fx.OneWay):
@@ -125,7 +125,7 @@ def _strike_process(
 
 
 def _can_spare(world: NodeWorld, node: Node) -> bool:
-    """Whether what a server has promised and acknowledged can be forgotten: a quorum of others has a vote."""
+    """Return whether this server's disk can be wiped safely, because the other enrolled servers form a quorum."""
     others = {
         other.server_id for other in world.nodes.values() if other is not node and other.disk.enrolment == ENROLLED
     }
@@ -138,8 +138,10 @@ def _can_spare(world: NodeWorld, node: Node) -> bool:
 
 
 def lose_servers(world: NodeWorld) -> None:
-    """Switch off for good the servers that have left, and members as long as the others can decide: by the
-    configuration that holds and, where a change is under way, by both."""
+    """Permanently stop the servers that have left, and as many members as a quorum can spare.
+
+    During a reconfiguration, both the old and the new configuration keep a quorum.
+    """
     hosts = [node.host for node in world.nodes.values() if node.host is not None]
     configs = [world.observer.config]
     for peer in [host.peer for host in hosts if host.peer.pending_config is not None]:
@@ -175,7 +177,7 @@ def _strike_disk(
         pace.is_full = True
 
         def empty() -> None:
-            """The server is told, where it still uses this disk."""
+            """Free the space, and notify the server if it still trusts this disk."""
             pace.is_full = False
             if node.host is not None and node.disk.trusted:
                 node.post(node.life, node.host.disk_ok)
@@ -185,7 +187,7 @@ def _strike_disk(
         pace.is_failing = True
 
         def repair() -> None:
-            """A server whose disk has failed meanwhile is started again."""
+            """Repair the disk, and restart the server if one of its writes has failed."""
             pace.is_failing = False
             if not node.disk.trusted:
                 node.crash(0)
@@ -196,7 +198,7 @@ def _strike_disk(
 
 
 def take_checkpoint(node: Node, kept: int) -> bool:
-    """Bring a server's checkpoint up to date, if it runs."""
+    """Start a checkpoint on a server, if it is running."""
     host = node.host
     if host is None or node.is_paused:
         return False
@@ -240,7 +242,7 @@ def _new_lines(world: NodeWorld, server_id: int, fault: fx.NewLines) -> bool:
 
     def start_again(node: Node) -> None:
         if world.site != site:
-            return  # A move of the servers has written other lines since.
+            return  # A later move has rewritten the `server.N` lines.
         node.wanted = lines
         if node.host is not None:
             node.crash(0)
@@ -311,9 +313,9 @@ def _strike_links(world: NodeWorld, node: Node, fault: fx.Mute | fx.Flap | fx.Re
 
 
 def _move_servers(world: NodeWorld, fault: fx.Move) -> bool:
-    """Stop all servers, and start them on other machines with copies of their disks and new lines, in any order.
+    """Stop all servers, and start them in random order on new machines, with the same data and new `server.N` lines.
 
-    At each site a server has a machine and a name of its own. A call to the old name reaches nobody.
+    Each server has a different host name at each site. The old names are unreachable.
     """
     world.site = f"-{fault.at_ms}"
     config = world.observer.config
@@ -332,7 +334,7 @@ def _move_servers(world: NodeWorld, fault: fx.Move) -> bool:
 
 
 def _has_arrived(world: NodeWorld) -> bool:
-    """Whether the members are known to be where they are: what is asked for before would name the old machines."""
+    """Return whether the committed configuration has the current addresses. A reconfig must wait for that."""
     members = world.observer.config.members
     return all(member.spec == spec(member.server_id, is_voter=member.is_voter, site=world.site) for member in members)
 

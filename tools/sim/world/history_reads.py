@@ -1,7 +1,7 @@
-"""The past in a simulated server: `server.history` answers, from the run's own history.
+"""Serves history reads in a simulated server, using the real `HistoryReader` on the run's recorded txns.
 
-All servers apply the same txns, so one record of them does for all. An answer takes its time, until the server's next
-tick, and much may be closed meanwhile.
+All servers apply the same txns, so they share one record. A reply is delayed until the server's next tick, so the
+connection can close in the meantime.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _SEGMENT_TXNS: Final = 50
 
 
 class Recollection:
-    """What was, from the history of a run: a `reader.HistoryStore`. Nothing is kept before somebody asks."""
+    """A `reader.HistoryStore` backed by the run's history. It builds past trees only on demand."""
 
     def __init__(self, history: RunHistory) -> None:
         self._history = history
@@ -39,7 +39,7 @@ class Recollection:
         self._learned = 0
 
     def source_up_to(self, end_zxid: int) -> NoReturn:
-        """See `Memory`, also for what follows."""
+        """Fail, because simulated clients never ask how far back history reaches."""
         raise StorageError("nobody asks here how far history reaches")
 
     def view(self, zxid: int) -> TreeState:
@@ -63,7 +63,7 @@ class Recollection:
         while start < stop:
             first_zxid, end = txns[start][0], start + 1
             while end < min(stop, start + _SEGMENT_TXNS) and txns[end][0] == first_zxid + end - start:
-                end += 1  # a segment is of one epoch
+                end += 1  # a segment never spans epochs
             found = [txn for _, txn in txns[start:end]]
             previous = txns[start - 1][0] if start else 0
             yield segments.encode(
@@ -76,14 +76,14 @@ class Recollection:
 
 
 class SimulatedFiles:
-    """As much of `HistoryFiles` and `AclHistory` as a mirror needs to resume: one server's log, and the run's trees."""
+    """The part of `HistoryFiles` and `AclHistory` that resuming a mirror needs, backed by a simulated log."""
 
     def __init__(self, disk: SimulatedDisk, recollection: Recollection) -> None:
         self._disk = disk
         self._recollection = recollection
 
     def next_piece(self, gap: Gap, replica: Replica) -> Piece | None:
-        """The first part of what a mirror has missed; None if the log cannot give it."""
+        """Return the first part of what a mirror has missed, or None if the log cannot provide it."""
         access = HistoryAccess(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
         try:
             return mirror_replay.next_piece(
@@ -108,7 +108,7 @@ class SimulatedFiles:
 
 
 class Remembering:
-    """One server's answers to requests for history, until it dies."""
+    """One server process's pending history reads."""
 
     def __init__(self, replica: Replica, recollection: Recollection) -> None:
         self._past = HistoryReader(recollection, lambda: replica.tree)
@@ -116,7 +116,7 @@ class Remembering:
         replica.read_history = lambda recall: self._waiting.append((recall, decode_query(replica, recall)))
 
     def tick(self) -> None:
-        """Answer what waits; the clients' conversations have something to say then."""
+        """Reply to all pending reads. Their connections then have output to flush."""
         while self._waiting:
             recall, question = self._waiting.popleft()
             if recall.is_wanted:

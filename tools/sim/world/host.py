@@ -1,4 +1,4 @@
-"""What the simulated world needs of a server, whether it has clients (`member_host`) or not (`peer_host`)."""
+"""The interface between the world and a server process, with clients (`member_host`) or without (`peer_host`)."""
 
 from __future__ import annotations
 
@@ -13,44 +13,44 @@ from zkstore.protocol.messages import LinkMessage, Vote
 
 
 class HostImages(Images, Protocol):
-    """What checkpoints look like for the kind of hosts in a world."""
+    """The checkpoint format of one kind of host."""
 
     def blank(self, config: Membership) -> CheckpointImage:
-        """Before the first transaction."""
+        """Return the image from before the first transaction."""
 
     def rows(self, image: CheckpointImage) -> list[Row]:
-        """What is sent of an image."""
+        """Return the rows that a snapshot of this image sends."""
 
     def sessions(self, image: CheckpointImage) -> Sessions:
-        """And its sessions."""
+        """Return the sessions that a snapshot of this image sends."""
 
 
 class SimulatedHost(Protocol):
-    """One life of a server, from start to crash. After each call the world takes its effects."""
+    """One server process, from start to crash. The world collects its effects after each call."""
 
     @property
     def peer(self) -> Peer:
-        """Its part in agreement, to be looked at only."""
+        """Its consensus state machine, for reading only."""
 
     @property
     def applied(self) -> LogPosition:
-        """Up to where its state machine has come."""
+        """The last position that its state machine has applied."""
 
     @property
     def digest(self) -> int:
-        """Of its state."""
+        """The digest of its state."""
 
     def set_time(self, now_ms: int, time_ms: int) -> None:
-        """Before each call: the clock that never goes back, and the calendar."""
+        """Set the monotonic clock and the wall clock. The world does this before each call."""
 
     def take_effects(self) -> list[Effect]:
-        """What is left for the world to do."""
+        """Return the effects that the world must carry out."""
 
     def start(self) -> None:
-        """Begin."""
+        """Start the server."""
 
     def tick(self) -> None:
-        """See `Peer` for this and what follows."""
+        """Run the timers. This and the following methods pass their events to `Peer`."""
 
     def heard(self, vote: Vote) -> None: ...
 
@@ -71,13 +71,13 @@ class SimulatedHost(Protocol):
     def snapshot_sent(self, link: int, zxid: int, crc: int) -> None: ...
 
     def write(self, count: int, size: int) -> bool:
-        """Somebody asks this server for a write of `count` txns; False if it cannot just now."""
+        """Propose `count` txns. Return False if the server cannot do so now."""
 
     def sync(self) -> bool:
-        """Somebody asks whether this server's state is fresh; False if it cannot say."""
+        """Start to confirm that this server still leads. Return False if it cannot."""
 
     def reconfigure(self, joining: str | None, leaving: str | None, new_members: str | None = None) -> bool:
-        """Somebody asks for another membership; False if that cannot be just now."""
+        """Propose a membership change. Return False if that is not possible now."""
 
     def image(self) -> CheckpointImage:
-        """The state as of now, for a checkpoint."""
+        """Return the current state, for a checkpoint."""

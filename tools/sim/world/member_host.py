@@ -1,7 +1,6 @@
-"""A server of the simulated world as it is in production: a `StateMachine`, its tree, and its clients' conversations.
+"""A simulated server with the production `StateMachine`, tree and client connections.
 
-What happens inside is told to the observer of servers and to the history of clients, at the places where it happens:
-subclasses of the replica and the member look on, and change nothing.
+Subclasses of the replica and the state machine report internal events to the invariant observer and the client history.
 """
 
 from __future__ import annotations
@@ -41,27 +40,26 @@ from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 
 OUTSTANDING_MAX: Final = 300
-"""Few enough that a run reaches it."""
+"""Low enough that a run reaches the limit."""
 
 _HELD_BYTES_MAX: Final = 64 << 20
 
 
 class CheckpointContent(NamedTuple):
-    """What a checkpoint holds of a tree."""
+    """The contents of a tree in a checkpoint."""
 
     records: dict[bytes, bytes]
     sessions: dict[int, SessionRecord]
 
 
 class TreeImages:
-    """Builds images of trees from rows: `disk.Images`, and what the world sends of them. `first` is there before the
-    first transaction."""
+    """The `HostImages` for trees. `first` is the tree before the first transaction."""
 
     def __init__(self, first: Tree) -> None:
         self._first = first
 
     def built(self, zxid: int, crc: int, digest: int, rows: list[Row], sessions: Sessions) -> CheckpointImage | None:
-        """See `disk.Images`."""
+        """See `disk.ImageBuilder`."""
         found = {session_id: SessionRecord(timeout_ms, password) for session_id, timeout_ms, password in sessions}
         try:
             Tree.load(rows, found, zxid, digest)
@@ -70,15 +68,15 @@ class TreeImages:
         return CheckpointImage(zxid, crc, digest, CheckpointContent(dict(rows), found))
 
     def blank(self, config: Membership) -> CheckpointImage:
-        """Before the first transaction."""
+        """Return the image from before the first transaction."""
         return image_of(self._first, 0)
 
     def rows(self, image: CheckpointImage) -> list[Row]:
-        """What is sent of an image."""
+        """Return the rows that a snapshot of this image sends."""
         return list(_content(image).records.items())
 
     def sessions(self, image: CheckpointImage) -> Sessions:
-        """And its sessions."""
+        """Return the sessions that a snapshot of this image sends."""
         sessions = _content(image).sessions
         return tuple((session_id, session.timeout_ms, session.password) for session_id, session in sessions.items())
 
@@ -89,19 +87,19 @@ def _content(image: CheckpointImage) -> CheckpointContent:
 
 
 def image_of(tree: Tree, crc: int) -> CheckpointImage:
-    """A tree as it is now."""
+    """Return an image of the tree's current state."""
     return CheckpointImage(tree.zxid, crc, tree.digest, CheckpointContent(dict(tree.records), dict(tree.sessions)))
 
 
 def tree_of(image: CheckpointImage) -> Tree:
-    """The tree that an image holds. Raises DamageError."""
+    """Load the tree from an image. Raises DamageError."""
     content = _content(image)
     return Tree.load(content.records.items(), dict(content.sessions), image.zxid, image.digest)
 
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """What a host reports to, where its clients come from, and what is there before the first transaction."""
+    """A host's environment: the checkers that it reports to, its client network, and the initial image."""
 
     observer: Observer
     history: RunHistory
@@ -111,20 +109,20 @@ class Surroundings:
 
 
 class WatchedReplica(Replica):
-    """A replica that is looked on: what is proposed and applied, and with which digest."""
+    """A replica that reports what it proposes and applies, and the resulting digests."""
 
     surroundings: Surroundings
     is_booting = True
 
     def add_pending(self, segment: Segment, proposals: list[Proposal]) -> None:
-        """See `Replica`."""
+        """Report a leader's proposal to the observer."""
         role = self.role
         if isinstance(role, LeaderRole):
             self.surroundings.observer.proposed(self.settings.server_id, segment, role.new_members)
         super().add_pending(segment, proposals)
 
     def commit_to(self, zxid: int) -> None:
-        """See `Replica`: segment by segment."""
+        """Commit one segment at a time, and report each."""
         observer, history = self.surroundings.observer, self.surroundings.history
         server_id, now_us = self.settings.server_id, self.surroundings.doors.now_us
         for segment in [segment for segment, _ in self._pending if segment.last_zxid <= zxid]:
@@ -137,25 +135,25 @@ class WatchedReplica(Replica):
                 observer.acknowledged(server_id, segment.last_zxid)
 
     def replace(self, tree: Tree, crc: int) -> None:
-        """See `Replica`."""
+        """Report an installed snapshot."""
         super().replace(tree, crc)
         self.surroundings.observer.installed(self.settings.server_id, tree.zxid, crc)
         self.surroundings.history.digest(self.settings.server_id, tree.zxid, tree.digest)
 
 
 class WatchedMember(StateMachine):
-    """A member that is looked on: when it asks whether it still leads, and when it is told."""
+    """A state machine that reports its role changes and leadership confirmations."""
 
     surroundings: Surroundings
     life = 0
 
     def _end_downgrade(self) -> None:
-        """The release before knows nothing of such an order."""
+        """Do nothing when simulating release 0.1.0, which has no downgrade requests."""
         if self.peer.settings.ability.versions.most > SUPPORTED_BY_0_1.most:
             super()._end_downgrade()
 
     def confirm_leadership(self) -> int:
-        """See `StateMachine`."""
+        """Report the start of a leadership confirmation."""
         ticket = super().confirm_leadership()
         if ticket:
             self.surroundings.observer.confirm_asked(self.replica.settings.server_id, self.life, ticket)
@@ -178,14 +176,14 @@ class WatchedMember(StateMachine):
         self.surroundings.observer.forget_asked(self.replica.settings.server_id)
         had_forwarded = isinstance(self.replica.role, LearnerRole)
         super()._look(effect)
-        # The server will ask again for clients that still wait, perhaps the same leader. The first session expires.
+        # The server will request sessions again for waiting clients, maybe from the same leader. The first ones expire.
         for request in self.replica.pending_connections.values():
             if had_forwarded and not request.session_id:
                 self.surroundings.history.session_asked()
 
 
 class MemberHost:
-    """See the module; the world's calls are `host.SimulatedHost`'s. Raises DamageError where the disk is not sound."""
+    """A `SimulatedHost` with a tree and clients. The constructor raises DamageError if the disk is corrupt."""
 
     def __init__(
         self,
@@ -238,7 +236,7 @@ class MemberHost:
 
     @property
     def peer(self) -> Peer:
-        """See `Host`, also for what follows."""
+        """Implements `SimulatedHost`, as do the following members."""
         return self.member.peer
 
     @property
@@ -278,7 +276,7 @@ class MemberHost:
         self.member.on_link_broken(link)
 
     def disk_done(self, effects: list[DiskEffect]) -> None:
-        """After an install the member is given the tree, too."""
+        """Report completed effects. After an install, also pass the new tree to the state machine."""
         for effect in effects:
             if isinstance(effect, Install):
                 image = self._disk.checkpoint
@@ -302,10 +300,10 @@ class MemberHost:
     def image(self) -> CheckpointImage:
         return image_of(self.replica.tree, self.replica.applied_crc)
 
-    # --- requests of nobody in particular -----------------------------------------------------------
+    # --- requests without a client --------------------------------------------------------------------
 
     def write(self, count: int, size: int) -> bool:
-        """Txns that change nothing, for the world to see that there is somebody who leads."""
+        """Propose txns that change nothing, so that the world can tell whether there is a working leader."""
         leading = self.replica.role
         if not isinstance(leading, LeaderRole) or leading.is_overloaded:
             return False
@@ -315,11 +313,11 @@ class MemberHost:
         return True
 
     def sync(self) -> bool:
-        """Clients ask for it."""
+        """Return False, because here the clients send their own sync requests."""
         return False
 
     def reconfigure(self, joining: str | None, leaving: str | None, new_members: str | None = None) -> bool:
-        """As a client would ask for it, but nobody is answered; False also where the leader refuses."""
+        """Propose a reconfig as a client would, but without a reply. Return False if the leader rejects it."""
         leading = self.replica.role
         if not isinstance(leading, LeaderRole):
             return False
@@ -335,7 +333,7 @@ class MemberHost:
     # --- clients ----------------------------------------------------------------------------------
 
     def client_accepted(self, door: int) -> None:
-        """A client has connected; see `client_network.Porch`, also for what follows."""
+        """Handle a new connection. See `client_network.SimulatedListener`."""
         self.guests.accepted(door)
 
     def client_came(self, door: int, data: bytes) -> None:
@@ -347,7 +345,7 @@ class MemberHost:
     # --- effects ----------------------------------------------------------------------------------
 
     def take_effects(self) -> list[Effect]:
-        """What is left for the world to do, once clients have been answered and their writes proposed."""
+        """Send replies and propose pending writes, then return the effects that the world must carry out."""
         member, replica, guests = self.member, self.replica, self.guests
         while True:
             if replica.ready or guests.holds_up:
@@ -359,7 +357,7 @@ class MemberHost:
         return effects
 
     def _measure(self) -> None:
-        """How long the queues are."""
+        """Report the queue lengths, so that their bounds are checked."""
         history, role = self._surroundings.history, self.replica.role
         self.replica.notices.clear()
         if role.is_serving:
@@ -368,10 +366,10 @@ class MemberHost:
 
 
 class ServingNode(Node):
-    """A node with clients: a `client_network.Porch`."""
+    """A node that accepts clients: a `client_network.SimulatedListener`."""
 
     def client_accepted(self, life: int, door: int) -> None:
-        """See `Porch`, also for what follows."""
+        """Implements `SimulatedListener`, as do the following methods."""
         if isinstance(self.host, MemberHost):
             self.post(life, self.host.client_accepted, door)
 

@@ -1,6 +1,6 @@
-"""Servers of two releases in one world: which may join which, start on which disk, and catch up when too old.
+"""Simulates an ensemble of two releases: which servers may connect, and which disks each release may start on.
 
-One release speaks what was released first. The other knows a version more, which the ensemble may go over to.
+The older release supports only the version of 0.1.0. The newer one supports another, to which the ensemble can switch.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ LATER: Final = DEFAULT_SUPPORT
 _STOP_US_MAX: Final = 2_000_000
 _LOOK_US: Final = 1_000
 _HELP_US: Final = 300_000
-"""How long it takes the operator to see that a server is too old."""
+"""The time that the operator takes to notice that a server is too old."""
 
 
 class MixedNode(ServingNode):
-    """A node that is started as one release or the other.
+    """A node that can be started as either release.
 
     Attributes:
-        ability: what its release speaks.
-        greeting: how it introduces itself in this life.
+        ability: the versions that its release supports.
+        admission: the peer handshake of its current process.
     """
 
     def __init__(
@@ -62,7 +62,7 @@ class MixedNode(ServingNode):
     # --- starting and stopping --------------------------------------------------------------------
 
     def boot(self) -> None:
-        """See `Node`; but not on a disk that may hold what this release does not know."""
+        """Start the process, unless the disk may hold data that this release cannot read."""
         if self.host is not None or self.is_lost:
             return
         disk, most = self.disk, self.ability.versions.most
@@ -83,7 +83,7 @@ class MixedNode(ServingNode):
             self.disk.go_over(*_to_be_noted(self.host))
 
     def replace(self, fault: fx.Replace) -> bool:
-        """Start it as another release. One that is down or paused does not go back: that needs an orderly stop."""
+        """Restart as another release. A server that is down or paused is not downgraded: that needs a clean stop."""
         is_well = self.host is not None and not self.is_paused
         if not is_well and not fault.is_later:
             return False
@@ -108,7 +108,7 @@ class MixedNode(ServingNode):
         return True
 
     def _wind_down(self, life: int, until_us: int, end: Callable[[bool], None]) -> None:
-        """What is under way is brought to its end, and the disk says what is on it; killed if that takes too long."""
+        """Shut down cleanly: finish pending work and record the disk's version. Kill the server if that times out."""
         host, agenda = self.host, self.world.agenda
         if life != self.life or not isinstance(host, MemberHost):
             return
@@ -119,7 +119,7 @@ class MixedNode(ServingNode):
         end(not is_late and self.disk.settle(host.image(), self.world.case.checkpoint_kept, *_to_be_noted(host)))
 
     def _refused(self, reason: str) -> None:
-        """It is too old; the operator sees it after a while, and starts the later release again."""
+        """Handle a server that is too old. After a delay, the operator restarts it as the newer release."""
         if self._is_helped:
             return
         self._is_helped = True
@@ -135,10 +135,10 @@ class MixedNode(ServingNode):
 
         self.world.agenda.call_in(_HELP_US, help_it)
 
-    # --- introductions ----------------------------------------------------------------------------
+    # --- handshakes -----------------------------------------------------------------------------------
 
     def admits(self, other: MixedNode) -> bool:
-        """Whether this server has anything to do with that one, which is told if it is too old."""
+        """Return whether this server accepts `other` as a peer. If `other` is too old, it is notified."""
         if self.host is not None:
             self.greeting.ensemble_version = self.host.peer.required_version
         refusal = self.greeting.refusal_of(other.greeting.hello(LINK, self.server_id))
@@ -147,7 +147,7 @@ class MixedNode(ServingNode):
         return not refusal
 
     def _meets(self, other: MixedNode) -> bool:
-        """Whether votes pass between the two: as long as both live, on one connection."""
+        """Return whether the two servers exchange votes. One handshake lasts until either of them restarts."""
         if (other.server_id, other.life) not in self._met:
             if other.host is not None and not (other.admits(self) and self.admits(other)):
                 return False
@@ -155,7 +155,7 @@ class MixedNode(ServingNode):
         return True
 
     def link_accepted(self, life: int, wire: Wire) -> int:
-        """See `Station`, also for what follows."""
+        """Accept a link, and close it at once if the caller is not admitted."""
         caller = wire.stations[0]
         if not isinstance(caller, MixedNode) or self.admits(caller):
             return super().link_accepted(life, wire)
@@ -173,7 +173,7 @@ class MixedNode(ServingNode):
             self.world.network.hang_up(self.server_id, life, link)
             self.link_broke(life, link)
 
-    # --- what is looked at ------------------------------------------------------------------------
+    # --- checks ---------------------------------------------------------------------------------------
 
     def _carry_out(self, effect: Effect) -> None:
         if isinstance(effect, Gossip):
@@ -208,12 +208,12 @@ def _retire(host: SimulatedHost) -> bool:
 
 
 def _is_member(server_id: int) -> bool:
-    """Membership is decided elsewhere."""
+    """Admit every server id, because membership is checked elsewhere."""
     return True
 
 
 def _to_be_noted(host: MemberHost) -> tuple[int, int]:
-    """What a data directory is to say where nothing is under way, as `server.member.boot.record_version` has it."""
+    """Return the version and overflowed zxid to record on an idle disk, like `server.member.boot.record_version`."""
     member = host.member
     pending = member.peer.pending_config or member.members
     version = max(pending.ensemble_version, member.members.ensemble_version)

@@ -1,9 +1,9 @@
-"""A simulated network between servers: connections that keep their order until they break, and gossip that may be lost.
+"""The simulated network between servers: ordered connections that can break, and gossip that can be lost.
 
 Every message travels as the bytes that production would send, and is decoded at the other end. A route is one
-direction between two servers. While it is blocked, what was sent on a connection waits, as TCP would send it again;
-after a while the sender gives the connection up. The other end does not know: it finds out when it sends something
-itself, or by its heartbeats. So half-open and doubled connections come by themselves.
+direction between two servers. While it is blocked, data on a connection is delayed, as with TCP retransmission, until
+the sender times out. The other end finds out only when it sends something, or through its heartbeats. Half-open and
+duplicate connections therefore arise naturally.
 """
 
 from __future__ import annotations
@@ -22,42 +22,42 @@ _HELD_US: Final = 5_000
 
 
 class Station(Protocol):
-    """A server as the network sees it. Calls for a life that is over do nothing."""
+    """A server as the network sees it. Calls for an earlier incarnation are ignored."""
 
     server_id: int
     life: int
 
     @property
     def is_up(self) -> bool:
-        """Whether a process listens."""
+        """Whether a process is listening."""
 
     @property
     def has_power(self) -> bool:
-        """Whether its machine answers at all."""
+        """Whether its machine responds at all."""
 
     @property
     def is_choked(self) -> bool:
-        """Whether it reads no more just now."""
+        """Whether it has stopped reading for now."""
 
     def gossip_came(self, life: int, data: bytes) -> None:
-        """A vote."""
+        """Handle a vote."""
 
     def link_accepted(self, life: int, wire: Wire) -> int:
-        """Somebody dialled; the number that this server gives the connection."""
+        """Accept a connection, and return this server's link number for it."""
 
     def link_dialled(self, life: int, link: int, server_id: int) -> None:
-        """A dial has succeeded."""
+        """Handle a successful dial."""
 
     def link_came(self, life: int, link: int, data: bytes) -> None:
-        """A message."""
+        """Handle a message."""
 
     def link_broke(self, life: int, link: int) -> None:
-        """The connection is gone, or was never made."""
+        """Handle a broken connection or a failed dial."""
 
 
 @dataclass(slots=True)
 class Direction:
-    """One direction between two servers, as it is now; faults change it."""
+    """The current state of one direction between two servers. Fault injection changes these fields."""
 
     latency_us: int
     jitter_us: int
@@ -68,14 +68,14 @@ class Direction:
 
 
 class Half:
-    """One direction of a connection: what is on its way, in order."""
+    """One direction of a connection: the data in flight, in order."""
 
     __slots__ = ("arrives_us", "data", "is_pumping", "queued_bytes", "sender", "unanswered_us", "wire")
 
     def __init__(self, wire: Wire, sender: int) -> None:
         self.wire = wire
         self.sender = sender
-        self.data: deque[tuple[int, bytes | None]] = deque()  # None: the sender closes
+        self.data: deque[tuple[int, bytes | None]] = deque()  # None marks the close
         self.arrives_us = 0
         self.queued_bytes = 0
         self.is_pumping = False
@@ -83,7 +83,7 @@ class Half:
 
 
 class Wire:
-    """One connection; side 0 has dialled. `links` are the numbers that the two servers know it by."""
+    """One connection, dialled by side 0. `links` holds each side's number for it."""
 
     __slots__ = ("halves", "is_open", "links", "lives", "stations")
 
@@ -96,9 +96,9 @@ class Wire:
 
 
 class Network:
-    """All routes and connections.
+    """All routes and connections between servers.
 
-    `timeout_us`: how long a connection may wait for an answer until its sender gives it up.
+    `timeout_us` is how long a sender retransmits before it gives up on a connection.
     """
 
     def __init__(self, agenda: Agenda, random: Random, timeout_us: int) -> None:
@@ -113,7 +113,7 @@ class Network:
         self._gossiped: dict[tuple[int, int], tuple[int, int]] = {}
 
     def join(self, station: Station, others: dict[int, Direction], back: dict[int, Direction]) -> None:
-        """A server with its routes to others and back."""
+        """Add a server, with its routes to the other servers and back."""
         self.stations[station.server_id] = station
         for other, route in others.items():
             self.routes[station.server_id, other] = route
@@ -123,7 +123,7 @@ class Network:
     # --- gossip -----------------------------------------------------------------------------------
 
     def gossip(self, sender: int, receiver: int, data: bytes) -> int:
-        """Send a vote; perhaps it arrives, perhaps twice. How many were sent there in this second."""
+        """Send a vote, which may be lost or duplicated. Return how many were sent on this route in this second."""
         route = self.routes.get((sender, receiver))
         self.counts["gossip"] += 1
         second = self._agenda.now_us // 1_000_000
@@ -148,7 +148,7 @@ class Network:
     # --- connections ------------------------------------------------------------------------------
 
     def dial(self, station: Station, link: int, server_id: int) -> None:
-        """Open a connection; the dialler is told when it is there, or that it cannot be."""
+        """Open a connection. The dialler is notified when that succeeds or fails."""
         self.counts["dials"] += 1
         if server_id not in self.stations:
             self._agenda.call_in(_RETRY_US, station.link_broke, station.life, link)
@@ -169,7 +169,7 @@ class Network:
                 self._agenda.call_in(_RETRY_US, self._knock, wire, since_us)
             return
         back_us = self._delay(acceptor.server_id, dialler.server_id)
-        wire.halves[1].arrives_us = self._agenda.now_us + back_us  # nothing comes back before the answer
+        wire.halves[1].arrives_us = self._agenda.now_us + back_us  # no data overtakes the accept
         if not acceptor.is_up:
             self._agenda.call_in(back_us, self._lose, wire, 0)
             return
@@ -184,7 +184,7 @@ class Network:
             dialler.link_dialled(wire.lives[0], wire.links[0], acceptor.server_id)
 
     def send(self, server_id: int, life: int, link: int, data: bytes) -> int:
-        """Send on a connection; how many bytes it still has to carry. What is sent on a lost one vanishes."""
+        """Send on a connection, and return how many bytes are queued on it. A broken connection drops the data."""
         found = self.wires.get((server_id, life, link))
         if found is None:
             return 0
@@ -197,12 +197,12 @@ class Network:
         return half.queued_bytes
 
     def queued_bytes(self, server_id: int, life: int, link: int) -> int | None:
-        """What a connection still has to carry for this end; None once it is gone."""
+        """Return how many bytes this end has queued, or None if the connection is gone."""
         found = self.wires.get((server_id, life, link))
         return None if found is None else found[0].halves[found[1]].queued_bytes
 
     def hang_up(self, server_id: int, life: int, link: int) -> None:
-        """Close: what was sent arrives, then the other end hears of it."""
+        """Close a connection. The other end receives the data in flight, and then the close."""
         found = self.wires.pop((server_id, life, link), None)
         if found is not None:
             wire, side = found
@@ -211,7 +211,7 @@ class Network:
                 self._put(wire.halves[side], None)
 
     def end_life(self, server_id: int, life: int, *, is_power: bool) -> None:
-        """A server is gone. Its system closes the connections, if it is still there."""
+        """Handle a server's crash. Its OS closes the connections, unless the machine lost power."""
         for key in [key for key in self.wires if key[:2] == (server_id, life)]:
             wire, side = self.wires[key]
             if is_power:
@@ -224,7 +224,7 @@ class Network:
                 self.hang_up(*key)
 
     def reset(self, one: int, other: int) -> int:
-        """Break all connections between two servers; nothing under way arrives. How many there were."""
+        """Reset all connections between two servers, losing the data in flight. Return how many there were."""
         wires = [
             wire for (_, _, _), (wire, side) in self.wires.items()
             if side == 0 and {wire.stations[0].server_id, wire.stations[1].server_id} == {one, other}
@@ -240,19 +240,19 @@ class Network:
     # --- routes -----------------------------------------------------------------------------------
 
     def block(self, sender: int, receiver: int) -> None:
-        """Nothing passes in this direction; several blocks add up."""
+        """Block all traffic in this direction. Blocks nest."""
         self.routes[sender, receiver].blocked += 1
 
     def unblock(self, sender: int, receiver: int) -> None:
-        """Take one block away."""
+        """Remove one block."""
         self.routes[sender, receiver].blocked -= 1
 
     def heal(self) -> None:
-        """All is well again."""
+        """Remove all faults from all routes."""
         for route in self.routes.values():
             route.blocked, route.slow, route.lossy = 0, 1, 0.0
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- internals ------------------------------------------------------------------------------------
 
     def _delay(self, sender: int, receiver: int) -> int:
         route = self.routes[sender, receiver]
@@ -277,7 +277,7 @@ class Network:
             self._agenda.call_at(half.arrives_us, self._pump, half)
 
     def _pump(self, half: Half) -> None:
-        """What has arrived is delivered, as far as it can be."""
+        """Deliver the next message, or retry later if it cannot be delivered."""
         wire, side = half.wire, 1 - half.sender
         sender, receiver = wire.stations[half.sender], wire.stations[side]
         route = self.routes[sender.server_id, receiver.server_id]
@@ -290,7 +290,7 @@ class Network:
             return
         half.unanswered_us = -1
         if not wire.is_open[side] or receiver.life != wire.lives[side]:
-            # Nobody is there: the sender's system is told so.
+            # The receiving socket is gone, so the sender gets a reset.
             half.data.clear()
             half.queued_bytes = 0
             self._agenda.call_in(self._delay(receiver.server_id, sender.server_id), self._lose, wire, half.sender)
@@ -312,7 +312,7 @@ class Network:
             self._agenda.call_at(half.data[0][0], self._pump, half)
 
     def _wait(self, half: Half, now_us: int) -> None:
-        """Sent again and again, until the sender's system gives up."""
+        """Retransmit until the sender times out."""
         if half.unanswered_us < 0:
             half.unanswered_us = now_us
         if now_us - half.unanswered_us >= self._timeout_us:
@@ -325,7 +325,7 @@ class Network:
         self._agenda.call_in(1 + self._random.randrange(_RESUME_US_MAX), self._pump, half)
 
     def _lose(self, wire: Wire, side: int) -> None:
-        """One end finds that the connection is gone."""
+        """Notify one end that the connection is gone."""
         if wire.is_open[side]:
             wire.is_open[side] = False
             self.counts["broken"] += 1

@@ -1,7 +1,7 @@
-"""One server of the world: a machine with a disk and a clock, and on it a process that lives, stands still and dies.
+"""A simulated machine with a disk, a clock, and a server process that can start, pause and crash.
 
-A `Node` hands every event to its host and carries out the effects; it tells the observer what is sent and what is on
-disk. Each start is a new life, and what was meant for an earlier one comes to nothing.
+A `Node` passes every event to its host and carries out the resulting effects. It reports messages and disk writes to
+the observer. Each start is a new incarnation, and events for an earlier one are dropped.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ from zkstore.protocol.messages import LEADING, Join, LinkMessage, SnapshotBegin,
 from zkstore.protocol.segment import Segment
 
 BROKEN: Final = (AssertionError, LookupError, ValueError, TypeError, AttributeError, ArithmeticError, RuntimeError)
-"""What comes out of code that is wrong."""
+"""The exceptions that indicate a bug in the server's code."""
 
 (_HEARD, _SAID, _DISK, _ROLE, LIFE) = range(5)
 _ON_DISK: Final = {kind: f"disk {kind.__name__}" for kind in DISK_EFFECTS.values()}
@@ -63,15 +63,15 @@ _SENT: Final = {kind: f"sent {kind.__name__}" for kind in get_args(LinkMessage)}
 _CHOKED_BYTES: Final = 64 << 10
 _PUMP_BYTES: Final = 32 << 10
 _QUEUE_SLACK_BYTES: Final = 8 << 20
-"""Beside the window: the last segment that went in, a snapshot's rows, heartbeats, and what is forwarded."""
+"""What a link may queue beyond the window: the last segment, snapshot rows, heartbeats and forwarded requests."""
 
 _PUMP_US: Final = 2_000
-_NOBODY_US: Final = 10_000  # until a call at a wrong address has failed
+_NOBODY_US: Final = 10_000  # the time until a dial to a wrong address fails
 _CHUNK_ROWS: Final = 8
 
 
 class NodeWorld(Protocol):
-    """What servers, and the faults that strike them, know of their world: see `world.World`."""
+    """The part of `world.World` that nodes and fault injection use."""
 
     case: Case
     agenda: Agenda
@@ -98,16 +98,17 @@ class NodeWorld(Protocol):
 
 
 class Node:
-    """See the module.
+    """One machine and its server process.
 
     Attributes:
-        host: the process; None while there is none.
-        life: counts the starts.
-        has_power: whether the machine answers.
-        is_lost: it never starts again.
-        site: where its machine is, as a `Move` names it; `lines`: what it is told there, None at the first site.
-        wanted: the members that its lines name, once somebody has changed them, and as long as these count.
-        traps: crashes that wait for a disk effect, with how many of them are still to come.
+        host: the process, or None while it is down.
+        incarnation: identifies the current process. It increases at each start and crash.
+        has_power: whether the machine responds.
+        is_lost: it will never start again.
+        site: the machine's location, as named by a `Move`.
+        lines: its `server.N` lines at that site, or None at the first site.
+        wanted: the members in its edited `server.N` lines, for as long as those apply.
+        traps: crashes that wait for a disk effect, each with the number of effects still to wait for.
     """
 
     def __init__(self, world: NodeWorld, server_id: int, clock: Clock, random: Random) -> None:
@@ -131,15 +132,15 @@ class Node:
         self._dials: dict[int, int] = {}
         self._next_link = 1
 
-    # --- life and death ---------------------------------------------------------------------------
+    # --- process lifecycle ----------------------------------------------------------------------------
 
     @property
     def is_up(self) -> bool:
-        """See `Station`."""
+        """See `Endpoint`."""
         return self.host is not None and self.has_power
 
     def boot(self) -> None:
-        """Start the process, unless it runs, its disk is damaged, or it is lost."""
+        """Start the process, unless it is running, its disk is corrupt, or the node is lost."""
         if self.host is not None or self.is_lost:
             return
         self.life += 1
@@ -163,7 +164,7 @@ class Node:
         self._tick(self.life)
 
     def crash(self, part_permille: int, *, is_power: bool = False) -> None:
-        """The process dies."""
+        """Kill the process. `part_permille` of the disk write in progress survives."""
         if self.host is None:
             return
         self._say(LIFE, "loses its power" if is_power else "crashes")
@@ -178,19 +179,19 @@ class Node:
         self.disk.crash(part_permille / 1000)
 
     def wipe(self) -> None:
-        """The process dies, and its disk is empty."""
+        """Kill the process and erase its disk."""
         self.crash(0)
         self.disk.wipe()
         self.is_damaged = False
         self.world.observer.wiped(self.server_id)
 
     def pause(self) -> None:
-        """The process stands still."""
+        """Pause the process."""
         self.is_paused = True
         self._say(LIFE, "stands still")
 
     def resume(self) -> None:
-        """It goes on; what came meanwhile comes now, its timer first or last."""
+        """Resume the process and deliver the queued events. Its timer fires either first or last."""
         if not self.is_paused:
             return
         self.is_paused = False
@@ -217,7 +218,7 @@ class Node:
     # --- events -----------------------------------------------------------------------------------
 
     def post(self, life: int, event: Callable[..., None], *arguments: Any) -> None:
-        """Something happens to the process, now, or once it goes on."""
+        """Deliver an event to the process now, or queue it while the process is paused."""
         if life != self.life or self.host is None:
             return
         if self.is_paused:
@@ -226,7 +227,7 @@ class Node:
             self._step(event, arguments)
 
     def do(self, action: Callable[[SimulatedHost], bool]) -> bool:
-        """Ask something of the host at once; False if it does not, or cannot."""
+        """Call `action` on the host now, and return its result. Return False if the host is down or paused."""
         host = self.host
         if host is None or self.is_paused:
             return False
@@ -265,15 +266,14 @@ class Node:
         )
         self.world.observer.violate("code", self.server_id, 0, f"{type(error).__name__}: {error} in {where}")
 
-    # --- what the network says --------------------------------------------------------------------
+    # --- network events -------------------------------------------------------------------------------
 
     @property
     def is_choked(self) -> bool:
-        """See `Station`."""
+        """Implements `Endpoint`, as do the following methods."""
         return self.host is not None and self.host.peer.backlog_bytes > _CHOKED_BYTES
 
     def gossip_came(self, life: int, data: bytes) -> None:
-        """See `Station`."""
         vote = message_codec.decode(data)
         assert isinstance(vote, Vote), "gossip is votes"
         self._hear(vote, data)
@@ -281,7 +281,6 @@ class Node:
             self.post(life, self.host.heard, vote)
 
     def link_accepted(self, life: int, wire: Wire) -> int:
-        """See `Station`."""
         link = self._next_link
         self._next_link += 1
         if self.host is not None:
@@ -289,12 +288,10 @@ class Node:
         return link
 
     def link_dialled(self, life: int, link: int, server_id: int) -> None:
-        """See `Station`."""
         if self.host is not None:
             self.post(life, self.host.dialled, link, server_id)
 
     def link_came(self, life: int, link: int, data: bytes) -> None:
-        """See `Station`."""
         try:
             message = message_codec.decode(data)
         except PeerMessageError as error:
@@ -306,7 +303,6 @@ class Node:
             self.post(life, self.host.received, link, message)
 
     def link_broke(self, life: int, link: int) -> None:
-        """See `Station`."""
         if self.host is not None:
             self.post(life, self.host.broke, link)
 
@@ -316,10 +312,10 @@ class Node:
         if trace.is_on and self.world.is_told(message):
             trace.line(self.world.agenda.now_us, self.server_id, f"<- {f'({link}) ' if link else ''}{show(message)}")
 
-    # --- what the disk says -----------------------------------------------------------------------
+    # --- disk events ----------------------------------------------------------------------------------
 
     def disk_changed(self, effect: DiskEffect, removed: list[Segment]) -> None:
-        """See `DiskOwner`."""
+        """Implements `DiskOwner`, as do the next two methods."""
         observer = self.world.observer
         self.world.counts[_ON_DISK[type(effect)]] += 1
         if isinstance(effect, Append):
@@ -331,28 +327,26 @@ class Node:
         self._spring(effect, AFTER)
 
     def disk_done(self, effects: list[DiskEffect]) -> None:
-        """See `DiskOwner`."""
         if self.host is not None:
             self.post(self.life, self.host.disk_done, effects)
 
     def disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
-        """See `DiskOwner`."""
         self._say(_DISK, f"not on disk: {show(effect)}: {text}" if self.world.trace.is_on else "")
         if self.host is not None:
             self.post(self.life, self.host.disk_failed, effect, is_full, text)
 
     def set_trap(self, trap: CrashAt) -> None:
-        """Crash when that effect comes."""
+        """Arrange a crash at the disk effect that `trap` names."""
         self.traps.append((trap, trap.nth))
 
     def _spring(self, effect: DiskEffect, moment: str) -> bool:
-        """Whether this effect is what a planned crash waited for; it happens then."""
+        """Schedule a crash that waits for this effect. Return True if it must come before the effect is written."""
         for index, (trap, left) in enumerate(self.traps):
             if trap.moment == moment and isinstance(effect, DISK_EFFECTS[trap.effect]):
                 self.traps[index] = (trap, left - 1)
                 if left == 1:
                     del self.traps[index]
-                    # The disk is at work: the end comes right after this step.
+                    # The disk may be in the middle of a call, so crash right after this step.
                     self.world.agenda.call_in(0, self._trapped, trap, self.life)
                     return moment == BEFORE
         return False
@@ -373,7 +367,7 @@ class Node:
             self.disk.ask(effect)
         elif isinstance(effect, DiskEffect):
             if self._spring(effect, BEFORE):
-                self.is_paused = True  # Nothing happens between this effect and the crash.
+                self.is_paused = True  # Nothing may run between this effect and the crash.
             self.disk.ask(effect)
         elif isinstance(effect, Gossip):
             world.observer.said(self.server_id, effect.vote)
@@ -427,7 +421,7 @@ class Node:
             )
 
     def _pump(self, life: int, link: int, image: CheckpointImage, rows: list[tuple[bytes, bytes]]) -> None:
-        """A snapshot goes out at the connection's pace."""
+        """Send a snapshot's rows as fast as the connection drains."""
         world = self.world
         if life != self.life or self.host is None:
             return
@@ -449,7 +443,7 @@ class Node:
         if trace.is_on and text:
             trace.line(now_us, self.server_id, text)
 
-    # --- for others -------------------------------------------------------------------------------
+    # --- queries --------------------------------------------------------------------------------------
 
     @property
     def leads(self) -> bool:
@@ -458,9 +452,9 @@ class Node:
 
 
 def finds(caller: Node, called: Node) -> bool:
-    """Whether one server calls another where that one listens, or dials back a server that has called it."""
+    """Return whether `caller` has an address on which `called` listens, or can dial back a server that called it."""
     if caller.host is None or called.host is None:
-        return True  # which is the network's to refuse
+        return True  # the network refuses the connection
     places = caller.host.peer.addresses.get(called.server_id)
     line = called.host.peer.own_line
     if line is None and called.lines is not None:

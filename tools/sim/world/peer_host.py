@@ -1,6 +1,6 @@
-"""A server of the simulated world without its clients: agreement alone, over the simplest of state machines.
+"""A simulated server without clients: only consensus, on a minimal state machine.
 
-Its state is a number folded over all segments applied, so that equal states prove equal histories.
+The state is a hash of all applied segments, so equal states imply equal histories.
 """
 
 from __future__ import annotations
@@ -50,45 +50,45 @@ _FILLER: Final = b"f" * 400
 
 
 class BareState:
-    """What the bare state machine keeps: a number, and the configuration."""
+    """The minimal state machine's state: a hash and the configuration."""
 
     def __init__(self, digest: int, config: bytes) -> None:
         self.digest = digest
         self.config = config
 
     def rows(self) -> list[Row]:
-        """Enough of them that sending takes a while."""
+        """Return the snapshot rows, padded so that sending them takes a while."""
         filler = [(b"filler%d" % number, _FILLER) for number in range(_FILLER_ROWS)]
         return [(b"state", _STATE.pack(self.digest)), *filler, (b"config", self.config)]
 
 
 class BareImages:
-    """Builds images of bare states from rows."""
+    """The `HostImages` for `BareState`."""
 
     def built(self, zxid: int, crc: int, digest: int, rows: list[Row], sessions: Sessions) -> CheckpointImage | None:
-        """See `disk.Images`."""
+        """See `disk.ImageBuilder`."""
         found = dict(rows)
         if len(found) != _FILLER_ROWS + 2 or _STATE.unpack(found[b"state"])[0] != digest:
             return None
         return CheckpointImage(zxid, crc, digest, BareState(digest, found[b"config"]))
 
     def blank(self, config: Membership) -> CheckpointImage:
-        """Before the first transaction."""
+        """Return the image from before the first transaction."""
         return CheckpointImage(0, 0, 0, BareState(0, config.format().encode()))
 
     def rows(self, image: CheckpointImage) -> list[Row]:
-        """What is sent of an image."""
+        """Return the rows that a snapshot of this image sends."""
         state = image.content
         assert isinstance(state, BareState)
         return state.rows()
 
     def sessions(self, image: CheckpointImage) -> Sessions:
-        """There are none."""
+        """Return no sessions, because there are no clients."""
         return ()
 
 
 class PeerHost:
-    """A `Host` with a bare `zab.Peer`. Raises DamageError where the disk cannot be trusted."""
+    """A `SimulatedHost` with only a `Peer`. The constructor raises DamageError if the disk is corrupt."""
 
     def __init__(
         self,
@@ -148,12 +148,11 @@ class PeerHost:
     # --- the world's calls ------------------------------------------------------------------------
 
     def set_time(self, now_ms: int, time_ms: int) -> None:
-        """See `Host`."""
+        """Implements `SimulatedHost`, as do the following methods."""
         self.peer.now_ms = now_ms
         self._time_ms = time_ms
 
     def start(self) -> None:
-        """See `Host`, also for what follows."""
         self.peer.start()
 
     def tick(self) -> None:
@@ -190,7 +189,7 @@ class PeerHost:
         self.peer.on_snapshot_sent(link, zxid, crc)
 
     def write(self, count: int, size: int) -> bool:
-        """Waits for its turn if the peer takes no proposal just now; False also where too many wait."""
+        """Queue a write until the peer can propose it. Return False if it does not lead, or the queue is full."""
         if self.peer.role != LEADING or len(self._waiting) >= _WAITING_MAX:
             return False
         self._waiting.append((count, size))
@@ -198,14 +197,14 @@ class PeerHost:
         return True
 
     def sync(self) -> bool:
-        """False unless it leads. What it confirms goes to the observer."""
+        """Start a leadership confirmation for the observer to check. Return False if this server does not lead."""
         if self.peer.role != LEADING:
             return False
         self._observer.confirm_asked(self.server_id, self._life, self.peer.confirm())
         return True
 
     def reconfigure(self, joining: str | None, leaving: str | None, new_members: str | None = None) -> bool:
-        """False also while writes wait, and where those in step are no quorum of the new members."""
+        """Propose new members. Return False while writes are queued, or if no new quorum is in sync."""
         peer = self.peer
         if peer.role != LEADING or not peer.can_propose or peer.pending_config is not None or self._waiting:
             return False
@@ -255,7 +254,7 @@ class PeerHost:
             prev_crc=prev_crc,
         )
         if counter_of(segment.last_zxid) < len(txns):
-            return  # The epoch's numbers are used up; the peer asks for a new one.
+            return  # The epoch's counter is exhausted, and the peer will start a new epoch.
         self._observer.proposed(self.server_id, segment, new_config)
         self._learned.append(segment)
         self._own.append(segment.last_zxid)
@@ -264,7 +263,7 @@ class PeerHost:
     # --- effects ----------------------------------------------------------------------------------
 
     def take_effects(self) -> list[Effect]:
-        """Deals with what is the state machine's; the rest is the world's."""
+        """Handle the state machine's effects, and return the rest for the world."""
         left: list[Effect] = []
         peer = self.peer
         while True:
@@ -278,7 +277,7 @@ class PeerHost:
                 return left
 
     def _take(self, effect: Effect) -> bool:
-        """Whether it was the state machine's; roles are the world's to hear of, too."""
+        """Handle an effect, and return whether it is consumed. Role changes also go to the world."""
         observer, server_id = self._observer, self.server_id
         if isinstance(effect, Learned):
             self._learned.append(effect.segment)
@@ -347,12 +346,12 @@ class PeerHost:
 
 
 def folded(digest: int, segment: Segment) -> int:
-    """The state machine: what a segment makes of a state."""
+    """Return the state after applying a segment."""
     return (digest * 1_000_003 + segment.crc + segment.last_zxid) & _MASK
 
 
 def _config_in(segment: Segment) -> bytes | None:
-    """A reconfiguration stands alone in its segment."""
+    """Return the configuration in a segment, if any. A reconfiguration is always its segment's only txn."""
     if segment.last_zxid != segment.first_zxid or CONFIG_PATH not in segment.data:
         return None
     (txn,) = segments_.txns(segment)

@@ -1,5 +1,7 @@
-"""An operator who has all servers upgraded one by one, or taken back to the release before, as `zkstore manual upgrade`
-says: the ensemble's version is lowered first, by an order; the next server is replaced once all serve; the leader last.
+"""A simulated operator that performs a rolling upgrade or downgrade, as `zkstore manual upgrade` describes.
+
+A downgrade first lowers the ensemble's version with a downgrade request. Each server is replaced only when all are
+serving, and the leader goes last.
 """
 
 from __future__ import annotations
@@ -25,12 +27,11 @@ from zkstore.replica.leading.downgrade import WITHDRAW_DOWNGRADE
 
 _LOOK_US: Final = 100_000
 _PATIENCE_US: Final = 5_000_000
-"""How long the operator waits until nothing hinders the order."""
+"""How long the operator waits for the blockers of a downgrade to clear."""
 
 
 class ManualOperator:
-    """One time through all servers. It ends when all is done, when the order is hindered for too long, or when the
-    world has all be well."""
+    """One pass over all servers. It ends when all are replaced, a downgrade stays blocked, or the faults end."""
 
     def __init__(self, world: World, fault: fx.Roll) -> None:
         self._world = world
@@ -40,7 +41,7 @@ class ManualOperator:
         self._replaced: tuple[MixedNode, int] | None = None
 
     def begin(self) -> None:
-        """Go on by itself from here."""
+        """Schedule the first step. Each step schedules the next."""
         self._soon(self._replace_next if self._fault.is_later else self._order)
 
     def _soon(self, action: Callable[[], None]) -> None:
@@ -95,7 +96,7 @@ def _serves(node: MixedNode) -> bool:
 
 
 def _write(node: MixedNode, request: bytes) -> None:
-    """As the user super."""
+    """Submit a multi as the super user."""
 
     def ask(host: SimulatedHost) -> bool:
         assert isinstance(host, MemberHost), "servers with clients have trees"
@@ -114,7 +115,7 @@ def _create(path: bytes, data: bytes) -> Op:
 
 
 def _begun_anew(tree: Tree, path: bytes) -> list[Op]:
-    """A queue whose numbers have passed 2147483647 is deleted, with all that is in it, and made again."""
+    """Return the ops that delete and recreate a queue whose sequence numbers have passed 2147483647."""
     below = sorted((each for each in tree.records if each.startswith(path + b"/")), reverse=True)
     deleted = [Op(Opcode.DELETE, DeleteRequest(each, -1)) for each in (*below, path)]
     return [*deleted, Op(Opcode.CREATE, CreateRequest(path, b"", OPEN_ACL, 0))]

@@ -1,7 +1,7 @@
-"""The trace of a run: a hash over all that happened, and where it is wanted, a line for each.
+"""The trace of a run: a hash of all events and, on request, a line of text for each.
 
-Two runs of one seed are the same if their hashes are: every message, every write to a disk, every fault and every role
-goes into it, each with its time and place.
+Two runs are identical if their hashes are equal. The hash covers messages, disk writes, starts, crashes and role
+changes, each with its time and server.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _SHORT_BYTES: Final = 24
 
 
 class Trace:
-    """All events of a run. `lines` holds the last ones, where `is_on`."""
+    """The events of a run. If `is_on`, `lines` holds the most recent ones as text."""
 
     def __init__(self, *, is_on: bool = False) -> None:
         self.is_on = is_on
@@ -29,11 +29,11 @@ class Trace:
         self._hash = blake2b(digest_size=16)
 
     def event(self, time_us: int, kind: int, server_id: int, content: bytes) -> None:
-        """Something happened at a server; `kind` is the caller's to number."""
+        """Add an event to the hash. The caller chooses the numbers for `kind`."""
         self._hash.update(_EVENT.pack(time_us, kind, server_id, crc32(content)))
 
     def line(self, time_us: int, server_id: int, text: str) -> None:
-        """Add a line to the trace. Ask `is_on` first, and make no text where nobody reads it."""
+        """Add a line to the trace. Check `is_on` first, to avoid formatting text that is not needed."""
         who = f"s{server_id}" if server_id else "--"
         self.lines.append(f"{time_us / 1e6:11.6f} {who:>3}  {text}")
 
@@ -44,7 +44,7 @@ class Trace:
 
 
 def show(value: Any, name: str = "") -> str:
-    """A message or an effect, short: zxids in hex, segments by their ends, long bytes by their length."""
+    """Format a message or effect briefly: zxids in hex, segments as ranges, and long bytes as their length."""
     if isinstance(value, Segment):
         return f"[{value.first_zxid:#x}..{value.last_zxid:#x} crc {value.crc:08x}]"
     if isinstance(value, bytes):

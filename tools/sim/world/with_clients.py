@@ -1,7 +1,7 @@
-"""The world with clients: servers as in production, clients that use them, and the history that they make together.
+"""The world with clients: production servers, simulated clients, and the history that they record.
 
-A run has three parts: work under faults; work when all is well again; and rest, until the sessions of all who are gone
-have ended, everybody has been told everything, and all servers are alike. Then the history is judged.
+A run has three phases: work under faults, work after the faults, and a quiet phase in which abandoned sessions expire,
+all notifications arrive and the servers converge. The history is checked at the end.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ from zkstore.testing import environment
 
 TIMEOUTS_MS: Final = (1_000, 2_000, 4_000)
 _NUMBERED: Final = (b"/queue", b"/members", b"/tree")
-"""Below these, clients create znodes with sequence numbers."""
+"""Clients create sequential znodes below these paths."""
 
 _WORK_ON_US: Final = 2_000_000
 _FAREWELL_US: Final = 1_000_000
@@ -51,11 +51,11 @@ _ASKED_ONE_IN: Final = 8
 
 
 class ServingWorld(World):
-    """See the module.
+    """A world of whole servers with a client workload.
 
     Attributes:
-        doors, history, workload: the clients' side.
-        verdict: what the checkers say, once the run is over.
+        doors, history, workload: the client network, the recorded operations, and the clients.
+        verdict: the checkers' result, once the run is over.
     """
 
     def __init__(self, case: Case, *, with_trace: bool = False) -> None:
@@ -87,7 +87,7 @@ class ServingWorld(World):
     # --- the servers ------------------------------------------------------------------------------
 
     def make_images(self) -> TreeImages:
-        """See `World`; the first thing that is asked for."""
+        """Build the client network too, because this is the first hook that `World.__init__` calls."""
         self.doors = Doors(self.agenda, Random(f"doors {self.case.seed}"))
         self._releases = Releases(self.observer)
         images = TreeImages(first_tree(self.case.children_created))
@@ -171,7 +171,7 @@ class ServingWorld(World):
         super().later(delay_ms, act)
 
     def _ask(self, ask: LeaderRequest) -> None:
-        """Clients ask enough; some of the plan's requests are left, for segments that nobody waits for."""
+        """Send only a few of the plan's requests, to get segments without a waiting client. Clients do the rest."""
         self._asks += 1
         if self._asks % _ASKED_ONE_IN == 0:
             super()._ask(ask)
@@ -204,7 +204,7 @@ class ServingWorld(World):
         super()._calm_down()
 
     def run(self) -> None:
-        """See `World`; then the clients' side, if the servers' is sound."""
+        """Run the world. If no server invariant was violated, wind down the clients and check their history."""
         super().run()
         if self.observer.violations:
             return
@@ -240,7 +240,7 @@ class ServingWorld(World):
 
 
 def first_tree(children_created: int) -> Tree:
-    """What there is before anybody has written: parents that have had so many children, if that is any."""
+    """Return the initial tree. If `children_created` is set, it has parents whose sequence counters start there."""
     tree = Tree.new()
     for path in _NUMBERED if children_created else ():
         apply.create(tree, 0, CreateTxn(CREATE, 0, 0, 0, path, b"", None, 0))

@@ -1,7 +1,7 @@
-"""The world: servers on simulated machines, the faults of a plan, and an observer who sees all. One case, one run.
+"""One simulation run: servers on simulated machines, a plan of faults, and an observer that checks invariants.
 
-First there is work and there are faults; then all is well again, and within a bounded time the ensemble must serve and
-all its members must be alike. Everything follows from the case, down to the last bit of the trace.
+The run starts with writes and faults. After the faults end, the ensemble must serve and its members must converge
+within a bounded time. The case determines the whole run, down to the last bit of the trace.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from zkstore.consensus.settings import PeerSettings
 from zkstore.protocol.messages import Ack, Commit, Ping, Pong, Propose
 
 SERVE_US_MAX: Final = 30_000_000
-"""How long it may take, once all is well, until the ensemble serves and all are alike."""
+"""The time after the last fault within which the ensemble must serve and converge."""
 
 _PROBE_US: Final = 100_000
 _QUIET_US: Final = 1_000_000
@@ -38,13 +38,13 @@ _GROUPS: Final = 3
 
 
 class World:
-    """See the module.
+    """A world that runs consensus only. Subclasses add clients.
 
     Attributes:
-        nodes: by server id.
-        served_us: how long it took to serve, once all was well; -1 while it does not.
-        site: where the machines are now; "" until they have moved.
-        counts: faults that came to pass, by kind; roles taken; requests.
+        nodes: the machines, by server id.
+        served_us: the time from the end of the faults until the ensemble served, or -1 until it does.
+        site: the machines' current location, or "" until they have moved.
+        counts: the numbers of injected faults by kind, of role changes, and of requests.
     """
 
     images: HostImages
@@ -82,20 +82,20 @@ class World:
             self.agenda.call_at(random.randrange(case.checkpoint_ms * 1000), self._checkpoint, node)
 
     def make_images(self) -> HostImages:
-        """What checkpoints look like; called before there is any node."""
+        """Return the checkpoint format. This is called before any node exists."""
         return BareImages()
 
     def make_node(self, server_id: int, clock: Clock, random: Random) -> Node:
-        """A machine."""
+        """Create a machine."""
         return Node(self, server_id, clock, random)
 
     def make_host(self, node: Node) -> SimulatedHost:
-        """A new life."""
+        """Create a new server process for a node."""
         settings = self.settings_of(node)
         return PeerHost(settings, self.config_of(node), node.disk, self.observer, node.life, node.clock.now_ms)
 
     def settings_of(self, node: Node) -> PeerSettings:
-        """What its peer is told."""
+        """Return the settings for a node's peer."""
         case = self.case
         return PeerSettings(
             server_id=node.server_id,
@@ -111,7 +111,7 @@ class World:
         )
 
     def config_of(self, node: Node) -> Membership:
-        """A spare's configuration file has it as an observer."""
+        """Return the members in a node's configuration file. A spare lists itself as an observer."""
         if node.lines is not None:
             return node.lines
         if node.server_id in self.case.spares:
@@ -121,7 +121,7 @@ class World:
     # --- one run ----------------------------------------------------------------------------------
 
     def run(self) -> None:
-        """All of it."""
+        """Run the plan, then check that the ensemble recovers."""
         case, agenda = self.case, self.agenda
         for fault in case.faults:
             agenda.call_at(fault.at_ms * 1000, self._strike, fault)
@@ -144,13 +144,13 @@ class World:
             self.counted(fault)
 
     def counted(self, fault: Fault) -> None:
-        """A fault has come to pass."""
+        """Count and trace a fault that was injected."""
         self.counts[type(fault).__name__] += 1
         if self.trace.is_on:
             self.trace.line(self.agenda.now_us, 0, f"FAULT {fault}")
 
     def later(self, delay_ms: int, action: Callable[[], None]) -> None:
-        """The end of a fault, unless all is well before."""
+        """Schedule the end of a fault. It is skipped if all faults have already been healed."""
 
         def act() -> None:
             if not self.is_calm:
@@ -163,7 +163,7 @@ class World:
         self.agenda.call_in(self.case.checkpoint_ms * 1000, self._checkpoint, node)
 
     def _ask(self, ask: LeaderRequest) -> None:
-        """Everybody who believes to lead is asked: one that was deposed and does not know it yet, too."""
+        """Send a request to every server that believes it leads, including a deposed leader that has not noticed."""
         for node in [node for node in self.nodes.values() if node.leads]:
             if ask.txns == 0:
                 self.counts["syncs"] += node.do(lambda host: host.sync())
@@ -173,7 +173,7 @@ class World:
     # --- the end ----------------------------------------------------------------------------------
 
     def _calm_down(self) -> None:
-        """All is well again, and stays so."""
+        """Heal all faults, and inject no more."""
         self.is_calm = True
         if self.trace.is_on:
             self.trace.line(self.agenda.now_us, 0, "ALL IS WELL AGAIN")
@@ -193,7 +193,7 @@ class World:
         self._probe()
 
     def _probe(self) -> None:
-        """Ask for writes, and see whether one of those is everywhere."""
+        """Keep proposing writes until all members have applied one and have the same state."""
         observer = self.observer
         members = [self.nodes[member] for member in sorted(observer.config.by_id) if member in self.nodes]
         members = [node for node in members if not node.is_lost]
@@ -223,7 +223,7 @@ class World:
     # --- for nodes and faults ---------------------------------------------------------------------
 
     def find(self, server: int) -> Node | None:
-        """The node that a fault names; None if there is no such one now."""
+        """Return the node that a fault targets, or None if there is none now."""
         if server > 0:
             return self.nodes.get(server)
         leading = [node for node in self.nodes.values() if node.leads]
@@ -234,26 +234,27 @@ class World:
         return others[-server - 1] if -server <= len(others) else None
 
     def role_changed(self, node: Node, effect: Lead | Follow | Look) -> None:
-        """A server leads, follows or looks."""
+        """Count a role change."""
         self.counts[f"role {type(effect).__name__}"] += 1
 
     def lost_life(self, node: Node) -> None:
-        """A server has crashed."""
+        """Handle a server's crash. Subclasses override this."""
 
     def strike_clients(self, node: Node, fault: ClientsCut | ClientsBlocked) -> bool:
-        """A server's clients are struck; here it has none."""
+        """Inject a fault into a server's clients. This world has none."""
         return False
 
     def replace_release(self, node: Node, fault: Replace) -> bool:
-        """A server is started as another release; here all are of one."""
+        """Restart a server as another release. This world has only one release."""
         return False
 
     def roll(self, fault: Roll) -> bool:
-        """All servers are started as another release."""
+        """Start a rolling upgrade or downgrade. This world has only one release."""
         return False
 
     def is_told(self, message: object) -> bool:
-        """Whether a trace shows it: heartbeats say little, and what everybody does all the time, once all is well."""
+        """Return whether the trace shows a message. It omits heartbeats, commits and, after the faults, routine writes.
+        """
         if self.is_calm and self.agenda.now_us - self.case.calm_ms * 1000 > _QUIET_US:
             return not isinstance(message, Ping | Pong | Commit | Propose | Ack | Append)
         return not isinstance(message, Ping | Pong | Commit)

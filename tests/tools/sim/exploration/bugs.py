@@ -1,4 +1,4 @@
-"""Bugs for three servers, each with a beginning from which an exploration must find it."""
+"""Bugs for three servers, each with a start state from which the model checker must find it."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def the_epoch_goes_on_disk_before_the_history(patch: Patch) -> None:
 
 
 def the_leader_does_not_compare_histories(patch: Patch) -> None:
-    """ZOOKEEPER-335: whoever is elected leads, whatever it lacks."""
+    """ZOOKEEPER-335: the elected server leads even if its history is behind."""
 
     def acked(self: Discovery, handle: LearnerHandler, ack: EpochAck) -> None:
         handle.stage = PLACED

@@ -1,4 +1,4 @@
-"""With a bug put in, some course breaks an invariant, and an exploration finds it."""
+"""The model checker finds a violation for each bug that is patched in."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def test_a_bug_is_found(
     monkeypatch: Patch,
 ) -> None:
     with monkeypatch.context() as patch:
-        # The bug comes in when the script has been played: it is found in what is explored.
+        # Patch the bug in after the script, so that it is the search that finds it.
         exploration, start = prepared(script, most)
         bug(patch)
         exploration.servers.forget_steps()
@@ -47,7 +47,7 @@ def test_a_walk_finds_a_bug_too(monkeypatch: Patch) -> None:
     assert found
 
 
-def test_a_walk_is_repeated_by_its_seed() -> None:
+def test_a_seed_reproduces_its_walk() -> None:
     first, again = (
         exploration.walk(start, Random(3), steps_max=300) for exploration, start in (WALK.begin(), WALK.begin())
     )
@@ -56,6 +56,6 @@ def test_a_walk_is_repeated_by_its_seed() -> None:
     assert len(first.trace) > 100
 
 
-def test_without_a_bug_the_same_beginnings_break_nothing() -> None:
+def test_the_same_start_states_pass_without_the_bugs() -> None:
     for _, script, most, _ in BUGS:
         assert explored(script, most, 1_000).violation is None

@@ -1,4 +1,4 @@
-"""Explorations of three servers: no course breaks an invariant."""
+"""No interleaving of three servers violates an invariant."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tools.sim.exploration.world import Action, Spent
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_no_course_breaks_an_invariant(name: str) -> None:
+def test_no_interleaving_violates_an_invariant(name: str) -> None:
     exploration, start = SCENARIOS[name].begin()
     report = exploration.explore(start, states_max=trials(2_000))
     assert report.violation is None, [str(action) for action in report.trace]
@@ -28,13 +28,13 @@ def test_a_server_that_needs_a_snapshot_is_explored_to_the_end() -> None:
     assert report.violation is None, [str(action) for action in report.trace]
     assert report.is_complete
     assert report.states > 10_000
-    # Everything that is checked came to pass.
+    # Every kind of check was exercised.
     assert {"acknowledged", "adoption_acknowledged", "applied", "followed", "led", "proposed", "wrote"} <= set(
         report.checks
     )
 
 
-def test_two_proposals_have_as_many_courses_as_ever() -> None:
+def test_the_state_space_of_two_proposals_keeps_its_size() -> None:
     report = explored(ESTABLISHED, Spent(proposals=2), 10_000)
     assert report.is_complete
     assert report.violation is None
@@ -42,7 +42,7 @@ def test_two_proposals_have_as_many_courses_as_ever() -> None:
     assert (again.states, again.transitions, again.depth) == (report.states, report.transitions, report.depth)
 
 
-def test_a_leader_that_crashed_with_its_own_proposal_has_it_cut_off() -> None:
+def test_a_crashed_leaders_uncommitted_proposal_is_truncated() -> None:
     exploration = Exploration()
     state = exploration.play(
         exploration.beginning(),

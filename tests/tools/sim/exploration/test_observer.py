@@ -1,4 +1,4 @@
-"""The observer of an exploration: what is wrong is named, what is right is remembered."""
+"""The model checker's observer names each violated invariant, and records valid steps."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_the_observer_names_the_invariant(invariant: str, step: Callable[[SmallO
         step(seen)
 
 
-def test_a_leader_without_what_is_committed_is_named() -> None:
+def test_a_leader_that_lacks_a_committed_segment_is_reported() -> None:
     seen = observer(A1)
     seen.knowledge = seen.knowledge._replace(adopted=frozenset({(4, 1), (4, 2)}))
     with pytest.raises(
@@ -71,7 +71,7 @@ def test_a_leader_without_what_is_committed_is_named() -> None:
         seen.led(1, 4, (ZERO,))
 
 
-def test_what_is_right_is_remembered() -> None:
+def test_valid_steps_are_recorded() -> None:
     seen = observer(A1)
     seen.applied(1, (ZERO, A1, A2))
     seen.applied(2, (ZERO,))

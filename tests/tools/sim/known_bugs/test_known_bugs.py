@@ -1,4 +1,4 @@
-"""Every bug in the museum is found, and without it the same seeds find nothing."""
+"""The simulator finds every known bug, and the same seeds pass without it."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def violations_without(focus: Focus | None, is_bare: bool, seed: int) -> tuple[V
 
 
 @pytest.mark.parametrize("shown", EXHIBITS, ids=by_name)
-def test_a_bug_of_the_past_is_found_and_nothing_else(shown: Exhibit) -> None:
+def test_a_known_bug_is_found_and_its_seed_passes_without_it(shown: Exhibit) -> None:
     found = shown.search()
     assert found is not None, f"{shown.seeds_max} seeds did not find it: {shown.story}"
     assert not violations_without(shown.focus, shown.is_bare, found.seed), f"the sound servers fail: {found.seed}"
@@ -38,7 +38,7 @@ def test_other_seeds_find_it_as_well(shown: Exhibit) -> None:
     assert shown.search(range(ELSEWHERE, ELSEWHERE + shown.seeds_max)) is not None
 
 
-def test_the_museum_says_where_its_bugs_come_from() -> None:
+def test_every_mutant_has_an_origin_and_a_description() -> None:
     assert len(EXHIBITS) >= 15
     assert len({shown.name for shown in EXHIBITS}) == len(EXHIBITS)
     assert all(shown.origin and shown.falls and shown.story.count(".") >= 2 for shown in EXHIBITS)
@@ -63,7 +63,7 @@ class Child(Parent):
     name = "child"
 
 
-def test_patches_are_undone_in_their_order_and_leave_nothing_in_a_subclass() -> None:
+def test_patches_are_undone_in_reverse_order_and_leave_nothing_in_a_subclass() -> None:
     patches = Patches()
     assert patches.set(Child, "greet", lambda self: "first") is Parent.greet
     patches.set(Child, "greet", lambda self: "second")
@@ -75,7 +75,7 @@ def test_patches_are_undone_in_their_order_and_leave_nothing_in_a_subclass() -> 
     assert Child.name == "child"
 
 
-def test_an_exhibit_names_invariants_that_there_are() -> None:
+def test_a_mutant_must_name_existing_invariants() -> None:
     with pytest.raises(AssertionError, match="not all of them invariants"):
         exhibit("a bug", origin="nobody's", falls={"I99"}, seeds_max=1)
 

@@ -1,4 +1,4 @@
-"""A simulated process runs real trio code by the world's time, and stands still when it is told to."""
+"""A simulated process runs real trio code on simulated time, and can be paused."""
 
 from __future__ import annotations
 

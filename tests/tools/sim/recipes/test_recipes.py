@@ -1,4 +1,4 @@
-"""The real recipes keep their promises in the simulated world, and each trap that is put into them is found."""
+"""The real recipes keep their guarantees in the simulator, and each client mutant is found."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ FOUND_BY = {
     "writes_unguarded": 2,
     "stands_still_silently": 0,
 }
-"""The seed that finds each trap. A change of the client shifts all runs, so the search goes on from there."""
+"""The seed that finds each mutant. Any change to the client shifts all runs, so the search continues from there."""
 
 
 def by_function(trap: Exhibit) -> str:
@@ -50,14 +50,14 @@ def test_every_recipe_keeps_every_rule_through_all_faults() -> None:
 
 
 @pytest.mark.parametrize("recipe", ["lock", "read-write lock"])
-def test_the_marks_of_a_long_line_keep_every_rule(recipe: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_markers_of_a_long_wait_queue_keep_every_rule(recipe: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(claim, "_LONG_LINE", 1)
     outcome = simulation.run(replace(world.make(0), recipe=recipe, program_faults=FAULTS))
     assert not outcome.violations, outcome.violations[0]
 
 
 @pytest.mark.parametrize("trap", TRAPS, ids=by_function)
-def test_a_trap_is_found(trap: Exhibit) -> None:
+def test_a_client_mutant_is_found(trap: Exhibit) -> None:
     first = FOUND_BY[by_function(trap)]
     found = trap.search(range(first, first + trap.seeds_max))
     assert found is not None, f"{trap.seeds_max} seeds did not find it: {trap.story}"
@@ -65,7 +65,7 @@ def test_a_trap_is_found(trap: Exhibit) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("trap", TRAPS, ids=by_function)
-def test_the_seed_that_finds_a_trap_is_sound_without_it(trap: Exhibit) -> None:
+def test_the_seed_that_finds_a_mutant_passes_without_it(trap: Exhibit) -> None:
     found = trap.search()
     assert found is not None
     assert not simulation.run(trap.case(found.seed)).violations

@@ -1,4 +1,4 @@
-"""Courses of a takeover that went wrong once, step by step."""
+"""Takeover executions that once went wrong, replayed step by step."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ LEADER = 2
 
 
 ACTS = {"prepare": 2, "stop": 2, "ask": 2, "arm": 2}
-"""How many things the command does at each step."""
+"""The number of actions that the command carries out in each step."""
 
 PASSED = [*(f"ask {new}" for new in (0, 1)), *(f"{what} {link}" for what in ("hear", "take_in") for link in (3, 4))]
 """Both new servers have their barrier."""
 
 
 def play(most: Chances, *lines: str) -> Moment:
-    """Each line is a happening, or a step of the command's: its kind, and the numbers of whom it is about."""
+    """Play a script. Each line is an event or a step of the command: its kind, then the servers' numbers."""
     courses, moment = Courses(most), first_moment(VOTERS, 2)
     for line in lines:
         kind, *numbers = line.split()
@@ -35,7 +35,7 @@ def play(most: Chances, *lines: str) -> Moment:
     return moment
 
 
-def test_who_has_another_leader_when_he_is_stopped_may_have_committed_what_the_old_one_has_not(
+def test_a_voter_stopped_under_another_leader_may_have_committed_what_the_old_leader_lacks(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     chances = Chances(proposals=1, partings=1)
@@ -48,7 +48,7 @@ def test_who_has_another_leader_when_he_is_stopped_may_have_committed_what_the_o
         play(chances, *deposed, "stop", "ask", *PASSED, "report 0", "report 1", "arm", "act", "act", "act")
 
 
-def test_the_old_ensemble_is_over_as_soon_as_those_left_are_no_quorum() -> None:
+def test_the_old_ensemble_ends_as_soon_as_the_remaining_voters_are_no_quorum() -> None:
     courses = Courses(Chances(deaths=1), is_prompt=True)
     moment = courses.lead_on(first_moment(5, 3), TakeoverStage.ARMED)
     moment = courses.play(moment, [Happening("act")] * 3 + [Happening("die")])

@@ -1,4 +1,4 @@
-"""Takeovers in every order: none goes wrong, and one that is decided by worse rules does."""
+"""No interleaving of a takeover is unsafe, and the model checker finds weakened rules."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ ANYTHING = Chances(proposals=3, partings=1, deaths=1, crashes=1, returns=1, fail
 
 @pytest.fixture
 def patch(monkeypatch: Patch) -> Iterator[Patch]:
-    """For bugs: nothing that was decided with them is remembered."""
+    """Patch in bugs, and keep their results out of the step cache."""
     frozen_logic.forget()
     yield monkeypatch
     frozen_logic.forget()
 
 
-def test_all_courses_without_a_fault_end_with_somebody_who_serves() -> None:
+def test_every_execution_without_faults_ends_with_an_ensemble_that_serves() -> None:
     report = Courses(Chances(), is_prompt=True).explore(first_moment(3, 2), states_max=20_000)
     assert report.violation is None, report.trace
     assert report.is_complete and report.states > 1_000
@@ -41,7 +41,7 @@ def test_all_courses_without_a_fault_end_with_somebody_who_serves() -> None:
 
 @pytest.mark.parametrize("voters", [3, 5])
 @pytest.mark.parametrize("stage", [TakeoverStage.FOLLOWING, TakeoverStage.PASSED, TakeoverStage.ARMED])
-def test_whatever_goes_wrong_no_acknowledged_write_is_lost(voters: int, stage: TakeoverStage) -> None:
+def test_no_fault_loses_an_acknowledged_write(voters: int, stage: TakeoverStage) -> None:
     courses = Courses(ANYTHING)
     start = courses.lead_on(first_moment(voters, 3), stage)
     reports = [courses.walk(start, Random(seed)) for seed in range(trials(100))]
@@ -49,14 +49,14 @@ def test_whatever_goes_wrong_no_acknowledged_write_is_lost(voters: int, stage: T
 
 
 @pytest.mark.parametrize("voters", [3, 5])
-def test_where_nothing_goes_wrong_all_new_servers_take_over(voters: int) -> None:
+def test_all_new_servers_take_over_when_there_is_no_fault(voters: int) -> None:
     courses = Courses(Chances(proposals=3), is_prompt=True)
     for seed in range(trials(20)):
         assert courses.walk(first_moment(voters, 3), Random(seed)).successes == 3
 
 
 @pytest.mark.parametrize("stage", [TakeoverStage.FOLLOWING, TakeoverStage.ARMED])
-def test_it_ends_in_time_though_the_command_or_a_new_server_does_not_live_to_see_it(stage: TakeoverStage) -> None:
+def test_a_takeover_ends_in_time_even_if_the_command_or_a_new_server_dies(stage: TakeoverStage) -> None:
     courses = Courses(Chances(proposals=1, deaths=1, failures=1), is_prompt=True)
     start = courses.lead_on(first_moment(3, 3), stage)
     reports = [courses.walk(start, Random(seed)) for seed in range(trials(100))]
@@ -64,7 +64,7 @@ def test_it_ends_in_time_though_the_command_or_a_new_server_does_not_live_to_see
 
 
 @pytest.mark.parametrize("voters", [3, 5])
-def test_whenever_the_old_leader_dies_somebody_serves_without_waiting_for_the_time(voters: int) -> None:
+def test_an_ensemble_serves_without_a_timeout_whenever_the_old_leader_dies(voters: int) -> None:
     courses = Courses(Chances(proposals=1, crashes=1), is_prompt=True)
     for seed in range(trials(100)):
         dice, moment = Random(seed), first_moment(voters, 2)
@@ -79,7 +79,7 @@ def test_whenever_the_old_leader_dies_somebody_serves_without_waiting_for_the_ti
         assert is_served(moment), f"with seed {seed} nobody serves"
 
 
-def test_a_state_is_the_same_whichever_way_it_came_about() -> None:
+def test_equal_states_compare_equal_whatever_path_led_to_them() -> None:
     places = [(f"old{number}", 3888) for number in range(20)]
     one, other = ParticipantState(), ParticipantState()
     for place, opposite in zip(places, reversed(places), strict=True):
@@ -132,7 +132,7 @@ def each_begins_at_its_own_end(patch: Patch) -> None:
 
 
 def found(stage: TakeoverStage, most: Chances) -> str:
-    """The law that some course from there on breaks."""
+    """Return the invariant that some execution from this stage violates."""
     courses = Courses(most)
     start = courses.lead_on(first_moment(3, 2), stage)
     reports = (courses.walk(start, Random(seed)) for seed in range(2_000))
@@ -153,7 +153,7 @@ def found(stage: TakeoverStage, most: Chances) -> str:
         (each_begins_at_its_own_end, TakeoverStage.FOLLOWING, Chances(proposals=3), {"different histories", "lost"}),
     ],
 )
-def test_a_worse_rule_is_found_out(
+def test_a_weakened_rule_is_found(
     bug: Callable[[Patch], None], stage: TakeoverStage, most: Chances, laws: set[str], patch: Patch
 ) -> None:
     bug(patch)

@@ -1,4 +1,4 @@
-"""The network between clients and servers: in order until it breaks, whatever breaks it."""
+"""The client network delivers in order until a connection breaks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ SECOND_US = 1_000_000
 
 
 class Porch:
-    """A server that writes down what it hears."""
+    """A server that records its events."""
 
     def __init__(self) -> None:
         self.server_id = 1
@@ -65,7 +65,7 @@ def stage() -> Stage:
     return Stage()
 
 
-def test_bytes_come_in_order_also_those_sent_before_the_connection_was_made(stage: Stage) -> None:
+def test_bytes_arrive_in_order_including_those_sent_while_connecting(stage: Stage) -> None:
     door = stage.connect()
     sent = [b"%d" % number for number in range(50)]
     for data in sent[:25]:
@@ -77,7 +77,7 @@ def test_bytes_come_in_order_also_those_sent_before_the_connection_was_made(stag
     assert stage.porch.heard == ["accepted", *sent]
 
 
-def test_answers_come_in_order_and_then_the_end(stage: Stage) -> None:
+def test_replies_arrive_in_order_before_the_close(stage: Stage) -> None:
     stage.connect()
     stage.wait()
     for data in (b"a", b"b", b"c"):
@@ -88,7 +88,7 @@ def test_answers_come_in_order_and_then_the_end(stage: Stage) -> None:
     assert stage.ear.heard == [b"a", b"b", b"c", "closed"]
 
 
-def test_a_client_that_closes_is_missed_after_all_that_it_said(stage: Stage) -> None:
+def test_a_clients_close_arrives_after_all_its_data(stage: Stage) -> None:
     door = stage.connect()
     door.send(b"a")
     door.close()
@@ -104,14 +104,14 @@ def test_a_client_that_closes_is_missed_after_all_that_it_said(stage: Stage) -> 
     assert stage.ear.heard == []
 
 
-def test_nobody_listens_at_a_server_that_is_down(stage: Stage) -> None:
+def test_a_server_that_is_down_refuses_connections(stage: Stage) -> None:
     stage.porch.is_up = False
     stage.connect()
     stage.wait()
     assert stage.ear.heard == ["closed"]
 
 
-def test_a_server_without_power_says_nothing_until_it_is_back(stage: Stage) -> None:
+def test_a_server_without_power_is_silent_until_it_is_back(stage: Stage) -> None:
     stage.porch.has_power = False
     stage.connect().send(b"a")
     stage.wait()
@@ -121,7 +121,7 @@ def test_a_server_without_power_says_nothing_until_it_is_back(stage: Stage) -> N
     assert stage.porch.heard == ["accepted", b"a"]
 
 
-def test_what_is_blocked_comes_later(stage: Stage) -> None:
+def test_blocked_data_is_delayed(stage: Stage) -> None:
     door = stage.connect()
     stage.wait()
     stage.doors.block(1)
@@ -134,7 +134,7 @@ def test_what_is_blocked_comes_later(stage: Stage) -> None:
     assert (stage.ear.heard, stage.porch.heard) == ([b"down"], ["accepted", b"up"])
 
 
-def test_healing_takes_all_blocks_away(stage: Stage) -> None:
+def test_healing_removes_all_blocks(stage: Stage) -> None:
     stage.doors.block(1)
     stage.doors.block(1)
     stage.doors.heal()
@@ -143,7 +143,7 @@ def test_healing_takes_all_blocks_away(stage: Stage) -> None:
     assert stage.porch.heard == ["accepted"]
 
 
-def test_a_choked_server_reads_later(stage: Stage) -> None:
+def test_a_server_under_backpressure_reads_later(stage: Stage) -> None:
     door = stage.connect()
     stage.wait()
     stage.porch.is_choked = True
@@ -155,7 +155,7 @@ def test_a_choked_server_reads_later(stage: Stage) -> None:
     assert stage.porch.heard == ["accepted", b"a"]
 
 
-def test_a_cut_loses_what_is_under_way_and_both_ends_hear_of_it(stage: Stage) -> None:
+def test_a_cut_loses_data_in_flight_and_notifies_both_ends(stage: Stage) -> None:
     door = stage.connect()
     stage.wait()
     door.send(b"lost")
@@ -175,7 +175,7 @@ def test_a_process_that_ends_closes_its_connections(stage: Stage) -> None:
     assert stage.ear.heard == [b"last", "closed"]
 
 
-def test_after_a_power_cut_clients_learn_it_when_they_speak_to_the_next_life(stage: Stage) -> None:
+def test_after_a_power_cut_the_restarted_server_resets_old_connections(stage: Stage) -> None:
     door = stage.connect()
     stage.wait()
     stage.doors.answer(stage.porch.door, b"lost")

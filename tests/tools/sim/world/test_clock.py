@@ -7,7 +7,7 @@ def never() -> bool:
     return False
 
 
-def test_things_happen_in_the_order_of_time_then_of_planning() -> None:
+def test_events_run_by_time_and_then_in_the_order_of_scheduling() -> None:
     agenda = Agenda()
     seen: list[str] = []
     agenda.call_at(20, seen.append, "late")
@@ -20,7 +20,7 @@ def test_things_happen_in_the_order_of_time_then_of_planning() -> None:
     assert agenda.count == 4
 
 
-def test_what_is_due_in_the_past_happens_now() -> None:
+def test_an_event_scheduled_in_the_past_runs_now() -> None:
     agenda = Agenda()
     agenda.run(50, never)
     times: list[int] = []
@@ -29,7 +29,7 @@ def test_what_is_due_in_the_past_happens_now() -> None:
     assert times == [50]
 
 
-def test_a_run_ends_before_what_is_due_at_its_end_and_as_soon_as_it_is_over() -> None:
+def test_a_run_stops_before_its_end_time_or_as_soon_as_it_is_over() -> None:
     agenda = Agenda()
     seen: list[int] = []
     for at_us in (1, 2, 3):
@@ -40,7 +40,7 @@ def test_a_run_ends_before_what_is_due_at_its_end_and_as_soon_as_it_is_over() ->
     assert seen == [1, 2]
 
 
-def test_a_clock_drifts_and_its_calendar_jumps_alone() -> None:
+def test_both_clocks_drift_and_only_the_wall_clock_jumps() -> None:
     agenda = Agenda()
     exact, fast = Clock(agenda, 0, 1000), Clock(agenda, 20_000, 0)
     agenda.run(10_000_000, never)

@@ -80,7 +80,7 @@ def bench() -> Bench:
     return Bench()
 
 
-def test_effects_are_done_in_order_and_told_afterwards(bench: Bench) -> None:
+def test_effects_complete_in_order_and_are_reported_afterwards(bench: Bench) -> None:
     one, two = chain(2)
     effects = [Promise(3), Append(one), Append(two), Adopt(3), SetEnsembleId(b"e" * 16)]
     bench.ask(*effects)
@@ -94,19 +94,19 @@ def test_effects_are_done_in_order_and_told_afterwards(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize(("part", "kept"), [(0.0, 1), (0.5, 3), (1.0, 5)])
-def test_a_crash_keeps_a_first_part_of_the_appends_that_were_written_together(
+def test_a_crash_keeps_a_prefix_of_a_batch_of_appends(
     bench: Bench, part: float, kept: int
 ) -> None:
     appends = [Append(segment) for segment in chain(5)]
     bench.ask(*appends)
-    bench.run(1_500)  # The first is written alone; what waited meanwhile is one write.
+    bench.run(1_500)  # The first append is written by itself, and the rest as one batch.
     bench.disk.crash(part)
     bench.run(10_000)
     assert len(bench.disk.log) == kept
     assert bench.owner.told == appends[:1]
 
 
-def test_what_waits_for_the_disk_is_lost_in_a_crash_and_nobody_is_told(bench: Bench) -> None:
+def test_queued_effects_are_silently_lost_in_a_crash(bench: Bench) -> None:
     bench.ask(Promise(1), Adopt(1))
     bench.disk.crash(1.0)
     bench.run(10_000)
@@ -114,7 +114,7 @@ def test_what_waits_for_the_disk_is_lost_in_a_crash_and_nobody_is_told(bench: Be
     assert bench.owner.told == []
 
 
-def test_a_snapshot_replaces_all_in_one_step(bench: Bench) -> None:
+def test_a_snapshot_replaces_everything_atomically(bench: Bench) -> None:
     first = chain(3)
     bench.ask(*map(Append, first))
     bench.ask(InstallBegin(9, 77, 2), InstallRows(((b"a", b"1"),)), InstallRows(((b"b", b"2"),)))
@@ -127,7 +127,7 @@ def test_a_snapshot_replaces_all_in_one_step(bench: Bench) -> None:
     assert bench.owner.removed == first
 
 
-def test_a_snapshot_that_breaks_off_leaves_nothing(bench: Bench) -> None:
+def test_an_interrupted_snapshot_leaves_nothing(bench: Bench) -> None:
     bench.ask(InstallBegin(9, 77, 1), InstallRows(((b"a", b"1"),)))
     bench.run(10_000)
     bench.disk.crash(1.0)
@@ -176,7 +176,7 @@ def test_a_failing_disk_is_not_trusted_until_a_restart(bench: Bench) -> None:
     assert bench.disk.promised_epoch == 3
 
 
-def test_what_was_done_before_a_failure_is_told_before_it(bench: Bench) -> None:
+def test_completed_writes_are_reported_before_a_later_failure(bench: Bench) -> None:
     bench.ask(Promise(1))
     bench.run(1_001)
     bench.disk.pace.is_full = True
@@ -187,7 +187,7 @@ def test_what_was_done_before_a_failure_is_told_before_it(bench: Bench) -> None:
     assert bench.owner.failures == [(Promise(2), True)]
 
 
-def test_a_stalled_disk_ends_no_write_until_it_is_over(bench: Bench) -> None:
+def test_a_stalled_disk_completes_no_write_until_the_stall_ends(bench: Bench) -> None:
     bench.disk.pace.stalled_until_us = 50_000
     bench.ask(Promise(1))
     bench.run(49_000)
@@ -196,7 +196,7 @@ def test_a_stalled_disk_ends_no_write_until_it_is_over(bench: Bench) -> None:
     assert bench.owner.told == [Promise(1)]
 
 
-def test_a_cut_gives_what_it_removed(bench: Bench) -> None:
+def test_truncation_returns_the_removed_segments(bench: Bench) -> None:
     one, two, three = chain(3)
     bench.ask(*map(Append, (one, two, three)), TruncateLog(one.last_zxid))
     bench.run(20_000)
@@ -215,7 +215,7 @@ def test_a_checkpoint_drops_old_segments_but_never_the_last(bench: Bench) -> Non
     assert bench.disk.log.start == (all_four[2].last_zxid, all_four[2].crc)
 
 
-def test_a_checkpoint_that_a_crash_interrupts_never_was(bench: Bench) -> None:
+def test_a_crash_discards_an_unfinished_checkpoint(bench: Bench) -> None:
     (one,) = chain(1)
     bench.ask(Append(one))
     bench.run(5_000)
@@ -254,7 +254,7 @@ def test_positions_and_reading_follow_the_contract(bench: Bench) -> None:
     assert log.read(4, 1 << 20) == []
 
 
-def test_rotten_bits_are_seen_when_read_and_at_the_start(bench: Bench) -> None:
+def test_bit_rot_is_detected_by_reads_and_by_recovery(bench: Bench) -> None:
     bench.ask(*map(Append, chain(4)))
     bench.run(20_000)
     log = bench.disk.log

@@ -1,4 +1,4 @@
-"""Servers of two releases in the simulated world: an ensemble goes over, goes back, and nobody is lost on the way."""
+"""A simulated ensemble of two releases upgrades and downgrades without losing a server."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ UP, HOLDING, BACK = (True, False), (True, True), (False, False)
 
 @pytest.fixture(scope="module")
 def quiet() -> Case:
-    """Three servers of the release before, some clients, and no faults."""
+    """Return a case with three servers of the older release, some clients, and no faults."""
     case = planning.make(3, 3)
     return replace(
         case,
@@ -41,7 +41,7 @@ def quiet() -> Case:
 
 
 def rolled(at_ms: int, release: tuple[bool, bool], servers: tuple[int, ...] = (1, 2, 3)) -> list[Fault]:
-    """One server after the other is started as that release."""
+    """Return the faults that restart one server after another as this release."""
     return [Replace(at_ms + 400 * index, server, 20, *release, False) for index, server in enumerate(servers)]
 
 
@@ -52,11 +52,11 @@ def run(case: Case, *faults: Fault) -> Outcome:
     return outcome
 
 
-def test_it_goes_over_once_all_are_upgraded(quiet: Case) -> None:
+def test_the_version_switches_once_all_servers_are_upgraded(quiet: Case) -> None:
     assert run(quiet, *rolled(500, UP)).faults["version 6"] == 3
 
 
-def test_numbers_go_on_below_zero_from_then_on(quiet: Case) -> None:
+def test_sequence_numbers_wrap_below_zero_after_the_switch(quiet: Case) -> None:
     many = replace(quiet, clients=6, think_us=20_000, calm_ms=2_000)
     world = ServingWorld(replace(many, older=(), go_over_ms=50, children_created=LAST_NUMBER - 2))
     world.run()
@@ -66,23 +66,23 @@ def test_numbers_go_on_below_zero_from_then_on(quiet: Case) -> None:
     assert made.index(b"/queue/i-2147483647") < made.index(b"/queue/i--2147483648")
 
 
-def test_one_of_the_release_before_keeps_all_where_they_are(quiet: Case) -> None:
+def test_one_server_of_the_older_release_prevents_the_switch(quiet: Case) -> None:
     outcome = run(quiet, *rolled(500, UP, (1, 2)))
     assert outcome.faults["version 6"] == outcome.faults["too old"] == 0
 
 
-def test_all_go_back_once_they_hold(quiet: Case) -> None:
+def test_all_servers_can_be_downgraded_while_they_hold_the_old_version(quiet: Case) -> None:
     outcome = run(replace(quiet, older=()), *rolled(800, HOLDING), *rolled(3_000, BACK))
     assert outcome.faults["version 6"] >= 3
     assert outcome.faults["too old"] == 0
 
 
-def test_who_is_too_old_is_refused_and_started_as_it_was(quiet: Case) -> None:
+def test_a_server_that_is_too_old_is_refused_and_restarted_as_the_newer_release(quiet: Case) -> None:
     outcome = run(replace(quiet, older=()), *rolled(2_000, BACK, (2,)))
     assert outcome.faults["too old"] == 1
 
 
-def test_who_is_no_member_yet_keeps_nobody_back_and_is_told_nothing_that_it_does_not_know(quiet: Case) -> None:
+def test_a_non_member_does_not_delay_the_switch_and_is_sent_nothing_it_cannot_read(quiet: Case) -> None:
     with_guest = replace(quiet, spares=(4,), drifts_ppm=(0,) * 4, older=(1, 2, 3, 4))
     outcome = run(with_guest, *rolled(500, UP))
     assert outcome.faults["version 6"] == 4
@@ -90,20 +90,20 @@ def test_who_is_no_member_yet_keeps_nobody_back_and_is_told_nothing_that_it_does
 
 
 @pytest.mark.parametrize("crashes", [False, True], ids=["in order", "by a crash each"])
-def test_all_go_back_once_that_was_ordered(quiet: Case, crashes: bool) -> None:
+def test_all_servers_can_be_downgraded_after_a_downgrade_request(quiet: Case, crashes: bool) -> None:
     outcome = run(replace(quiet, older=(), calm_ms=8_000), Roll(1_500, 20, False, crashes))
     assert outcome.faults["version 6"] >= 3
     assert (outcome.faults["orders done"], outcome.faults["rolled"], outcome.faults["too old"]) == (1, 1, 0)
 
 
-def test_a_queue_whose_numbers_have_passed_their_end_begins_anew_before_that(quiet: Case) -> None:
+def test_a_queue_with_wrapped_numbers_is_recreated_before_a_downgrade(quiet: Case) -> None:
     many = replace(quiet, older=(), clients=6, think_us=20_000, children_created=LAST_NUMBER - 2, calm_ms=8_000)
     outcome = run(many, Roll(1_500, 20, False, False))
     assert (outcome.faults["orders done"], outcome.faults["rolled"]) == (1, 1)
 
 
 @pytest.mark.parametrize("seed", [0, 1])
-def test_writes_go_on_while_all_are_replaced_one_by_one_and_go_back(seed: int) -> None:
+def test_writes_continue_during_a_rolling_upgrade_and_downgrade(seed: int) -> None:
     outcome = simulation.run(mixed_versions.in_peace(planning.make(seed, 3), Random(f"peace {seed}")))
     assert outcome.violations == ()
     assert outcome.checks["V4"] > 100

@@ -13,7 +13,7 @@ TIMEOUT_US = 3_000_000
 
 
 class Server:
-    """A station that writes down what it hears of."""
+    """An endpoint that records its events."""
 
     def __init__(self, bench: Bench, server_id: int) -> None:
         self.server_id = server_id
@@ -90,7 +90,7 @@ def test_what_was_sent_before_a_hangup_arrives_and_nothing_after(bench: Bench) -
     assert bench.one.heard == []
 
 
-def test_a_reset_loses_what_is_on_its_way_and_both_ends_hear_of_it(bench: Bench) -> None:
+def test_a_reset_loses_data_in_flight_and_notifies_both_ends(bench: Bench) -> None:
     bench.connect()
     bench.say(b"lost")
     assert bench.net.reset(1, 2) == 1
@@ -120,7 +120,7 @@ def test_a_short_block_delays_a_long_one_breaks_the_senders_end_only(bench: Benc
     assert bench.two.heard[-1] == ("broke", 7)
 
 
-def test_a_killed_process_is_missed_at_once_a_machine_without_power_is_not(bench: Bench) -> None:
+def test_a_killed_process_is_noticed_at_once_but_a_power_cut_is_not(bench: Bench) -> None:
     bench.connect()
     bench.two.is_up, bench.two.life = False, 2
     bench.net.end_life(2, 1, is_power=False)
@@ -128,7 +128,7 @@ def test_a_killed_process_is_missed_at_once_a_machine_without_power_is_not(bench
     assert bench.one.heard == [("broke", -1)]
 
 
-def test_a_machine_without_power_is_missed_when_it_does_not_answer(bench: Bench) -> None:
+def test_a_power_cut_is_noticed_when_sending_times_out(bench: Bench) -> None:
     bench.connect()
     bench.two.is_up, bench.two.has_power, bench.two.life = False, False, 2
     bench.net.end_life(2, 1, is_power=True)
@@ -139,7 +139,7 @@ def test_a_machine_without_power_is_missed_when_it_does_not_answer(bench: Bench)
     assert bench.one.heard == [("broke", -1)]
 
 
-def test_a_new_life_knows_nothing_of_old_connections(bench: Bench) -> None:
+def test_a_restarted_server_does_not_know_old_connections(bench: Bench) -> None:
     bench.connect()
     bench.two.life = 2
     bench.net.end_life(2, 1, is_power=True)
@@ -149,7 +149,7 @@ def test_a_new_life_knows_nothing_of_old_connections(bench: Bench) -> None:
     assert bench.one.heard == [("broke", -1)]
 
 
-def test_a_dial_fails_where_nobody_listens_or_nothing_passes(bench: Bench) -> None:
+def test_a_dial_fails_if_no_process_listens_or_the_route_is_blocked(bench: Bench) -> None:
     bench.two.is_up = False
     bench.net.dial(bench.one, -1, 2)
     bench.run()
@@ -163,7 +163,7 @@ def test_a_dial_fails_where_nobody_listens_or_nothing_passes(bench: Bench) -> No
     assert bench.two.heard == []
 
 
-def test_who_is_choked_reads_later(bench: Bench) -> None:
+def test_a_server_under_backpressure_reads_later(bench: Bench) -> None:
     bench.connect()
     bench.two.is_choked = True
     bench.say(b"a", b"b")
@@ -177,7 +177,7 @@ def test_who_is_choked_reads_later(bench: Bench) -> None:
     assert bench.net.queued_bytes(1, 1, -9) is None
 
 
-def test_gossip_is_lost_doubled_and_overtaken_where_it_may_be(bench: Bench) -> None:
+def test_a_lossy_route_drops_duplicates_and_reorders_gossip(bench: Bench) -> None:
     words = [b"%03d" % number for number in range(200)]
     for word in words:
         bench.net.gossip(1, 2, word)
@@ -200,7 +200,7 @@ def test_gossip_is_counted_by_the_second(bench: Bench) -> None:
     assert bench.net.gossip(1, 2, b"v") == 1
 
 
-def test_healing_ends_everything(bench: Bench) -> None:
+def test_healing_removes_all_faults(bench: Bench) -> None:
     bench.net.block(1, 2)
     bench.net.routes[1, 2].slow = 100
     bench.net.routes[2, 1].lossy = 1.0

@@ -7,7 +7,7 @@ from zkstore.protocol import segment as segments
 from zkstore.protocol.messages import ACK, Ack
 
 
-def test_every_part_of_an_event_counts() -> None:
+def test_every_field_of_an_event_changes_the_hash() -> None:
     events = [(1, 2, 3, b"x"), (2, 2, 3, b"x"), (1, 3, 3, b"x"), (1, 2, 4, b"x"), (1, 2, 3, b"y")]
     digests = set()
     for event in events:
@@ -24,7 +24,7 @@ def test_lines_name_time_and_server() -> None:
     assert [line.split() for line in trace.lines] == [["1.500000", "s2", "starts"], ["2.000000", "--", "FAULT"]]
 
 
-def test_effects_and_messages_are_shown_short() -> None:
+def test_effects_and_messages_are_formatted_briefly() -> None:
     txn = SetDataTxn(SET_DATA, 1, 1, 1, b"/x", b"data", 1)
     segment = segments.encode([txn], prev_zxid=0, first_zxid=1 << 32 | 1, digest_zxid=0, digest=0, prev_crc=0)
     assert show(Append(segment)) == f"Append(segment=[0x100000001..0x100000001 crc {segment.crc:08x}])"

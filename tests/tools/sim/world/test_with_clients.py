@@ -1,4 +1,4 @@
-"""The world with clients: an ensemble as in production breaks no rule, and bugs put into it are found."""
+"""A production ensemble with clients violates no rule, and bugs that are patched into it are found."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_an_ensemble_breaks_no_rule(worlds: list[ServingWorld]) -> None:
     assert [text for world in worlds for text in _wrong(world)] == []
 
 
-def test_every_rule_is_looked_at(worlds: list[ServingWorld]) -> None:
+def test_every_rule_is_checked(worlds: list[ServingWorld]) -> None:
     counts: Counter[str] = Counter()
     further = map(_run, range(SEEDS.stop, SEEDS.start + SEEDS_MAX))
     for world in chain(worlds, further):
@@ -97,7 +97,7 @@ def _a_new_leader_that_gives_sessions_less_time(patch: Patch) -> None:
 def test_a_bug_in_an_ensemble_is_found(
     put_in: Callable[[Patch], None], rule: str, first_seed: int, monkeypatch: Patch
 ) -> None:
-    """The first seed is one that finds it soon, for as long as seeds mean the same plans."""
+    """The first seed is chosen to find the bug quickly, as long as seeds keep their plans."""
     put_in(monkeypatch)
     for seed in range(first_seed, first_seed + SEEDS_MAX):
         if any(text.startswith(rule) for text in _wrong(_run(seed))):
