@@ -23,11 +23,11 @@ from zkstore.replica.replica import Replica
 
 EXCUSES: Excuses = {
     # The switch itself.
-    "ReplicaState.passes": lambda _: None,
+    "ReplicaState.extension": lambda _: None,
     "Replica._serve_all": lambda _: None,
     "ReplicaState.settings": lambda chosen: repr(replace(chosen, compiled=False)),
     # The same bytes go out, however they are cut into pieces.
-    "Conversation.out": b"".join,
+    "ClientConnection.out": b"".join,
     # Python counts a run of children in their parent at its end. A checkpoint takes the paths in any order.
     "Tree._dirty": lambda records: sorted(records.items()),
     # Equal latencies are counted in runs, which end at other places.

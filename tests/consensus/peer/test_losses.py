@@ -128,7 +128,7 @@ def test_observers_learn_what_is_committed_and_never_decide() -> None:
 
 
 def test_a_standalone_server_leads_at_once_without_epochs() -> None:
-    world = World(members(1), is_alone=True)
+    world = World(members(1), is_standalone=True)
     world.start()
     alone = world[1]
     assert alone.peer.role == messages.LEADING and alone.peer.epoch == 0
@@ -235,15 +235,15 @@ def test_a_stopped_server_ignores_all_events(server_id: int) -> None:
     vote = messages.Vote(messages.VOTE, 2, messages.LOOKING, 9, 2, 9, 0, 0)
     for event in (
         ("tick",),
-        ("heard", vote),
+        ("on_vote", vote),
         ("on_dialled", -9, 2),
         ("on_accepted", 99),
-        ("received", link, messages.Ping(messages.PING, 1, 0)),
+        ("on_message", link, messages.Ping(messages.PING, 1, 0)),
         ("on_link_broken", link),
-        ("done", fx.Promise(9)),
-        ("failed", fx.Promise(9), False, "a test"),
-        ("disk_ok",),
-        ("snapshot_sent", link, 0, 0),
+        ("on_disk_done", fx.Promise(9)),
+        ("on_disk_failed", fx.Promise(9), False, "a test"),
+        ("on_disk_ok",),
+        ("on_snapshot_sent", link, 0, 0),
         ("hand_over",),
     ):
         node.call(*event)
