@@ -117,8 +117,9 @@ def _client_auth(config: Config) -> ClientAuth:
     if config.metrics_ca_file is None:
         if config.metrics_needs_client_auth:
             raise ConfigError(
-                f"{METRICS_SETTING_NAMES.client_auth}=true needs {METRICS_SETTING_NAMES.trust_store}: name a file with the certificates"
-                " of the authorities that you trust, or set it to false to admit scrapers without a certificate"
+                f"{METRICS_SETTING_NAMES.client_auth}=true needs {METRICS_SETTING_NAMES.trust_store}: name a file with"
+                " the certificates of the authorities that you trust, or set it to false to admit scrapers without a"
+                " certificate"
             )
         return ClientAuth.NONE
     if config.metrics_needs_client_auth is not False:

@@ -1,6 +1,6 @@
 """The peer handshake, for both sides: Hello, HelloReply, and proofs if the ensemble has a secret.
 
-`net.clients.admission` decides which servers are admitted, and `authentication` defines the proofs. With a secret, none of the
+`admission` decides which servers are admitted, and `authentication` defines the proofs. With a secret, none of the
 other side's claims is trusted until it has proved that it knows the secret, and only handshake frames are read until
 then.
 """

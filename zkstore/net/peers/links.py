@@ -161,7 +161,7 @@ class PeerLinks:
         self._gossip.send_vote(to, vote)
 
     def dial(self, link: int, server_id: int) -> None:
-        """Open a link. A `on_dialled` or `on_link_broken` event follows. The caller chooses the number, which must be negative."""
+        """Open a link under a new, negative number. An `on_dialled` or `on_link_broken` event follows."""
         assert link < 0 and link not in self._links, "links that are dialled have new, negative numbers"
         assert self._nursery is not None, "the peer port is not running"
         self._links[link] = None

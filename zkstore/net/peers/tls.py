@@ -30,7 +30,7 @@ _ERROR_MESSAGES: Final = {
     "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "the other server does not accept our certificate",
 }
 _NAMES_SHOWN_MAX: Final = 8
-"""A refusal that lists the names must fit in `PEER_HANDSHAKE_BYTES_MAX`, and some certificates cover a hundred hosts."""
+"""A refusal that lists the names must fit in `PEER_HANDSHAKE_BYTES_MAX`; some certificates cover a hundred hosts."""
 
 
 class CertificateNames(NamedTuple):

@@ -54,7 +54,7 @@ def decode_query(replica: ReplicaState, lookup: HistoryRead) -> HistoryQuery:
 
 
 class HistoryStore(Protocol):
-    """The interface of `history.files.HistoryFiles`, which the simulator also implements. Any method may raise StorageError."""
+    """The interface of `HistoryFiles`, which the simulator also implements. Any method may raise StorageError."""
 
     def source_up_to(self, end_zxid: int) -> Source:
         """Return a source that reaches at least to `end_zxid`."""

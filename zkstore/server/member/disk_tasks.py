@@ -81,8 +81,8 @@ class Writer:
     `tree_lock` is held while an incoming snapshot replaces the store's checkpoint. Code that writes or copies the
     checkpoint holds it too.
 
-    A `SetEnsembleVersion` must be recorded before anything that follows it. If a full disk prevented that, the next task records it
-    first, or fails.
+    A `SetEnsembleVersion` must be recorded before anything that follows it. If a full disk prevented that, the next
+    task records it first, or fails.
 
     Attributes:
         free_tree: empties the in-memory tree before the next incoming snapshot is loaded. A failure after that is

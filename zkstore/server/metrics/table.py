@@ -410,7 +410,8 @@ _ENSEMBLE: Final = (
     Metric("digest_mismatches_count", COUNTER,
            "times that this server's tree differed from the leader's, so that it stopped or, as an observer of "
            "Apache's servers, fetched the tree again",
-           lambda server: sum(name.endswith("-I15") for name in server.crash_dumps) + server.requests.digests_differing),
+           lambda server: sum(name.endswith("-I15") for name in server.crash_dumps)
+           + server.requests.digests_differing),
     Metric("unrecoverable_error_count", COUNTER,
            "stops caused by a broken invariant: the broken-* entries in the data directory, at most three",
            lambda server: len(server.crash_dumps)),
