@@ -1,4 +1,4 @@
-"""Certificates for tests: an authority, and whom it vouches for, as PEM files in a directory of the test's own."""
+"""A certificate authority for tests, which writes its certificates as PEM files into the test's directory."""
 
 from __future__ import annotations
 
@@ -40,14 +40,14 @@ class Authority:
         self.server_file = self.server("server")
 
     def server(self, name: str, *hosts: str, not_after: datetime | None = None) -> Path:
-        """Another certificate of the server, with its key; or of one at other hosts."""
+        """Issue another server certificate with its key, for localhost or for other hosts."""
         path = self.directory / f"{name}.pem"
         issued = self._ca.issue_cert(*(hosts or ("localhost", "127.0.0.1")), not_after=not_after)
         issued.private_key_and_cert_chain_pem.write_to_path(path)
         return path
 
     def client(self, name: str, *, password: str | None = None) -> Path:
-        """Certificate and key of a client, the key in the form that Java reads."""
+        """Issue a client certificate with its key, in the key format that Java reads."""
         issued = self._ca.issue_cert(f"{name}@example.org", common_name=name, organization_name=ORGANIZATION)
         key = load_pem_private_key(issued.private_key_pem.bytes(), None)
         sealing = NoEncryption() if password is None else BestAvailableEncryption(password.encode())
@@ -58,7 +58,7 @@ class Authority:
         return path
 
     def store(self, pem: Path, password: str | None, *others: Path, name: str = "") -> Path:
-        """A PKCS12 store of the key and the certificates of a PEM file, and of more certificates."""
+        """Write a PKCS12 store with the key and certificates of a PEM file, and any further certificates."""
         key, certificates = parts(pem.read_bytes())
         chain = x509.load_pem_x509_certificates(certificates)
         chain += [each for other in others for each in x509.load_pem_x509_certificates(other.read_bytes())]
@@ -70,7 +70,7 @@ class Authority:
         return path
 
     def trust_store(self, password: str) -> Path:
-        """A PKCS12 store of its own certificate alone."""
+        """Write a PKCS12 store that holds only the authority's certificate."""
         path = self.directory / "trust.p12"
         certificate = x509.load_pem_x509_certificate(self.ca_file.read_bytes())
         sealing = BestAvailableEncryption(password.encode())
@@ -78,7 +78,7 @@ class Authority:
         return path
 
     def revoke(self, client: Path) -> Path:
-        """A list that says that this client's certificate is not good any more."""
+        """Write a revocation list for this client's certificate."""
         certificate = x509.load_pem_x509_certificate(parts(client.read_bytes())[1])
         key = load_pem_private_key(self._ca.private_key_pem.bytes(), None)
         assert isinstance(key, ec.EllipticCurvePrivateKey)
@@ -96,7 +96,7 @@ class Authority:
         return path
 
     def client_context(self, certificate_file: Path | None = None) -> ssl.SSLContext:
-        """What a client needs to connect."""
+        """Return a TLS context for a client."""
         context = ssl.create_default_context(cafile=self.ca_file)
         if certificate_file is not None:
             context.load_cert_chain(certificate_file)
@@ -104,6 +104,6 @@ class Authority:
 
 
 def parts(pem: bytes) -> tuple[bytes, bytes]:
-    """The key and the certificates of a file that holds both."""
+    """Split a PEM file into its key and its certificates."""
     at = pem.index(b"-----BEGIN CERTIFICATE")
     return pem[:at], pem[at:]

@@ -1,4 +1,4 @@
-"""A server that is set up for the table of cases, and the callers who come to it."""
+"""A server that is set up for the access table in `cases`, and the kinds of caller that connect to it."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _ACLS: Final = {"/open": OPEN_ACL, "/closed": (_USER,), "/by-address": (Acl(ALL,
 
 
 def flags(authority: Authority) -> list[str]:
-    """Every port is open, at a number that the system picks. Who may do what is left at its defaults."""
+    """Return flags that open every port at an ephemeral number, and leave the access settings at their defaults."""
     return [
         *("--admin-enabled", "true", "--admin-port", "0", "--metrics-host", "127.0.0.1", "--metrics-port", "0"),
         *("--secure-client-host", "127.0.0.1", "--secure-client-port", "0"),
@@ -45,12 +45,13 @@ def flags(authority: Authority) -> list[str]:
 
 
 class Target:
-    """A running server that was started with `flags`, and the znodes that the cases ask for."""
+    """A running server that was started with `flags`, with the znodes that the cases use."""
 
     def __init__(self, port: int, data_dir: Path, log: Path, authority: Authority) -> None:
         def told(words: str) -> int:
             def find() -> list[str]:
-                said = "".join(path.read_text() for path in log.parent.glob(f"{log.name}*"))  # stdout lies beside it
+                # stdout is in the same folder
+                said = "".join(path.read_text() for path in log.parent.glob(f"{log.name}*"))
                 return re.findall(words + r"127\.0\.0\.1:(\d+)", said)
 
             wait_until(find)
@@ -65,7 +66,7 @@ class Target:
         self.past_zxid = self.arrange(_fill)
 
     def arrange(self, work: Callable[[Client], Awaitable[T]]) -> T:
-        """Do it with all rights. Apache's leader knows nothing of our super, so the ACLs' own users come along."""
+        """Run it with all rights. Apache's leader does not know our super user, so log in as the ACLs' users too."""
         return in_session(self.port, work, list(PASSWORDS.values()))
 
     def set_root(self, *, is_open: bool) -> None:
@@ -74,7 +75,7 @@ class Target:
 
 
 async def _fill(client: Client) -> int:
-    with suppress(NodeExistsError):  # another server of the ensemble has had its turn
+    with suppress(NodeExistsError):  # it was created through another server of the ensemble
         for path, acl in _ACLS.items():
             await client.create(path, f"kept in {path}".encode(), acl=acl)
         # A quota puts its znode's name into /metrics for certain; reads and writes are only sampled.
@@ -88,7 +89,7 @@ async def _fill(client: Client) -> int:
 
 
 def in_session(port: int, work: Callable[[Client], Awaitable[T]], passwords: Sequence[str], tls: Any = None) -> T:
-    """What comes of `work` in a session of its own."""
+    """Run `work` in a new session, and return its result."""
 
     async def run() -> T:
         auth = [("digest", each.encode()) for each in passwords]
@@ -117,7 +118,7 @@ class Caller:
 
     @classmethod
     def direct(cls, who: str, target: Target) -> Caller:
-        """With nothing between it and the server."""
+        """Return a caller that connects directly, without a proxy."""
         return cls(who, target, target.http_port, target.port, uses_curl=who == "local").introduced()
 
     @property
@@ -125,7 +126,7 @@ class Caller:
         return [PASSWORDS[self.who]] if self.who in PASSWORDS else []
 
     def introduced(self) -> Caller:
-        """It shows what it has from now on: commands read a header, and the page reads a cookie."""
+        """Present the caller's credentials from now on: a header for commands, and a cookie for the web UI."""
         if self.who == "owner":
             self.headers["Authorization"] = f"Bearer {self.target.token}"
         for password in self.passwords:
@@ -142,7 +143,7 @@ class Caller:
     def ask(
         self, path: str, method: str = "GET", body: str | None = None, more: Mapping[str, str] = {}, port: int = 0
     ) -> Answer:
-        """One request over HTTP. What the caller shows of itself replaces the same header in `more`."""
+        """Send one HTTP request. The caller's own headers override those in `more`."""
         headers, port = {**more, **self.headers}, port or self.http_port
         if self.uses_curl:
             require("curl")

@@ -1,4 +1,4 @@
-"""Who may do what, by which way: the one table. The manual's page `access` shows it, and the tests try each cell."""
+"""The access table: who may do what through which port. The manual page `access` shows it; the tests try each cell."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from zkstore.model.forget_requests import FORGOTTEN, SUPER_ACL
 from zkstore.server.takeover import rpc
 
 Attempt = Callable[[Caller], Iterable[bool]]
-"""Tries a thing in each way that there is, and tells of each whether the server allowed it."""
+"""Tries an operation in every way that exists, and yields for each way whether the server allowed it."""
 
 CLIENT: Final = "client"
 HTTP: Final = "HTTP"
@@ -31,7 +31,7 @@ METRICS: Final = "metrics"
 
 
 class Case(NamedTuple):
-    """`may` can always do it, `if_open` only while `/` has the open ACL. Only servers with `needs` are asked."""
+    """One row. `may` can always do it, `if_open` only while `/` is open. It applies to servers that have `needs`."""
 
     port: str
     what: str
@@ -45,7 +45,7 @@ class Case(NamedTuple):
 
 
 def _request(work: Callable[[Client, Caller], Awaitable[object]], *passed: type[ZkStoreError]) -> Attempt:
-    """Plain and by TLS. `passed` are errors that come only after the check of rights, and keep all as it is."""
+    """Try a request with and without TLS. `passed` are errors that follow the access check and change nothing."""
 
     async def is_allowed(caller: Caller, client: Client) -> bool:
         try:
@@ -70,7 +70,7 @@ def _use(path: str) -> Attempt:
 
 
 def _order(parent: bytes) -> Attempt:
-    """An order is a znode with super's ACL. The last step fails, so nothing is ordered."""
+    """An admin request is a znode with super's ACL. The multi's last step fails, so nothing is requested."""
     path = parent.decode()
     return _request(
         lambda client, _: client.transaction().create(path, acl=SUPER_ACL).check("/nowhere").commit(), NoNodeError
@@ -87,7 +87,7 @@ def _word(word: bytes, sign: bytes) -> Attempt:
 
 
 def _takeover(caller: Caller) -> Iterable[bool]:
-    """No server understands this order; it says so only to a caller who may give orders."""
+    """Send an unknown takeover request. The server says that it is unknown only to an authorised caller."""
     order = {"verb": "dance", "auth": [["digest", each] for each in caller.passwords]}
     order |= {"tokens": [caller.target.token]} if caller.who == "owner" else {}
     yield "is no order" in trio.run(rpc.call, "127.0.0.1", caller.port, order)["reason"]
@@ -97,7 +97,7 @@ def _takeover(caller: Caller) -> Iterable[bool]:
 
 
 def _allowed(response: Answer, *passed: int) -> bool:
-    """Anything but a plain yes or no is a fault."""
+    """Return whether the request was allowed. Any status but a clear yes or no fails the test."""
     assert response.status in (200, 401, 403, *passed), response
     return response.status not in (401, 403)
 
@@ -127,7 +127,7 @@ def _hears_of(caller: Caller, path: str) -> bool:
 
 @contextmanager
 def listening(caller: Caller, known: Mapping[str, None]) -> Iterator[Iterator[str]]:
-    """The paths that the live stream tells of. It begins with those of `known` that exist, in their order."""
+    """Yield the paths that the change stream reports. It starts with those of `known` that exist, in order."""
     name = secrets.token_hex()
     with closing(http.client.HTTPConnection("127.0.0.1", caller.http_port, timeout=DEADLINE_S)) as connection:
         connection.request("GET", f"/api/live?id={name}", headers=caller.headers)
@@ -225,7 +225,7 @@ CASES: Final = (
 
 
 def surprises(caller: Caller, cases: Iterable[Case], *, is_root_open: bool, counts_as: str = "") -> list[str]:
-    """Each case in which the caller gets something else than the table says of it, or of `counts_as`."""
+    """Return the cases whose outcome differs from the table's entry for the caller, or for `counts_as`."""
     who, found = counts_as or caller.who, []
     for case in cases:
         may = who in case.may or (is_root_open and who in case.if_open)
@@ -236,7 +236,7 @@ def surprises(caller: Caller, cases: Iterable[Case], *, is_root_open: bool, coun
 
 
 def markdown(port: str) -> str:
-    """A port's table as the manual has it: without the guest, which is a stranger in all rows but one."""
+    """Return a port's table as the manual shows it. It omits the guest, which differs from a stranger in one row."""
     callers = [who for who in WHO if who != "guest"]
     rows = [("what", *callers)]
     for case in (case for case in CASES if case.port == port):

@@ -1,4 +1,4 @@
-"""One server for all tests of a file."""
+"""Fixtures: one server that all tests of a file share."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Real proxies and tunnels in front of a port of this machine: with their defaults, or as the manual sets them up."""
+"""Runs real proxies and tunnels in front of a local port, with their defaults or with the manual's configuration."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ NAME: Final = "zk.example.org"
 _ENDS_WITH_US: Final = ("setpriv", "--pdeathsig", "KILL", "--")
 
 Commands = Iterator[tuple[Sequence[str], int]]
-"""Programs to start one after the other, each with the port at which it then listens."""
+"""The programs to start in order, each with the port that it listens on."""
 
 _RELAY: Final = """
 import asyncio, sys
@@ -51,13 +51,13 @@ def _program(name: str) -> str:
 
 
 def _shown(language: str) -> str:
-    """A block of the manual's page."""
+    """Return a code block from the manual page."""
     (block,) = re.findall(rf"^```{language}\n(.*?)^```$", manual.source("proxy"), re.MULTILINE | re.DOTALL)
     return str(block)
 
 
 def _written(home: Path, text: str, front: int, back: int) -> str:
-    """A file that has the test's ports in place of the manual's."""
+    """Write a configuration file, with the manual's ports replaced by the test's."""
     places = {"127.0.0.1:8080": f"127.0.0.1:{back}", "listen 80": f"listen 127.0.0.1:{front}"}
     places |= {"bind :80": f"bind 127.0.0.1:{front}", f"{NAME} {{": f"http://:{front} {{\nbind 127.0.0.1"}
     path = home / "config"
@@ -98,7 +98,7 @@ def _ssh(home: Path, front: int, back: int) -> Commands:
 
 
 def _sidecar(_: Path, front: int, back: int) -> Commands:
-    """It has the server's own user id, and even its interpreter."""
+    """A relay that runs with the server's own user id and interpreter."""
     yield [sys.executable, "-c", _RELAY, str(front), str(back)], front
 
 
@@ -115,12 +115,12 @@ PROXIES: Final[dict[str, Callable[[Path, int, int], Commands]]] = {
     "caddy-of-the-manual": partial(_caddy, _shown("caddyfile")),  # which are its defaults
 }
 TUNNELS: Final = ("haproxy-tcp", "ssh", "sidecar")
-"""They carry any bytes, so those of the client port, too."""
+"""The proxies that forward raw bytes, and so also work for the client port."""
 
 
 @contextmanager
 def running(proxy: str, home: Path, back: int) -> Iterator[int]:
-    """The port of a proxy that hands on to the port `back`."""
+    """Run a proxy that forwards to the port `back`, and yield its own port."""
     home.mkdir()
     (front,) = free_ports(1)
     environ = {"PATH": os.environ["PATH"], "HOME": str(home)}

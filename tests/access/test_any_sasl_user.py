@@ -1,4 +1,4 @@
-"""`letAnySaslUserDoX` names an id that stands in ACLs for every user who has logged in by SASL."""
+"""`letAnySaslUserDoX` names an ACL id that matches every user who has logged in by SASL."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ _FOR_ALL = (Acl(READ | WRITE, "sasl", "anyone"),)
         (("x509", "CN=all"), ("sasl", "bob"), "CN=all", False),
     ],
 )
-def test_it_joins_sasl_entries_and_sasl_users_only(
+def test_it_matches_only_sasl_entries_and_sasl_users(
     entry: tuple[str, str], identity: tuple[str, str], any_sasl_user: str | None, may: bool
 ) -> None:
     assert allows((Acl(READ, *entry),), READ, [Identity(*identity)], any_sasl_user) is may
 
 
-def test_it_comes_from_a_zoo_cfg_or_from_options_for_java(tmp_path: Path) -> None:
+def test_it_is_read_from_zoo_cfg_or_from_java_options(tmp_path: Path) -> None:
     (tmp_path / "zoo.cfg").write_text("dataDir=data\nletAnySaslUserDoX=anyone\n")
     by_java = {"SERVER_JVMFLAGS": "-Dzookeeper.letAnySaslUserDoX=anyone -Dzookeeper.kerberos.minReLoginTimeMs=1000"}
     by_java["JVMFLAGS"] = "-Dzookeeper.kerberos.canonicalizeHostNames=true"
@@ -44,7 +44,7 @@ def test_it_comes_from_a_zoo_cfg_or_from_options_for_java(tmp_path: Path) -> Non
 
 
 @pytest.mark.interop
-def test_it_holds_for_reads_writes_the_past_and_http(tmp_path: Path, authority: Authority) -> None:
+def test_it_applies_to_reads_writes_history_and_http(tmp_path: Path, authority: Authority) -> None:
     more = ("--sasl-any-user", "anyone", "--sasl-passwords", "bob=secret", "--history-enabled", "true")
     with closing(ServerProcess(tmp_path / "data", *flags(authority), *more)) as server:
         server.start()
@@ -75,4 +75,5 @@ def test_it_holds_for_reads_writes_the_past_and_http(tmp_path: Path, authority: 
         target.arrange(lambda client: client.set_acl("/", (Acl(ALL, "sasl", "anyone"),)))
         as_bob = {"Authorization": "sasl bob:secret"}
         assert caller.ask("/commands/connections", more=as_bob).status == 200
-        assert caller.ask("/commands/snapshot", more=as_bob).status == 403  # Nobody is named, and znodes are closed.
+        # The ACL names no user, and znodes are closed.
+        assert caller.ask("/commands/snapshot", more=as_bob).status == 403

@@ -1,4 +1,4 @@
-"""Every kind of server gives each caller what the table of cases says, and the manual shows that table."""
+"""Every kind of server enforces the access table, and the manual shows that table."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ from zkstore.testing.ports import free_ports
 pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 
 BUT_LOCAL = tuple(who for who in WHO if who != "local")
-"""That caller starts curl for each request, and passes no identity on to a leader."""
+"""The local caller starts curl for each request, and has no identity to forward to a leader."""
 
 
 def all_surprises(target: Target, *has: str, callers: tuple[str, ...] = WHO) -> list[str]:
-    """With a closed root every case is tried; with the open one, those in which the table sees a difference."""
+    """Try every case with a closed root. With an open root, try those whose outcome depends on it."""
     cases = [case for case in CASES if case.needs in ("", *has)]
     here = [Caller.direct(who, target) for who in callers if who != "local" or shutil.which("curl")]
     found = []
@@ -49,14 +49,14 @@ def test_the_manual_shows_the_table(port: str) -> None:
     assert f"\n\n{markdown(port)}\n" in manual.source("access")
 
 
-def test_a_made_up_password_opens_nothing_but_writes_that_the_client_port_takes_from_anybody() -> None:
+def test_a_made_up_password_allows_only_writes_that_the_client_port_accepts_from_anyone() -> None:
     def differs(callers: Collection[str]) -> bool:
         return ("guest" in callers) != ("stranger" in callers)
 
     assert [case.what for case in CASES if differs(case.may) or differs(case.if_open)] == ["write an open znode"]
 
 
-def test_the_page_fits_80_columns_and_its_tables_stay_tables() -> None:
+def test_the_manual_page_fits_80_columns_and_keeps_its_tables() -> None:
     source = manual.source("access")
     shown = re.sub(r"\x1b\[[\d;]*m", "", laid_out(source, 80))
     assert [line for line in (source + shown).splitlines() if len(line) > 80] == []
@@ -64,7 +64,7 @@ def test_the_page_fits_80_columns_and_its_tables_stay_tables() -> None:
 
 
 @pytest.mark.parametrize("who", [pytest.param(who, marks=[pytest.mark.thorough] * (who == "local")) for who in WHO])
-def test_a_server_alone_keeps_to_the_table(target: Target, who: str) -> None:
+def test_a_standalone_server_enforces_the_table(target: Target, who: str) -> None:
     assert all_surprises(target, "our leader", callers=(who,)) == []
 
 
@@ -75,7 +75,7 @@ def test_a_server_alone_keeps_to_the_table(target: Target, who: str) -> None:
         pytest.param(WHO, WHO, id="all", marks=pytest.mark.long),
     ],
 )
-def test_three_servers_and_their_observer_keep_to_the_table(
+def test_three_servers_and_their_observer_enforce_the_table(
     tmp_path: Path, authority: Authority, at_follower: tuple[str, ...], at_observer: tuple[str, ...]
 ) -> None:
     config = tmp_path / "zoo.cfg"
@@ -91,7 +91,7 @@ def test_three_servers_and_their_observer_keep_to_the_table(
         assert set(by_mode) == {b"leader", b"follower", b"observer"}
         for mode, server in by_mode.items():
             target = Target(server.port, server.data_dir, server.log_file, authority)
-            # A leader decides as a server alone does; the others have to pass each identity on to it.
+            # A leader decides like a standalone server; the others must forward each identity to it.
             callers = {b"leader": ("stranger", "super"), b"follower": at_follower, b"observer": at_observer}[mode]
             assert all_surprises(target, "our leader", "our ensemble", callers=callers) == [], mode
 
@@ -104,7 +104,7 @@ def test_three_servers_and_their_observer_keep_to_the_table(
         pytest.param(WHO, id="all", marks=pytest.mark.long),
     ],
 )
-def test_an_observer_of_apaches_servers_keeps_to_the_table(
+def test_an_observer_of_an_apache_ensemble_enforces_the_table(
     tmp_path: Path, authority: Authority, callers: tuple[str, ...]
 ) -> None:
     require_apache()
@@ -120,13 +120,13 @@ def test_an_observer_of_apaches_servers_keeps_to_the_table(
 
 
 @pytest.mark.parametrize(("who", "status"), [("stranger", 403), ("local", 200)])
-def test_only_a_proven_caller_passes_as_a_loopback_address(target: Target, who: str, status: int) -> None:
+def test_only_a_verified_caller_counts_as_a_loopback_address(target: Target, who: str, status: int) -> None:
     target.arrange(lambda client: client.set_acl("/", (Acl(ALL, "ip", "127.0.0.1"),)))
     response = Caller.direct(who, target).post("/commands/shed_connections", {"percentage": 0}, {"Authorization": "ip"})
     assert response.status == status
 
 
-def test_the_live_stream_tells_a_stranger_nothing_of_a_closed_znodes_end(target: Target) -> None:
+def test_the_change_stream_hides_the_deletion_of_a_closed_znode_from_a_stranger(target: Target) -> None:
     target.set_root(is_open=True)
     target.arrange(lambda client: client.create("/open/secret", acl=(Acl(ALL, "auth", ""),)))
     with listening(Caller.direct("stranger", target), {"/open/secret": None, "/open": None}) as changed:
@@ -135,7 +135,7 @@ def test_the_live_stream_tells_a_stranger_nothing_of_a_closed_znodes_end(target:
         assert next(changed) == "/open"
 
 
-def test_visitors_behind_a_proxy_use_up_no_connections_of_local_clients(tmp_path: Path, authority: Authority) -> None:
+def test_users_behind_a_proxy_do_not_use_up_the_connections_of_local_clients(tmp_path: Path, authority: Authority) -> None:
     with closing(ServerProcess(tmp_path / "data", *flags(authority), "--connections-per-address-max", "2")) as server:
         server.start()
         target = Target(server.port, server.data_dir, server.log_file, authority)

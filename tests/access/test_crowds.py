@@ -1,4 +1,4 @@
-"""Probes and the owner get their answers, whatever connections strangers hold."""
+"""Probes and the owner get responses, however many connections unauthenticated clients hold."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.interop
 
 OPEN_FILES_MAX = 256
 CROWD = 60
-"""Several times what the HTTP ports have room for under that limit."""
+"""Several times as many connections as the HTTP ports allow under that limit."""
 
 HOST = b" HTTP/1.1\r\nHost: localhost\r\n"
 HOLDS = {
@@ -37,7 +37,7 @@ HOLDS = {
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory, authority: Authority) -> Iterator[ServerProcess]:
     more = ("--admin-port-unification", "true", "--connections-per-address-max", "0")
-    patient = ("--admin-idle-timeout-ms", "3600000", "--tick-ms", "60000")  # No timeout may make the room.
+    patient = ("--admin-idle-timeout-ms", "3600000", "--tick-ms", "60000")  # No timeout may free a slot.
     data_dir = tmp_path_factory.mktemp("crowds") / "data"
     with closing(ServerProcess(data_dir, *flags(authority), *more, *patient, open_files_max=OPEN_FILES_MAX)) as process:
         process.start()
@@ -61,7 +61,7 @@ def assert_all_get_in(target: Target) -> None:
         assert stranger.ask(path).status == 200, path
     assert stranger.ask("/metrics", port=target.metrics_port).status == 200
     assert owner.ask("/api/v1/storage/closed", "PUT", "kept in /closed").status == 200
-    assert owner.post("/api/logout", {}).status == 200  # The next crowd has to make room for a new session.
+    assert owner.post("/api/logout", {}).status == 200  # The next round must free a slot for a new session.
     with closing(http.client.HTTPConnection("127.0.0.1", target.http_port, timeout=DEADLINE_S)) as connection:
         connection.request("GET", "/api/live?id=owner", headers=owner.headers)
         with connection.getresponse() as stream:
@@ -69,14 +69,14 @@ def assert_all_get_in(target: Target) -> None:
 
 
 @pytest.mark.parametrize("kind", HOLDS)
-def test_probes_and_the_owner_get_in_beside_a_crowd(target: Target, kind: str) -> None:
+def test_probes_and_the_owner_are_served_during_a_connection_flood(target: Target, kind: str) -> None:
     with ExitStack() as crowd:
         for port in (target.http_port, target.metrics_port):
             hold(crowd, port, HOLDS[kind])
         assert_all_get_in(target)
 
 
-def test_they_get_in_when_strangers_have_taken_all_descriptors_they_can(server: ServerProcess, target: Target) -> None:
+def test_they_are_served_when_a_flood_has_taken_all_the_descriptors_it_can(server: ServerProcess, target: Target) -> None:
     stranger = Caller.direct("stranger", target)
     with ExitStack() as crowd:
         hold(crowd, target.port, b"", OPEN_FILES_MAX)

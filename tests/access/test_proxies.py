@@ -1,4 +1,4 @@
-"""Behind a real proxy or tunnel a stranger stays a stranger, probes are answered, and the page works."""
+"""A real proxy or tunnel gives its callers no extra rights, and probes and the web UI work through it."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ TELLING = [name for name in PROXIES if name.endswith("-of-the-manual")]
 
 
 def with_long(names: Iterable[str], *repeating: str) -> list[object]:
-    """These proxies as parameters. Those that only repeat what another one shows are marked `long`."""
+    """Return these proxies as test parameters. Those in `repeating` add little, and are marked `long`."""
     return [pytest.param(name, marks=[pytest.mark.long] * (name in repeating)) for name in names]
 
 
@@ -46,7 +46,7 @@ def test_a_proxy_gives_its_callers_no_rights(target: Target, proxy: str, tmp_pat
 
 
 @pytest.mark.parametrize("proxy", TUNNELS)
-def test_a_tunnel_to_the_client_port_gives_a_stranger_no_more(target: Target, proxy: str, tmp_path: Path) -> None:
+def test_a_tunnel_to_the_client_port_gives_no_extra_rights(target: Target, proxy: str, tmp_path: Path) -> None:
     cases = [case for case in CASES if case.port == CLIENT and case.needs in ("", "our leader")]
     with running(proxy, tmp_path / "proxy", target.port) as port:
         assert surprises(Caller("stranger", target, 0, port), cases, is_root_open=False) == []
@@ -60,7 +60,7 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.mark.parametrize("proxy", with_long(["nginx", "haproxy", *TELLING], "haproxy"))
-def test_the_page_works_behind_a_proxy(browser: Browser, target: Target, proxy: str, tmp_path: Path) -> None:
+def test_the_web_ui_works_behind_a_proxy(browser: Browser, target: Target, proxy: str, tmp_path: Path) -> None:
     target.set_root(is_open=False)
     with running(proxy, tmp_path / "proxy", target.http_port) as port:
         page = open_page(browser, f"http://{NAME}:{port}/#/tree/open")

@@ -1,4 +1,4 @@
-"""The owner's token goes to a terminal, and into no log."""
+"""The owner's token is shown on a terminal, and never logged."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def test_a_server_inside_another_program_logs_no_token(tmp_path: Path, caplog: p
         assert token_of(tmp_path) not in caplog.text
 
 
-def test_the_page_of_files_keeps_its_link_out_of_a_log(tmp_path: Path) -> None:
+def test_the_web_ui_for_files_keeps_its_link_out_of_a_log(tmp_path: Path) -> None:
     log, data_dir = tmp_path / "log", tmp_path / "data"
     with Server(data_dir):
         pass

@@ -1,4 +1,4 @@
-"""What the HTTP port answers about a server that tests make, without a port."""
+"""Calls the admin HTTP routes of a fake server directly, without a socket."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from zkstore.server.view import ServerView
 
 @dataclass(frozen=True)
 class Heard:
-    """An answer."""
+    """An HTTP response."""
 
     status: int
     headers: dict[str, str]
@@ -28,7 +28,7 @@ class Heard:
 
     @property
     def fields(self) -> dict[str, Any]:
-        """Of a command's answer."""
+        """Return the JSON fields of a command's response."""
         value: dict[str, Any] = json.loads(self.content)
         return value
 
@@ -43,7 +43,7 @@ def ask(
     body: bytes = b"",
     **headers: str,
 ) -> Heard:
-    """Ask one of the port's sources for a path and its query; of the commands' it is the part below /commands."""
+    """Request a path with its query from one group of routes. For commands, give the part after /commands."""
     locality = Locality.LOCAL if address == "127.0.0.1" and not names_a_proxy(headers) else Locality.UNTRUSTED
     path, _, query = target.partition("?")
     path = f"/commands{path}" if source is routes else path

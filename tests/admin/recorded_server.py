@@ -1,4 +1,4 @@
-"""Servers as `ServerView` shows them, with the figures of an Apache ZooKeeper 3.8 that had two sessions."""
+"""Fake `ServerView`s with the stats recorded from an Apache ZooKeeper 3.8 that had two sessions."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ SECOND_CLIENT = ConnectionStats(
 
 @dataclass
 class RecordedServer:
-    """The server of the recording, as far as its figures go."""
+    """A view that returns the recorded stats."""
 
     settings: Config = field(
         default_factory=lambda: Config(data_dir=Path("/srv/data"), client_host="127.0.0.1", client_port=28471)
@@ -170,7 +170,7 @@ class RecordedServer:
 
 
 class EmptyServer(RecordedServer):
-    """A server that nobody but the asking connection uses."""
+    """A server whose only connection is the requester's."""
 
     def connections(self) -> Iterable[ConnectionStats]:
         return [ASKING]
@@ -192,7 +192,7 @@ class EmptyServer(RecordedServer):
 
 
 class MemberOfThree(EmptyServer):
-    """One of two voters and an observer, as recorded from three Apache servers that nobody uses."""
+    """A member of an ensemble of two voters and an observer, as recorded from three idle Apache servers."""
 
     def __init__(self, server_id: int, mode: str, leader_id: int = 2) -> None:
         super().__init__(settings=Config(data_dir=Path("/srv/data"), ensemble=EnsembleConfig(server_id, MEMBERS)))

@@ -1,4 +1,4 @@
-"""The words' answers: recorded from an Apache ZooKeeper 3.8 with two sessions, the version replaced by ours."""
+"""The four-letter words, compared with output recorded from Apache ZooKeeper 3.8 (with our version substituted)."""
 
 import tempfile
 import time
@@ -203,7 +203,7 @@ def test_the_environment_has_javas_names_and_our_version() -> None:
     assert all(values.values())
 
 
-def test_a_directory_that_is_gone_is_no_obstacle(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_directory_causes_no_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     gone = tmp_path / "gone"
     gone.mkdir()
     monkeypatch.chdir(gone)
@@ -212,7 +212,7 @@ def test_a_directory_that_is_gone_is_no_obstacle(tmp_path: Path, monkeypatch: py
     assert "user.dir=<NA>\n" in ask(b"envi")
 
 
-def test_a_disk_that_nobody_may_write_to_is_no_obstacle(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_read_only_disk_causes_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
     def find() -> str:
         raise FileNotFoundError("No usable temporary directory found")
 
@@ -221,7 +221,7 @@ def test_a_disk_that_nobody_may_write_to_is_no_obstacle(monkeypatch: pytest.Monk
     assert "java.io.tmpdir=<NA>\n" in ask(b"envi")
 
 
-def test_a_trace_mask_is_kept_for_who_asks() -> None:
+def test_the_trace_mask_is_stored_and_returned() -> None:
     words = FourLetterWords(RecordedServer(), {"stmk", "gtmk"})
 
     assert words.run(b"stmk", (310).to_bytes(8, "big") + b"\n") == b"310"
@@ -292,7 +292,7 @@ def test_a_member_of_an_ensemble_shows_it_in_its_configuration() -> None:
     )
 
 
-def test_a_member_in_read_only_mode_shows_its_part_but_not_who_else_belongs() -> None:
+def test_a_read_only_member_shows_its_role_but_not_the_membership() -> None:
     settings = MemberOfThree(3, "observer").settings
     told = ask(b"conf", RecordedServer(settings, read_only=True))
     assert told.endswith(
@@ -300,7 +300,7 @@ def test_a_member_in_read_only_mode_shows_its_part_but_not_who_else_belongs() ->
     )
 
 
-def test_who_was_taken_out_of_the_ensemble_still_shows_what_it_was_told() -> None:
+def test_a_removed_member_still_shows_its_configuration() -> None:
     view = MemberOfThree(3, "observer")
     view.members = membership.parse("server.1=127.0.0.1:24281:24381")
 
@@ -338,7 +338,7 @@ def test_sessions_that_only_one_server_knows_are_dumped_before_the_others() -> N
     assert ask(b"dump", WithLocalSessions(2, "leader")).startswith(f"{local}Global Session Sets (0)/(0):\n")
 
 
-def test_a_leader_counts_those_who_learn_from_it() -> None:
+def test_a_leader_counts_its_learners() -> None:
     view = MemberOfThree(2, "leader")
     view.learners = (
         LearnerStats(1, is_voter=True, is_in_step=True, acked_zxid=0x10000000E, silent_ms=0),
@@ -367,7 +367,7 @@ def test_a_leader_counts_those_who_learn_from_it() -> None:
     assert {name: stats.get(name) for name in expected} == expected
 
 
-def test_those_who_learn_name_their_leader() -> None:
+def test_learners_name_their_leader() -> None:
     follower, observer = mntr(MemberOfThree(1, "follower")), mntr(MemberOfThree(3, "observer"))
 
     assert (follower["zk_peer_state"], follower["zk_leader_id"]) == ("following - broadcast", "2")

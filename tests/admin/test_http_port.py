@@ -1,4 +1,4 @@
-"""The HTTP port of a server, from before it recovers."""
+"""The admin HTTP port, which opens before recovery starts."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ needs_curl = pytest.mark.skipif(shutil.which("curl") is None, reason="curl is no
 
 
 async def curl(*arguments: str) -> str:
-    """The last line is the status."""
+    """Run curl. The last line of the result is the HTTP status."""
     status = ("--silent", "--max-time", "60", "--write-out", "%{http_code}")
     done = await trio.run_process(["curl", *status, *arguments], capture_stdout=True, check=False)
     return done.stdout.decode()
@@ -88,7 +88,7 @@ async def test_a_port_that_is_taken_is_one_line_in_the_log(tmp_path: Path, caplo
 
 
 @needs_curl
-async def test_a_free_port_is_told(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_an_ephemeral_port_is_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     async with http_port.opened(config(tmp_path, admin_port=0)):
         [address] = re.findall(r"answering over HTTP at (127\.0\.0\.1:\d+)", caplog.text)
@@ -108,7 +108,7 @@ async def test_https_uses_the_certificate_for_clients(tmp_path: Path) -> None:
 
 
 @needs_curl
-async def test_it_goes_by_every_name_that_this_machine_has_for_itself(
+async def test_it_accepts_every_host_name_of_this_machine(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hosts = tmp_path / "hosts"

@@ -1,4 +1,4 @@
-"""Java's forms; every expectation was printed by a Java 17."""
+"""Java's text formats. Java 17 printed every expected value."""
 
 import time
 from collections.abc import Iterator

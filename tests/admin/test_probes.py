@@ -1,4 +1,4 @@
-"""What probes hear of a server."""
+"""The liveness and readiness probes."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ def test_a_server_that_serves_is_ready() -> None:
         (RecordedServer(serving=False, is_recovering=True), "the server is still recovering its data"),
     ],
 )
-def test_one_that_does_not_says_why_and_lives(server: RecordedServer, reason: str) -> None:
+def test_a_server_that_does_not_serve_is_alive_and_says_why(server: RecordedServer, reason: str) -> None:
     assert hear(server, "/readyz") == (503, f"{reason}\n")
     status, text = hear(server, "/ready")
     assert (status, json.loads(text)["details"]) == (503, {"role": "looking", "hasLeader": False})
     assert hear(server, "/livez") == (200, "ok\n")
 
 
-def test_a_load_balancer_that_asks_by_options_hears_the_same() -> None:
+def test_an_options_request_gets_the_same_status() -> None:
     silent = RecordedServer(serving=False)
     statuses = [
         ask(server, path, "OPTIONS", source=probes.routes).status

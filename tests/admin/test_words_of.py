@@ -1,4 +1,4 @@
-"""How the words are asked for by connections."""
+"""The handlers through which client connections run four-letter words."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from zkstore.server.stats import ConnectionStats, DirectorySizes
 
 
 class Broken(RecordedServer):
-    """A server whose disk and connections cannot be looked at."""
+    """A server whose disk and connection stats raise an error."""
 
     def directory_sizes(self) -> DirectorySizes:
         raise PermissionError(13, "Permission denied")
@@ -26,7 +26,7 @@ class Broken(RecordedServer):
 
 
 @pytest.mark.parametrize("word", [b"dirs", b"conf", b"cons", b"stat", b"dump"])
-def test_a_word_that_fails_costs_the_connection_that_asked_and_no_more(
+def test_a_word_that_fails_closes_only_its_own_connection(
     word: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
     world = World()

@@ -1,4 +1,4 @@
-"""A client port over a real replica and real sockets; the test turns it, and says when the disk has written."""
+"""A client port with a real replica and real sockets. The test drives its turns, its clock and its disk."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ class World:
             self.finish_disk()
 
     def finish_disk(self) -> None:
-        """What the disk had is durable."""
+        """Report the pending segments as durable."""
         held, self._held = self._held, []
         for zxid in held:
             self.replica.commit_to(zxid)
@@ -96,12 +96,12 @@ class World:
         self.port.settle()
 
     def turn(self) -> None:
-        """Turns, until there is nothing to do."""
+        """Run turns until there is nothing to do."""
         while self.port.turn(may_wait=False):
             pass
 
     def pass_time(self, ms: int) -> None:
-        """Time, in ticks of a tenth of a second."""
+        """Advance the clock, in ticks of a tenth of a second."""
         for _ in range(0, ms, 100):
             self.now_ms += 100
             self._read_clock()
@@ -110,14 +110,14 @@ class World:
             self.port.settle()
 
     def call(self, *, receive_buffer: int | None = None) -> Caller:
-        """Somebody connects."""
+        """Connect a client."""
         caller = Caller(self, receive_buffer)
         self.callers.append(caller)
         self.turn()
         return caller
 
     def join(self, **options: Any) -> Caller:
-        """Somebody connects and gets a session."""
+        """Connect a client and open a session."""
         caller = self.call(**options)
         caller.say(greeting(timeout_ms=20_000))
         [welcome] = caller.frames()
@@ -125,7 +125,7 @@ class World:
         return caller
 
     def make(self, path: bytes, data: bytes = b"") -> None:
-        """A znode."""
+        """Create a znode."""
         caller = self.join()
         caller.say(create(1, path, data))
         assert [reply.code for reply in caller.replies()] == [0]
@@ -138,7 +138,7 @@ class World:
 
 
 class Caller:
-    """The other end of a connection; it never blocks."""
+    """The client's end of a connection. It never blocks."""
 
     def __init__(self, world: World, receive_buffer: int | None) -> None:
         self.session_id = 0
@@ -152,19 +152,19 @@ class Caller:
         self.socket.setblocking(False)
 
     def say(self, data: bytes) -> None:
-        """Send, and let the port take it."""
+        """Send data, and let the port process it."""
         self.socket.sendall(data)
         self._world.turn()
 
     def read(self, most: int = 1 << 20) -> bytes:
-        """What has arrived; b"" if nothing has, or the port has closed."""
+        """Return what has arrived, or b"" if nothing has or the port has closed."""
         try:
             return self.socket.recv(most)
         except BlockingIOError:
             return b""
 
     def frames(self) -> list[bytes]:
-        """The whole frames that the port has to say now, however many turns and reads that takes."""
+        """Return all complete frames that the port has to send now, however many turns and reads that takes."""
         patience = _PATIENCE
         while patience:
             data = self.read()
@@ -172,7 +172,7 @@ class Caller:
                 self._received += data
             elif not self._is_owed():
                 break
-            else:  # a busy system takes its time to carry bytes from one socket to the other
+            else:  # on a busy system, bytes take a while to cross from one socket to the other
                 patience -= 1
                 select.select([self.socket], [], [], 0.01)
             self._world.turn()
@@ -184,7 +184,7 @@ class Caller:
         return found
 
     def _is_owed(self) -> bool:
-        """Whether the port, or the system on its behalf, has bytes for us that are not here yet."""
+        """Return whether the port or the kernel holds bytes for us that have not arrived yet."""
         for connection in self._world.port.clients.values():
             if connection.connection.peer == self.socket.getsockname():
                 (unsent,) = struct.unpack("i", fcntl.ioctl(connection.socket, _SIOCOUTQNSD, bytes(4)))
@@ -192,7 +192,7 @@ class Caller:
         return False
 
     def replies(self) -> list[Reply]:
-        """The same, taken apart."""
+        """Return those frames decoded as replies."""
         return [Reply(*_REPLY.unpack_from(frame), frame[_REPLY.size :]) for frame in self.frames()]
 
     @property
@@ -216,7 +216,7 @@ MakeWorld = Callable[..., World]
 
 @pytest.fixture
 def make_world() -> Iterator[MakeWorld]:
-    """Ports with bounds of the test's own."""
+    """Yield a factory for ports with custom limits."""
     worlds: list[World] = []
 
     def make(listener: socket.socket | None = None, **bounds: int) -> World:
@@ -236,6 +236,6 @@ def world(make_world: MakeWorld) -> World:
 
 @pytest.fixture
 async def three(mock_clock: MockClock) -> AsyncIterator[Ensemble]:
-    """Three servers that know each other; time passes when the test says so."""
+    """Yield three connected servers on a mock clock."""
     async with ensemble_of(Server(1), Server(2), Server(3)) as ensemble:
         yield ensemble

@@ -1,4 +1,4 @@
-"""A door: listening, moving, and pausing without descriptors."""
+"""The acceptor: listening, moving to other ports, and pausing when descriptors run out."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def test_without_descriptors_it_pauses_and_then_goes_on(epoll: select.epoll, cap
     acceptor.close()
 
 
-def test_who_listens_anew_during_a_pause_pauses_too(epoll: select.epoll) -> None:
+def test_a_listener_that_is_added_during_a_pause_is_paused_too(epoll: select.epoll) -> None:
     exhausted = Exhausted()
     acceptor = acceptor_of(epoll, Listener(exhausted))
     assert list(acceptor.accept(exhausted.fileno(), 0)) == []
@@ -72,7 +72,7 @@ def test_who_listens_anew_during_a_pause_pauses_too(epoll: select.epoll) -> None
     acceptor.close()
 
 
-def test_a_caller_who_is_gone_before_being_accepted_is_passed_over(
+def test_a_connection_that_is_gone_before_it_is_accepted_is_skipped(
     epoll: select.epoll, caplog: pytest.LogCaptureFixture
 ) -> None:
     listening = Exhausted()
@@ -83,7 +83,7 @@ def test_a_caller_who_is_gone_before_being_accepted_is_passed_over(
     acceptor.close()
 
 
-def test_callers_come_with_their_address_and_what_they_are_to_speak(epoll: select.epoll) -> None:
+def test_accepted_connections_come_with_their_address_and_encryption(epoll: select.epoll) -> None:
     listeners = listen("127.0.0.1", 0, None, Encryption.EITHER)
     acceptor = acceptor_of(epoll, *listeners)
     descriptor = listeners[0].socket.fileno()
@@ -126,7 +126,7 @@ async def test_a_server_may_move_to_another_port_and_keeps_its_connections(three
     assert three[2].port.is_open(accepted)
 
 
-def test_who_comes_by_ipv4_to_a_socket_for_both_families_has_a_plain_address(epoll: select.epoll) -> None:
+def test_an_ipv4_client_of_a_dual_stack_socket_has_a_plain_address(epoll: select.epoll) -> None:
     [listener] = listen("0.0.0.0", 0, None)
     listener.socket.setblocking(False)
     acceptor = acceptor_of(epoll, listener)

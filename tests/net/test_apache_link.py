@@ -1,4 +1,4 @@
-"""Who leads an Apache ensemble is who answers at its port for other servers; and it proves itself, if it has to."""
+"""Finding the leader of an Apache ensemble by dialling its quorum ports, with and without TLS."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def new_interpreter() -> LeaderAdapter:
 
 
 async def serve_leader(epoch: int, stream: trio.abc.Stream) -> None:
-    """A leader of that epoch, for as long as the observer stays."""
+    """Act as a leader of that epoch until the observer disconnects."""
     ensemble = Ensemble()
     ensemble.epoch = epoch
     leader = Leader(ensemble)
@@ -60,7 +60,7 @@ async def ask(
     proof: QuorumCredentials = PLAIN,
     context: ssl.SSLContext | None = None,
 ) -> tuple[ApacheLink | None, str]:
-    """Look for a leader among servers that behave like this, numbered from 1; whom it finds, or why nobody."""
+    """Search among servers that behave like this, numbered from 1. Return the leader, or why none was found."""
     link, reasons = None, ""
     async with trio.open_nursery() as nursery:
         members = []
@@ -85,7 +85,7 @@ async def test_of_those_that_answer_the_one_of_the_latest_epoch_leads() -> None:
     assert (link.server_id, link.interpreter.epoch, reasons) == (2, 5, "")
 
 
-async def test_who_hangs_up_without_a_word_may_want_to_be_spoken_to_otherwise() -> None:
+async def test_a_server_that_closes_silently_may_expect_other_settings() -> None:
     link, reasons = await ask(hang_up)
     assert link is None
     assert "sslQuorum" in reasons and "quorum.auth.enableSasl" in reasons
@@ -93,7 +93,7 @@ async def test_who_hangs_up_without_a_word_may_want_to_be_spoken_to_otherwise() 
     assert reasons.endswith("closes the connection without an answer: it does not lead")
 
 
-async def test_who_is_no_server_of_apaches_is_told_for_what_it_is() -> None:
+async def test_a_server_that_is_not_zookeeper_is_reported_as_such() -> None:
     async def say(words: bytes, stream: trio.abc.Stream) -> None:
         await stream.receive_some()
         await stream.send_all(words)
@@ -120,7 +120,7 @@ async def test_where_nobody_leads_each_server_has_its_reason() -> None:
     assert unknown.startswith("a..b:2888: ") and unknown.count("a..b") == 1
 
 
-async def test_who_says_nothing_may_not_expect_what_this_server_was_told_of(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_silent_server_may_not_expect_this_servers_settings(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(apache_link, "_REPLY_TIMEOUT_S", 0.01)
     link, reasons = await ask(hang)
     assert link is None
@@ -130,7 +130,7 @@ async def test_who_says_nothing_may_not_expect_what_this_server_was_told_of(monk
     assert reasons.endswith("it hangs, or expects no log-in (zkstore.observeUser)")
 
 
-async def test_who_takes_the_place_of_a_leader_that_hangs_is_found_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_successor_of_a_hung_leader_is_found_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(apache_link, "_RETRY_S", 0.01)
     calls = 0
 
@@ -144,7 +144,7 @@ async def test_who_takes_the_place_of_a_leader_that_hangs_is_found_meanwhile(mon
     assert (link.server_id, calls) == (2, 3)
 
 
-async def test_a_certificate_that_is_not_accepted_is_said_on_either_side(tmp_path: Path) -> None:
+async def test_a_refused_certificate_is_reported_whichever_side_refuses_it(tmp_path: Path) -> None:
     ours, theirs = Authority(tmp_path / "ours"), Authority(tmp_path / "theirs")
     leader = Certificates(TlsSettings(theirs.server_file, ca_file=theirs.ca_file))
 

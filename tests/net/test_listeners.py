@@ -1,4 +1,4 @@
-"""Sockets that listen."""
+"""Listening sockets."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def test_a_port_that_is_taken_cannot_be_listened_on() -> None:
 
 
 @pytest.mark.parametrize("host", ["no-such-host.invalid", "no..name"])
-def test_a_host_that_nobody_knows_cannot_be_listened_on(host: str) -> None:
+def test_an_unknown_host_cannot_be_listened_on(host: str) -> None:
     with pytest.raises(OSError):
         listen(host, 0, None)
 
@@ -38,7 +38,7 @@ def test_a_host_that_nobody_knows_cannot_be_listened_on(host: str) -> None:
     "addresses",
     [
         [(socket.AF_INET6, ("::1", 0, 0, 0)), (socket.AF_INET, ("127.0.0.1", 0))],
-        [(socket.AF_INET, ("192.0.2.1", 0)), (socket.AF_INET, ("127.0.0.1", 0))],  # The first is of no machine.
+        [(socket.AF_INET, ("192.0.2.1", 0)), (socket.AF_INET, ("127.0.0.1", 0))],  # No machine has the first address.
     ],
 )
 def test_a_name_is_listened_on_at_its_first_ipv4_address_here(monkeypatch: pytest.MonkeyPatch, addresses: Any) -> None:
@@ -81,7 +81,7 @@ def test_one_address_takes_the_place_of_all_interfaces_at_the_same_port() -> Non
     close(*old, new)
 
 
-def test_where_another_one_listens_the_old_one_stays() -> None:
+def test_the_old_listener_stays_if_the_new_address_is_taken() -> None:
     [port] = free_ports(1)
     [old] = listen("127.0.0.1", port, None)
     [other] = listen("127.0.0.2", port, None)
@@ -91,7 +91,7 @@ def test_where_another_one_listens_the_old_one_stays() -> None:
     close(old, other)
 
 
-def test_what_has_made_way_may_listen_again() -> None:
+def test_a_displaced_listener_can_listen_again() -> None:
     [port] = free_ports(1)
     old = listen("0.0.0.0", port, None)
     close(*listen_instead(old, "127.0.0.1", port, None))
@@ -100,7 +100,7 @@ def test_what_has_made_way_may_listen_again() -> None:
     close(*old)
 
 
-def test_all_interfaces_are_those_of_ipv6_too_where_there_are_any() -> None:
+def test_all_interfaces_include_ipv6_where_it_exists() -> None:
     listeners = listen("0.0.0.0", 0, None)
     port = listeners[0].socket.getsockname()[1]
     assert can_connect("127.0.0.1", port)
@@ -108,7 +108,7 @@ def test_all_interfaces_are_those_of_ipv6_too_where_there_are_any() -> None:
     close(*listeners)
 
 
-def test_all_interfaces_are_taken_where_ipv6_alone_is() -> None:
+def test_a_port_that_is_taken_for_ipv6_only_counts_as_taken() -> None:
     if has_ipv6():
         [other] = listen("::1", 0, None)
         with pytest.raises(OSError, match="Address already in use"):

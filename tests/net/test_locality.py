@@ -1,4 +1,4 @@
-"""Who counts as being on the server's machine, by real sockets and processes."""
+"""Which callers count as local, tested with real sockets and processes."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ async def test_curl_itself_is_local_and_a_relay_that_passes_its_request_on_is_no
 
 
 @pytest.mark.skipif(shutil.which("curl") is None or os.geteuid() != 0, reason="only root can be another user")
-async def test_another_users_curl_is_a_stranger() -> None:
+async def test_another_users_curl_is_untrusted() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         with subprocess.Popen(["curl", "-qs", "--noproxy", "*", f"http://127.0.0.1:{port}/"], user=65534):

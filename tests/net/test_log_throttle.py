@@ -1,4 +1,4 @@
-"""Log lines that would repeat."""
+"""Throttling of repeated log lines."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def test_one_of_many_lines_alike_is_written_and_the_others_are_counted() -> None
     assert lines.should_log("full", 3_000)
 
 
-def test_what_is_not_said_any_more_is_forgotten() -> None:
+def test_a_line_that_no_longer_occurs_is_forgotten() -> None:
     lines = LogThrottle()
     for number in range(1_000):
         lines.should_log(str(number), 0)

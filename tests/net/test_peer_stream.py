@@ -1,4 +1,4 @@
-"""What another server sends is taken in whose loop watches the peer_stream, and not while there is too much already."""
+"""`PeerStream` receives in the loop that polls it, and pauses while the consumer is full."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.trio
 
 
 class Listener:
-    """Keeps what it hears, and is full with `most` bytes."""
+    """Collects the received data, and is full at `most` bytes."""
 
     def __init__(self, most: int) -> None:
         self.heard = b""
@@ -32,7 +32,7 @@ class Listener:
 
 @asynccontextmanager
 async def listening(most: int = 100) -> AsyncIterator[tuple[PeerStream, Listener, socket.socket, trio.Event]]:
-    """An peer_stream that listens, the far end, and an event for the end of it."""
+    """Yield a receiving stream, its consumer, the remote socket, and an event that is set when it ends."""
     near, far = socket.socketpair()
     peer_stream, listener, has_ended = PeerStream(lambda event: event()), Listener(most), trio.Event()
 
@@ -66,7 +66,7 @@ async def test_it_is_readable_when_something_has_come_and_a_turn_takes_it() -> N
         assert (listener.heard, is_readable(peer_stream)) == (b"some", False)
 
 
-async def test_nothing_is_read_while_somebody_is_full(autojump_clock: trio.testing.MockClock) -> None:
+async def test_nothing_is_read_while_the_consumer_is_full(autojump_clock: trio.testing.MockClock) -> None:
     async with listening(most=4) as (peer_stream, listener, far, _):
         far.send(b"some")
         peer_stream.turn()
@@ -80,7 +80,7 @@ async def test_nothing_is_read_while_somebody_is_full(autojump_clock: trio.testi
         assert listener.heard == b"somemore"
 
 
-async def test_what_the_system_takes_is_sent_at_once_and_nothing_after_the_end() -> None:
+async def test_what_the_kernel_accepts_is_sent_at_once_and_nothing_after_the_end() -> None:
     async with listening() as (peer_stream, _, far, has_ended):
         assert peer_stream.try_send(b"some") == 4
         assert far.recv(10) == b"some"
@@ -101,7 +101,7 @@ async def test_it_ends_with_the_other_side() -> None:
         await has_ended.wait()
 
 
-async def test_a_connection_that_breaks_is_told_with_its_reason() -> None:
+async def test_a_broken_connection_is_reported_with_its_reason() -> None:
     listener = socket.create_server(("127.0.0.1", 0))
     far = socket.create_connection(listener.getsockname())
     near, _ = listener.accept()
@@ -122,7 +122,7 @@ async def test_a_connection_that_breaks_is_told_with_its_reason() -> None:
     peer_stream.close()
 
 
-async def test_what_comes_by_another_stream_is_told_as_it_comes() -> None:
+async def test_data_from_another_kind_of_stream_is_delivered_as_it_arrives() -> None:
     near, far = trio.testing.memory_stream_pair()
     told, heard = [], Listener(100)
     peer_stream = PeerStream(lambda event: told.append(event()))

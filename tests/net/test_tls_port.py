@@ -1,4 +1,4 @@
-"""The reactor where TLS is spoken: the same conversations, sealed."""
+"""The client port's reactor with TLS."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class SecureCaller(Caller):
                 return data
 
     def take_records(self) -> tuple[ssl.MemoryBIO, deque[bytes]]:
-        """What arrives, still sealed and record by record, and where to put it."""
+        """Return the incoming TLS records, still encrypted, and the buffer to feed them into."""
         sealed, records = b"", deque[bytes]()
         while more := super().read():
             sealed += more
@@ -80,7 +80,7 @@ class SecureCaller(Caller):
         return self._incoming, records
 
     def read_plain(self, most: int) -> bytes:
-        """Of what was put there. Raises ssl.SSLWantReadError."""
+        """Decrypt what was fed into that buffer. Raises ssl.SSLWantReadError."""
         return self._tls.read(most)
 
     def join(self) -> SecureCaller:
@@ -90,7 +90,7 @@ class SecureCaller(Caller):
         return self
 
     def identities(self) -> list[bytes]:
-        """What whoAmI says, undecoded."""
+        """Return the raw reply to whoAmI."""
         self.say(request(1, Opcode.WHO_AM_I))
         return [reply.body for reply in self.replies()]
 
@@ -142,7 +142,7 @@ def secure_world(make_secure_world: MakeSecureWorld) -> World:
     return make_secure_world()
 
 
-# --- conversations --------------------------------------------------------------------------------
+# --- requests and replies -------------------------------------------------------------------------
 
 
 def test_a_request_is_answered_in_the_turn_in_which_it_comes(secure_world: World, alice: ssl.SSLContext) -> None:
@@ -152,7 +152,7 @@ def test_a_request_is_answered_in_the_turn_in_which_it_comes(secure_world: World
     assert not secure_world.port.turn(may_wait=False)
 
 
-def test_bytes_that_come_one_by_one_make_the_same_conversation(secure_world: World, alice: ssl.SSLContext) -> None:
+def test_bytes_that_arrive_one_by_one_give_the_same_result(secure_world: World, alice: ssl.SSLContext) -> None:
     caller = SecureCaller(secure_world, alice).join()
     caller._tls.write(get_data(7, b"/"))
     for byte in caller._outgoing.read():
@@ -161,7 +161,7 @@ def test_bytes_that_come_one_by_one_make_the_same_conversation(secure_world: Wor
     assert [reply.xid for reply in caller.replies()] == [7]
 
 
-def test_answers_wait_for_a_client_that_reads_slowly_and_arrive_whole(
+def test_replies_wait_for_a_slow_reader_and_arrive_whole(
     secure_world: World, alice: ssl.SSLContext
 ) -> None:
     caller = SecureCaller(secure_world, alice, receive_buffer=4096).join()
@@ -190,10 +190,10 @@ def test_what_others_cause_is_sent_in_the_same_turn(make_secure_world: MakeSecur
 
 
 @pytest.mark.parametrize("data_bytes", [0, 100, 20_000])  # the last one needs two records
-def test_who_reads_one_frame_whenever_the_socket_is_readable_gets_all(
+def test_a_client_that_reads_one_frame_per_readiness_event_gets_all(
     secure_world: World, alice: ssl.SSLContext, data_bytes: int
 ) -> None:
-    """So do kazoo and the C client: what OpenSSL holds of a record that was read is no news from the socket."""
+    """kazoo and the C client read like this. Data that OpenSSL has buffered does not make the socket readable."""
     caller = SecureCaller(secure_world, alice).join()
     caller.say(create(1, b"/n", b"x" * data_bytes) + get_data(2, b"/n", watch=True))
     assert len(caller.replies()) == 2
@@ -220,7 +220,7 @@ def test_a_four_letter_word_is_answered_in_full(secure_world: World, alice: ssl.
     assert b"".join(iter(caller.read, b"")) == b"x" * 40_000
 
 
-# --- who comes in ---------------------------------------------------------------------------------
+# --- authentication -------------------------------------------------------------------------------
 
 
 def test_a_certificate_is_an_identity(secure_world: World, alice: ssl.SSLContext) -> None:
@@ -230,7 +230,7 @@ def test_a_certificate_is_an_identity(secure_world: World, alice: ssl.SSLContext
     assert f"O={ORGANIZATION}".encode() in identities
 
 
-def test_without_a_certificate_nobody_comes_in_where_one_is_needed(
+def test_a_client_without_a_certificate_is_refused_where_one_is_needed(
     secure_world: World, authority: Authority, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -249,7 +249,7 @@ def test_without_a_certificate_a_client_comes_in_where_none_is_needed(
     assert b"x509" not in identities
 
 
-def test_a_certificate_of_somebody_elses_authority_is_turned_away(
+def test_a_certificate_of_another_authority_is_refused(
     secure_world: World, authority: Authority, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -260,7 +260,7 @@ def test_a_certificate_of_somebody_elses_authority_is_turned_away(
     assert "the client's certificate is not accepted" in caplog.text
 
 
-def test_a_certificate_that_was_revoked_is_turned_away(
+def test_a_revoked_certificate_is_refused(
     make_secure_world: MakeSecureWorld, authority: Authority, alice: ssl.SSLContext, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -274,7 +274,7 @@ def test_a_certificate_that_was_revoked_is_turned_away(
     assert "the client's certificate is not accepted: certificate revoked" in caplog.text
 
 
-def test_who_does_not_speak_tls_is_hung_up_on(secure_world: World, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_plain_client_is_disconnected_from_a_tls_port(secure_world: World, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     caller = secure_world.call()
     caller.say(greeting())
@@ -283,7 +283,7 @@ def test_who_does_not_speak_tls_is_hung_up_on(secure_world: World, caplog: pytes
     assert "the client does not speak TLS" in caplog.text
 
 
-def test_who_speaks_tls_at_a_plain_port_is_hung_up_on(
+def test_a_tls_client_is_disconnected_from_a_plain_port(
     make_secure_world: MakeSecureWorld, alice: ssl.SSLContext, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -294,7 +294,7 @@ def test_who_speaks_tls_at_a_plain_port_is_hung_up_on(
     assert "the client speaks TLS, and this port does not" in caplog.text
 
 
-def test_a_port_for_both_tells_by_the_first_byte(make_secure_world: MakeSecureWorld, alice: ssl.SSLContext) -> None:
+def test_a_unified_port_decides_by_the_first_byte(make_secure_world: MakeSecureWorld, alice: ssl.SSLContext) -> None:
     world = make_secure_world(encryption=Encryption.EITHER)
     secure, plain = SecureCaller(world, alice).join(), world.join()
     for caller in (secure, plain):
@@ -308,14 +308,14 @@ def test_a_port_for_both_tells_by_the_first_byte(make_secure_world: MakeSecureWo
 # --- the end --------------------------------------------------------------------------------------
 
 
-def test_the_last_answer_is_followed_by_a_farewell(secure_world: World, alice: ssl.SSLContext) -> None:
+def test_the_last_reply_is_followed_by_close_notify(secure_world: World, alice: ssl.SSLContext) -> None:
     caller = SecureCaller(secure_world, alice).join()
     caller.say(request(1, Opcode.CLOSE_SESSION))
     assert [(reply.xid, reply.code) for reply in caller.replies()] == [(1, 0)]
     assert caller.has_heard_farewell
 
 
-def test_a_clients_farewell_ends_the_connection(secure_world: World, alice: ssl.SSLContext) -> None:
+def test_a_clients_close_notify_ends_the_connection(secure_world: World, alice: ssl.SSLContext) -> None:
     caller = SecureCaller(secure_world, alice).join()
     caller.say_farewell()
     assert not secure_world.port.clients
@@ -330,7 +330,7 @@ def test_a_handshake_may_not_take_forever(make_secure_world: MakeSecureWorld, al
     assert not world.port.clients
 
 
-def test_connections_are_counted_whatever_they_speak(make_secure_world: MakeSecureWorld, alice: ssl.SSLContext) -> None:
+def test_connections_are_counted_with_or_without_tls(make_secure_world: MakeSecureWorld, alice: ssl.SSLContext) -> None:
     world = make_secure_world(encryption=Encryption.EITHER, connections_per_address_max=2)
     SecureCaller(world, alice).join()
     world.join()
@@ -340,7 +340,7 @@ def test_connections_are_counted_whatever_they_speak(make_secure_world: MakeSecu
 # --- certificates that change ---------------------------------------------------------------------
 
 
-def test_a_new_certificate_is_for_those_who_come_after(
+def test_a_new_certificate_applies_to_new_connections(
     make_secure_world: MakeSecureWorld, authority: Authority, alice: ssl.SSLContext, tmp_path: Path
 ) -> None:
     path = tmp_path / "server.pem"

@@ -1,4 +1,4 @@
-"""Where clients come in, and how people are told."""
+"""Opening and moving the client ports, and the error messages about them."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def test_a_port_that_is_taken_is_named_and_the_other_one_given_back() -> None:
         close(taken)
 
 
-def test_a_port_that_another_setting_names_is_told_with_that_setting() -> None:
+def test_a_port_that_another_setting_names_is_reported_with_that_setting() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         with pytest.raises(
@@ -110,17 +110,17 @@ def where(config: Config) -> tuple[object, ...]:
         pytest.param(";2181", "", ("127.0.0.1", 7, "127.0.0.1", None), id="not named any more"),
     ],
 )
-def test_an_agreed_address_counts_where_it_is_not_what_the_server_was_told(
+def test_a_committed_address_applies_where_it_differs_from_the_configured_one(
     told: str, agreed: str, expected: tuple[object, ...]
 ) -> None:
     assert where(with_committed_addresses(here(client_port=7), line(told), line(agreed))) == expected
 
 
-def test_a_server_that_is_no_member_listens_where_it_was_told() -> None:
+def test_a_non_member_listens_at_its_configured_address() -> None:
     assert with_committed_addresses(here(), line(";2181"), None) == here()
 
 
-def test_a_port_with_tls_is_agreed_on_only_where_tls_is_spoken(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_committed_tls_port_applies_only_where_tls_is_on(caplog: pytest.LogCaptureFixture) -> None:
     agreed = line(";2181;h1:2281")
     speaks = here(client_port=7, secure_client_port=8)
     assert where(with_committed_addresses(speaks, line(";2181"), agreed)) == ("127.0.0.1", 7, "h1", 2281)

@@ -1,4 +1,4 @@
-"""A mistake in the program itself: the server ends as it does where an invariant is broken, and can be asked why."""
+"""A bug in the server stops it like a broken invariant does, and leaves a crash dump."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from zkstore.storage.inspection.source import open_source
 
 
 def forget_tick(service: Service) -> None:
-    """What a wrong line somewhere would do."""
+    """Simulate a programming error."""
     raise KeyError("the session that was here")
 
 
@@ -28,7 +28,7 @@ def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Config:
     return Config(data_dir=tmp_path / "data", client_host="127.0.0.1", client_port=0, admin_enabled=False)
 
 
-def test_a_mistake_ends_the_server_with_one_line_and_its_evidence(
+def test_a_bug_stops_the_server_with_one_line_and_a_crash_dump(
     config: Config, capsys: pytest.CaptureFixture[str]
 ) -> None:
     serve.logs.configure(serve.sys.stderr, "warning", {})
@@ -48,7 +48,7 @@ def test_a_mistake_ends_the_server_with_one_line_and_its_evidence(
         assert source.view().get(b"/zookeeper") is not None
 
 
-def test_without_space_for_the_evidence_the_log_says_where_it_happened(
+def test_without_space_for_the_dump_the_log_says_where_it_happened(
     config: Config, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(path: Path) -> None:
@@ -62,7 +62,7 @@ def test_without_space_for_the_evidence_the_log_says_where_it_happened(
     assert "the tree could not be saved" in last["message"]
 
 
-def test_several_mistakes_at_once_are_told_each() -> None:
+def test_simultaneous_bugs_are_each_reported() -> None:
     group = ExceptionGroup("", [AssertionError("one\nline"), ExceptionGroup("", [ValueError()])])
     for error in (group.exceptions[0], group.exceptions[1].exceptions[0]):
         with suppress(AssertionError, ValueError):

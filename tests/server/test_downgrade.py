@@ -1,4 +1,4 @@
-"""`zkstore downgrade` on running servers: who may, what hinders it, how long it lasts, and what is on the disk then."""
+"""`zkstore downgrade` on running servers: permissions, obstacles, persistence and the resulting format on disk."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ Captured = pytest.CaptureFixture[str]
 
 @pytest.fixture(autouse=True)
 def as_super(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who gives no other --auth; and nobody waits for a minute."""
+    """Run commands as super unless they give --auth, and shorten the one-minute wait."""
     monkeypatch.setenv("ZKSTORE_AUTH", f"digest:{SUPER.decode()}")
     monkeypatch.setattr(limits, "VERSION_SWITCH_DELAY_MS", 0)
 
@@ -82,7 +82,7 @@ def test_a_member_that_is_away_hinders_it_and_nothing_is_changed(trio_of_servers
 
 
 @pytest.mark.heavy
-def test_only_super_may_order_it_or_take_it_back(trio_of_servers: Ensemble, capsys: Captured) -> None:
+def test_only_super_may_request_or_cancel_it(trio_of_servers: Ensemble, capsys: Captured) -> None:
     named = addresses(trio_of_servers)
     assert zkstore(["downgrade", named, "--auth", "digest:bob:builder"]) == 1
     assert "only the user super may downgrade the ensemble" in capsys.readouterr().err
@@ -102,7 +102,7 @@ def test_only_super_may_order_it_or_take_it_back(trio_of_servers: Ensemble, caps
     trio.run(run)
 
 
-def test_a_full_disk_refuses_what_only_a_later_release_reads_until_it_is_noted(
+def test_a_full_disk_refuses_what_only_a_later_release_reads_until_the_version_is_recorded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
 ) -> None:
     import_queue(tmp_path / "data")
@@ -123,7 +123,7 @@ def test_a_full_disk_refuses_what_only_a_later_release_reads_until_it_is_noted(
         assert f"Created {QUEUE}/n-2147483647" in capsys.readouterr().err
 
 
-def test_a_server_alone_goes_back_once_no_counter_is_below_zero(tmp_path: Path, capsys: Captured) -> None:
+def test_a_standalone_server_downgrades_once_no_counter_is_negative(tmp_path: Path, capsys: Captured) -> None:
     import_queue(tmp_path / "data")
     server = Server(tmp_path / "data", four_letter_words="*", super_digest=digest_id(SUPER))
     with server:

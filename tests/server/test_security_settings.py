@@ -21,7 +21,7 @@ def load_lines(directory: Path, *lines: str) -> tuple[Config, list[str]]:
     return load(path, {}, {})
 
 
-def test_a_zoo_cfg_with_tls_and_sasl_as_people_have_it_is_taken_without_a_word(tmp_path: Path) -> None:
+def test_a_typical_zoo_cfg_with_tls_and_sasl_is_accepted_without_a_warning(tmp_path: Path) -> None:
     config, warnings = load_lines(
         tmp_path,
         "clientPort=2181",
@@ -153,7 +153,7 @@ def test_enabled_protocols_win_over_the_protocol(
         ("DigestAuthenticationProvider.digestAlg=MD5", "give SHA1, SHA-1, SHA-256"),
     ],
 )
-def test_values_without_sense_are_named(tmp_path: Path, line: str, complaint: str) -> None:
+def test_invalid_values_are_named(tmp_path: Path, line: str, complaint: str) -> None:
     with pytest.raises(ConfigError) as caught:
         load_lines(tmp_path, line)
     assert complaint in str(caught.value)
@@ -166,7 +166,7 @@ def test_files_for_tls_without_a_port_for_it_are_warned_of(tmp_path: Path) -> No
     assert "hunter2" not in warning
 
 
-def test_secrets_stay_out_of_complaints(tmp_path: Path) -> None:
+def test_secrets_stay_out_of_error_messages(tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as caught:
         load_lines(tmp_path, "SASLAuthenticationProvider.superPassword=")
     assert str(caught.value).endswith("SASLAuthenticationProvider.superPassword: give a password")

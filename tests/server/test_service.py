@@ -1,4 +1,4 @@
-"""One server inside the test's own process: start, serve, stop, and what its clock and its memory do to it."""
+"""One in-process server: startup, serving, shutdown, and its handling of time and memory."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class Client:
 
 @asynccontextmanager
 async def running(config: Config) -> AsyncIterator[Service]:
-    """A service that serves; stopped in order at the end."""
+    """Run a service, and shut it down cleanly at the end."""
     with trio.fail_after(DEADLINE_S):
         async with open_service(config, lambda view: {}) as server, trio.open_nursery() as nursery:
             await nursery.start(server.run)
@@ -94,13 +94,13 @@ async def join() -> AsyncIterator[Join]:
         await client.close()
 
 
-async def test_time_passes_as_often_as_containers_are_to_be_looked_at() -> None:
+async def test_ticks_are_as_frequent_as_the_container_check_needs() -> None:
     assert service.longest_sleep_s(Config()) == 0.1
     assert service.longest_sleep_s(Config(container_check_ms=20)) == 0.02
     assert service.longest_sleep_s(Config(container_check_ms=1)) == 0.005
 
 
-async def test_what_was_written_is_there_after_an_orderly_stop(config: Config, join: Join) -> None:
+async def test_writes_survive_a_clean_shutdown(config: Config, join: Join) -> None:
     async with running(config) as server:
         client = await join(server)
         assert (await client.ask(create(1, b"/a", b"data"))).code == 0
@@ -113,7 +113,7 @@ async def test_what_was_written_is_there_after_an_orderly_stop(config: Config, j
         assert reply.body[4:8] == b"data"
 
 
-async def test_the_checkpoint_of_an_orderly_stop_spares_the_replay(
+async def test_the_checkpoint_of_a_clean_shutdown_avoids_the_replay(
     config: Config, join: Join, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -125,14 +125,14 @@ async def test_the_checkpoint_of_an_orderly_stop_spares_the_replay(
     assert "and 0 txns of the log" in caplog.text
 
 
-async def test_clients_are_hung_up_on_at_a_stop(config: Config, join: Join) -> None:
+async def test_clients_are_disconnected_at_shutdown(config: Config, join: Join) -> None:
     async with running(config) as server:
         client = await join(server)
     with pytest.raises(EOFError):
         await client.frame()
 
 
-async def test_a_port_in_use_is_a_setting_that_makes_no_sense_and_the_directory_is_free_again(
+async def test_a_port_in_use_is_a_configuration_error_and_the_directory_is_unlocked_again(
     config: Config, tmp_path: Path
 ) -> None:
     async with running(config) as server:
@@ -169,7 +169,7 @@ async def test_a_disk_that_cannot_be_trusted_ends_the_server(
     assert server.clean_note is None
 
 
-async def test_a_server_alone_with_the_data_of_an_ensemble_refuses_writes_without_space_and_reads_go_on(
+async def test_a_standalone_server_with_ensemble_data_and_a_full_disk_refuses_writes_and_serves_reads(
     config: Config, join: Join, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = Store.open(config.data_dir)
@@ -198,7 +198,7 @@ async def test_a_server_alone_with_the_data_of_an_ensemble_refuses_writes_withou
                 assert source.info.is_committed, "nobody else decides on it"
 
 
-async def test_without_space_for_the_note_it_still_stops_in_order(
+async def test_without_space_for_the_shutdown_marker_it_still_stops_cleanly(
     config: Config, join: Join, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     close = Store.close
@@ -216,7 +216,7 @@ async def test_without_space_for_the_note_it_still_stops_in_order(
         pass
 
 
-async def test_a_standstill_of_the_server_costs_no_session(
+async def test_a_stall_of_the_server_expires_no_session(
     config: Config, join: Join, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     offset_ms, now_ms = 0, service.monotonic_ms
@@ -229,7 +229,7 @@ async def test_a_standstill_of_the_server_costs_no_session(
         ticks = server.replica.now_ms
         await until(lambda: server.replica.now_ms > ticks + 200)
         assert len(server.replica.tree.sessions) == 1
-        for _ in range(16):  # Time that passes in small steps is the client's own silence.
+        for _ in range(16):  # Time that passes in small steps counts as the client's silence.
             offset_ms += 400
             ticks = server.replica.now_ms
             await until(lambda ticks=ticks: server.replica.now_ms > ticks)
@@ -256,7 +256,7 @@ async def test_writes_that_grow_the_tree_are_refused_while_memory_is_tight(
     assert "memory: 2048 MiB of 1024 MiB; writes that grow the tree are refused" in caplog.text
 
 
-async def test_a_stop_waits_for_what_is_under_way(config: Config, join: Join, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_shutdown_waits_for_writes_in_flight(config: Config, join: Join, monkeypatch: pytest.MonkeyPatch) -> None:
     async with running(config) as server:
         client = await join(server)
         await client.say(b"".join(create(xid, b"/n%d" % xid) for xid in range(3000)))

@@ -1,4 +1,4 @@
-"""Values as people write them: with quotes, comments and blanks round them, and paths that name nothing here."""
+"""Setting values as people write them: with quotes, comments and spaces around them, and paths that do not exist."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def refusal(directory: Path, text: str | bytes, name: str = "zoo.cfg") -> str:
 
 @settings(deadline=None)
 @given(value=BARE, invisible=st.text("\u00a0\u200b\u3000\ufeff \t", max_size=4), end=st.sampled_from(["", ";", ","]))
-def test_what_nobody_sees_or_means_at_the_ends_is_no_part_of_a_value(value: str, invisible: str, end: str) -> None:
+def test_invisible_characters_at_the_ends_are_not_part_of_a_value(value: str, invisible: str, end: str) -> None:
     for written in (f"{invisible}{value}{end}{invisible}", f'{invisible}"{value}"{end}'):
         assert tidied(written, may_have_comment=False).value == value
     assert bare(invisible + value + invisible) == value
@@ -123,7 +123,7 @@ def test_a_path_that_names_nothing_here_is_refused_with_its_line(tmp_path: Path,
 
 
 @pytest.mark.parametrize("mark", ["\u200b", "\u00ad", "\u202a", "\u200e", "\u2060"])
-def test_marks_without_a_width_make_no_other_setting_directory_or_server(tmp_path: Path, mark: str) -> None:
+def test_zero_width_characters_do_not_change_a_setting_directory_or_server(tmp_path: Path, mark: str) -> None:
     text = f"data{mark}Dir={mark}/srv/{mark}zk\nserver.{mark}1=zk1:28{mark}88:3888{mark}\nstandaloneEnabled=false\n"
     config, _ = load_text(tmp_path, f"{text}zkstore.myId=1")
     assert config.data_dir == Path("/srv/zk")
@@ -136,7 +136,7 @@ def test_a_tilde_is_the_home_directory(tmp_path: Path, monkeypatch: pytest.Monke
     assert load(None, {"data_dir": "~/zk"}, {})[0].data_dir == tmp_path / "zk"
 
 
-def test_data_that_lies_under_an_odd_name_is_found_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_data_that_is_stored_under_an_odd_name_is_found_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     for written in ('"zk"', "zk #1", "${zk}", "~"):
         Path(written).mkdir()
@@ -164,14 +164,14 @@ def test_data_that_lies_under_an_odd_name_is_found_again(tmp_path: Path, monkeyp
         ("4lw.commands.whitelist=ruok stats", "four_letter_words", frozenset({"ruok", "srvr"})),
     ],
 )
-def test_what_is_out_of_bounds_is_brought_in_and_told(tmp_path: Path, line: str, field: str, value: object) -> None:
+def test_a_value_out_of_range_is_clamped_and_reported(tmp_path: Path, line: str, field: str, value: object) -> None:
     config, [warning] = load_text(tmp_path, f"dataDir=x\n{line}")
     assert getattr(config, field) == value
     assert warning.startswith(f"2: {line}: ")
 
 
 @pytest.mark.parametrize("number", ["0", "-1", "-5"])
-def test_a_number_that_stands_for_none_is_no_bound_of_the_least_kind(tmp_path: Path, number: str) -> None:
+def test_a_number_that_means_no_limit_is_not_taken_as_the_smallest_limit(tmp_path: Path, number: str) -> None:
     config, warnings = load_text(tmp_path, f"dataDir=x\nadmin.idleTimeout={number}\nclientPortListenBacklog={number}")
     assert (config.admin_idle_timeout_ms, config.listen_backlog, warnings) == (2**31 - 1, None, [])
 
@@ -230,7 +230,7 @@ def test_a_line_that_is_nearly_a_servers_is_refused(tmp_path: Path, key: str) ->
 @pytest.mark.parametrize(
     "line", ["servers=a:2888:3888,b:2888:3888", "cluster.nodes = a:2888:3888;2181 b:2888:3888;2181"]
 )
-def test_several_servers_in_a_line_of_their_own_do_not_leave_each_alone(tmp_path: Path, line: str) -> None:
+def test_several_servers_on_one_line_do_not_leave_each_standalone(tmp_path: Path, line: str) -> None:
     assert refusal(tmp_path, line).endswith("did you mean server.1, server.2 and so on, with a line for each?")
 
 
@@ -254,7 +254,7 @@ def test_a_setting_is_known_in_whatever_form_it_was_copied(tmp_path: Path, text:
     assert (config.data_dir, config.tick_ms) == (Path("/srv/zk"), 3000)
 
 
-def test_of_two_values_the_last_counts_and_that_is_told_unless_they_are_one(tmp_path: Path) -> None:
+def test_the_last_of_two_values_counts_and_is_reported_unless_they_are_equal(tmp_path: Path) -> None:
     _, [warning] = load_text(tmp_path, "dataDir=/a\ntickTime=1\ndataDir=/b\ntickTime=1")
     assert warning == f"3: dataDir: {tmp_path}/zoo.cfg:1: dataDir sets it too; the last value applies"
 
@@ -267,7 +267,7 @@ def test_of_two_values_the_last_counts_and_that_is_told_unless_they_are_one(tmp_
         ("data_dir = /srv/zk", "in TOML, text needs quotes"),
     ],
 )
-def test_what_spoils_toml_is_said_where_its_reader_does_not(tmp_path: Path, text: str, hint: str) -> None:
+def test_a_toml_error_is_explained_where_the_parser_does_not(tmp_path: Path, text: str, hint: str) -> None:
     assert hint in refusal(tmp_path, text, "zk.toml")
 
 
@@ -283,7 +283,7 @@ def test_a_file_of_another_kind_is_refused_and_nothing_served_elsewhere(tmp_path
 
 
 @pytest.mark.parametrize("content", ["", "\n \n", "\0" * 512])
-def test_an_empty_file_is_no_wish_for_the_defaults(tmp_path: Path, content: str) -> None:
+def test_an_empty_file_does_not_mean_the_defaults(tmp_path: Path, content: str) -> None:
     assert "there is nothing in this file" in refusal(tmp_path, content)
 
 
@@ -330,7 +330,7 @@ def test_toml_may_name_settings_as_variables_and_flags_do(tmp_path: Path, name: 
 @pytest.mark.parametrize(
     "text", ["broker.id=0\nlog.dirs=/var/lib/kafka", "ZOO_MY_ID=1\nZOO_TICK_TIME=2000", "dataDir\uff1d/srv/zk"]
 )
-def test_a_file_without_any_setting_of_a_server_is_not_meant(tmp_path: Path, text: str) -> None:
+def test_a_file_without_any_server_setting_is_refused(tmp_path: Path, text: str) -> None:
     assert "none of its lines is a setting of a server" in refusal(tmp_path, text)
 
 
@@ -350,7 +350,7 @@ def test_a_name_that_nobody_has_filled_in_is_refused(tmp_path: Path) -> None:
         assert "is not replaced here" in refusal(tmp_path, f"dataDir=x\n{line}")
 
 
-def test_limits_between_servers_are_nothing_to_a_server_alone(tmp_path: Path) -> None:
+def test_quorum_limits_do_not_concern_a_standalone_server(tmp_path: Path) -> None:
     assert load_text(tmp_path, "dataDir=x\ninitLimit=0\nsyncLimit=-1")[1] == []
 
 

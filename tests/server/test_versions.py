@@ -1,4 +1,4 @@
-"""Servers of an ensemble that goes over to a later version, and back."""
+"""Upgrading and downgrading an ensemble's version."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def status(ensemble: Ensemble, capsys: pytest.CaptureFixture[str]) -> dict[str, 
 
 
 def wait_for_version(ensemble: Ensemble, version: int, *, on_disk: int) -> None:
-    """All servers have agreed on the one, and older releases find the other."""
+    """Wait until all servers have committed `version`, and their directories show `on_disk` to older releases."""
 
     def versions() -> set[tuple[int, int]]:
         found = set()
@@ -41,7 +41,7 @@ def wait_for_version(ensemble: Ensemble, version: int, *, on_disk: int) -> None:
     wait_until(lambda: versions() == {(version, on_disk)}, versions)
 
 
-def test_an_ensemble_that_has_gone_over_refuses_who_is_too_old(
+def test_an_upgraded_ensemble_refuses_a_server_that_is_too_old(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(limits, "VERSION_SWITCH_DELAY_MS", 0)
@@ -72,7 +72,7 @@ def test_an_ensemble_that_has_gone_over_refuses_who_is_too_old(
         server.start()
 
 
-def test_an_ensemble_returns_to_what_the_release_before_reads(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_ensemble_returns_to_the_previous_format(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "VERSION_SWITCH_DELAY_MS", 0)
     with Ensemble(3, tmp_path) as ensemble:
         wait_for_version(ensemble, 6, on_disk=6)

@@ -1,4 +1,4 @@
-"""The figures of a server, over a real replica, store and port."""
+"""`ServerView`'s stats, with a real replica, store and port."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from zkstore.storage.store import Store
 
 
 class World:
-    """A server that moves only when the test says so."""
+    """A server that the test drives step by step."""
 
     def __init__(self, directory: Path) -> None:
         self.store = Store.open(directory)
@@ -63,7 +63,7 @@ class World:
         self.view = ServerView(config, member, self.store, self.port, self.host.disk, checkpoints)
 
     def turn(self) -> None:
-        """Until nothing is to be read and nothing is being written."""
+        """Run until there is nothing to read and nothing is being written."""
         while self.port.turn(may_wait=False) or self.host.disk.is_busy:
             if self.host.disk.is_busy:
                 select.select([self.host.disk.descriptor], [], [], 10)
@@ -92,7 +92,7 @@ def world(tmp_path: Path) -> Iterator[World]:
 
 @pytest.fixture
 def client(world: World) -> Iterator[RawClient]:
-    """It has made an ephemeral and watches it."""
+    """Yield a client that has created an ephemeral znode and watches it."""
     with world.join() as client:
         client.send(create(1, b"/e", b"12345", flags=1))
         world.turn()
@@ -156,7 +156,7 @@ def test_the_directory_takes_space(world: World, client: RawClient) -> None:
     assert world.view.directory_sizes()[1] > 0
 
 
-def test_the_servers_counters_start_anew(world: World, client: RawClient) -> None:
+def test_the_servers_counters_can_be_reset(world: World, client: RawClient) -> None:
     world.view.reset_server_statistics()
     overview = world.view.overview()
     assert (overview.received, overview.sent) == (0, 0)
@@ -166,7 +166,7 @@ def test_the_servers_counters_start_anew(world: World, client: RawClient) -> Non
     assert (world.view.overview().received, world.view.overview().sent) == (1, 1)
 
 
-def test_nothing_that_is_counted_outlives_a_new_start_of_the_counters(world: World, client: RawClient) -> None:
+def test_no_count_survives_a_reset(world: World, client: RawClient) -> None:
     assert "connection_request_count" in counted(world.view)
     world.view.reset_server_statistics()
     assert counted(world.view) == set()
@@ -181,7 +181,7 @@ def counted(view: ServerView) -> set[str]:
     }
 
 
-def test_the_connections_counters_start_anew_and_the_servers_do_not(world: World, client: RawClient) -> None:
+def test_resetting_the_connections_counters_leaves_the_servers(world: World, client: RawClient) -> None:
     world.view.reset_connection_statistics()
     [shown] = world.view.connections()
     assert (shown.received, shown.sent) == (0, 0)
@@ -192,7 +192,7 @@ def test_the_connections_counters_start_anew_and_the_servers_do_not(world: World
 
 
 def view_of(ensemble: Ensemble, server_id: int) -> ServerView:
-    """Only what concerns the ensemble may be asked of it."""
+    """Return a view that supports only the queries about the ensemble."""
     host = ensemble[server_id]
     told = EnsembleConfig(server_id, host.member.members)
     elsewhere: Any = None
@@ -226,7 +226,7 @@ def test_a_member_without_a_leader_serves_reads_where_that_is_switched_on() -> N
     assert (others.is_serving(), others.is_read_only()) == (True, False)
 
 
-def test_who_has_no_leader_still_knows_how_many_voters_there_are(world: World) -> None:
+def test_a_member_without_a_leader_still_knows_the_number_of_voters(world: World) -> None:
     ensemble = Ensemble(1, 2, 3, observers=[4])
     ensemble.settle()
     member = ensemble[1].member
@@ -262,7 +262,7 @@ def test_a_leader_knows_its_learners_and_they_know_their_leader() -> None:
     assert view_of(ensemble, 4).session_timeouts() == view_of(ensemble, leader).session_timeouts() != {}
 
 
-def test_sessions_that_one_server_alone_knows_are_counted_there() -> None:
+def test_local_sessions_are_counted_on_their_server() -> None:
     ensemble = Ensemble(1, 2, 3, local_sessions=True)
     ensemble.settle()
     client = ensemble[1].client()
@@ -272,19 +272,19 @@ def test_sessions_that_one_server_alone_knows_are_counted_there() -> None:
     assert view_of(Ensemble(1, 2, 3), 1).local_expiry_buckets() is None
 
 
-def test_a_server_alone_is_no_ensemble(world: World) -> None:
+def test_a_standalone_server_has_no_ensemble_stats(world: World) -> None:
     assert world.view.ensemble() is None
     assert world.view.is_serving()
 
 
-def test_the_newest_digest_is_that_of_now(world: World, client: RawClient) -> None:
+def test_the_newest_digest_is_the_current_one(world: World, client: RawClient) -> None:
     tree = world.replica.tree
     assert list(world.view.digests())[-1] == (tree.zxid, tree.digest)
     zxids = [zxid for zxid, _ in world.view.digests()]
     assert zxids == sorted(set(zxids))
 
 
-def test_quotas_are_told_by_the_first_part_of_their_paths_and_hard_limits_count() -> None:
+def test_quotas_are_reported_by_the_first_part_of_their_paths_and_hard_limits_count() -> None:
     workshop = Workshop()
     for path, data in ((b"/app", b""), (b"/app/one", b"123"), (b"/app/two", b"4"), (b"/free", b"56")):
         workshop.create(path, data)

@@ -19,10 +19,10 @@ from tests.waiting import DEADLINE_MS, wait_until
 from zkstore.cli.common import local_servers
 
 _PORT = re.compile(r"answering over HTTP at 127\.0\.0\.1:(\d+)")
-"""On a machine that has much else to do."""
+"""Long enough for a busy machine."""
 
 _PROGRAMS = ("chromium-headless-shell", "chromium", "google-chrome")
-"""The first is the same engine without a browser's own interface, which costs a second for each new window."""
+"""The first is the same engine without the browser UI, which costs a second for each new window."""
 
 _FLAGS = ["--disable-background-networking", "--no-first-run", "--disable-sync"]
 
@@ -40,7 +40,7 @@ _RECORD = """selector => {
 
 @contextmanager
 def chromium(*flags: str) -> Iterator[Browser]:
-    """Debian's, or the one that `CHROMIUM` names."""
+    """Launch Debian's Chromium, or the one that `CHROMIUM` names."""
     path = os.environ.get("CHROMIUM") or next(filter(None, map(shutil.which, _PROGRAMS)), None)
     if path is None:
         pytest.skip("there is no Chromium here; Debian's package `chromium` has it")
@@ -51,7 +51,7 @@ def chromium(*flags: str) -> Iterator[Browser]:
 
 
 class PageServer(ServerProcess):
-    """A server with its page, at the same address after each start."""
+    """A server with its web UI, at the same address after each restart."""
 
     def __init__(self, data_dir: Path, *flags: str, environment: Mapping[str, str] | None = None) -> None:
         super().__init__(data_dir, "--admin-enabled", "true", "--admin-port", "0", *flags, environment=environment)
@@ -65,7 +65,7 @@ class PageServer(ServerProcess):
 
     @property
     def address(self) -> str:
-        """Of the page."""
+        """The address of the web UI."""
         if not self.http_port:
             wait_until(lambda: _PORT.search(self.log_text()))
             self.http_port = int(_PORT.findall(self.log_text())[-1])
@@ -73,7 +73,7 @@ class PageServer(ServerProcess):
 
 
 def open_page(browser: Browser, address: str, *, width: int = 1280, is_owner: bool = True) -> Page:
-    """A new browser profile; the owner's has followed the server's link. What goes wrong in the page fails the test."""
+    """Open the web UI in a new profile, through the owner's link if `is_owner`. A script error fails the test."""
     page = browser.new_context(viewport={"width": width, "height": 800}, locale="en-GB").new_page()
     page.set_default_timeout(DEADLINE_MS)
     page.on("pageerror", lambda error: pytest.fail(f"the page failed: {error}"))
@@ -86,9 +86,9 @@ def open_page(browser: Browser, address: str, *, width: int = 1280, is_owner: bo
 
 
 def record(page: Page, selector: str) -> Callable[[], list[dict[str, Any]]]:
-    """Note the text and height of each element that matches from now on; a busy test would miss one that soon goes.
+    """Record the text and height of each matching element from now on, so that short-lived ones are not missed.
 
-    The function that is returned waits for the first, and gives all.
+    The returned function waits for the first element, and returns all.
     """
     seen = page.evaluate_handle(_RECORD, selector)
 

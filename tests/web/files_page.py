@@ -13,7 +13,7 @@ from tests.interop.processes import ENVIRONMENT
 
 @contextmanager
 def files_page(place: Path) -> Iterator[str]:
-    """The address that it says."""
+    """Run the command, and yield the address that it prints."""
     command = [sys.executable, "-m", "zkstore", "inspect", str(place), "--web"]
     with subprocess.Popen(command, env=ENVIRONMENT, stdout=subprocess.PIPE, text=True) as process:
         try:

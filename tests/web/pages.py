@@ -1,4 +1,4 @@
-"""A page over a server in this process, asked without a browser and without a socket."""
+"""Calls the web UI's API on an in-process server, without a browser or a socket."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ class Browser:
         self.locality = near if address == "127.0.0.1" else Locality.UNTRUSTED
 
     async def ask(self, question: str, /, **query: Any) -> Any:
-        """The value of an answer to a question, or of the error."""
+        """Send a GET request to the API, and return the JSON of its result or error."""
         return await self._value("GET", question, {key: str(value) for key, value in query.items()}, b"")
 
     async def order(self, order: str, /, **body: Any) -> Any:
-        """The same of an order. `data` is encoded here. From this machine, a log-in as owner shows the token."""
+        """Likewise for a POST request. `data` is encoded here, and a local login as owner presents the token."""
         if body == OWNER and self.locality is Locality.LOCAL:
             self.locality = Locality.OWNER
             try:
@@ -52,7 +52,7 @@ class Browser:
         return await self._value("POST", order, {}, json.dumps(body).encode())
 
     async def send(self, method: str, path: str, query: dict[str, str], body: bytes) -> Response:
-        """Any request."""
+        """Send any request."""
 
         async def pieces() -> AsyncIterator[bytes]:
             yield body
@@ -80,7 +80,7 @@ class Browser:
 
 
 class Live:
-    """A running server, its page, and a client of its own."""
+    """A running server, its web UI, and a client."""
 
     def __init__(
         self, opened: factory.WebUi, client: Client, port: int, view: ServerView, stop: Callable[[], None]
@@ -92,13 +92,13 @@ class Live:
         self.stop = stop
 
     def browser(self, address: str = "127.0.0.1") -> Browser:
-        """A new caller, without a cookie."""
+        """Return a new caller, without a cookie."""
         return Browser(self.opened, address)
 
 
 @asynccontextmanager
 async def live_page(directory: Path, **settings: Any) -> AsyncIterator[Live]:
-    """A server with its page."""
+    """Run a server with its web UI."""
     config = Config(data_dir=directory, client_port=0, **settings)
     async with open_service(config, partial(word_handlers, config)) as service, trio.open_nursery() as nursery:
         await nursery.start(service.run)

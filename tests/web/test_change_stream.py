@@ -1,4 +1,4 @@
-"""What a page hears of changes, and how long it counts as open."""
+"""The web UI's change notifications, and how long a page counts as open."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.trio
 
 
 async def listen(browser: Browser, nursery: trio.Nursery, name: str = "me") -> trio.MemoryReceiveChannel[bytes]:
-    """Open a page's stream; its pieces, once it has begun."""
+    """Open a page's stream, and return its chunks once it has started."""
     response = await browser.send("GET", "/api/live", {"id": name}, b"")
     assert callable(response.content)
     sender, receiver = trio.open_memory_channel[bytes](1000)
@@ -35,7 +35,7 @@ async def listen(browser: Browser, nursery: trio.Nursery, name: str = "me") -> t
 
 
 async def next_change(pieces: trio.MemoryReceiveChannel[bytes]) -> object:
-    """What is told next."""
+    """Return the next change."""
     with trio.fail_after(DEADLINE_S):
         async for piece in pieces:
             if piece.startswith(b"event: change"):
@@ -44,12 +44,12 @@ async def next_change(pieces: trio.MemoryReceiveChannel[bytes]) -> object:
 
 
 def stream_of(live: Live) -> ChangeStream:
-    """A stranger's, which looks only when the test says so."""
+    """Return an unauthenticated user's stream, which checks for changes only when the test says so."""
     return ChangeStream(UserView(live.opened.page.trees, HistoryAccess(()), sees_sessions=False), str)
 
 
 async def told_at_once(stream: ChangeStream) -> list[object]:
-    """The changes that its next look tells of."""
+    """Return the changes that its next check reports."""
     events: list[ServerSentEvent] = []
 
     async def give(event: ServerSentEvent) -> None:
@@ -62,7 +62,7 @@ async def told_at_once(stream: ChangeStream) -> list[object]:
     return [json.loads(event.data) for event in events[:-1]]
 
 
-async def test_a_page_hears_on_after_its_server_has_taken_over_a_whole_tree(tmp_path: Path) -> None:
+async def test_notifications_continue_after_the_server_has_installed_a_snapshot(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live, trio.open_nursery() as nursery:
         browser = live.browser()
         pieces = await listen(browser, nursery)
@@ -70,14 +70,14 @@ async def test_a_page_hears_on_after_its_server_has_taken_over_a_whole_tree(tmp_
         assert live.opened.page.live is not None
         replica = live.opened.page.live.replica
         tree = Tree.new()
-        replica.tree = tree  # as a follower does that was away for long
+        replica.tree = tree  # like a follower that was down for a long time
         apply.create(tree, 1000, CreateTxn(CREATE, 0, 0, 0, b"/a", b"", None, 0))
         tree.zxid = 1000
         assert await next_change(pieces) == {"path": "/a", "what": "created"}
         nursery.cancel_scope.cancel()
 
 
-async def test_what_a_page_said_before_does_not_count_when_it_arrives_later(tmp_path: Path) -> None:
+async def test_an_outdated_subscription_that_arrives_late_is_ignored(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live, trio.open_nursery() as nursery:
         browser = live.browser()
         pieces = await listen(browser, nursery)
@@ -89,7 +89,7 @@ async def test_what_a_page_said_before_does_not_count_when_it_arrives_later(tmp_
         nursery.cancel_scope.cancel()
 
 
-async def test_a_change_is_told_though_one_part_of_the_page_has_read_it_already(tmp_path: Path) -> None:
+async def test_a_change_is_reported_though_one_part_of_the_page_has_read_it_already(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         stream = stream_of(live)
         stream.show({"/a": None})

@@ -1,4 +1,4 @@
-"""The browser's modules are typed by their comments, and checked as strictly as the rest."""
+"""The web UI's JavaScript modules: their type check, their bundling, and the HTML page that loads them."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_every_module_is_typed(pytestconfig: pytest.Config) -> None:
     assert not checked.stdout
 
 
-def test_the_page_asks_nobody_else_for_anything() -> None:
+def test_the_page_loads_nothing_from_other_hosts() -> None:
     for file in MODULES.iterdir():
         text = file.read_text().replace("http://www.w3.org/2000/svg", "")
         assert "http://" not in text and "https://" not in text and "innerHTML" not in text, file
@@ -69,7 +69,7 @@ def _text(response: Response) -> str:
     return response.content.decode()
 
 
-def test_the_page_brings_its_first_answers_as_data_that_no_value_can_end() -> None:
+def test_the_page_embeds_its_first_responses_as_data_that_no_value_can_escape() -> None:
     response = {"path": "/</script><script>alert(1)</script>"}
     text = _text(_answer("/", {"/api/znode?path=%2F": json.dumps(response).encode()}))
     data = text.partition('<script type="application/json" id="answers">')[2].partition("</script>")[0]
@@ -93,7 +93,7 @@ def test_a_dark_page_is_not_light_at_first() -> None:
 
 
 @pytest.mark.parametrize("path", ["/", "/web/page.js"])
-def test_packed_and_plain_it_is_the_same(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_compressed_and_plain_responses_are_the_same(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(secrets, "token_urlsafe", lambda _: "nonce")
     responses = {"/api/about": b'{"name": "\xc3\xa4"}'}
     plain, packed = _answer(path, responses), _answer(path, responses, accept_encoding="gzip, br")
@@ -117,5 +117,5 @@ def test_a_site_that_opens_the_page_keeps_no_hold_of_it() -> None:
 
 
 def test_the_page_is_small() -> None:
-    """What a client is sent that knows no gzip; a browser gets a third of it."""
+    """This is the size without gzip; a browser gets a third of it."""
     assert len(_answer("/", {}).content) + len(_answer("/web/page.js", {}).content) < 150_000

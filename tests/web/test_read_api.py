@@ -1,4 +1,4 @@
-"""What the page shows of a running server, and to whom."""
+"""The web UI's read API: what it shows, and to whom."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ async def test_the_page_demands_the_log_in_that_clients_need(tmp_path: Path) -> 
             assert (await browser.ask("znode", path=path))["size"] == 0
 
 
-async def test_where_clients_need_a_certificate_strangers_see_nothing_without(tmp_path: Path) -> None:
+async def test_where_clients_need_a_certificate_nothing_is_shown_without_one(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         stranger = live.browser("10.0.0.7")
         assert "error" not in await stranger.ask("children", path="/")
@@ -129,7 +129,7 @@ async def test_where_clients_need_a_certificate_strangers_see_nothing_without(tm
         assert "error" not in await stranger.ask("children", path="/")
 
 
-async def test_closing_a_znode_closes_its_past(tmp_path: Path) -> None:
+async def test_closing_a_znode_closes_its_history(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         await live.client.create("/opened", b"hunter2")
         stat = await live.client.exists("/opened")
@@ -141,7 +141,7 @@ async def test_closing_a_znode_closes_its_past(tmp_path: Path) -> None:
         assert (await browser.ask("search", text="hunter2", values="true", at=then))[-1]["found"] == []
 
 
-async def test_an_earlier_znode_of_that_name_is_nobodys_business(tmp_path: Path) -> None:
+async def test_an_earlier_znode_of_that_name_stays_hidden(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         await live.client.create("/app", b"earlier")
         then = hex(live.opened.page.trees.end_zxid)
@@ -164,7 +164,7 @@ async def test_opening_a_znode_does_not_tell_what_was_done_while_it_was_closed(t
         assert [each["changes"] for each in found] == [[["setData", "/app/below"]], [["setACL", "/app"]]]
 
 
-async def test_a_page_hears_no_more_once_its_visitor_has_logged_out(tmp_path: Path) -> None:
+async def test_notifications_stop_once_the_user_has_logged_out(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         browser = live.browser()
         await browser.order("login", **OWNER)
@@ -183,7 +183,7 @@ async def test_a_page_hears_no_more_once_its_visitor_has_logged_out(tmp_path: Pa
                 await browser.order("logout")
 
 
-async def test_a_znode_that_was_closed_until_now_has_no_past_to_show(tmp_path: Path) -> None:
+async def test_a_znode_that_was_closed_until_now_has_no_history_to_show(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         await live.client.create("/opened", b"1", acl=ALICE)
         await live.client.add_auth("digest", b"alice:pw")
@@ -191,7 +191,7 @@ async def test_a_znode_that_was_closed_until_now_has_no_past_to_show(tmp_path: P
         assert (await live.browser().ask("versions", path="/opened"))["versions"] == []
 
 
-async def test_all_versions_of_a_znode_are_told_with_who_made_them(tmp_path: Path) -> None:
+async def test_all_versions_of_a_znode_are_listed_with_their_authors(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         await live.client.create("/app", b"1")
         await live.client.set("/app", b"2")
@@ -211,7 +211,7 @@ async def test_all_versions_of_a_znode_are_told_with_who_made_them(tmp_path: Pat
         assert (await live.browser("192.0.2.7").ask("about"))["sees_past"]
 
 
-async def test_the_tree_is_shown_as_of_any_moment_and_what_differs_since(tmp_path: Path) -> None:
+async def test_the_tree_is_shown_at_any_point_in_time_with_what_differs_since(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         await live.client.create("/app", b"1")
         await live.client.create("/app/old")
@@ -260,7 +260,7 @@ async def test_sessions_are_shown_with_what_they_own_and_watch(tmp_path: Path) -
             await stranger.ask("sessions")
 
 
-async def test_questions_that_make_no_sense_are_answered_with_a_sentence(tmp_path: Path) -> None:
+async def test_invalid_queries_get_a_clear_error(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         browser = live.browser()
         assert "is not a valid path" in (await browser.ask("znode", path="a//b"))["error"]
@@ -269,7 +269,7 @@ async def test_questions_that_make_no_sense_are_answered_with_a_sentence(tmp_pat
         assert "not a time" in (await browser.ask("znode", path="/", at="soon"))["error"]
 
 
-async def test_files_are_shown_whole_but_to_nobody_else(tmp_path: Path) -> None:
+async def test_files_are_shown_in_full_but_only_to_their_owner(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         await live.client.create("/secret", b"hunter2", acl=ALICE)
     opened = factory.for_files(tmp_path / "data", None)
@@ -281,7 +281,7 @@ async def test_files_are_shown_whole_but_to_nobody_else(tmp_path: Path) -> None:
     await trio.to_thread.run_sync(opened.page.trees.close)
 
 
-async def test_nobody_is_said_to_have_made_what_was_there_before_history(tmp_path: Path) -> None:
+async def test_znodes_older_than_the_history_have_no_author(tmp_path: Path) -> None:
     from zkstore.cli.main import main
 
     async with live_page(tmp_path / "data") as live:
@@ -303,7 +303,7 @@ async def test_nobody_may_delete_what_every_tree_has(tmp_path: Path) -> None:
             assert ("delete" in (await browser.ask("znode", path=path))["may"]) is may_delete
 
 
-async def test_a_long_look_into_files_is_not_cut_off_by_newer_ones(
+async def test_a_long_read_of_files_is_not_cut_off_by_newer_ones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with live_page(tmp_path / "data") as live:
@@ -316,7 +316,7 @@ async def test_a_long_look_into_files_is_not_cut_off_by_newer_ones(
     await trio.to_thread.run_sync(opened.page.trees.close)
 
 
-async def test_txns_are_told_by_the_acls_of_their_time(tmp_path: Path) -> None:
+async def test_txns_are_filtered_by_the_acls_of_their_time(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         client, trees = live.client, live.opened.page.trees
         await client.create("/a", b"open")
@@ -378,7 +378,7 @@ async def test_a_search_that_cannot_begin_says_why(tmp_path: Path) -> None:
         assert found["error"].startswith("there is no 0xffffff yet")
 
 
-async def test_an_export_finds_its_moment_while_nobody_else_reads_files(
+async def test_an_export_resolves_its_point_in_time_while_nobody_else_reads_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with live_page(tmp_path / "data") as live:

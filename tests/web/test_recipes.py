@@ -1,4 +1,4 @@
-"""What the page shows of locks and services, and to whom."""
+"""What the web UI shows of locks and services, and to whom."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def states(response: Any) -> list[tuple[str | None, str]]:
     return [(row.get("name"), row["state"]) for row in response["use"]["rows"]]
 
 
-async def test_each_visitor_sees_of_a_line_what_it_sees_of_its_znodes(tmp_path: Path) -> None:
+async def test_each_user_sees_only_the_contenders_whose_znodes_it_may_see(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data", history_enabled=True) as live:
         client, owner, stranger = live.client, live.browser(), live.browser("192.0.2.1")
         await owner.order("login", **OWNER)
@@ -44,7 +44,7 @@ async def test_each_visitor_sees_of_a_line_what_it_sees_of_its_znodes(tmp_path: 
 
         await client.delete(first)
         assert await owner.ask("recipe", path="/lock", at=now["zxid"]) == now
-        # The holder of then is hidden from the stranger, and the next in line must not pass for it.
+        # The holder at that time is hidden from this user, and the next contender must not be shown as the holder.
         then = await stranger.ask("recipe", path="/lock", at=now["zxid"])
         assert (states(then), then["use"]["summary"]) == ([(None, ""), ("c", "")], "")
         assert not then["use"]["rows"][1]["address"]

@@ -1,4 +1,4 @@
-"""Modules of the page by themselves, in a browser, with a server that is made up."""
+"""The web UI's JavaScript modules, each tested in a browser against a fake server."""
 
 from __future__ import annotations
 
@@ -114,7 +114,7 @@ def test_a_zxid_is_shown_with_its_own_time_not_that_of_the_last_mark_before_it(p
     assert page.evaluate(script) == "As of 3 Feb 2020 09:59:00"
 
 
-def test_a_znode_that_is_chosen_while_a_moment_loads_stays_chosen(page: Page) -> None:
+def test_a_znode_that_is_chosen_while_a_point_in_time_loads_stays_chosen(page: Page) -> None:
     script = f"""async () => {{{assets.script("tree")}{CHILDREN}
       const quick = window.fetch;
       const tree = new $tree.Tree(() => {{}});
@@ -186,7 +186,7 @@ def test_an_export_that_the_server_refuses_is_no_download_but_says_why(page: Pag
 
 
 @pytest.mark.parametrize("view", ["changes.ChangesView", "sessions.SessionsView", "servers.ServersView"])
-def test_a_view_that_is_closed_to_a_visitor_goes_on_saying_so(page: Page, view: str) -> None:
+def test_a_view_that_is_closed_to_a_user_keeps_saying_so(page: Page, view: str) -> None:
     module, _, name = view.partition(".")
     script = f"""async () => {{{assets.script(module)}
       window.fetch = async () => new Response('{{"error": "no"}}', {{ status: 403 }});
@@ -262,7 +262,7 @@ def test_two_clicks_on_older_show_each_txn_once(page: Page) -> None:
     assert page.evaluate(script) == ["0x2", "0x1"]
 
 
-def test_a_day_and_a_month_alone_are_a_moment(page: Page) -> None:
+def test_a_day_and_a_month_alone_are_a_point_in_time(page: Page) -> None:
     script = f"""(texts) => {{{assets.script("parse_time")}
       const now = new Date(2026, 2, 5, 12).getTime();
       const days = [new Date(2026, 1, 3), new Date(2026, 2, 1)].map((day) => `@${{day.getTime()}}`);
@@ -314,7 +314,7 @@ def test_the_last_hour_is_the_one_before_the_click(page: Page) -> None:
     assert page.evaluate(script) == "@16400000"
 
 
-def test_a_file_too_long_to_be_imported_is_not_sent_but_told_of(page: Page) -> None:
+def test_a_file_too_long_to_import_is_reported_and_not_sent(page: Page) -> None:
     script = f"""async () => {{{assets.script("writes")}
       document.body.innerHTML = "";
       let sent = 0;
@@ -466,7 +466,7 @@ def test_history_shows_which_entries_of_an_acl_came_and_went(page: Page) -> None
     assert page.evaluate(script) == ["world:anyone: read", "ip:10.0.0.1: read, write"]
 
 
-def test_what_is_saved_in_the_past_is_of_then(page: Page) -> None:
+def test_a_value_saved_from_history_is_the_historical_one(page: Page) -> None:
     script = f"""() => {{{assets.script("znode")}
       $about.about.may_write = true;
       const znode = {{ path: "/a", may: ["read", "write", "create", "delete", "admin"] }};

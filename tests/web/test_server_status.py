@@ -1,4 +1,4 @@
-"""What the page shows of servers."""
+"""The server status in the web UI."""
 
 from __future__ import annotations
 

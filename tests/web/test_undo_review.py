@@ -1,4 +1,4 @@
-"""What an undo on the page asks of the server."""
+"""The web UI's preview of an undo."""
 
 from __future__ import annotations
 

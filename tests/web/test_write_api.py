@@ -1,4 +1,4 @@
-"""What is written from the page, by whom, and what is refused."""
+"""The web UI's write API: who may write what, and what is refused."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ async def test_a_znode_is_made_changed_and_deleted(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("sent", [b"{", b"[" * 9_000])
-async def test_what_is_no_json_is_said_to_be_none(sent: bytes) -> None:
+async def test_invalid_json_is_reported_as_such(sent: bytes) -> None:
     async def body() -> AsyncIterator[bytes]:
         yield sent
 
@@ -58,11 +58,11 @@ async def test_a_page_that_writes_ends_nothing_when_its_server_stops(tmp_path: P
         await live.browser().order("create", path="/a", data=b"")
         assert live.opened.sessions is not None
         live.stop()
-        await trio.sleep(1)  # the page's client tries to come back meanwhile
+        await trio.sleep(1)  # the web UI's client tries to reconnect meanwhile
         assert (await live.browser().order("create", path="/b", data=b""))["kind"] == "ConnectionLoss"
 
 
-async def test_the_second_writer_hears_of_the_conflict(tmp_path: Path) -> None:
+async def test_the_second_writer_is_told_of_the_conflict(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         await live.client.create("/a", b"1")
         one, other = live.browser(), live.browser()
@@ -165,7 +165,7 @@ async def test_what_went_before_something_new_came_is_brought_back_by_itself(tmp
 
 
 @pytest.mark.parametrize("what", ["txn", "since"])
-async def test_what_is_missing_above_comes_back_too(what: str, tmp_path: Path) -> None:
+async def test_missing_ancestors_are_restored_too(what: str, tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         for path in ("/app", "/app/x", "/app/x/y"):
             await live.client.create(path)
@@ -192,7 +192,7 @@ async def test_a_create_is_not_taken_back_below_znodes_that_came_later(tmp_path:
         assert [step["path"] for step in plan["steps"]] == ["/app/later", "/app"]
 
 
-async def test_what_stands_above_a_living_ephemeral_stays(tmp_path: Path) -> None:
+async def test_the_ancestors_of_a_live_ephemeral_stay(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         await live.client.create("/before")
         begin = (await live.client.exists("/before")).czxid
@@ -280,7 +280,7 @@ async def bring_in(browser: Browser, path: str, file: bytes) -> Any:
     return json.loads(response.content)
 
 
-async def test_a_page_hears_of_what_it_shows_and_of_what_it_missed(tmp_path: Path) -> None:
+async def test_a_page_is_notified_of_what_it_shows_and_of_what_it_missed(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live, trio.open_nursery() as nursery:
         await live.client.create("/a", b"1")
         browser = live.browser()

@@ -1,4 +1,4 @@
-"""How the admin commands are asked, and who may."""
+"""The URLs of the admin commands, and who may call them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CLOSED = (Acl(acls.READ | acls.WRITE, "world", "anyone"), Acl(acls.ALL, "digest"
 ALICE = base64.b64encode(b"alice:secret").decode()
 
 
-def test_what_there_is_not_is_told_in_the_answer() -> None:
+def test_an_unknown_command_is_reported_in_the_response() -> None:
     heard = ask(RecordedServer(), "/nonsense%22")
     assert (heard.status, heard.fields) == (200, {"command": "nonsense%22", "error": "Unknown command: nonsense%22"})
     assert ask(RecordedServer(), "/ruok", "POST").status == 405
@@ -33,7 +33,7 @@ def test_a_server_without_a_leader_answers_what_it_can() -> None:
         assert (heard.status, is_silent) == (200, command.needs_server)
 
 
-def test_from_elsewhere_only_figures_can_be_seen_without_a_login() -> None:
+def test_a_remote_caller_sees_only_stats_without_a_login() -> None:
     server = RecordedServer(acl=CLOSED)
     closed = {each.names[0] for each in COMMANDS if ask(server, f"/{each.names[0]}", address=ELSEWHERE).status == 401}
     assert closed >= {"connections", "dump", "stats", "watches", "watches_by_path", "configuration", "stat_reset"}
@@ -54,7 +54,7 @@ def test_from_elsewhere_only_figures_can_be_seen_without_a_login() -> None:
         ("Bearer alice", 401, "Not authenticated"),
     ],
 )
-def test_who_has_all_rights_at_the_root_sees_the_rest(authorization: str, status: int, error: str | None) -> None:
+def test_a_caller_with_all_permissions_on_the_root_sees_the_rest(authorization: str, status: int, error: str | None) -> None:
     heard = ask(RecordedServer(acl=CLOSED), "/cons", address=ELSEWHERE, authorization=authorization)
     assert (heard.status, heard.fields["error"]) == (status, error)
     assert ("WWW-Authenticate" in heard.headers) == (status == 401)
@@ -78,7 +78,7 @@ def test_a_proxy_on_this_machine_does_not_make_others_local() -> None:
     assert ask(RecordedServer(acl=CLOSED), "/cons", **{"x-forwarded-for": ELSEWHERE}).status == 401
 
 
-def test_where_clients_have_to_log_in_nobody_takes_the_tree_by_http_without() -> None:
+def test_where_clients_must_log_in_an_http_snapshot_needs_a_login_too() -> None:
     server = RecordedServer(required_schemes=frozenset({"digest"}), settings=Config(admin_snapshot_enabled=False))
     assert [ask(server, "/snapshot", authorization=each).status for each in ("ip", "digest alice:secret")] == [401, 503]
     assert ask(server, "/cons", address=ELSEWHERE, authorization="ip").status == 401

@@ -1,4 +1,4 @@
-"""What the admin commands tell: names and forms as recorded from an Apache ZooKeeper 3.8."""
+"""The output of the admin commands, compared with names and formats recorded from Apache ZooKeeper 3.8."""
 
 from __future__ import annotations
 
@@ -115,7 +115,7 @@ class Server(RecordedServer):
 
 
 @pytest.mark.parametrize("name", RECORDED)
-def test_a_command_tells_what_apache_tells_by_all_its_names(name: str) -> None:
+def test_a_command_returns_what_apache_returns_under_all_its_names(name: str) -> None:
     [command] = [each for each in COMMANDS if each.names[0] == name]
     for alias in command.names:
         heard = ask(Server(), f"/{alias}")
@@ -172,7 +172,7 @@ def test_paths_stay_text() -> None:
 # --- in an ensemble -------------------------------------------------------------------------------
 
 
-def test_a_leader_tells_of_the_others() -> None:
+def test_a_leader_reports_its_learners() -> None:
     leader = MemberOfThree(1, "leader", leader_id=1)
     leader.learners = (LearnerStats(2, True, True, 9, 0), LearnerStats(3, False, True, 8, 0))
     assert ask(leader, "/lead").fields.items() >= {"is_leader": True, "leader_id": 1, "leader_ip": "127.0.0.1"}.items()
@@ -195,7 +195,7 @@ def test_a_leader_tells_of_the_others() -> None:
     }
 
 
-def test_zabstate_says_where_a_server_stands() -> None:
+def test_zabstate_reports_the_servers_phase() -> None:
     follower = MemberOfThree(1, "follower")
     fields = ask(follower, "/zabstate").fields
     assert fields["quorum_address"]["all_addresses"] == ["127.0.0.1:24281"]
@@ -215,7 +215,7 @@ def test_zabstate_says_where_a_server_stands() -> None:
     assert ask(looking, "/zabstate").fields.items() >= {"myid": 1, "zabstate": "election"}.items()
 
 
-def test_the_statistics_tell_the_same_as_the_monitor() -> None:
+def test_the_statistics_agree_with_the_monitor() -> None:
     server = RecordedServer()
     server.member.replica.stats.auth_failures, server.member.replica.stats.non_mtls_remote = 2, 3
     server.traffic.last_answer_bytes = 20

@@ -1,4 +1,4 @@
-"""Whole trees in and out, and clients sent elsewhere, at a server with real files."""
+"""The commands for snapshot, restore and shedding connections, on a server with real files."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ def test_a_snapshot_brings_back_what_was_there(server: Server, client: KazooClie
     assert json.loads(response)["last_zxid"] <= client.last_zxid
 
 
-def test_a_znode_that_has_become_ephemeral_is_made_anew(server: Server, client: KazooClient) -> None:
+def test_a_znode_that_has_become_ephemeral_is_recreated(server: Server, client: KazooClient) -> None:
     client.create("/leader", b"elected")
     _, _, snapshot = http(server, "snapshot")
     client.delete("/leader")
@@ -112,7 +112,7 @@ def test_new_sequential_names_come_after_those_of_a_snapshot(server: Server, cli
     assert client.create("/queue/n-", sequence=True) == "/queue/n-0000000005"
 
 
-def test_what_is_no_snapshot_changes_nothing(server: Server) -> None:
+def test_an_invalid_snapshot_changes_nothing(server: Server) -> None:
     status, _, response = http(server, "restore", b"junk")
     assert (status, "the file is truncated" in json.loads(response)["error"]) == (400, True)
 
@@ -136,7 +136,7 @@ def test_a_snapshot_that_cannot_be_written_is_refused_before_its_first_write(
     assert client.exists("/stays")
 
 
-def test_clients_can_be_sent_elsewhere(server: Server, client: KazooClient) -> None:
+def test_connections_can_be_shed(server: Server, client: KazooClient) -> None:
     status, _, response = http(server, "shed_connections", b'{"percentage": 100}')
     assert (status, json.loads(response)) == (
         200,
@@ -146,7 +146,7 @@ def test_clients_can_be_sent_elsewhere(server: Server, client: KazooClient) -> N
         assert http(server, "shed", wrong)[0] == 400
 
 
-def test_they_are_for_who_may_and_only_now_and_then() -> None:
+def test_transfers_need_permission_and_are_rate_limited() -> None:
     assert ask(RecordedServer(), "/snapshot").status == 401
     assert ask(RecordedServer(), "/restore", "POST").status == 401
     off = RecordedServer(settings=Config(admin_snapshot_enabled=False, admin_restore_enabled=False))
@@ -155,7 +155,7 @@ def test_they_are_for_who_may_and_only_now_and_then() -> None:
 
 
 @pytest.mark.trio
-async def test_a_restore_that_comes_too_soon_is_said_not_to_be_done(tmp_path: Path) -> None:
+async def test_a_rate_limited_restore_is_reported_as_not_done(tmp_path: Path) -> None:
     async def junk() -> AsyncIterator[bytes]:
         yield b"junk"
 
@@ -176,7 +176,7 @@ def test_what_was_refused_or_failed_is_counted(server: Server) -> None:
 
 
 @pytest.mark.trio
-async def test_once_in_its_time(autojump_clock: MockClock) -> None:
+async def test_a_command_is_allowed_once_per_interval(autojump_clock: MockClock) -> None:
     limit = RateLimit(300_000)
     assert limit.allows()
     await trio.sleep(299)

@@ -1,4 +1,4 @@
-"""What others ask of ZooKeeper's metrics, by name."""
+"""The names of the ZooKeeper metrics that third-party dashboards and alerts query."""
 
 from __future__ import annotations
 
@@ -61,10 +61,10 @@ jvm_threads_daemon jvm_threads_peak
 """
 
 DRAWN: Final = tuple(_DRAWN.split())
-"""By the common dashboard."""
+"""Queried by the common dashboard."""
 
 FURTHER: Final = tuple(_FURTHER.split())
-"""That some release has, and few draw."""
+"""Exported by some ZooKeeper release, but rarely graphed."""
 
 OF_BEANS: Final = tuple(_OF_BEANS.split())
-"""By dashboards for Kafka and its ZooKeeper, which know it by an exporter of Java's beans."""
+"""Queried by dashboards for Kafka and its ZooKeeper, which get them from a JMX exporter."""

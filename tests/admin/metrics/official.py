@@ -1,6 +1,6 @@
-"""The alerts that ZooKeeper's own guide lists, each with series that must set it off; and ours likewise.
+"""The alerts of ZooKeeper's monitoring guide, and zkstore's own, each with series that must make it fire.
 
-A series is as `promtool test rules` takes it: a first value, and what is added or repeated each minute.
+A series is in the notation of `promtool test rules`: a first value, and what is added or repeated each minute.
 """
 
 from __future__ import annotations

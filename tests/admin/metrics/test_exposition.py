@@ -1,4 +1,4 @@
-"""What `/metrics` says: every name that others ask for, with its type, and users' text as it is."""
+"""The output of `/metrics`: every name that dashboards query, with its type, and user text unchanged."""
 
 from __future__ import annotations
 
@@ -54,12 +54,12 @@ def value(families: dict[str, Family], name: str, **labels: str) -> float:
     return found
 
 
-def test_a_server_that_goes_on_does_not_look_restarted(world: World) -> None:
-    """`changes(process_start_time_seconds[15m])` is how people are told of restarts."""
+def test_a_running_server_does_not_look_restarted(world: World) -> None:
+    """Restart alerts use `changes(process_start_time_seconds[15m])`."""
     assert len({value(scrape(world), "process_start_time_seconds") for _ in range(10)}) == 1
 
 
-def test_every_name_that_others_ask_for_has_a_series(world: World) -> None:
+def test_every_name_that_dashboards_query_has_a_series(world: World) -> None:
     samples = set(
         re.findall(r"^(\w+)[ {]", text(for_prometheus(world.view), ProcessMetrics(None)).decode(), re.MULTILINE)
     )
@@ -83,7 +83,7 @@ def test_panels_that_add_up_all_areas_of_memory_count_it_once(world: World) -> N
     assert total == value(families, "jvm_memory_bytes_used", area="heap") > 0
 
 
-def test_a_name_stands_in_one_table_only() -> None:
+def test_a_name_is_in_only_one_table() -> None:
     names = [metric.name for section in SECTIONS.values() for metric in section]
     assert len(names) == len(set(names))
 
@@ -99,7 +99,7 @@ def test_counters_go_by_the_names_of_old_and_of_new_releases(world: World) -> No
         assert f"\n# TYPE {name}_total counter\n{name}_total{what_follows}" in exposed
 
 
-def test_a_summary_has_quantiles_count_and_sum_and_no_number_when_nothing_came(world: World) -> None:
+def test_a_summary_has_quantiles_count_and_sum_and_is_nan_when_empty(world: World) -> None:
     families = scrape(world)
     assert value(families, "updatelatency_count") == 0
     assert all(isnan(value(families, "updatelatency", quantile=str(quantile))) for quantile in QUANTILES)
@@ -132,7 +132,7 @@ def test_names_of_znodes_stay_text_in_labels(world: World, name: str) -> None:
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="needs promtool, of Debian's package prometheus")
-def test_promtool_reads_it_and_complains_of_zookeepers_names_alone(world: World) -> None:
+def test_promtool_accepts_it_and_complains_only_about_zookeepers_names(world: World) -> None:
     exposed = text(for_prometheus(world.view), ProcessMetrics(None))
     done = subprocess.run(["promtool", "check", "metrics"], input=exposed, capture_output=True, check=False)
     complaints = done.stderr.decode().splitlines()

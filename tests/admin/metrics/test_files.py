@@ -1,4 +1,4 @@
-"""What the wheel has for Prometheus and Grafana: alerts that go off when they should, panels that find something."""
+"""The packaged files for Prometheus and Grafana: alerts fire when they should, and panels query existing metrics."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def known() -> set[str]:
     return names | {f"{name}_{end}" for name in names for end in ("sum", "count")} | process | memory | {"op_count"}
 
 
-def test_the_dashboard_asks_for_what_there_is() -> None:
+def test_the_dashboard_queries_existing_metrics() -> None:
     board = json.loads((FILES / "dashboard.json").read_text())
     panels = [panel for panel in board["panels"] if panel["type"] != "row"]
     assert len({panel["id"] for panel in board["panels"]}) == len(board["panels"])
@@ -39,7 +39,7 @@ def test_the_dashboard_asks_for_what_there_is() -> None:
     assert any(name.startswith("zkstore_") for name in asked)
 
 
-def test_alerts_ask_for_what_there_is() -> None:
+def test_alerts_query_existing_metrics() -> None:
     rules = (FILES / "alerts.yml").read_text()
     asked = set(re.findall(r"\b(?:zkstore|jvm|fsynctime|quorum|synced|looking|open|max|unrecoverable)_\w+", rules))
     assert {name for name in asked if "_" in name} - known() == set()
@@ -52,7 +52,7 @@ def test_the_manual_gets_the_meaning_and_the_remedy_of_every_alert() -> None:
 
 
 def check(tmp_path: Path, rules: str, causes: dict[str, dict[str, str]]) -> None:
-    """Each alert goes off by its cause; only names are compared, for labels and texts are ours to change."""
+    """Check that each alert fires on its cause. Only names are compared, because labels and texts may change."""
     (tmp_path / "rules.yml").write_text(rules)
     tests = [
         {
@@ -68,7 +68,7 @@ def check(tmp_path: Path, rules: str, causes: dict[str, dict[str, str]]) -> None
         }
         for name, cause in causes.items()
     ]
-    # YAML has all of JSON.
+    # JSON is valid YAML.
     (tmp_path / "tests.yml").write_text(
         json.dumps({"rule_files": ["rules.yml"], "evaluation_interval": "1m", "tests": tests})
     )
@@ -80,14 +80,14 @@ def check(tmp_path: Path, rules: str, causes: dict[str, dict[str, str]]) -> None
 
 @pytest.mark.thorough
 @needs_promtool
-def test_every_alert_of_ours_goes_off_by_its_cause(tmp_path: Path) -> None:
+def test_each_of_our_alerts_fires_on_its_cause(tmp_path: Path) -> None:
     rules = (FILES / "alerts.yml").read_text()
     assert set(OWN) == set(re.findall(r"alert: (\w+)", rules))
     check(tmp_path, rules, OWN)
 
 
 @needs_promtool
-def test_an_observer_of_apaches_servers_misses_no_leader(tmp_path: Path) -> None:
+def test_an_observer_of_an_apache_ensemble_raises_no_missing_leader_alert(tmp_path: Path) -> None:
     rules = (FILES / "alerts.yml").read_text()
     causes = {"zkstore_leader": "0x60", "zkstore_observes_apache": "1x60"}
     with pytest.raises(AssertionError, match=r"got:\s*nil"):
@@ -95,7 +95,7 @@ def test_an_observer_of_apaches_servers_misses_no_leader(tmp_path: Path) -> None
 
 
 @needs_promtool
-def test_every_alert_of_the_official_list_goes_off_by_its_cause(tmp_path: Path) -> None:
+def test_each_official_alert_fires_on_its_cause(tmp_path: Path) -> None:
     rules = [{"alert": name, "expr": expression} for name, (expression, _) in OFFICIAL.items()]
     check(
         tmp_path,
@@ -105,7 +105,7 @@ def test_every_alert_of_the_official_list_goes_off_by_its_cause(tmp_path: Path) 
 
 
 @needs_promtool
-def test_promtool_takes_the_example(tmp_path: Path) -> None:
+def test_promtool_accepts_the_example(tmp_path: Path) -> None:
     for name in ("prometheus.yml", "alerts.yml"):
         (tmp_path / name).write_text((FILES / name).read_text())
     done = subprocess.run(

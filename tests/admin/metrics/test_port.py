@@ -1,4 +1,4 @@
-"""The port of its own for Prometheus."""
+"""The dedicated metrics port for Prometheus."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from zkstore.testing.ports import free_ports
 pytestmark = pytest.mark.trio
 
 
-async def test_a_port_that_the_admin_server_has_is_told_with_its_setting(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_clash_with_the_admin_port_is_reported_with_its_setting(caplog: pytest.LogCaptureFixture) -> None:
     [admin] = listen("127.0.0.1", 0, None)
     number = admin.address[1]
     with admin.socket:
@@ -40,7 +40,7 @@ async def test_while_the_data_is_recovered_it_says_so() -> None:
 
 
 @pytest.mark.parametrize("is_tls", [True, False])
-async def test_without_a_trust_store_anybody_is_answered_and_one_port_may_speak_both(
+async def test_without_a_trust_store_anyone_is_served_and_one_port_may_accept_http_and_https(
     tmp_path: Path, is_tls: bool
 ) -> None:
     [number], authority = free_ports(1), Authority(tmp_path)

@@ -1,4 +1,4 @@
-"""Debian's Prometheus scrapes an ensemble that is at work, as a zoo.cfg for Apache's servers has asked for it."""
+"""A real Prometheus scrapes a busy ensemble that is configured by a zoo.cfg written for Apache ZooKeeper."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ pytestmark = [
 
 
 class Prometheus:
-    """One that scrapes every second."""
+    """A Prometheus process that scrapes every second."""
 
     def __init__(self, directory: Path, targets: list[int]) -> None:
         [self.port] = free_ports(1)
@@ -39,7 +39,7 @@ class Prometheus:
         jobs = [{"job_name": "zookeeper", "static_configs": [{"targets": [f"127.0.0.1:{port}" for port in targets]}]}]
         every = {"scrape_interval": "1s", "evaluation_interval": "1s"}
         groups = [{"name": "official", "rules": rules}]
-        (directory / "rules.yml").write_text(json.dumps({"groups": groups}))  # YAML has all of JSON.
+        (directory / "rules.yml").write_text(json.dumps({"groups": groups}))  # JSON is valid YAML.
         (directory / "prometheus.yml").write_text(
             json.dumps({"global": every, "rule_files": ["rules.yml"], "scrape_configs": jobs})
         )
@@ -58,7 +58,7 @@ class Prometheus:
             )
 
     def ask(self, path: str, **query: str) -> Any:
-        """Of its API; None while it does not answer."""
+        """Call its API. Return None while it does not respond."""
         url = f"http://127.0.0.1:{self.port}/api/v1/{path}?{urllib.parse.urlencode(query)}"
         try:
             with urllib.request.urlopen(url, timeout=DEADLINE_S) as response:
@@ -70,19 +70,19 @@ class Prometheus:
             return None
 
     def value(self, expression: str) -> float:
-        """Of an expression with one result; -1 where there is none yet."""
+        """Return the value of an expression with one result, or -1 if there is none yet."""
         found = self.ask("query", query=expression)
         return float(found["result"][0]["value"][1]) if found and found["result"] else -1
 
     def firing(self) -> set[str]:
-        """The alerts that have gone off."""
+        """Return the alerts that are firing."""
         found = self.ask("alerts") or {"alerts": []}
         return {alert["labels"]["alertname"] for alert in found["alerts"] if alert["state"] == "firing"}
 
 
 @pytest.fixture(scope="module")
 def ensemble(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[dict[int, Server], dict[int, int]]]:
-    """Three servers, and the ports of their metrics."""
+    """Yield three servers and their metrics ports."""
     ports = free_ports(12)
     numbers = (1, 2, 3)
     lines = ["initLimit=25", "syncLimit=10", "maxClientCnxns=0"]
@@ -106,7 +106,7 @@ def ensemble(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[dict[in
 def prometheus(
     ensemble: tuple[dict[int, Server], dict[int, int]], tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Prometheus]:
-    """With clients at work at each server."""
+    """Yield a Prometheus, while clients keep each server busy."""
     servers, scraped = ensemble
     found = Prometheus(tmp_path_factory.mktemp("prometheus"), list(scraped.values()))
     is_over = threading.Event()
@@ -125,7 +125,7 @@ def prometheus(
 
 
 def work(port: int, number: int, is_over: threading.Event) -> None:
-    """Write and read until it is over, or the server is."""
+    """Write and read until `is_over` is set or the server stops."""
     path = b"/load-%d" % number
     with RawClient(port) as client:
         try:
@@ -152,7 +152,7 @@ def test_every_name_that_dashboards_ask_for_has_a_series(prometheus: Prometheus)
     wait_until(lambda: not missing(), f"no series of {missing()}")
 
 
-def test_what_is_scraped_is_what_happens(prometheus: Prometheus) -> None:
+def test_scraped_values_match_the_workload(prometheus: Prometheus) -> None:
     wait_until(lambda: prometheus.value("sum(zkstore_leader)") == 1, "there is one leader")
     wait_until(lambda: prometheus.value("sum(rate(op_count_set_data[10s]))") > 1, "writes are counted")
     wait_until(lambda: prometheus.value("sum(rate(op_count_get_data_total[10s]))") > 1, "reads are counted")
@@ -160,7 +160,7 @@ def test_what_is_scraped_is_what_happens(prometheus: Prometheus) -> None:
     wait_until(lambda: prometheus.value("max(scrape_duration_seconds)") > 0, "scrapes are timed")
 
 
-def test_the_official_alerts_are_evaluated_and_go_off_when_their_cause_is_made(
+def test_the_official_alerts_are_evaluated_and_fire_on_their_cause(
     prometheus: Prometheus, ensemble: tuple[dict[int, Server], dict[int, int]]
 ) -> None:
     servers, _ = ensemble

@@ -1,4 +1,4 @@
-"""What monitoring programs read off ZooKeeper is there, taken apart as they do it."""
+"""Parses the server's output as Telegraf, Datadog, Zabbix and the exporters do."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ GAUGES = {
     "open_file_descriptor_count",
     "max_file_descriptor_count",
 }
-"""Those of ZooKeeper 3.4, which all programs read."""
+"""The keys of ZooKeeper 3.4, which all of these programs read."""
 
 
 @pytest.fixture
 def words(tmp_path: Path) -> Iterator[FourLetterWords]:
-    """Of a server with a client that has an ephemeral znode with an awkward name."""
+    """Yield the words of a server whose client has an ephemeral znode with an awkward name."""
     world = World(tmp_path / "data")
     with world.join():
         yield FourLetterWords(world.view, ["*"])
@@ -46,7 +46,7 @@ def answer(words: FourLetterWords, word: bytes) -> str:
 
 
 def test_telegraf_reads_every_line_of_mntr(words: FourLetterWords) -> None:
-    """It stops at the first line that is not of its form."""
+    """Telegraf stops at the first line that it cannot parse."""
     found = {}
     for line in answer(words, b"mntr").splitlines():
         match = re.match(r"^zk_(\w+)\s+([\w.\-]+)", line)
@@ -85,7 +85,7 @@ def test_datadog_reads_stat_line_by_line(words: FourLetterWords) -> None:
         assert re.fullmatch(form, next(lines))
 
 
-def test_datadog_and_probes_ask_first_whether_it_is_well(words: FourLetterWords) -> None:
+def test_datadog_and_probes_get_their_health_check_answered(words: FourLetterWords) -> None:
     assert answer(words, b"ruok") == "imok"
 
 
@@ -122,7 +122,7 @@ ZABBIX = [
     "watch_count",
     "znode_count",
 ]
-"""What its items take from /commands/monitor, each as a number."""
+"""The fields that Zabbix's items read from /commands/monitor, each as a number."""
 
 ZABBIX_CLIENT = [
     "avg_latency",

@@ -1,4 +1,4 @@
-"""Connections whose client is gone make room for one that waits."""
+"""At the connection limit, dead connections are evicted to admit a new one."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _TCP_REPAIR = 19  # linux/tcp.h
 
 
 def vanish(caller: Caller) -> None:
-    """Close without a word, as a machine does that loses its power and comes back."""
+    """Close without sending FIN or RST, like a machine that loses power and reboots."""
     try:
         caller.socket.setsockopt(socket.IPPROTO_TCP, _TCP_REPAIR, 1)
     except OSError:
@@ -41,13 +41,13 @@ def world(make_world: MakeWorld) -> World:
 
 @pytest.fixture
 def silences(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[int, int]]:
-    """For how long the clients at these ports have been silent."""
+    """Yield a dict in which the test sets how long the client at each port has been silent."""
     found: dict[int, int] = {}
     monkeypatch.setattr(tcp_state, "silence_ms", lambda sock: found.get(sock.getpeername()[1], 0))
     yield found
 
 
-def test_the_one_that_has_been_silent_for_longest_makes_room_and_keeps_its_session(
+def test_the_longest_silent_connection_is_evicted_and_keeps_its_session(
     world: World, silences: dict[int, int], caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -60,7 +60,7 @@ def test_the_one_that_has_been_silent_for_longest_makes_room_and_keeps_its_sessi
     assert "closed: its client is gone, and a new client from the same address needs the slot" in caplog.text
 
 
-def test_nobody_makes_room_who_has_been_heard_of(world: World, silences: dict[int, int]) -> None:
+def test_an_active_connection_is_not_evicted(world: World, silences: dict[int, int]) -> None:
     callers = [world.join() for _ in range(3)]
     for caller in callers:
         silences[caller.socket.getsockname()[1]] = 13_000
@@ -68,7 +68,7 @@ def test_nobody_makes_room_who_has_been_heard_of(world: World, silences: dict[in
     assert all(map(is_served, callers))
 
 
-def test_a_connection_that_only_waits_to_be_closed_needs_no_place(world: World) -> None:
+def test_a_connection_that_only_waits_to_be_closed_needs_no_slot(world: World) -> None:
     callers = [world.join() for _ in range(3)]
     callers[0].say(request(1, Opcode.CLOSE_SESSION))
     assert len(world.port.clients) == 3, "the server waits for the client to close"
@@ -76,7 +76,7 @@ def test_a_connection_that_only_waits_to_be_closed_needs_no_place(world: World) 
     assert all(map(is_served, callers[1:]))
 
 
-def test_a_client_that_hung_up_on_a_write_under_way_needs_no_place(world: World) -> None:
+def test_a_client_that_disconnected_with_a_write_in_flight_needs_no_slot(world: World) -> None:
     callers = [world.join() for _ in range(3)]
     world.holds_disk = True
     callers[0].say(create(1, b"/n"))
@@ -84,7 +84,7 @@ def test_a_client_that_hung_up_on_a_write_under_way_needs_no_place(world: World)
     assert not world.call().is_hung_up_on
 
 
-def test_clients_that_vanished_without_a_word_are_found_when_somebody_waits(world: World) -> None:
+def test_vanished_clients_are_detected_when_a_new_one_waits(world: World) -> None:
     callers = [world.join() for _ in range(3)]
     vanish(callers[0])
     vanish(callers[1])
@@ -102,7 +102,7 @@ def test_clients_that_vanished_without_a_word_are_found_when_somebody_waits(worl
     assert is_served(callers[2])
 
 
-def test_many_who_are_refused_do_not_cost_a_look_each(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_refusals_do_not_cost_a_scan_each(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     for _ in range(3):
         world.join()
     looks: list[socket.socket] = []

@@ -1,4 +1,4 @@
-"""The reactor, turn by turn: what is received, what is sent, who is kept waiting and who is sent away."""
+"""The client port's reactor, turn by turn: receiving, sending, backpressure and closing."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from zkstore.protocol.records import PathWatchRequest
 
 pytestmark = pytest.mark.request_path
 
-# --- receiving and answering ----------------------------------------------------------------------
+# --- requests and replies -------------------------------------------------------------------------
 
 
 def test_a_request_is_answered_in_the_turn_in_which_it_comes(world: World) -> None:
@@ -36,7 +36,7 @@ def test_a_request_is_answered_in_the_turn_in_which_it_comes(world: World) -> No
     assert not world.port.turn(may_wait=False)
 
 
-def test_the_port_ever_more_rarely_stays_awake_for_a_client_that_takes_its_time(
+def test_the_port_polls_less_and_less_for_a_slow_client(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def poll(wait_s: float, most: int) -> list[tuple[int, int]]:
@@ -56,7 +56,7 @@ def test_the_port_ever_more_rarely_stays_awake_for_a_client_that_takes_its_time(
     assert [reply.xid for reply in caller.replies()] == list(range(100))
 
 
-def test_how_long_to_wait_is_asked_again_after_a_write_but_not_after_reads(
+def test_the_wait_time_is_recomputed_after_a_write_but_not_after_reads(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def send_meanwhile() -> float:
@@ -76,7 +76,7 @@ def test_how_long_to_wait_is_asked_again_after_a_write_but_not_after_reads(
     assert [reply.xid for reply in caller.replies()] == [1, 2, 3, 4]
 
 
-def test_answers_that_become_ready_just_before_the_port_waits_are_sent_first(
+def test_replies_that_become_ready_just_before_the_port_waits_are_sent_first(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def write_at_once() -> float:
@@ -92,7 +92,7 @@ def test_answers_that_become_ready_just_before_the_port_waits_are_sent_first(
     assert [(reply.xid, reply.code) for reply in caller.replies()] == [(1, 0)]
 
 
-def test_a_lone_answer_leaves_before_the_digest_is_brought_up_to_date(world: World) -> None:
+def test_a_single_reply_is_sent_before_the_digest_is_updated(world: World) -> None:
     def send_early() -> None:
         world.port.send_early()
         seen.append((world.replica.tree.digest, struct.unpack_from(">i", caller.socket.recv(1_000), 4)[0]))
@@ -107,7 +107,7 @@ def test_a_lone_answer_leaves_before_the_digest_is_brought_up_to_date(world: Wor
     assert caller.replies() == []
 
 
-def test_an_early_answer_leaves_the_closing_of_its_connection_for_afterwards(world: World) -> None:
+def test_an_early_reply_defers_the_closing_of_its_connection(world: World) -> None:
     caller = world.join()
     world.replica.send_early = world.port.send_early
     caller.say(request(1, Opcode.CLOSE_SESSION))
@@ -153,10 +153,10 @@ def test_a_write_is_answered_when_the_disk_has_it_and_others_are_served_meanwhil
     assert [(reply.xid, reply.code) for reply in writer.replies()] == [(1, 0), (2, 0)]
 
 
-def test_more_requests_than_may_wait_are_all_carried_out_without_a_tick(
+def test_requests_beyond_the_queue_limit_are_all_executed_without_a_tick(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "WAITING_REQUESTS_MAX", 16)  # looked at for every sixteenth request
+    monkeypatch.setattr(limits, "WAITING_REQUESTS_MAX", 16)  # checked at every sixteenth request
     caller = world.join()
     world.holds_disk = True
     caller.say(b"".join(create(number, b"/n%d" % number) for number in range(35)))
@@ -169,7 +169,7 @@ def test_more_requests_than_may_wait_are_all_carried_out_without_a_tick(
     assert [reply.xid for reply in caller.replies()] == list(range(35))
 
 
-def test_a_client_whose_requests_come_one_by_one_may_not_have_more_waiting(
+def test_the_queue_limit_also_holds_for_requests_that_arrive_one_by_one(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "WAITING_REQUESTS_MAX", 16)
@@ -184,7 +184,7 @@ def test_a_client_whose_requests_come_one_by_one_may_not_have_more_waiting(
     assert [reply.xid for reply in caller.replies()] == list(range(35))
 
 
-def test_who_has_large_writes_under_way_waits_once_all_are_too_much_together(world: World) -> None:
+def test_clients_with_large_writes_in_flight_are_paused_at_the_shared_limit(world: World) -> None:
     world.replica.outstanding_bytes_max = 100_000
     callers = [world.join() for _ in range(3)]
     world.holds_disk = True
@@ -198,7 +198,7 @@ def test_who_has_large_writes_under_way_waits_once_all_are_too_much_together(wor
     assert [[reply.xid for reply in caller.replies()] for caller in callers] == [list(range(6))] * 3
 
 
-def test_a_large_write_waits_for_room_while_small_writes_and_reads_pass(world: World) -> None:
+def test_a_large_write_waits_for_memory_while_small_writes_and_reads_pass(world: World) -> None:
     world.replica.outstanding_bytes_max = 10_000
     first, large, small, reader = (world.join() for _ in range(4))
     world.holds_disk = True
@@ -226,7 +226,7 @@ def test_pings_are_answered_while_one_write_is_too_much_by_itself(world: World) 
 # --- clients that are slow to read ----------------------------------------------------------------
 
 
-def test_an_answer_that_does_not_fit_is_sent_as_the_client_reads(world: World) -> None:
+def test_a_reply_that_does_not_fit_is_sent_as_the_client_reads(world: World) -> None:
     data = bytes(range(256)) * 1500
     world.make(b"/large", data)
     caller = world.join(receive_buffer=8192)
@@ -240,7 +240,7 @@ def test_an_answer_that_does_not_fit_is_sent_as_the_client_reads(world: World) -
 
 
 @pytest.mark.own_process
-def test_a_long_answer_is_not_copied_with_each_part_that_a_slow_client_reads(world: World) -> None:
+def test_a_long_reply_is_not_copied_for_each_part_that_a_slow_client_reads(world: World) -> None:
     reply = bytes(8 << 20)
     world.replica.words[b"dump"] = lambda connection, following: reply
     caller = world.call(receive_buffer=8192)
@@ -259,7 +259,7 @@ def test_a_long_answer_is_not_copied_with_each_part_that_a_slow_client_reads(wor
 
 @pytest.fixture
 def reader(world: World, monkeypatch: pytest.MonkeyPatch) -> Caller:
-    """Somebody beside a znode with much data and many children, where no write gets to the disk."""
+    """Return a client and a znode with much data and many children, while the disk holds back all writes."""
     monkeypatch.setattr(limits, "UNSENT_BYTES_MAX", 2_000_000)
     monkeypatch.setattr(limits, "DEFERRED_BYTES_MAX", 500_000)
     world.make(b"/large", bytes(100_000))
@@ -271,7 +271,7 @@ def reader(world: World, monkeypatch: pytest.MonkeyPatch) -> Caller:
 
 
 @pytest.mark.parametrize("opcode", [Opcode.GET_DATA, Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2])
-def test_who_reads_after_a_write_gets_all_answers_however_long_they_are_together(
+def test_reads_after_a_write_get_all_replies_whatever_their_total_size(
     world: World, reader: Caller, opcode: int
 ) -> None:
     read = struct.pack(">i6s?", 6, b"/large", False)
@@ -282,7 +282,7 @@ def test_who_reads_after_a_write_gets_all_answers_however_long_they_are_together
 
 
 @pytest.mark.parametrize("opcode", [Opcode.GET_DATA, Opcode.GET_CHILDREN])
-def test_who_reads_much_at_once_after_a_write_gets_all_answers(world: World, reader: Caller, opcode: Opcode) -> None:
+def test_a_burst_of_reads_after_a_write_gets_all_replies(world: World, reader: Caller, opcode: Opcode) -> None:
     reads = MultiRequest((Op(opcode, PathWatchRequest(b"/large", False)),) * 5).encode()
     reader.say(create(0, b"/n") + b"".join(request(xid, Opcode.MULTI_READ, reads) for xid in range(1, 20)))
     world.finish_disk()
@@ -290,7 +290,7 @@ def test_who_reads_much_at_once_after_a_write_gets_all_answers(world: World, rea
     assert [(reply.xid, reply.code) for reply in reader.replies()] == [(xid, 0) for xid in range(20)]
 
 
-def test_who_reads_what_it_is_writing_gets_all_answers_too(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reads_of_a_znode_that_is_being_written_get_all_replies(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "UNSENT_BYTES_MAX", 2_000_000)
     monkeypatch.setattr(limits, "DEFERRED_BYTES_MAX", 500_000)
     caller = world.join()
@@ -340,7 +340,7 @@ def test_a_client_that_does_not_read_its_watch_events_is_cut_off(
     assert [reply.xid for reply in writer.replies()] == [XID_PING]
 
 
-def test_an_ended_conversation_whose_last_answers_are_not_read_is_given_up(
+def test_an_ended_connection_whose_last_replies_are_not_read_is_dropped(
     world: World, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -369,7 +369,7 @@ def test_a_slow_reader_keeps_its_session_as_long_as_it_reads(world: World) -> No
 # --- accepting ------------------------------------------------------------------------------------
 
 
-def test_everybody_in_the_queue_is_accepted(world: World) -> None:
+def test_all_pending_connections_are_accepted(world: World) -> None:
     sockets = [socket.create_connection(world.address) for _ in range(150)]
     world.turn()
     assert len(world.port.clients) == 150
@@ -420,7 +420,7 @@ def test_of_many_refusals_one_a_second_is_logged_and_the_others_are_counted(
     assert len(caplog.messages) == 3
 
 
-def test_of_many_greetings_that_fail_alike_one_a_second_is_logged(
+def test_repeated_handshake_failures_are_logged_once_a_second(
     make_world: MakeWorld, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -448,7 +448,7 @@ class Exhausted(socket.socket):
         return super().accept()
 
 
-def test_without_descriptors_accepting_pauses_and_those_inside_are_served(
+def test_without_descriptors_accepting_pauses_and_existing_clients_are_served(
     make_world: MakeWorld, caplog: pytest.LogCaptureFixture
 ) -> None:
     listener = Exhausted()
@@ -478,7 +478,7 @@ def test_without_descriptors_accepting_pauses_and_those_inside_are_served(
 # --- the end of connections -----------------------------------------------------------------------
 
 
-def test_who_does_not_say_hello_in_time_is_sent_away(make_world: MakeWorld, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_client_that_sends_no_connect_request_in_time_is_disconnected(make_world: MakeWorld, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     world = make_world(handshake_timeout_ms=3_000)
     silent, joined = world.call(), world.join()
@@ -520,7 +520,7 @@ def test_a_client_that_vanished_before_its_write_was_durable_does_no_harm(world:
     assert b"/n" in world.replica.tree.records
 
 
-def test_the_last_answer_is_followed_by_a_shut_down_and_the_socket_stays_until_the_client_has_read(
+def test_the_last_reply_is_followed_by_a_shutdown_and_the_socket_stays_until_the_client_has_read(
     world: World,
 ) -> None:
     world.replica.words[b"ruok"] = lambda connection, following: b"imok"
@@ -534,7 +534,7 @@ def test_the_last_answer_is_followed_by_a_shut_down_and_the_socket_stays_until_t
     assert world.port.clients == {}
 
 
-def test_a_client_that_never_closes_after_the_last_answer_is_dropped(world: World) -> None:
+def test_a_client_that_never_closes_after_the_last_reply_is_dropped(world: World) -> None:
     world.replica.words[b"ruok"] = lambda connection, following: b"imok"
     caller = world.call()
     caller.say(b"ruok")
@@ -544,7 +544,7 @@ def test_a_client_that_never_closes_after_the_last_answer_is_dropped(world: Worl
     assert world.port.clients == {}
 
 
-def test_a_half_closed_client_gets_the_answer_to_its_word(world: World) -> None:
+def test_a_half_closed_client_gets_the_reply_to_its_word(world: World) -> None:
     world.replica.words[b"ruok"] = lambda connection, following: b"imok"
     caller = world.call()
     caller.socket.sendall(b"ruok")
@@ -554,7 +554,7 @@ def test_a_half_closed_client_gets_the_answer_to_its_word(world: World) -> None:
     assert world.port.clients == {}
 
 
-def test_a_half_closed_client_gets_a_long_answer_whole_however_slowly_it_reads(world: World) -> None:
+def test_a_half_closed_client_gets_all_of_a_long_reply_however_slowly_it_reads(world: World) -> None:
     reply = bytes(range(256)) * 40_000
     world.replica.words[b"dump"] = lambda connection, following: reply
     caller = world.call(receive_buffer=8192)
@@ -570,7 +570,7 @@ def test_a_half_closed_client_gets_a_long_answer_whole_however_slowly_it_reads(w
     assert received == reply
 
 
-def test_a_half_closed_client_gets_the_answers_to_all_that_it_asked(world: World) -> None:
+def test_a_half_closed_client_gets_the_replies_to_all_its_requests(world: World) -> None:
     caller = world.call()
     world.holds_disk = True
     caller.socket.sendall(
@@ -619,7 +619,7 @@ def test_a_session_that_comes_back_closes_the_older_connection(world: World) -> 
     assert len(new.frames()) == 1
 
 
-def test_a_session_that_moves_while_its_older_connection_asks_goes_on_at_the_new_one(world: World) -> None:
+def test_a_session_that_moves_with_requests_outstanding_continues_on_the_new_connection(world: World) -> None:
     old, new, bystander = world.join(), world.call(), world.join()
     new.socket.sendall(greeting(session_id=old.session_id, password=b"p" * 16))
     old.socket.sendall(create(1, b"/late"))
@@ -632,7 +632,7 @@ def test_a_session_that_moves_while_its_older_connection_asks_goes_on_at_the_new
     assert [reply.xid for reply in new.replies()] == [3]
 
 
-def test_an_event_reaches_a_client_that_asked_nothing(world: World) -> None:
+def test_an_event_reaches_an_idle_client(world: World) -> None:
     watcher, writer = world.join(), world.join()
     watcher.say(get_data(1, b"/", watch=True))
     watcher.replies()
@@ -640,7 +640,7 @@ def test_an_event_reaches_a_client_that_asked_nothing(world: World) -> None:
     assert [reply.xid for reply in watcher.replies()] == [XID_NOTIFICATION]
 
 
-def test_nobody_new_gets_in_after_accepting_stopped_and_all_are_closed_at_the_end(world: World) -> None:
+def test_no_connection_is_accepted_after_accepting_stops_and_all_are_closed_at_the_end(world: World) -> None:
     caller = world.join()
     world.port.stop_accepting()
     with pytest.raises(ConnectionRefusedError):

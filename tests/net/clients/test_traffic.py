@@ -1,4 +1,4 @@
-"""What the port sees of its traffic in the turns that it looks at."""
+"""The sampling of client traffic for metrics."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from zkstore.net.clients import traffic
 
 
 def ask(world: World, caller: Caller, request: bytes) -> None:
-    """A request in a turn that is looked at."""
+    """Send a request in a turn that is sampled."""
     world.port._is_sampling = True
     caller.say(request)
     assert [reply.code for reply in caller.replies()] == [0]
 
 
-def test_a_read_and_a_write_are_seen_by_the_first_part_of_their_path(world: World) -> None:
+def test_reads_and_writes_are_counted_by_the_first_part_of_their_path(world: World) -> None:
     world.make(b"/app")
     world.make(b"/app/state", b"x" * 10)
     caller = world.join()
@@ -29,7 +29,7 @@ def test_a_read_and_a_write_are_seen_by_the_first_part_of_their_path(world: Worl
     assert seen.last_answer_bytes == 20 + 4 + 10 + 68
 
 
-def test_what_monitoring_asks_by_four_letter_words_is_no_answer_to_a_client(world: World) -> None:
+def test_four_letter_words_do_not_count_as_replies_to_clients(world: World) -> None:
     world.replica.words[b"mntr"] = lambda *_: b"x" * 20_000
     world.port._is_sampling = True
     asking = world.call()
@@ -38,7 +38,7 @@ def test_what_monitoring_asks_by_four_letter_words_is_no_answer_to_a_client(worl
     assert (world.port.traffic.last_answer_bytes, world.port.traffic.answer_bytes.count) == (-1, 0)
 
 
-def test_what_a_new_client_asks_first_is_seen_although_its_connection_came_just_before(world: World) -> None:
+def test_a_new_clients_first_request_is_sampled_although_it_has_only_just_connected(world: World) -> None:
     world.make(b"/app")
     world.port._is_sampling = True
     caller = world.join()
@@ -47,7 +47,7 @@ def test_what_a_new_client_asks_first_is_seen_although_its_connection_came_just_
     assert world.port.traffic.reads_ms.count == 1, "and the second one when the next look is due"
 
 
-def test_what_is_seen_stands_for_all_since_the_look_before(world: World) -> None:
+def test_a_sample_represents_all_traffic_since_the_previous_one(world: World) -> None:
     world.make(b"/app")
     caller = world.join()
     for xid in range(1, 10):
@@ -60,14 +60,14 @@ def test_what_is_seen_stands_for_all_since_the_look_before(world: World) -> None
     assert world.replica.stats.operation_counts()[4] == 10
 
 
-def test_requests_that_come_together_share_what_they_stand_for(world: World) -> None:
+def test_requests_that_arrive_together_share_the_weight_of_the_sample(world: World) -> None:
     world.make(b"/app")
     seen = world.port.traffic
     seen._note_paths(set_data(1, b"/app", b"") + get_data(2, b"/app") + get_data(3, b"/app"), 10)
     assert (seen.written_bytes["app"].count, seen.read_bytes["app"].count) == (3, 7)
 
 
-def test_only_a_hundred_first_parts_are_told_apart(world: World) -> None:
+def test_only_a_hundred_first_parts_are_distinguished(world: World) -> None:
     caller = world.join()
     for number in range(traffic._NAMESPACES_MAX + 5):
         ask(world, caller, create(number, b"/%d" % number, b""))

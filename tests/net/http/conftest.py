@@ -1,4 +1,4 @@
-"""One connection over a wire in memory. Tests that wait ask for `autojump_clock`, too."""
+"""One HTTP connection over an in-memory stream. Tests that wait also need `autojump_clock`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ BOUNDS = ConnectionLimits(idle_s=30, age_s=600, head_bytes=4096)
 
 
 class Client:
-    """The other end."""
+    """The client's end of the connection."""
 
     def __init__(self, stream: trio.StapledStream) -> None:
         self.stream = stream
@@ -30,14 +30,14 @@ class Client:
             await self.stream.send_all(piece)
 
     async def hear(self) -> bytes:
-        """All that comes until the server hangs up, but for the time of day."""
+        """Return all that arrives until the server closes, without the date."""
         heard = b""
         while piece := await self.stream.receive_some(1 << 16):
             heard += piece
         return re.sub(rb"Date: [^\r]+\r\n", b"", heard)
 
     async def ask(self, *pieces: bytes) -> bytes:
-        """Say it, and hear all there is."""
+        """Send data, and return all that comes back."""
         await self.say(*pieces)
         return await self.hear()
 
@@ -47,7 +47,7 @@ Dial = Callable[..., Client]
 
 @pytest.fixture
 def dial(nursery: trio.Nursery) -> Dial:
-    """Connects to a server with one handler, for whatever is asked."""
+    """Return a function that connects to a server with a single handler for all requests."""
 
     def connect(handler: Handler, body_bytes_max: int = 0, lender: Lender | None = None) -> Client:
         ours, theirs = memory_stream_pair()

@@ -1,4 +1,4 @@
-"""Requests and answers on one connection, and how long each step may take."""
+"""Requests and responses on one HTTP connection, and the timeout of each step."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ async def test_head_is_answered_like_get_without_the_content(dial: Dial) -> None
     ("request_", "status"),
     [
         (b"nonsense\r\n\r\n", 400),
-        (b"GET / HTTP/1.1\r\n\r\n", 400),  # HTTP/1.1 asks for a Host
+        (b"GET / HTTP/1.1\r\n\r\n", 400),  # HTTP/1.1 requires a Host
         (b"GET /%ff HTTP/1.1\r\nHost: a\r\n\r\n", 400),
         (b"GET /a/%2e%2e/b HTTP/1.1\r\nHost: a\r\n\r\n", 400),
         (b"GET /a%00 HTTP/1.1\r\nHost: a\r\n\r\n", 400),
@@ -62,7 +62,7 @@ async def test_head_is_answered_like_get_without_the_content(dial: Dial) -> None
         (b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: -1\r\n\r\n", 400),
     ],
 )
-async def test_what_makes_no_sense_is_told_so(
+async def test_a_malformed_request_gets_an_error_response(
     dial: Dial, autojump_clock: MockClock, request_: bytes, status: int
 ) -> None:
     heard = await dial(echo, 5).ask(request_)
@@ -72,13 +72,13 @@ async def test_what_makes_no_sense_is_told_so(
 # --- time -----------------------------------------------------------------------------------------
 
 
-async def test_a_connection_that_says_nothing_is_closed_in_silence(dial: Dial, autojump_clock: MockClock) -> None:
+async def test_an_idle_connection_is_closed_without_a_response(dial: Dial, autojump_clock: MockClock) -> None:
     before_s = trio.current_time()
     assert await dial(echo).hear() == b""
     assert trio.current_time() - before_s == pytest.approx(BOUNDS.idle_s)
 
 
-async def test_a_head_that_drips_in_has_to_be_complete_in_time(dial: Dial, autojump_clock: MockClock) -> None:
+async def test_slowly_arriving_headers_must_be_complete_in_time(dial: Dial, autojump_clock: MockClock) -> None:
     client = dial(echo)
     with trio.move_on_after(BOUNDS.idle_s - 1):
         for byte in b"GET /" + b"a" * 1000:
@@ -87,13 +87,13 @@ async def test_a_head_that_drips_in_has_to_be_complete_in_time(dial: Dial, autoj
     assert (await client.hear()).startswith(b"HTTP/1.1 408 ")
 
 
-async def test_a_body_that_does_not_go_on_is_given_up(dial: Dial, autojump_clock: MockClock) -> None:
+async def test_a_stalled_body_times_out(dial: Dial, autojump_clock: MockClock) -> None:
     client = dial(echo, 5)
     heard = await client.ask(b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nhel")
     assert heard.startswith(b"HTTP/1.1 408 ")
 
 
-async def test_a_client_is_told_to_go_on_once_its_body_is_wanted(dial: Dial) -> None:
+async def test_continue_is_sent_once_the_body_is_wanted(dial: Dial) -> None:
     head = b"POST / HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nConnection: close\r\nContent-Length: %d\r\n\r\n"
     client = dial(echo, 5)
     await client.say(head % 5)
@@ -102,10 +102,10 @@ async def test_a_client_is_told_to_go_on_once_its_body_is_wanted(dial: Dial) -> 
     assert (await dial(echo, 5).ask(head % 6)).startswith(b"HTTP/1.1 413 ")
 
 
-# --- long answers ---------------------------------------------------------------------------------
+# --- streamed responses ---------------------------------------------------------------------------
 
 
-async def test_a_long_answer_is_made_while_it_is_sent(dial: Dial) -> None:
+async def test_a_long_response_is_generated_while_it_is_sent(dial: Dial) -> None:
     made = 0
 
     async def count(_: Request) -> Response:
@@ -137,7 +137,7 @@ def unchunked(body: bytes) -> Iterator[bytes]:
         body = rest[int(size, 16) + 2 :]
 
 
-async def test_an_answer_that_fails_on_its_way_is_seen_to_be_cut_off(dial: Dial) -> None:
+async def test_a_response_that_fails_midway_is_visibly_truncated(dial: Dial) -> None:
     async def fail(_: Request) -> Response:
         async def produce(send: Send) -> None:
             await send(b"half")
@@ -158,7 +158,7 @@ async def ticking(_: Request) -> Response:
     return events.response(feed)
 
 
-async def test_events_come_with_signs_of_life_until_the_connection_is_old(
+async def test_events_come_with_keepalives_until_the_connection_reaches_its_maximum_age(
     dial: Dial, autojump_clock: MockClock
 ) -> None:
     before_s = trio.current_time()

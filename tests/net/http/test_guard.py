@@ -1,4 +1,4 @@
-"""What a foreign page can have a browser send, and what our own page, programs and proxies send."""
+"""The checks that tell cross-site requests from those of the web UI, of programs and of proxies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Bodies and answers borrow their memory, and give it back."""
+"""Request bodies and responses reserve memory, and release it."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ async def test_a_body_that_does_not_fit_beside_another_is_refused_and_a_small_on
 
 
 @pytest.mark.parametrize(("length", "status"), [(400_000, b"200"), (600_000, b"503")])
-async def test_an_answer_borrows_until_it_is_sent(dial: Dial, length: int, status: bytes) -> None:
+async def test_a_response_reserves_memory_until_it_is_sent(dial: Dial, length: int, status: bytes) -> None:
     purse = Purse()
     heard = await dial(answer, 0, purse).ask(
         b"GET /?bytes=%d HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n" % length

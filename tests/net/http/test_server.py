@@ -1,4 +1,4 @@
-"""The HTTP port on real sockets, asked by real clients."""
+"""The HTTP server on real sockets, with real clients."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ ROUTES = Routes(
 async def serving(
     encryption: Encryption = Encryption.NONE, routes: Routes = ROUTES, **options: Any
 ) -> AsyncIterator[int]:
-    """The port of a server that runs as long as the context."""
+    """Run a server for the duration of the context, and yield its port."""
     listeners = listen("127.0.0.1", 0, None, encryption)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(HttpServer(routes, **options).run, listeners)
@@ -89,7 +89,7 @@ async def curl(*arguments: str) -> str:
 
 
 def ask(port: int, *requests: tuple[str, str, dict[str, str]]) -> list[tuple[int, dict[str, str], bytes]]:
-    """All by one connection."""
+    """Send all requests over one connection."""
     with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=DEADLINE_S)) as connection:
         responses = []
         for method, path, headers in requests:
@@ -123,7 +123,7 @@ async def test_curl_and_python_get_what_they_ask_for(tmp_path: Path) -> None:
 
 
 @needs_curl
-async def test_a_body_that_is_too_long_is_refused_and_the_answer_still_arrives(tmp_path: Path) -> None:
+async def test_a_body_that_is_too_long_is_refused_and_the_response_still_arrives(tmp_path: Path) -> None:
     (tmp_path / "body").write_bytes(b"x" * (11 << 20))
     sent = ("-H", "Expect:", "--data-binary", f"@{tmp_path / 'body'}", "-w", "%{http_code}")
     async with serving() as port:
@@ -149,7 +149,8 @@ LINK = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate"}
         ("GET", "/who", {"Host": "localhost:1", "Origin": "http://localhost:1"}, 200),
         ("GET", "/who", {"Host": "localhost:1", "Origin": "http://localhost:2"}, 403),
         ("POST", "/count", FOREIGN, 403),
-        ("POST", "/count", {"Sec-Fetch-Site": "same-origin", **FOREIGN}, 200),  # through a proxy, by the browser's word
+        # through a proxy; the browser says that the origin is the same
+        ("POST", "/count", {"Sec-Fetch-Site": "same-origin", **FOREIGN}, 200),
         ("GET", "/who", {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "no-cors"}, 403),
         ("GET", "/who", LINK, 200),
         ("GET", "/change", LINK, 403),
@@ -157,13 +158,13 @@ LINK = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate"}
         ("POST", "/count", LINK, 403),
     ],
 )
-async def test_pages_of_others_get_nothing(method: str, path: str, headers: dict[str, str], status: int) -> None:
+async def test_cross_site_requests_are_refused(method: str, path: str, headers: dict[str, str], status: int) -> None:
     async with serving(names={"zk1.example"}) as port:
         [response] = await in_thread(ask, port, (method, path, headers))
     assert response[0] == status
 
 
-async def test_a_mistake_costs_one_answer_and_one_line(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_bug_in_a_handler_costs_one_response_and_one_log_line(caplog: pytest.LogCaptureFixture) -> None:
     async with serving() as port:
         for _ in range(3):
             [response] = await in_thread(ask, port, ("GET", "/stumble", {}))
@@ -175,7 +176,7 @@ async def test_a_mistake_costs_one_answer_and_one_line(caplog: pytest.LogCapture
 
 
 @needs_curl
-async def test_events_have_an_orderly_end_when_the_server_stops() -> None:
+async def test_event_streams_end_cleanly_when_the_server_stops() -> None:
     has_told, heard = trio.Event(), []
 
     async def feed(give: events.Emit) -> None:
@@ -188,7 +189,7 @@ async def test_events_have_an_orderly_end_when_the_server_stops() -> None:
 
     async def listen_to(port: int) -> None:
         command = ["curl", "--silent", "--no-buffer", f"http://127.0.0.1:{port}/events"]
-        done = await trio.run_process(command, capture_stdout=True)  # fails if the answer is cut off
+        done = await trio.run_process(command, capture_stdout=True)  # fails if the response is truncated
         heard.append(done.stdout)
 
     async with trio.open_nursery() as nursery, serving(routes=Routes([Route("GET", "/events", tell)])) as port:
@@ -207,7 +208,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 @pytest.mark.parametrize("encryption", [Encryption.TLS, Encryption.EITHER])
 @needs_curl
-async def test_https_shows_who_asks_and_plain_http_is_told_of_it(authority: Authority, encryption: Encryption) -> None:
+async def test_https_identifies_the_caller_and_plain_http_is_told_to_use_it(authority: Authority, encryption: Encryption) -> None:
     settings = TlsSettings(authority.server_file, ca_file=authority.ca_file, client_auth=ClientAuth.WANT)
     alice = str(authority.client("alice"))
     async with serving(encryption, certificates=Certificates(settings)) as port:
@@ -231,7 +232,7 @@ async def test_a_client_whose_certificate_is_refused_is_told_why(authority: Auth
             assert f"ALERT_{alert}" in str(refused.value.__cause__)
 
 
-async def test_who_does_not_finish_the_handshake_in_time_is_hung_up_on_without_a_complaint(
+async def test_a_handshake_that_times_out_is_closed_without_a_warning(
     authority: Authority, caplog: pytest.LogCaptureFixture
 ) -> None:
     certificates = Certificates(TlsSettings(authority.server_file, client_auth=ClientAuth.NONE))

@@ -1,4 +1,4 @@
-"""Which connection makes room for a new one."""
+"""Which HTTP connection is evicted to admit a new one."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ async def test_the_address_with_most_waiting_connections_loses_its_oldest() -> N
     assert closed(taken) == [1]
 
 
-async def test_a_connection_that_is_worked_for_or_reads_its_answer_stays() -> None:
+async def test_a_connection_that_is_being_served_or_reads_its_response_stays() -> None:
     slots, taken = await filled(*"aaaa")
     await taken[0].take_turn()
     taken[1].mark_busy()
@@ -36,7 +36,7 @@ async def test_a_connection_that_is_worked_for_or_reads_its_answer_stays() -> No
     assert closed(taken) == [3]
 
 
-async def test_a_request_that_waits_for_its_turn_makes_room(nursery: trio.Nursery) -> None:
+async def test_a_queued_request_can_be_evicted(nursery: trio.Nursery) -> None:
     slots, taken = await filled(*"aaaa")
     await taken[0].take_turn()
     nursery.start_soon(taken[1].take_turn)
@@ -45,7 +45,7 @@ async def test_a_request_that_waits_for_its_turn_makes_room(nursery: trio.Nurser
     assert closed(taken) == [1]
 
 
-async def test_strangers_streams_leave_room_for_local_ones_and_both_for_probes() -> None:
+async def test_remote_streams_leave_slots_for_local_ones_and_both_for_probes() -> None:
     _, taken = await filled(*"aaaa")
     for slot, is_local in zip(taken, (False, True), strict=False):
         slot.begin_stream(is_local=is_local)

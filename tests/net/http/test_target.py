@@ -1,4 +1,4 @@
-"""The first line of a request, whatever it holds."""
+"""Parsing of the request target, for any input."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ def test_a_path_and_its_parameters_come_through_whole(path: str, query: dict[str
     assert parse_target(f"/{quote(path)}?{urlencode(query)}") == (f"/{path}", query)
 
 
-def test_a_proxy_is_asked_by_a_whole_address() -> None:
+def test_an_absolute_url_as_sent_to_a_proxy_is_accepted() -> None:
     assert parse_target("http://localhost:8080/a?b=c") == ("/a", {"b": "c"})
     assert parse_target("http://localhost") == ("/", {})
 
 
 @pytest.mark.parametrize("text", ["*", "a", "ftp://a/b", "http://[/", "/%zz/../a", "/a%0a"])
-def test_what_is_no_path_is_refused(text: str) -> None:
+def test_a_target_that_is_not_a_path_is_refused(text: str) -> None:
     with pytest.raises(HttpError, match="400"):
         parse_target(text)

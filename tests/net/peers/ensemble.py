@@ -1,4 +1,4 @@
-"""Servers that talk to each other over loopback; the test turns them, and time passes when it says so."""
+"""Peer ports that are connected over loopback. The test drives their turns and their clock."""
 
 from __future__ import annotations
 
@@ -34,17 +34,17 @@ def _is_under_way(sending: socket.socket) -> bool:
 
 
 def vote(sender: int, round: int = 1) -> Vote:
-    """For itself."""
+    """Return a vote of the sender for itself."""
     return Vote(VOTE, sender, LOOKING, round, sender, 0, 0, 0)
 
 
 def join(sender: int) -> Join:
-    """A learner's first word."""
+    """Return a learner's first message."""
     return Join(JOIN, VERSION, sender, b"", 0, 0)
 
 
 def commit(zxid: int) -> Commit:
-    """A message with a number in it."""
+    """Return a message that carries a number."""
     return Commit(COMMIT, zxid)
 
 
@@ -68,13 +68,13 @@ class Server:
         self.life = trio.CancelScope()
         listeners = listen("127.0.0.1", 0, None, encryption)
         self.address: Address = listeners[0].socket.getsockname()
-        # The kernel counts silence by the real clock, which runs on while a busy machine holds the test up.
+        # The kernel's timeouts use the real clock, which keeps running while a busy machine delays the test.
         settings = PeerLinksSettings(server_id, silence_timeout_ms=600_000, **options.pop("settings", {}))
         self.port = PeerLinks(settings, listeners, self, chance=random.Random(server_id), **options)
 
     @property
     def messages(self) -> list[LinkMessage]:
-        """Of all links."""
+        """Return the messages of all links."""
         return [message for _, message in self.received_from]
 
     async def live(self) -> None:
@@ -103,7 +103,7 @@ class Server:
 
 
 class Ensemble:
-    """Servers that run in one nursery; the test turns them."""
+    """Servers that run in one nursery. The test drives their turns."""
 
     def __init__(self, servers: Iterable[Server], nursery: trio.Nursery) -> None:
         self.servers = {server.server_id: server for server in servers}
@@ -114,7 +114,7 @@ class Ensemble:
         return self.servers[server_id]
 
     async def settle(self) -> None:
-        """Turn all until nothing happens any more, and nothing is on its way, unless nobody reads it."""
+        """Run all servers until they are idle and no data is in flight, except data that nobody reads."""
         quiet, patience = 0, _PATIENCE
         while quiet < _QUIET_ROUNDS and patience:
             busy = [server.port.turn() for server in self.servers.values()]
@@ -127,8 +127,10 @@ class Ensemble:
                 quiet += 1
 
     async def meet(self) -> None:
-        """Settle until each server's dial for gossip has arrived at each other server, as far as it ever will. A dial
-        that a busy system delays would replace the connection that a test makes in that server's name."""
+        """Settle until each server's gossip connection has reached each other server, if it ever will.
+
+        Otherwise a delayed dial would replace the connection that a test makes in that server's name.
+        """
         await self._settle_until(
             lambda: all(
                 self.servers.keys() - {one.server_id} <= one.port._gossip._in.keys() for one in self.servers.values()
@@ -136,7 +138,7 @@ class Ensemble:
         )
 
     async def _settle_until(self, has_come: Callable[[], bool]) -> None:
-        """Settle again while something has not come, as where a busy system is slow to look up a name."""
+        """Settle repeatedly until a condition holds; a busy system can be slow to resolve a name."""
         for _ in range(_MEETINGS_MAX):
             await self.settle()
             if has_come():
@@ -148,7 +150,7 @@ class Ensemble:
         yield from (each.socket for each in self.strangers if each.socket.fileno() >= 0)
 
     async def link(self, learner: int, leader: int, number: int = -1) -> int:
-        """A link that stands, with its Join; returns the number that the leader has for it."""
+        """Open a link and send its Join. Return the leader's number for the link."""
         known = len(self[learner].links), len(self[leader].links)
         self[learner].port.dial(number, leader)
         await self._settle_until(lambda: len(self[learner].links) > known[0])
@@ -162,12 +164,12 @@ class Ensemble:
         return accepted
 
     async def start(self, server: Server) -> None:
-        """One more that runs."""
+        """Start another server."""
         self.servers[server.server_id] = server
         self._nursery.start_soon(server.live)
 
     async def kill(self, server_id: int) -> None:
-        """It is no more; its machine closes its connections."""
+        """Kill a server. Its machine closes its connections."""
         server = self.servers.pop(server_id)
         server.life.cancel()
         await wait_all_tasks_blocked()
@@ -188,7 +190,7 @@ class Ensemble:
 
 @contextlib.asynccontextmanager
 async def ensemble_of(*servers: Server, settles: bool = True) -> AsyncIterator[Ensemble]:
-    """These servers, members of one ensemble, connected with each other."""
+    """Run these servers as the connected members of one ensemble."""
     ensemble: Ensemble | None = None
     try:
         async with trio.open_nursery() as nursery:
@@ -208,12 +210,12 @@ async def ensemble_of(*servers: Server, settles: bool = True) -> AsyncIterator[E
 
 
 def warnings_in(caplog: pytest.LogCaptureFixture) -> list[str]:
-    """What was complained about."""
+    """Return the warnings that were logged."""
     return [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
 
 
 class Stranger:
-    """Somebody who connects to a peer port, and never blocks."""
+    """A raw, non-blocking connection to a peer port."""
 
     def __init__(self, ensemble: Ensemble, to: int) -> None:
         self._ensemble = ensemble
@@ -223,24 +225,24 @@ class Stranger:
         ensemble.strangers.append(self)
 
     async def say(self, data: bytes) -> Stranger:
-        """Send, and let the servers take it."""
+        """Send data, and let the servers process it."""
         with contextlib.suppress(ConnectionError):
             self.socket.send(data)
         await self._ensemble.settle()
         return self
 
     async def hello(self, sender: int, to: int, purpose: str = LINK) -> Stranger:
-        """Introduce oneself as a server, and take the answer."""
+        """Send a server's Hello, and return the reply."""
         await self.say(b"".join(frames_of(encode_hello(Hello(VERSION, purpose, sender, to, b"")))))
         assert len(self.hear()) == 1
         return self
 
     async def speak(self, *what: messages.Message) -> Stranger:
-        """Messages, in frames."""
+        """Send messages in frames."""
         return await self.say(b"".join(frame for each in what for frame in frames_of(message_codec.encode(each))))
 
     def hear(self) -> list[bytes]:
-        """The messages that have come."""
+        """Return the messages that have arrived."""
         found: list[bytes] = []
         with contextlib.suppress(BlockingIOError, ConnectionResetError):
             while data := self.socket.recv(1 << 16):

@@ -1,4 +1,4 @@
-"""Whose answer is taken, and what is said about all others."""
+"""Which replies to a Hello are accepted, and how the others are reported."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def _answer(sender: int, refusal: str = "", ensemble_id: bytes = b"") -> HelloRe
     return HelloReply(VERSION, sender, ensemble_id, refusal)
 
 
-def test_the_answer_of_who_was_wanted_is_taken() -> None:
+def test_the_reply_of_the_dialled_server_is_accepted() -> None:
     _greeting(2).check(_answer(2), 2)
 
 
@@ -30,14 +30,14 @@ def test_the_answer_of_who_was_wanted_is_taken() -> None:
         (_answer(2, ensemble_id=bytes(16)), r"^server 2 belongs to ensemble 0{32}, this one to 65"),
     ],
 )
-def test_any_other_answer_is_complained_about(answer: HelloReply, complaint: str) -> None:
+def test_any_other_reply_is_reported(answer: HelloReply, complaint: str) -> None:
     greeting = _greeting(2, 3)
     greeting.ensemble_id = b"e" * 16
     with pytest.raises(ProtocolError, match=complaint):
         greeting.check(answer, 2)
 
 
-def test_whoever_is_of_an_ensemble_is_noted_also_if_it_refuses() -> None:
+def test_a_server_that_belongs_to_an_ensemble_is_recorded_even_if_it_refuses() -> None:
     greeting = _greeting(2, 3)
     greeting.check(_answer(3, ensemble_id=b"e" * 16), 3)
     with pytest.raises(ProtocolError):
@@ -48,6 +48,6 @@ def test_whoever_is_of_an_ensemble_is_noted_also_if_it_refuses() -> None:
     assert greeting.elders == {2}, "3 has begun anew, and 9 is not of these members"
 
 
-def test_who_was_a_member_when_it_was_dialled_may_be_none_when_it_answers() -> None:
+def test_a_dialled_member_may_have_been_removed_when_it_replies() -> None:
     with pytest.raises(ProtocolError, match=r"^server 2 is not a member of this ensemble$"):
         _greeting().check(_answer(2), 2)

@@ -1,4 +1,4 @@
-"""Servers of an ensemble with a secret: who knows it comes in, and nobody else gets as much as an answer."""
+"""Peer authentication by the ensemble's secret: a server without it is neither admitted nor told anything."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def framed(*bodies: bytes) -> bytes:
 
 
 async def _talk(ensemble: Ensemble) -> None:
-    """Votes and links, both ways."""
+    """Exchange votes and link messages in both directions."""
     for sender, to in ((1, 2), (2, 1)):
         ensemble.tell(sender, to, vote(sender))
     await ensemble.link(2, 1)
@@ -69,7 +69,7 @@ async def _talk(ensemble: Ensemble) -> None:
         (SECRET.texts, (*OTHER.texts, *SECRET.texts)),
     ],
 )
-async def test_servers_that_share_a_secret_talk(
+async def test_servers_that_share_a_secret_connect(
     mock_clock: MockClock, caplog: pytest.LogCaptureFixture, first: Sequence[str], second: Sequence[str]
 ) -> None:
     async with ensemble_of(server(1, *first), server(2, *second)) as ensemble:
@@ -115,7 +115,7 @@ async def test_an_ensemble_is_given_a_secret_server_by_server(mock_clock: MockCl
             await _talk(ensemble)
 
 
-async def test_who_proves_nothing_is_not_even_told_whether_it_might_be_a_member(
+async def test_an_unauthenticated_peer_does_not_learn_whether_it_could_be_a_member(
     mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with ensemble_of(server(1, *SECRET.texts), server(2, *SECRET.texts)) as ensemble:
@@ -150,7 +150,7 @@ async def test_who_proves_nothing_is_not_even_told_whether_it_might_be_a_member(
         message_codec.encode(vote(2)),
     ],
 )
-async def test_a_stranger_without_the_secret_gets_no_further(mock_clock: MockClock, second: bytes) -> None:
+async def test_a_peer_without_the_secret_gets_no_further(mock_clock: MockClock, second: bytes) -> None:
     async with ensemble_of(server(1, *SECRET.texts), server(2, *SECRET.texts)) as ensemble:
         stranger = await Stranger(ensemble, 1).say(framed(hello_of(2)))
         [reply] = stranger.hear()
@@ -164,7 +164,7 @@ async def test_a_stranger_without_the_secret_gets_no_further(mock_clock: MockClo
 
 
 async def _eavesdrop(ensemble: Ensemble) -> tuple[bytes, bytes]:
-    """What a server that knows the secret says when it is let in."""
+    """Record what a server that knows the secret sends during a successful handshake."""
     hello = hello_of(2)
     member = await Stranger(ensemble, 1).say(framed(hello))
     [reply] = member.hear()
@@ -179,7 +179,7 @@ async def _eavesdrop(ensemble: Ensemble) -> tuple[bytes, bytes]:
     return hello, proofs
 
 
-async def test_what_was_overheard_lets_nobody_in_again(mock_clock: MockClock) -> None:
+async def test_a_recorded_handshake_cannot_be_replayed(mock_clock: MockClock) -> None:
     async with ensemble_of(server(1, *SECRET.texts), server(2, *SECRET.texts)) as ensemble:
         hello, proofs = await _eavesdrop(ensemble)
         before = len(ensemble[1].links)
@@ -190,7 +190,7 @@ async def test_what_was_overheard_lets_nobody_in_again(mock_clock: MockClock) ->
 
 
 class Impostor:
-    """Whoever answers at a member's address."""
+    """A fake server that listens at a member's address."""
 
     def __init__(self) -> None:
         self._listening = socket.create_server(("127.0.0.1", 0))
@@ -198,7 +198,7 @@ class Impostor:
         self._reader = FrameReader(limits.PEER_HANDSHAKE_BYTES_MAX)
 
     def take_call(self) -> bytes:
-        """The first words of the one who has dialled."""
+        """Return the first message of the server that has dialled."""
         self._listening.settimeout(DEADLINE_S)
         self._called, _ = self._listening.accept()
         self._called.settimeout(DEADLINE_S)
@@ -225,7 +225,7 @@ async def _be_dialled(ensemble: Ensemble, impostor: Impostor) -> bytes:
     return impostor.take_call()
 
 
-async def test_a_proof_that_a_server_gave_is_none_of_the_other_side_s(
+async def test_a_servers_proof_cannot_be_reflected_back_to_it(
     mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with ensemble_of(server(1, *SECRET.texts)) as ensemble:
@@ -254,10 +254,10 @@ async def test_a_server_does_not_solve_its_own_challenge_for_others(mock_clock: 
         mirror.close()
 
 
-async def test_who_answers_without_proof_is_told_nothing(
+async def test_a_peer_that_replies_without_a_proof_is_sent_nothing(
     mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """A server of the first version 5, or somebody who took a member's address."""
+    """That is an early server of version 5, or an impostor at a member's address."""
     async with ensemble_of(server(1, *SECRET.texts)) as ensemble:
         impostor = Impostor()
         await _be_dialled(ensemble, impostor)
@@ -270,7 +270,7 @@ async def test_who_answers_without_proof_is_told_nothing(
         impostor.close()
 
 
-async def test_who_falls_silent_before_the_proof_is_disconnected(
+async def test_a_peer_that_falls_silent_before_the_proof_is_disconnected(
     mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with ensemble_of(server(1, *SECRET.texts), server(2, *SECRET.texts)) as ensemble:
@@ -285,7 +285,7 @@ async def test_who_falls_silent_before_the_proof_is_disconnected(
         assert all("no handshake within 5000 ms" in line for line in warnings_in(caplog))
 
 
-async def test_strangers_who_have_not_proved_themselves_make_way(mock_clock: MockClock) -> None:
+async def test_unauthenticated_connections_are_evicted_for_new_ones(mock_clock: MockClock) -> None:
     async with ensemble_of(server(1, *SECRET.texts), server(2, *SECRET.texts)) as ensemble:
         crowd = [Stranger(ensemble, 1) for _ in range(limits.PEER_PENDING_HANDSHAKES_MAX + 1)]
         for stranger in crowd:
@@ -296,7 +296,7 @@ async def test_strangers_who_have_not_proved_themselves_make_way(mock_clock: Moc
             stranger.close()
 
 
-async def test_what_a_later_version_adds_to_an_introduction_is_passed_over() -> None:
+async def test_handshake_fields_of_a_later_version_are_ignored() -> None:
     said = {"versions": [5, 9], "anything": {"else": None}, "nonce": bytes(32)}
     hello = Hello(VERSION, GOSSIP, 1, 2, b"", (("h", 1), ("longer", 2)), said)
     assert decode_hello(encode_hello(hello)) == hello

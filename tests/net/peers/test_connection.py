@@ -1,4 +1,4 @@
-"""One connection: what is wrong with it shows when it is received from, and nowhere else."""
+"""One peer connection: its send queue, and errors, which only `receive` reports."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_all_that_was_queued_goes_out_in_one_piece(pair: tuple[PeerConnection, s
     assert list(FrameReader(100).read(theirs.recv(1 << 16))) == [message_codec.encode(message) for message in sent]
 
 
-def test_what_the_system_does_not_take_waits(pair: tuple[PeerConnection, socket.socket]) -> None:
+def test_what_the_kernel_does_not_accept_stays_queued(pair: tuple[PeerConnection, socket.socket]) -> None:
     connection, theirs = pair
     large = Propose(PROPOSE, bytes(8_000_000), 0, ())
     for _ in range(2):
@@ -56,7 +56,7 @@ def test_what_the_system_does_not_take_waits(pair: tuple[PeerConnection, socket.
     assert wanted == IN
 
 
-def test_nothing_to_be_received_is_nothing(pair: tuple[PeerConnection, socket.socket]) -> None:
+def test_receive_returns_nothing_when_no_data_has_arrived(pair: tuple[PeerConnection, socket.socket]) -> None:
     connection, _ = pair
     assert list(connection.receive()) == []
 
@@ -66,7 +66,7 @@ def test_a_reset_shows_in_receive_and_not_in_flush(pair: tuple[PeerConnection, s
     connection.queue(Ack(ACK, 1))
     connection.flush()
     select.select([theirs], [], [], DEADLINE_S)
-    theirs.close()  # With a message in it that was not read: a reset.
+    theirs.close()  # Closing with unread data sends a reset.
     select.select([connection.socket], [], [], DEADLINE_S)
     for _ in range(3):
         connection.queue(Ack(ACK, 2))
@@ -76,7 +76,7 @@ def test_a_reset_shows_in_receive_and_not_in_flush(pair: tuple[PeerConnection, s
         list(connection.receive())
 
 
-def test_a_failed_connection_takes_and_gives_nothing(pair: tuple[PeerConnection, socket.socket]) -> None:
+def test_a_failed_connection_sends_and_receives_nothing(pair: tuple[PeerConnection, socket.socket]) -> None:
     connection, theirs = pair
     theirs.sendall(b"\0\0\0\1x")
     connection.queue(Ack(ACK, 1))
@@ -90,7 +90,7 @@ def test_a_failed_connection_takes_and_gives_nothing(pair: tuple[PeerConnection,
         list(connection.receive())
 
 
-def test_the_last_words_go_out_and_what_comes_then_is_thrown_away(pair: tuple[PeerConnection, socket.socket]) -> None:
+def test_final_messages_are_sent_and_later_input_is_discarded(pair: tuple[PeerConnection, socket.socket]) -> None:
     connection, theirs = pair
     connection.queue(Ack(ACK, 1))
     connection.end(5.0)
@@ -151,7 +151,7 @@ def test_no_more_is_taken_at_a_time_than_is_wanted_and_the_rest_of_a_frame() -> 
     assert len(outbox.take(3 * _PART)) == 3 * (_PART + 4)
 
 
-def test_what_goes_first_waits_for_one_part_only() -> None:
+def test_a_priority_message_waits_for_one_part_only() -> None:
     outbox = Outbox()
     outbox.put(bytes(3 * _PART))
     outbox.take(1)
@@ -160,7 +160,7 @@ def test_what_goes_first_waits_for_one_part_only() -> None:
     assert outbox.unsent_bytes == 2 * (_PART + 4)
 
 
-def test_bytes_that_wait_are_counted() -> None:
+def test_queued_bytes_are_counted() -> None:
     outbox = Outbox()
     outbox.put(b"x" * 10)
     outbox.put_first(b"y" * 5)

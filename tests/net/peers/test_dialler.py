@@ -1,4 +1,4 @@
-"""Dialling: names resolved anew each time, addresses side by side, pauses that grow."""
+"""Dialling: names are resolved each time, addresses are tried in parallel, and retries back off."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ async def test_the_address_that_answers_first_wins(autojump_clock: MockClock) ->
 
 
 async def test_the_next_address_is_tried_as_soon_as_one_refuses(autojump_clock: MockClock) -> None:
-    """As where `localhost` leads to ::1 first, and the server listens at 127.0.0.1."""
+    """This happens when `localhost` resolves to ::1 first, and the server listens at 127.0.0.1."""
     network = Network(**{"10.0.0.1": 0.1})
     dialled = await Dialler([("::1", 2888), A, B], 2, network.connect).dial()
     assert network.tried == [(0, "::1"), (0, "10.0.0.1")]
@@ -67,18 +67,18 @@ async def test_of_two_that_answer_at_the_same_moment_one_is_closed(autojump_cloc
     dialled.socket.close()
 
 
-async def test_nobody_answers_in_time(autojump_clock: MockClock) -> None:
+async def test_a_dial_times_out_if_no_address_answers(autojump_clock: MockClock) -> None:
     with pytest.raises(OSError, match=r"^connection refused; no answer within 2 s$"):
         await Dialler([A, B], 2, Network(**{"10.0.0.2": 9.0}).connect).dial()
     assert trio.current_time() == 2
 
 
-async def test_all_refuse(autojump_clock: MockClock) -> None:
+async def test_a_dial_fails_if_all_addresses_refuse(autojump_clock: MockClock) -> None:
     with pytest.raises(OSError, match=r"^connection refused$"):
         await Dialler([A, B], 2, Network().connect).dial()
 
 
-async def test_a_dial_that_is_given_up_leaves_nothing_open(autojump_clock: MockClock) -> None:
+async def test_a_cancelled_dial_leaves_nothing_open(autojump_clock: MockClock) -> None:
     network = Network(**{"10.0.0.1": 9.0})
     with trio.move_on_after(1):
         await Dialler([A], 2, network.connect).dial()
@@ -109,7 +109,7 @@ async def test_a_name_is_resolved_anew_at_every_dial(monkeypatch: pytest.MonkeyP
     assert asked == ["zk1.example.org"] * 2
 
 
-async def test_a_name_that_nobody_knows_is_complained_about(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_unknown_name_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     def getaddrinfo(host: str, port: int, **options: Any) -> Any:
         raise socket.gaierror(-2, "Name or service not known")
 
@@ -119,7 +119,7 @@ async def test_a_name_that_nobody_knows_is_complained_about(monkeypatch: pytest.
 
 
 @pytest.mark.parametrize("host", ["", "a..b", "x" * 64 + ".org", "\0"])
-async def test_a_name_that_cannot_be_one_is_no_more_than_an_error(host: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_malformed_name_is_an_ordinary_error(host: str, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(OSError):
         await Dialler([(host, 1)], 2).dial()
 
@@ -147,7 +147,7 @@ async def test_name_servers_that_hang_hold_up_no_other_dial(monkeypatch: pytest.
     answering.set()
 
 
-async def test_pauses_grow_and_are_never_the_same_for_two_servers() -> None:
+async def test_the_backoff_grows_and_differs_between_servers() -> None:
     one, two = Backoff(random.Random(1)), Backoff(random.Random(2))
     pauses = [one.next_s() for _ in range(10)]
     assert pauses != [two.next_s() for _ in range(10)]

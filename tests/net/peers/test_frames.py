@@ -1,4 +1,4 @@
-"""Frames and introductions: bytes that come in any pieces make the same messages, or a complaint."""
+"""Frames and handshake messages: however the bytes are split, they yield the same messages or an error."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_messages_come_out_of_single_bytes() -> None:
     assert found == [b"one", b"two", b"three"]
 
 
-def test_what_overtakes_comes_out_before_the_message_in_whose_midst_it_came() -> None:
+def test_a_priority_message_comes_out_before_the_message_that_it_interrupts() -> None:
     first, *others = frames_of(bytes(_PART + 1))
     stream = b"".join([first, urgent_frame(b"urgent"), *others])
     assert list(FrameReader(2 * _PART).read(stream)) == [b"urgent", bytes(_PART + 1)]
@@ -101,7 +101,7 @@ def test_the_rest_of_a_frame_is_not_taken_for_a_frame() -> None:
 
 
 @given(st.binary(max_size=300))
-def test_no_bytes_raise_anything_but_a_complaint(data: bytes) -> None:
+def test_any_bytes_raise_only_protocol_errors(data: bytes) -> None:
     with contextlib.suppress(ProtocolError):
         for body in FrameReader(100).read(data):
             decode_hello(body)
@@ -111,7 +111,7 @@ _ADDRESSES = st.lists(st.tuples(st.text("ab.é", min_size=1, max_size=200), st.i
 
 
 @given(st.sampled_from([GOSSIP, LINK]), _IDS, _IDS, _ENSEMBLES, _ADDRESSES)
-def test_a_hello_survives_the_wire(
+def test_a_hello_round_trips(
     purpose: str, sender: int, receiver: int, ensemble_id: bytes, addresses: list[tuple[str, int]]
 ) -> None:
     hello = Hello(VERSION, purpose, sender, receiver, ensemble_id, tuple(addresses))
@@ -120,7 +120,7 @@ def test_a_hello_survives_the_wire(
 
 
 @given(_IDS, _ENSEMBLES, st.text(max_size=60))
-def test_an_answer_survives_the_wire(sender: int, ensemble_id: bytes, refusal: str) -> None:
+def test_a_hello_reply_round_trips(sender: int, ensemble_id: bytes, refusal: str) -> None:
     reply = HelloReply(VERSION, sender, ensemble_id, refusal)
     assert decode_hello_reply(encode_hello_reply(reply)) == reply
 
@@ -142,7 +142,7 @@ def test_an_answer_survives_the_wire(sender: int, ensemble_id: bytes, refusal: s
         None,
     ],
 )
-def test_an_introduction_that_makes_no_sense_is_refused(fields: object) -> None:
+def test_a_malformed_handshake_is_refused(fields: object) -> None:
     body = msgpack.packb(fields)
     with pytest.raises(ProtocolError):
         decode_hello(body)
@@ -151,12 +151,12 @@ def test_an_introduction_that_makes_no_sense_is_refused(fields: object) -> None:
 
 
 @pytest.mark.parametrize("address", [["h"], ["", 1], ["h", 0], ["h", 70_000], [1, 1], ["h" * 300, 1], "h:1"])
-def test_an_address_that_makes_no_sense_is_refused(address: object) -> None:
+def test_a_malformed_address_is_refused(address: object) -> None:
     body = msgpack.packb(["zkstore peer", VERSION, LINK, 1, 2, b"", [address]])
     with pytest.raises(ProtocolError, match="names an invalid address"):
         decode_hello(body)
 
 
-def test_another_version_is_named_whatever_its_introduction_looks_like() -> None:
+def test_another_version_is_named_whatever_its_handshake_looks_like() -> None:
     with pytest.raises(ProtocolError, match=f"version 9 of the servers' protocol, this server {SUPPORTED};"):
         decode_hello(msgpack.packb(["zkstore peer", 9, {"anything": "else"}]))

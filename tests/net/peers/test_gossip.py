@@ -1,4 +1,4 @@
-"""Votes find their way, whoever can dial whom."""
+"""Votes are delivered as long as either of two servers can dial the other."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ async def test_a_vote_goes_back_on_the_connection_that_the_other_side_has_dialle
         assert ensemble[2].votes == [vote(1)]
 
 
-async def test_a_server_that_was_away_is_told_as_soon_as_it_calls(mock_clock: MockClock) -> None:
+async def test_a_returning_server_gets_the_vote_as_soon_as_it_connects(mock_clock: MockClock) -> None:
     async with ensemble_of(Server(1), Server(2)) as ensemble:
         addresses = {1: [ensemble[1].address], 2: [ensemble[2].address]}
         ensemble[1].port.set_members({**addresses, 3: [("127.0.0.1", 1)]})
@@ -65,7 +65,7 @@ async def test_a_server_that_was_away_is_told_as_soon_as_it_calls(mock_clock: Mo
 
 async def test_one_server_that_never_answers_holds_up_nobody(mock_clock: MockClock) -> None:
     async with ensemble_of(Server(1), Server(2), Server(3)) as ensemble:
-        black_hole = Server(9)  # Listens, and never takes a call.
+        black_hole = Server(9)  # It listens, but never accepts.
         ensemble[1].port.set_members({9: [black_hole.address], 2: [ensemble[2].address]})
         ensemble[1].port.dial(-7, 9)
         ensemble.tell(1, 2, vote(1))
@@ -78,7 +78,7 @@ async def test_one_server_that_never_answers_holds_up_nobody(mock_clock: MockClo
         black_hole.port.close()
 
 
-async def test_a_guest_that_was_let_in_is_dialled_where_it_says(mock_clock: MockClock) -> None:
+async def test_an_admitted_guest_is_dialled_at_the_address_that_it_gives(mock_clock: MockClock) -> None:
     leader, lagging = Server(1), Server(2)
     async with ensemble_of(leader, lagging, settles=False) as ensemble:
         lagging.port.set_members({2: [lagging.address]})
@@ -92,7 +92,7 @@ async def test_a_guest_that_was_let_in_is_dialled_where_it_says(mock_clock: Mock
         assert ("dialled", -1, 1) in lagging.links
 
 
-async def test_a_guest_that_is_not_let_in_or_does_not_say_where_it_is_is_not_dialled(mock_clock: MockClock) -> None:
+async def test_a_guest_that_is_not_admitted_or_gives_no_address_is_not_dialled(mock_clock: MockClock) -> None:
     for admits, addresses in ((False, True), (True, False)):
         leader, lagging = Server(1), Server(2)
         async with ensemble_of(leader, lagging, settles=False) as ensemble:
@@ -116,7 +116,7 @@ async def test_a_member_is_dialled_where_the_configuration_says(mock_clock: Mock
         assert ("dialled", -1, 1) in second.links
 
 
-async def test_only_so_many_guests_are_remembered() -> None:
+async def test_the_number_of_remembered_guests_is_limited() -> None:
     server = Server(1)
     gossip = server.port._gossip
     for server_id in range(2, 102):
@@ -131,7 +131,7 @@ async def test_only_so_many_guests_are_remembered() -> None:
 @pytest.mark.parametrize(
     ("says", "leads_to"), [("0.0.0.0", "192.0.2.7"), ("localhost", "192.0.2.7"), ("zk2.example", "zk2.example")]
 )
-async def test_a_member_whose_line_names_no_place_is_dialled_once_it_has_called(says: str, leads_to: str) -> None:
+async def test_a_member_whose_line_has_no_address_is_dialled_once_it_has_connected(says: str, leads_to: str) -> None:
     server = Server(1)
     gossip = server.port._gossip
     gossip.set_members({2: [], 3: [("zk3.example", 2888)]})

@@ -1,4 +1,4 @@
-"""Links between servers over real sockets: messages, their order, their pace, and how links end."""
+"""Links between servers over real sockets: ordering, flow control and closing."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ async def test_a_link_to_a_port_where_nobody_listens_breaks(three: Ensemble, cap
     assert three[1].links == [("broke", -1, 0)]
 
 
-async def test_nobody_but_members_is_dialled(three: Ensemble, caplog: pytest.LogCaptureFixture) -> None:
+async def test_only_members_are_dialled(three: Ensemble, caplog: pytest.LogCaptureFixture) -> None:
     three[1].port.dial(-1, 8)
     await three.settle()
     assert three[1].links == [("broke", -1, 0)]
@@ -62,7 +62,7 @@ async def test_a_link_breaks_at_once_when_the_other_server_dies(three: Ensemble)
     assert three[2].links[-1] == ("broke", -1, 1)
 
 
-async def test_last_words_arrive_before_the_link_breaks(three: Ensemble) -> None:
+async def test_final_messages_arrive_before_the_link_breaks(three: Ensemble) -> None:
     accepted = await three.link(2, 1)
     three.say(2, -1, commit(1))  # Not read by 1: closing at once would reset the connection.
     words = [Propose(PROPOSE, bytes(5_000_000), 0, ()), Refusal(REFUSAL, "I do not lead")]
@@ -75,7 +75,7 @@ async def test_last_words_arrive_before_the_link_breaks(three: Ensemble) -> None
     assert three[1].links[-1] == ("accepted", accepted, 2), "of a link that one hangs up oneself, nothing is reported"
 
 
-async def test_nothing_is_reported_of_a_link_that_is_hung_up_in_the_midst_of_its_messages(three: Ensemble) -> None:
+async def test_a_link_that_is_closed_amid_its_messages_reports_no_more_of_them(three: Ensemble) -> None:
     accepted = await three.link(2, 1)
     three[1].answer = lambda link, message: three[1].port.hang_up(link, "enough")
     three.say(2, -1, commit(1), commit(2), commit(3))
@@ -83,7 +83,7 @@ async def test_nothing_is_reported_of_a_link_that_is_hung_up_in_the_midst_of_its
     assert three[1].received_from == [(accepted, commit(1))]
 
 
-async def test_a_dial_that_is_given_up_is_not_reported(three: Ensemble) -> None:
+async def test_a_cancelled_dial_is_not_reported(three: Ensemble) -> None:
     three[2].port.dial(-1, 1)
     three[2].port.hang_up(-1, "another leader was found")
     await three.settle()
@@ -99,7 +99,7 @@ async def test_a_link_may_be_given_up_before_the_other_side_has_answered(three: 
     assert three[2].links == []
 
 
-async def test_a_dial_that_ends_when_all_is_over_leaves_nothing_open(three: Ensemble) -> None:
+async def test_a_dial_that_completes_after_shutdown_leaves_nothing_open(three: Ensemble) -> None:
     three[2].port.dial(-1, 1)
     await trio.testing.wait_all_tasks_blocked()
     await three.kill(2)
@@ -122,7 +122,7 @@ async def test_a_new_link_takes_the_place_of_an_older_one_of_the_same_server(thr
     assert three[2].links[-2:] in ([("broke", -1, 1), ("dialled", -2, 1)], [("dialled", -2, 1), ("broke", -1, 1)])
 
 
-async def test_a_server_that_stops_lets_its_last_words_out(mock_clock: MockClock) -> None:
+async def test_a_server_that_stops_sends_its_final_messages(mock_clock: MockClock) -> None:
     async with ensemble_of(Server(1), Server(2)) as ensemble:
         accepted = await ensemble.link(2, 1)
         ensemble[1].port.send(accepted, commit(5))
@@ -136,7 +136,7 @@ async def test_a_server_that_stops_lets_its_last_words_out(mock_clock: MockClock
         assert mock_clock.current_time() < 1, "it does not wait when all is said"
 
 
-# --- the pace -------------------------------------------------------------------------------------
+# --- flow control ---------------------------------------------------------------------------------
 
 
 async def test_heartbeats_overtake_what_waits_and_nothing_else_does(three: Ensemble) -> None:
@@ -159,7 +159,7 @@ async def test_a_heartbeat_that_has_nothing_to_overtake_stays_as_it_is(three: En
     assert three[2].messages == [Propose(PROPOSE, bytes(1_000), 5, ()), Ping(PING, 5, 9)]
 
 
-async def test_answers_to_heartbeats_overtake_too(three: Ensemble) -> None:
+async def test_heartbeat_replies_overtake_too(three: Ensemble) -> None:
     accepted = await three.link(2, 1)
     forwards = [Forward(FORWARD, number, 1, 1, 1, bytes(900_000), ()) for number in range(10)]
     three.say(2, -1, *forwards)
@@ -169,7 +169,7 @@ async def test_answers_to_heartbeats_overtake_too(three: Ensemble) -> None:
     assert accepted
 
 
-async def test_answers_to_heartbeats_overtake_however_many_clients_were_heard_of(three: Ensemble) -> None:
+async def test_heartbeat_replies_overtake_however_many_sessions_they_list(three: Ensemble) -> None:
     await three.link(2, 1)
     sessions = tuple(range(2 << 56, (2 << 56) + 50_000))
     three.say(2, -1, *[Forward(FORWARD, number, 1, 1, 1, bytes(900_000), ()) for number in range(10)])
@@ -194,7 +194,7 @@ async def test_a_link_whose_other_end_never_reads_is_closed(
     assert "bytes are queued, and the other side is not reading" in warnings_in(caplog)[0]
 
 
-async def test_a_message_longer_than_others_may_wait_for_is_followed_by_others(
+async def test_a_message_larger_than_the_queue_limit_does_not_block_later_ones(
     three: Ensemble, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "PEER_UNSENT_BYTES_MAX", 1_000_000)
@@ -216,7 +216,7 @@ async def test_a_paused_link_is_not_read_and_then_goes_on(three: Ensemble) -> No
     assert three[2].messages == [commit(1)]
 
 
-async def test_room_is_waited_for(three: Ensemble) -> None:
+async def test_a_sender_waits_for_space_in_the_queue(three: Ensemble) -> None:
     accepted = await three.link(2, 1)
     port = three[1].port
     assert port.room(accepted) == limits.PEER_BULK_BYTES
@@ -237,7 +237,7 @@ async def test_room_is_waited_for(three: Ensemble) -> None:
         assert found == [True]
 
 
-async def test_who_waits_for_room_learns_that_the_link_broke(three: Ensemble) -> None:
+async def test_a_sender_that_waits_for_space_learns_that_the_link_broke(three: Ensemble) -> None:
     accepted = await three.link(2, 1)
     three[2].port.pause(-1, True)
     while three[1].port.room(accepted):
@@ -273,7 +273,7 @@ async def test_the_descriptor_says_when_there_is_something_to_do(three: Ensemble
         assert not three[1].port.turn()
 
 
-async def test_it_runs_by_itself_where_nobody_turns_it() -> None:
+async def test_it_runs_by_itself_when_no_other_loop_drives_it() -> None:
     one, two = Server(1), Server(2)
     has_come = trio.Event()
     two.answer = lambda link, message: has_come.set()

@@ -1,4 +1,4 @@
-"""Complaints about peers, not more often than anybody wants to read them."""
+"""Rate-limited warnings about peers."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ REFUSED = OSError("connection refused")
 
 
 class Clock:
-    """Says what it is told."""
+    """A clock that the test sets."""
 
     now_s = 0.0
 
@@ -35,7 +35,7 @@ def log(clock: Clock) -> PeerLog:
     return PeerLog(logging.getLogger("peers"), clock)
 
 
-def test_the_same_sentence_is_said_again_after_a_while_with_a_count(
+def test_the_same_warning_is_repeated_after_a_while_with_a_count(
     log: PeerLog, clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
     for clock.now_s in (0, 1, 2, 29, 31):
@@ -43,7 +43,7 @@ def test_the_same_sentence_is_said_again_after_a_while_with_a_count(
     assert caplog.messages == ["no answer", "no answer (and 3 more times since the last report)"]
 
 
-def test_what_two_complaints_are_about_may_be_less_than_the_sentence(
+def test_different_warnings_may_share_one_rate_limit(
     log: PeerLog, caplog: pytest.LogCaptureFixture
 ) -> None:
     log.log("port 7 is refused", about="refused")
@@ -52,7 +52,7 @@ def test_what_two_complaints_are_about_may_be_less_than_the_sentence(
     assert caplog.messages == ["port 7 is refused", "port 8 hangs"]
 
 
-def test_who_is_hung_up_on_for_the_same_reason_again_and_again_is_told_now_and_then(
+def test_repeated_disconnections_for_one_reason_are_logged_occasionally(
     log: PeerLog, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -62,7 +62,7 @@ def test_who_is_hung_up_on_for_the_same_reason_again_and_again_is_told_now_and_t
     assert caplog.messages == ["the link from server 3 at 10.0.0.7:1 closed: its configuration is newer"]
 
 
-def test_two_servers_with_one_id_are_told_from_one_whose_connection_was_cut_off(
+def test_a_duplicate_server_id_is_distinguished_from_a_broken_connection(
     log: PeerLog, clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
     here, there = (cast(PeerConnection, SimpleNamespace(server_id=2, host=host)) for host in ("10.0.0.2", "10.0.0.4"))
@@ -78,7 +78,7 @@ def test_two_servers_with_one_id_are_told_from_one_whose_connection_was_cut_off(
 
 
 @pytest.mark.thorough
-def test_a_flood_of_different_sentences_costs_no_memory(log: PeerLog, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_flood_of_different_warnings_costs_no_memory(log: PeerLog, caplog: pytest.LogCaptureFixture) -> None:
     for number in range(1_000):
         log.log(f"stranger {number}")
     assert len(log._seen) <= 256
@@ -87,7 +87,7 @@ def test_a_flood_of_different_sentences_costs_no_memory(log: PeerLog, caplog: py
 
 
 class Story:
-    """A Reach with a clock that the test sets."""
+    """A `ReachabilityLog` with a clock that the test sets."""
 
     def __init__(self, caplog: pytest.LogCaptureFixture) -> None:
         caplog.set_level(logging.INFO)
@@ -96,7 +96,7 @@ class Story:
         self.reach = ReachabilityLog(PeerLog(LOGGER, lambda: self.now_s), LOGGER, lambda: self.now_s)
 
     def miss(self, *times_s: float) -> list[str]:
-        """Dials that fail; what the log has to say."""
+        """Report failed dials, and return what was logged."""
         for self.now_s in times_s:
             self.reach.missed(2, "h2:2888", REFUSED)
         return self._caplog.messages
@@ -113,7 +113,7 @@ def test_servers_that_start_together_do_not_complain_of_each_other(story: Story)
     assert story.miss(2.5, 4.4) == []
 
 
-def test_one_that_stays_away_is_named_and_so_is_its_return(story: Story) -> None:
+def test_a_server_that_stays_unreachable_is_logged_and_so_is_its_return(story: Story) -> None:
     away = "server 2 at h2:2888 cannot be reached: connection refused"
     assert story.miss(0.0, 2.0, 4.0, 6.0) == [away]
     assert story.miss(32.0) == [away, f"{away} (and 2 more times since the last report)"]

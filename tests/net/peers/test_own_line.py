@@ -1,4 +1,4 @@
-"""What servers tell each other of where they are found, for those whose own lines do not say it."""
+"""Servers tell each other which address they use for the other, for servers whose own line has none."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ OTHER = EnsembleSecret(("a secret of somebody else's",))
 
 
 def server(server_id: int, secret: EnsembleSecret | None, *lines: str) -> tuple[Server, list[str]]:
-    """It finds the others by these lines; the list is what it hears of itself."""
+    """Return a server that finds the others by these lines, and the list of what they report about its address."""
     heard: list[str] = []
     made = Server(server_id, settings={"secret": secret})
     made.port.admission.lines = {n: line.addresses for n, line in parse("\n".join(lines)).by_id.items()}
@@ -34,7 +34,7 @@ async def test_each_is_told_how_the_other_finds_it(secret: EnsembleSecret | None
         assert set(of_second) == {"[fd00:0:0:0:0:0:0:2]:2889:3889|zk2:2888:3888"}
 
 
-async def test_nobody_is_told_before_it_has_proved_itself(mock_clock: MockClock) -> None:
+async def test_a_peer_is_told_nothing_before_it_has_authenticated(mock_clock: MockClock) -> None:
     first, of_first = server(1, SECRET, "server.2=zk2:2888:3888")
     second, of_second = server(2, OTHER, "server.1=zk1:2888:3888")
     async with ensemble_of(first, second) as ensemble:

@@ -1,4 +1,4 @@
-"""A snapshot on its way to a learner."""
+"""Sending a snapshot to a learner."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def rows_of(count: int, value: bytes = b"v" * 100) -> list[Row]:
 
 
 class Pump:
-    """One snapshot that is sent, while the test turns the servers."""
+    """One snapshot transfer, driven by the test."""
 
     def __init__(self, ensemble: Ensemble, link: int, rows: Iterator[Row]) -> None:
         self._ensemble = ensemble
@@ -36,7 +36,7 @@ class Pump:
         self.results.append(await send_snapshot(self._ensemble[1].port, self._link, BEGIN, self._rows, SESSIONS))
 
     async def settle(self) -> None:
-        """Until the pump has ended or waits for room. Reading takes another thread, which nobody can wait for here."""
+        """Run until the transfer ends or waits for queue space. It reads in a thread, which the test cannot join."""
         for _ in range(20):
             await self._ensemble.settle()
             await wait_all_tasks_blocked(0.002)
@@ -99,7 +99,7 @@ async def test_a_link_that_breaks_ends_it(three: Ensemble) -> None:
     assert three[1].links[-1] == ("broke", accepted, 2)
 
 
-async def test_damage_that_is_met_while_reading_is_raised(three: Ensemble) -> None:
+async def test_damage_found_while_reading_is_raised(three: Ensemble) -> None:
     def rows() -> Iterator[Row]:
         yield b"key", b"value"
         raise DamageError("a page is not what was written")

@@ -1,4 +1,4 @@
-"""TLS between servers: both prove themselves, or nothing is said."""
+"""Mutual TLS between servers."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def server(
 
 
 async def _talk(ensemble: Ensemble) -> None:
-    """Votes and a link, both ways, with a message that takes many records."""
+    """Exchange votes and link messages in both directions, including one that spans many TLS records."""
     for sender, to in ((1, 2), (2, 1)):
         ensemble.tell(sender, to, vote(sender))
     accepted = await ensemble.link(1, 2)
@@ -58,7 +58,7 @@ async def _talk(ensemble: Ensemble) -> None:
     assert ensemble[2].messages == [commit(2)]
 
 
-async def test_servers_that_trust_each_other_talk(authority: Authority, mock_clock: MockClock) -> None:
+async def test_servers_that_trust_each_other_connect(authority: Authority, mock_clock: MockClock) -> None:
     async with ensemble_of(server(1, certificates(authority)), server(2, certificates(authority))) as ensemble:
         await _talk(ensemble)
         ensemble[2].port.hang_up(1, "no reason")
@@ -67,7 +67,7 @@ async def test_servers_that_trust_each_other_talk(authority: Authority, mock_clo
 
 
 @pytest.mark.parametrize("dials_tls", [False, True])
-async def test_a_port_that_takes_both_serves_an_ensemble_that_changes_over(
+async def test_port_unification_lets_an_ensemble_migrate_to_tls(
     authority: Authority, mock_clock: MockClock, dials_tls: bool
 ) -> None:
     old = server(1, certificates(authority), Encryption.EITHER, dials_tls=dials_tls)
@@ -76,7 +76,7 @@ async def test_a_port_that_takes_both_serves_an_ensemble_that_changes_over(
         await _talk(ensemble)
 
 
-async def test_who_has_a_certificate_of_another_authority_is_not_let_in(
+async def test_a_certificate_of_another_authority_is_refused(
     authority: Authority, stranger_authority: Authority, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     forged = Certificates(
@@ -107,7 +107,7 @@ async def test_a_certificate_that_was_revoked_is_not_accepted(
         )
 
 
-async def test_who_shows_no_certificate_is_not_let_in(
+async def test_a_peer_without_a_certificate_is_refused(
     authority: Authority, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with ensemble_of(server(1, certificates(authority))) as ensemble:
@@ -127,7 +127,7 @@ async def test_who_shows_no_certificate_is_not_let_in(
         stranger.close()
 
 
-async def test_who_does_not_speak_tls_is_told_apart(
+async def test_a_peer_without_tls_is_recognised_as_such(
     authority: Authority, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with ensemble_of(server(1, certificates(authority)), Server(2)) as ensemble:
@@ -137,7 +137,7 @@ async def test_who_does_not_speak_tls_is_told_apart(
         assert "refused: the other side speaks TLS, and here it must not" in said
 
 
-async def test_settings_that_leave_nothing_to_dial_with_are_complained_of(
+async def test_settings_that_leave_no_usable_cipher_are_reported(
     authority: Authority, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     """OpenSSL knows the cipher, and this system's rules forbid it."""
@@ -149,7 +149,7 @@ async def test_settings_that_leave_nothing_to_dial_with_are_complained_of(
         assert any("TLS: no ciphers available" in line for line in warnings_in(caplog))
 
 
-async def test_who_hangs_in_the_handshake_is_disconnected(
+async def test_a_peer_that_stalls_in_the_handshake_is_disconnected(
     authority: Authority, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with ensemble_of(server(1, certificates(authority))) as ensemble:
@@ -162,7 +162,7 @@ async def test_who_hangs_in_the_handshake_is_disconnected(
 
 
 @pytest.mark.parametrize(("checks_names", "links"), [(True, [("broke", -1, 0)]), (False, [("dialled", -1, 2)])])
-async def test_names_are_compared_where_that_is_asked_for(
+async def test_host_names_are_verified_where_that_is_configured(
     authority: Authority, mock_clock: MockClock, checks_names: bool, links: list[object]
 ) -> None:
     strict = certificates(authority, checks_names=checks_names)
@@ -173,7 +173,7 @@ async def test_names_are_compared_where_that_is_asked_for(
         assert ensemble[1].links == links
 
 
-async def test_a_sealed_connection_that_is_cut_into_breaks(
+async def test_tampering_breaks_an_encrypted_connection(
     authority: Authority, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with ensemble_of(server(1, certificates(authority)), server(2, certificates(authority))) as ensemble:
@@ -187,7 +187,7 @@ async def test_a_sealed_connection_that_is_cut_into_breaks(
         assert trio.current_time() == 0
 
 
-async def test_complaints_name_the_settings_of_servers(authority: Authority, tmp_path: Path) -> None:
+async def test_errors_name_the_quorum_settings(authority: Authority, tmp_path: Path) -> None:
     missing = tmp_path / "nothing.pem"
     with pytest.raises(ConfigError, match=rf"^ssl\.quorum\.keyStore\.location={missing}: no such file"):
         certificates(authority, missing)

@@ -1,4 +1,4 @@
-"""Strangers and impostors at the peer port, and members that break the protocol: each gone with one line."""
+"""Unknown peers, impostors and members that violate the protocol are each disconnected with one log line."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def _hello(sender: int = 2, receiver: int = 1, version: int = VERSION, ensemble_
         pytest.param(_hello(ensemble_id=bytes(3)), "an ensemble's id of 3 bytes", id="half an ensemble"),
     ],
 )
-async def test_a_stranger_is_disconnected_with_one_line(
+async def test_an_unknown_peer_is_disconnected_with_one_line(
     three: Ensemble, caplog: pytest.LogCaptureFixture, said: bytes, complaint: str
 ) -> None:
     three[1].port.admission.ensemble_id = b"e" * 16
@@ -60,21 +60,21 @@ async def test_a_stranger_is_disconnected_with_one_line(
     assert three[1].links == []
 
 
-async def test_who_is_refused_is_told_why(three: Ensemble) -> None:
+async def test_a_refused_peer_is_told_why(three: Ensemble) -> None:
     stranger = await Stranger(three, 1).say(_hello(sender=9))
     [reply] = stranger.hear()
     assert decode_hello_reply(reply).refusal == "server 9 is not a member of this ensemble"
     stranger.close()
 
 
-async def test_a_guest_is_let_in_where_the_owner_says_so(three: Ensemble) -> None:
+async def test_a_guest_is_admitted_where_that_is_configured(three: Ensemble) -> None:
     three[1].port.admission.admits = lambda server_id: server_id == 9
     guest = await Stranger(three, 1).hello(9, 1)
     assert three[1].links == [("accepted", 1, 9)]
     guest.close()
 
 
-async def test_who_only_looks_whether_the_port_is_open_is_no_reason_to_complain(
+async def test_a_port_check_causes_no_warning(
     three: Ensemble, caplog: pytest.LogCaptureFixture
 ) -> None:
     Stranger(three, 1).close()
@@ -83,7 +83,7 @@ async def test_who_only_looks_whether_the_port_is_open_is_no_reason_to_complain(
 
 
 @pytest.mark.parametrize("said", [b"", _hello()[:5], b"\0\0"])
-async def test_who_does_not_introduce_themselves_is_disconnected(
+async def test_a_peer_that_sends_no_hello_is_disconnected(
     three: Ensemble, mock_clock: MockClock, caplog: pytest.LogCaptureFixture, said: bytes
 ) -> None:
     stranger = await Stranger(three, 1).say(said)
@@ -97,7 +97,7 @@ async def test_who_does_not_introduce_themselves_is_disconnected(
     stranger.close()
 
 
-async def test_a_link_on_which_nothing_is_said_is_closed(
+async def test_a_silent_link_is_closed(
     three: Ensemble, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     silent = await Stranger(three, 1).hello(2, 1)
@@ -147,7 +147,7 @@ async def test_a_peer_that_breaks_the_protocol_is_disconnected_with_one_line(
     assert three[1].votes[-1] == vote(3)
 
 
-async def test_what_overtakes_may_stand_between_the_parts_of_another_message(three: Ensemble) -> None:
+async def test_a_priority_message_may_come_between_the_parts_of_another_message(three: Ensemble) -> None:
     peer = await (await Stranger(three, 1).hello(2, 1)).speak(join(2))
     large = Propose(PROPOSE, os.urandom(200_000), 0, ())
     first, *others = frames_of(message_codec.encode(large))
@@ -156,7 +156,7 @@ async def test_what_overtakes_may_stand_between_the_parts_of_another_message(thr
     peer.close()
 
 
-async def test_a_crowd_of_strangers_keeps_no_member_out(three: Ensemble, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_flood_of_unknown_peers_keeps_no_member_out(three: Ensemble, caplog: pytest.LogCaptureFixture) -> None:
     crowd = [Stranger(three, 1) for _ in range(limits.PEER_PENDING_HANDSHAKES_MAX + 5)]
     await three.settle()
     assert all(stranger.is_hung_up_on() for stranger in crowd[:5])
@@ -208,7 +208,7 @@ async def test_no_bytes_of_a_member_raise_anything(three: Ensemble, purpose: str
     assert three[1].votes[-1] == vote(3)
 
 
-async def test_the_oldest_of_the_busiest_address_makes_way() -> None:
+async def test_the_oldest_connection_of_the_busiest_address_is_evicted() -> None:
     strangers = PendingConnections()
     with socket.socket() as any_socket:
 

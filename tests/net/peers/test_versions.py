@@ -1,4 +1,4 @@
-"""Servers of different releases: what they speak with each other, and when they do not."""
+"""Protocol version negotiation between servers of different releases."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def greeting(
 
 
 def meet(dialler: PeerAdmission, dialled: PeerAdmission, change: bytes = b"", into: bytes = b"") -> str:
-    """Server 1 dials server 2, and whoever stands between them changes `change` into `into`; why they part, or ""."""
+    """Let server 1 dial server 2, with `change` replaced by `into` in transit. Return why it fails, or ""."""
     calling, answering = OutgoingHandshake(dialler, LINK, 2), IncomingHandshake(dialled)
     said: bytes | None = calling.hello_bytes
     while said is not None:
@@ -41,7 +41,7 @@ def meet(dialler: PeerAdmission, dialled: PeerAdmission, change: bytes = b"", in
 
 
 @given(RANGES, RANGES, st.sampled_from([None, SECRET]))
-def test_servers_talk_if_there_is_a_version_that_both_speak(
+def test_servers_connect_if_they_share_a_version(
     ours: Versions, theirs: Versions, secret: EnsembleSecret | None
 ) -> None:
     shared = set(range(ours.least, ours.most + 1)) & set(range(theirs.least, theirs.most + 1))
@@ -57,14 +57,14 @@ def test_servers_talk_if_there_is_a_version_that_both_speak(
         assert first.abilities == second.abilities == {}
 
 
-def test_a_server_says_that_it_holds_the_ensemble_where_it_is() -> None:
+def test_a_server_announces_that_it_holds_the_ensembles_version() -> None:
     first, second = greeting(1, NEW, holds=True), greeting(2, NEW)
     assert meet(first, second) == ""
     assert (first.abilities[2].holds, second.abilities[1].holds) == (False, True)
 
 
 @pytest.mark.parametrize(("said", "changed"), [(b"\xa4most\x06", b"\xa4most\x05"), (b"\xa5holds", b"\xa5holdt")])
-def test_nobody_on_the_way_changes_what_servers_say_that_they_can(said: bytes, changed: bytes) -> None:
+def test_the_announced_versions_cannot_be_tampered_with(said: bytes, changed: bytes) -> None:
     first, second = greeting(1, NEW, SECRET, holds=True), greeting(2, NEW, SECRET, holds=True)
     assert meet(first, second) == ""
     first.abilities.clear()
@@ -73,8 +73,8 @@ def test_nobody_on_the_way_changes_what_servers_say_that_they_can(said: bytes, c
     assert first.abilities == second.abilities == {}
 
 
-def test_the_first_release_is_met_as_it_is() -> None:
-    """It wants version 5, looks at four addresses, and takes no field more in an answer."""
+def test_the_handshake_is_compatible_with_the_first_release() -> None:
+    """That release requires version 5, reads four addresses, and accepts no extra field in a reply."""
     ours = greeting(1, NEW)
     [magic, version, purpose, sender, receiver, ensemble_id, addresses] = msgpack.unpackb(
         OutgoingHandshake(ours, LINK, 2).hello_bytes

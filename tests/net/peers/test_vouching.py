@@ -1,4 +1,4 @@
-"""Whose certificate is a server's: one of the same authority is not enough, on either side."""
+"""Host name verification between servers: a certificate from the same authority is not enough, on either side."""
 
 from __future__ import annotations
 
@@ -39,14 +39,14 @@ def server(
 
 
 def name(ensemble: Ensemble, host: str, *server_ids: int) -> None:
-    """Have these servers' lines say another host."""
+    """Change the host in these servers' lines."""
     addresses = {each.server_id: [(host, each.address[1])] for each in ensemble.servers.values()}
     for server_id in server_ids:
         ensemble[server_id].port.set_members(addresses)
 
 
 async def _tries(ensemble: Ensemble, mock_clock: MockClock) -> None:
-    """Time enough to call several times."""
+    """Let enough time pass for several dials."""
     for _ in range(5):
         await ensemble.settle()
         mock_clock.jump(1)
@@ -64,7 +64,7 @@ async def _tries(ensemble: Ensemble, mock_clock: MockClock) -> None:
     ],
     ids=["address", "name", "one of several", "address of the name"],
 )
-async def test_a_certificate_for_the_host_of_the_server_s_line_is_its_own(
+async def test_a_certificate_for_the_host_in_the_server_line_is_accepted(
     authority: Authority, mock_clock: MockClock, line: str, hosts: list[str]
 ) -> None:
     certificate = authority.server("own", *hosts)
@@ -95,7 +95,7 @@ async def test_a_client_s_certificate_does_not_make_it_a_member(
         assert "set ssl.quorum.hostnameVerification=false" in said
 
 
-async def test_names_do_not_count_where_that_is_said(authority: Authority, mock_clock: MockClock) -> None:
+async def test_names_are_ignored_where_verification_is_off(authority: Authority, mock_clock: MockClock) -> None:
     other = authority.server("other", "good.example")
     lax = {"checks_names": False, "checks_callers": False}
     async with ensemble_of(server(authority, 1, other, **lax), server(authority, 2, other, **lax)) as ensemble:
@@ -114,7 +114,7 @@ async def test_names_do_not_count_where_that_is_said(authority: Authority, mock_
         ("zk9.invalid", ["zk9.invalid"], SECRET, True),
     ],
 )
-async def test_who_is_no_member_yet_needs_the_secret_or_a_certificate_for_its_machine(
+async def test_a_non_member_needs_the_secret_or_a_certificate_for_its_machine(
     authority: Authority,
     mock_clock: MockClock,
     says: str,
@@ -164,5 +164,5 @@ async def test_a_server_is_told_why_its_certificate_is_refused_however_many_host
         ({}, "zk1", False),
     ],
 )
-async def test_a_certificate_fits_the_hosts_that_it_names(certificate: Any, host: str, fits: bool) -> None:
+async def test_a_certificate_matches_the_hosts_that_it_names(certificate: Any, host: str, fits: bool) -> None:
     assert CertificateNames.of(certificate).matches(host) is fits

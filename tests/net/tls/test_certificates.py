@@ -1,4 +1,4 @@
-"""PEM files made into TLS contexts: what fits, what does not, and what happens when they change."""
+"""Building TLS contexts from PEM files, and reloading them when the files change."""
 
 from __future__ import annotations
 
@@ -121,7 +121,7 @@ def test_files_that_are_missing_or_empty_or_damaged_are_named(settings: TlsSetti
     )
 
 
-def test_certificates_of_clients_cannot_be_judged_without_an_authority(settings: TlsSettings) -> None:
+def test_client_certificates_cannot_be_verified_without_an_authority(settings: TlsSettings) -> None:
     trusting_nobody = replace(settings, ca_file=None)
     assert complaint(trusting_nobody).startswith("ssl.clientAuth=need needs ssl.trustStore.location")
     load_context(replace(trusting_nobody, client_auth=ClientAuth.NONE))
@@ -191,7 +191,7 @@ def test_ciphers_that_leave_nothing_to_agree_on_are_refused(settings: TlsSetting
 
 
 def replace_file(path: Path, content: bytes) -> None:
-    """As careful people do: written beside, then moved in place."""
+    """Replace a file atomically, by writing a temporary file and renaming it."""
     beside = path.with_suffix(".new")
     beside.write_bytes(content)
     beside.rename(path)
@@ -206,7 +206,7 @@ def test_files_that_have_not_changed_are_not_read_again(settings: TlsSettings) -
     assert held.context is not before
 
 
-def test_what_does_not_fit_changes_nothing_and_is_told_once(
+def test_invalid_files_change_nothing_and_are_reported_once(
     authority: Authority, settings: TlsSettings, caplog: pytest.LogCaptureFixture
 ) -> None:
     held = Certificates(settings)
@@ -235,7 +235,7 @@ def test_a_file_that_vanishes_while_all_are_read_changes_nothing(
     caplog: pytest.LogCaptureFixture,
     vanishing: int,
 ) -> None:
-    """Certificates are renewed by `rm` and `cp`, too, and then there is a moment without any."""
+    """Certificates are also renewed with `rm` and `cp`, which briefly leaves no file."""
     key, chain, password = tmp_path / "key.pem", tmp_path / "chain.pem", tmp_path / "password"
     key_text, chain_text = parts(authority.client("sealed", password="hunter2").read_bytes())
     key.write_bytes(key_text)
@@ -258,7 +258,7 @@ def test_a_file_that_vanishes_while_all_are_read_changes_nothing(
 
 
 @pytest.mark.trio
-async def test_files_are_looked_at_every_few_seconds(
+async def test_files_are_polled_every_few_seconds(
     authority: Authority, settings: TlsSettings, autojump_clock: MockClock
 ) -> None:
     held = Certificates(settings)

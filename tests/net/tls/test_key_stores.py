@@ -1,4 +1,4 @@
-"""Key stores of Java and others' files, given to TLS contexts; those of Java are made by its keytool."""
+"""Loading Java key stores and other formats into TLS contexts."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def keytool(*arguments: str | Path) -> None:
 
 
 def shake_hands(server: ssl.SSLContext, client: ssl.SSLContext) -> ssl.SSLObject:
-    """The client's side of a connection made in memory."""
+    """Complete a handshake in memory, and return the client's side."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     dialling = client.wrap_bio(to_client, to_server, server_hostname="localhost")
     accepting = server.wrap_bio(to_server, to_client, server_side=True)
@@ -105,7 +105,7 @@ def test_a_store_without_a_password_needs_none(authority: Authority, tmp_path: P
     shake_hands(serves(named(store, None)), trusts(named(authority.ca_file)))
 
 
-def test_a_password_that_is_wrong_or_missing_is_told(authority: Authority, tmp_path: Path) -> None:
+def test_a_wrong_or_missing_password_is_reported(authority: Authority, tmp_path: Path) -> None:
     store = authority.store(authority.server_file, PASSWORD)
     assert refusal(lambda: serves(named(store, "wrong"))) == (
         f"store={store}: the password does not open this PKCS12 store, or it is damaged; correct store.password"
@@ -119,13 +119,14 @@ def test_a_store_of_authorities_proves_nothing(authority: Authority, tmp_path: P
     assert "there is no private key in PEM form in it" in refusal(lambda: serves(named(store)))
 
 
-def test_a_store_that_is_not_there_is_told_with_all_kinds_that_are_read(tmp_path: Path) -> None:
+def test_a_missing_store_is_reported_with_all_supported_formats(tmp_path: Path) -> None:
     told = refusal(lambda: serves(named(tmp_path / "none.jks")))
     assert told.endswith("no such file; give the path of a store in PEM, PKCS12 or JKS")
 
 
-def test_who_is_trusted_must_be_clear(authority: Authority, tmp_path: Path) -> None:
-    """Whoever completes the chain of a key is not trusted by Java for that; taking it for an authority lets more in."""
+def test_trusted_certificates_must_be_unambiguous(authority: Authority, tmp_path: Path) -> None:
+    """Java does not trust a certificate just because it completes a key's chain. Trusting it would admit more clients.
+    """
     store = authority.store(authority.server_file, PASSWORD, authority.ca_file)
     assert "nothing says which certificates are to be trusted" in refusal(lambda: trusts(named(store)))
     alone = authority.store(authority.server_file, PASSWORD)
@@ -205,7 +206,7 @@ def test_a_store_that_says_nothing_of_the_ciphers_parameters_is_read(
         assert "the private key has another password than the store" in refusal(lambda: serves(store))
 
 
-# --- Java's own program ---------------------------------------------------------------------------
+# --- keytool --------------------------------------------------------------------------------------
 
 
 @pytest.mark.skipif(shutil.which("keytool") is None, reason="Java's keytool is not installed")
@@ -218,7 +219,7 @@ def test_what_keytool_makes_is_read_and_the_commands_in_messages_do_what_they_sa
     shake_hands(serves(named(pem)), trusts(named(trust)))
 
     for kind in ("JKS", "JCEKS"):
-        old = tmp_path / f"{kind}.p12"  # As it should not be called.
+        old = tmp_path / f"{kind}.p12"  # The extension is misleading on purpose.
         importing = ["-importkeystore", "-srcstorepass", PASSWORD, "-srckeystore"]
         keytool(*importing, pem, "-destkeystore", old, "-deststoretype", kind, "-deststorepass", PASSWORD)
         shake_hands(serves(named(old)), trusts(named(trust)))
@@ -235,7 +236,7 @@ def test_what_keytool_makes_is_read_and_the_commands_in_messages_do_what_they_sa
 
 
 @pytest.mark.skipif(shutil.which("keytool") is None, reason="Java's keytool is not installed")
-def test_one_pkcs12_store_of_java_holds_the_key_and_those_who_are_trusted(authority: Authority, tmp_path: Path) -> None:
+def test_one_pkcs12_store_of_java_holds_the_key_and_the_trusted_certificates(authority: Authority, tmp_path: Path) -> None:
     """Its certificates that only complete the key's chain are not trusted, as in Java."""
     friends = Authority(tmp_path / "friends")
     pem = authority.store(authority.server_file, PASSWORD, authority.ca_file)
@@ -261,7 +262,7 @@ def openssl(*arguments: str | Path) -> None:
     ("parameters", "complaint"),
     [("rsa:1024", "considers the certificate too weak (EE_KEY_TOO_SMALL)"), ("dsa", "it has a DSA key")],
 )
-def test_a_certificate_that_no_client_would_take_is_told_with_one_to_make(
+def test_a_certificate_that_no_client_would_accept_is_reported_with_a_command_to_make_one(
     tmp_path: Path, parameters: str, complaint: str
 ) -> None:
     """Old instructions for keytool make such keys."""
@@ -299,7 +300,7 @@ def test_certificates_and_revocations_in_der_are_read(authority: Authority, tmp_
 
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl is not installed")
-def test_other_der_is_told_with_a_command_that_does_what_it_says(authority: Authority, tmp_path: Path) -> None:
+def test_other_der_is_reported_with_a_command_that_works(authority: Authority, tmp_path: Path) -> None:
     key = load_pem_private_key(parts(authority.server_file.read_bytes())[0], None)
     sealed = BestAvailableEncryption(PASSWORD.encode())
     for name, form, sealing in (
@@ -307,7 +308,7 @@ def test_other_der_is_told_with_a_command_that_does_what_it_says(authority: Auth
         ("sealed", PrivateFormat.PKCS8, sealed),
         ("sec1", PrivateFormat.TraditionalOpenSSL, NoEncryption()),
     ):
-        path = tmp_path / f"{name}.pem"  # As it should not be called.
+        path = tmp_path / f"{name}.pem"  # The extension is misleading on purpose.
         path.write_bytes(key.private_bytes(Encoding.DER, form, sealing))
         complaint = refusal(lambda path=path: serves(named(authority.server_file), named(path)))  # type: ignore[misc]
         command = shlex.split(complaint[complaint.index("openssl") :])
@@ -340,7 +341,7 @@ def test_other_der_is_told_with_a_command_that_does_what_it_says(authority: Auth
         (b"0", REVOCATIONS, "there is no list of revoked certificates"),
     ],
 )
-def test_what_is_no_such_file_is_told(tmp_path: Path, content: bytes, kind: PemKind, complaint: str) -> None:
+def test_an_unrecognised_file_is_reported(tmp_path: Path, content: bytes, kind: PemKind, complaint: str) -> None:
     path = tmp_path / "file"
     path.write_bytes(content)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

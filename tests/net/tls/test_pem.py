@@ -1,4 +1,4 @@
-"""PEM text as people have it."""
+"""Normalising PEM text as it is found in practice."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_the_headers_of_an_old_encrypted_key_are_kept() -> None:
     assert pem.blocks(text.replace("\n", "\\n").encode()) == [pem.Block("RSA PRIVATE KEY", text)]
 
 
-def test_what_is_cut_off_is_an_error(text: str) -> None:
+def test_truncated_text_is_an_error(text: str) -> None:
     with pytest.raises(ValueError, match="has no matching -----END"):
         pem.blocks(text[:-40].encode())
 

@@ -1,4 +1,4 @@
-"""What a Config says about who may come in, as a whole."""
+"""The client authentication that a `Config` results in."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def users(tmp_path: Path) -> Path:
     return path
 
 
-def test_by_default_everybody_comes_in_plain() -> None:
+def test_by_default_everyone_is_admitted_without_tls() -> None:
     loaded = authentication.load(Config())
     assert (loaded.certificates, loaded.sasl, loaded.required_schemes) == (None, None, frozenset())
     assert loaded.acl_schemes == {"digest", "ip"}
@@ -81,7 +81,7 @@ def test_users_make_sasl_an_identity(users: Path) -> None:
     assert "hero" not in repr(loaded)
 
 
-def test_users_may_come_later_and_what_java_needs_is_told(users: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_users_may_be_added_later_and_what_java_needs_is_reported(users: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     users.write_text("# nobody yet\n")
     loaded = authentication.load(Config(sasl_users_file=users, require_sasl=True))
@@ -110,7 +110,7 @@ def test_a_provider_makes_its_scheme_fit_for_acls_though_nobody_can_prove_it() -
         (Config(require_sasl=True), "name a users file with java.security.auth.login.config (--sasl-users-file)"),
     ],
 )
-def test_a_demand_that_nobody_could_meet_is_refused(config: Config, text: str) -> None:
+def test_an_unsatisfiable_requirement_is_refused(config: Config, text: str) -> None:
     assert text in complaint(config)
 
 

@@ -1,4 +1,4 @@
-"""Login configurations of Java, taken apart."""
+"""Parsing of JAAS login configurations."""
 
 from __future__ import annotations
 
@@ -54,14 +54,14 @@ def test_any_text_can_stand_between_quotes(text: str) -> None:
         ("A {\n a required x=http://1; }", 2, "a comment begins within a word"),
     ],
 )
-def test_what_does_not_parse_is_told_with_its_line(text: str, line: int, complaint: str) -> None:
+def test_a_syntax_error_is_reported_with_its_line(text: str, line: int, complaint: str) -> None:
     with pytest.raises(ConfigError) as caught:
         parse(text, "jaas.conf")
     assert str(caught.value).startswith(f"jaas.conf:{line}: ")
     assert complaint in str(caught.value)
 
 
-def test_a_section_outside_of_comments_makes_it_such_a_file() -> None:
+def test_a_section_outside_of_comments_identifies_a_jaas_file() -> None:
     assert is_jaas("# for all\nServer\n{")
     assert is_jaas('"Server" {')
     assert not is_jaas("# Server {\n// Server {\n/* Server { */\nbob = { 7 }")

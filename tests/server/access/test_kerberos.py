@@ -1,4 +1,4 @@
-"""The steps of a log-in by Kerberos, with a stand-in for the library."""
+"""The steps of a Kerberos login, with a fake GSSAPI library."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from zkstore.server.access.kerberos import KerberosLogIn
 
 
 class StandIn:
-    """Answers tickets as told, and guards messages by a letter before them."""
+    """Responds to tickets as scripted, and wraps a message by prefixing a letter."""
 
     initiator = "alice@EXAMPLE.ORG"
 
@@ -43,7 +43,7 @@ def log_in(monkeypatch: pytest.MonkeyPatch, *responses: bytes) -> KerberosLogIn:
     return KerberosLogIn(None, str.lower)  # type: ignore[arg-type]
 
 
-def test_a_ticket_is_answered_then_guards_are_declined(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_ticket_is_answered_and_then_security_layers_are_declined(monkeypatch: pytest.MonkeyPatch) -> None:
     attempt = log_in(monkeypatch, b"proof")
     assert attempt.step(b"ticket") == b"proof"
     assert attempt.step(b"") == b"w\1\0\0\0"
@@ -52,12 +52,12 @@ def test_a_ticket_is_answered_then_guards_are_declined(monkeypatch: pytest.Monke
     assert attempt.user == "alice@example.org"
 
 
-def test_without_a_proof_to_send_the_guards_follow_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_a_token_to_send_the_security_layers_follow_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     assert log_in(monkeypatch, b"").step(b"ticket") == b"w\1\0\0\0"
 
 
 @pytest.mark.parametrize("last", [b"", b"\1\0\0\0", b"w", b"w\2\0\0\0", b"w\4\0\0\0"])
-def test_who_asks_for_a_guard_or_answers_without_one_fails(monkeypatch: pytest.MonkeyPatch, last: bytes) -> None:
+def test_asking_for_a_security_layer_or_responding_unwrapped_fails(monkeypatch: pytest.MonkeyPatch, last: bytes) -> None:
     attempt = log_in(monkeypatch, b"proof")
     attempt.step(b"ticket")
     attempt.step(b"")

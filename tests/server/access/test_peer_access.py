@@ -1,4 +1,4 @@
-"""What each start says about the port between servers: who can come in there, where that is more than the servers."""
+"""The startup warning about a peer port that admits more than the ensemble's servers."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ OPTIONAL = EnsembleSecret(SECRET.texts, is_optional=True)
         ),
     ],
 )
-def test_who_can_come_in_is_said_in_one_line(
+def test_the_warning_says_in_one_line_who_is_admitted(
     caplog: pytest.LogCaptureFixture, host: str, encryption: Encryption, secret: EnsembleSecret | None, said: str
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -61,7 +61,7 @@ def test_who_can_come_in_is_said_in_one_line(
         (replace(STRICT, checks_callers=False), False, None, True),
     ],
 )
-def test_that_certificates_are_not_enough_is_said_where_it_is_so(
+def test_the_warning_says_when_certificates_are_not_enough(
     caplog: pytest.LogCaptureFixture,
     tls: TlsSettings,
     admits_guests: bool,

@@ -1,4 +1,4 @@
-"""Who may log in by SASL, from either kind of file."""
+"""The SASL users file, in JAAS or plain format."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def test_a_plain_file_names_a_user_a_line(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_a_file_that_makes_no_sense_is_refused(tmp_path: Path, text: str, complaint: str) -> None:
+def test_a_malformed_file_is_refused(tmp_path: Path, text: str, complaint: str) -> None:
     with pytest.raises(ConfigError) as caught:
         read(tmp_path, text)
     assert complaint in str(caught.value)
@@ -75,7 +75,7 @@ def test_a_file_that_makes_no_sense_is_refused(tmp_path: Path, text: str, compla
     assert "hunter2" not in str(caught.value)
 
 
-def test_a_file_that_cannot_be_read_is_a_sentence(tmp_path: Path) -> None:
+def test_an_unreadable_file_gives_a_clear_error(tmp_path: Path) -> None:
     for path, complaint in [
         (tmp_path / "missing", "no such file"),
         (tmp_path, "cannot be read (Is a directory)"),
@@ -137,7 +137,7 @@ def test_a_plain_line_may_look_as_in_jaas(tmp_path: Path, line: str, users: dict
     assert read(tmp_path, f"{line}\nbob = builder\n") == {**users, "bob": "builder"}
 
 
-def test_an_option_that_names_no_user_by_a_slip_is_told(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_mistyped_user_option_is_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     section = (
         'Server {\n  DigestLoginModule required username="x" password="y"\n  User_alice="hers" user_bob="his";\n};'
     )
@@ -156,7 +156,7 @@ def test_an_option_that_names_no_user_by_a_slip_is_told(tmp_path: Path, caplog: 
         ("alice = old\nalice = hers", {"alice": "hers"}, "a second password for alice; this one is used"),
     ],
 )
-def test_what_may_be_meant_otherwise_is_taken_as_it_stands_and_told(
+def test_an_ambiguous_line_is_taken_literally_and_reported(
     tmp_path: Path, line: str, users: dict[str, str], warning: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     assert read(tmp_path, f"\n{line}\n") == users
@@ -185,7 +185,7 @@ def test_what_may_be_meant_otherwise_is_taken_as_it_stands_and_told(
         ('Server { a required user_="hunter2"; };', 1, "a user without a name"),
     ],
 )
-def test_what_cannot_be_understood_is_told_with_its_line_and_without_secrets(
+def test_a_syntax_error_is_reported_with_its_line_and_without_secrets(
     tmp_path: Path, text: str, line: int | None, complaint: str
 ) -> None:
     with pytest.raises(ConfigError) as caught:
@@ -196,7 +196,7 @@ def test_what_cannot_be_understood_is_told_with_its_line_and_without_secrets(
     assert "hunter" not in str(caught.value).lower()
 
 
-def test_all_modules_of_a_section_name_users_and_an_empty_password_is_told(
+def test_all_modules_of_a_section_name_users_and_an_empty_password_is_reported(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     text = 'Server {\n a.B required user_bob="1";\n a.C optional user_bob="2" user_eve="" other="3";\n};'
@@ -216,7 +216,7 @@ def people(tmp_path: Path) -> Path:
 
 
 def replace_file(path: Path, text: str) -> None:
-    """As careful people do: written beside, then moved in place."""
+    """Replace a file atomically, by writing a temporary file and renaming it."""
     beside = path.with_suffix(".new")
     beside.write_text(text)
     beside.rename(path)
@@ -233,7 +233,7 @@ def test_a_file_that_changes_is_read_anew_into_the_same_mapping(people: Path) ->
     assert passwords == {"carol": "singer", "super": "hero"}
 
 
-def test_a_file_that_does_not_fit_changes_nothing_and_is_told_once_without_a_secret(
+def test_an_invalid_file_changes_nothing_and_is_reported_once_without_a_secret(
     people: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -255,13 +255,13 @@ def test_a_file_that_does_not_fit_changes_nothing_and_is_told_once_without_a_sec
     assert caplog.records[-1].getMessage().endswith("users: 1")
 
 
-def test_at_the_start_a_file_that_does_not_fit_is_an_error(tmp_path: Path) -> None:
+def test_an_invalid_file_is_an_error_at_startup(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="no such file"):
         SaslUsers(tmp_path / "nobody", "Server", {})
 
 
 @pytest.mark.trio
-async def test_the_file_is_looked_at_every_few_seconds(people: Path, autojump_clock: MockClock) -> None:
+async def test_the_file_is_polled_every_few_seconds(people: Path, autojump_clock: MockClock) -> None:
     users = SaslUsers(people, "Server", {})
     async with trio.open_nursery() as nursery:
         nursery.start_soon(users.watch)

@@ -1,4 +1,4 @@
-"""The lines of the audit log, as ZooKeeper writes them, for what clients did to a replica."""
+"""The audit events of a replica's writes, in ZooKeeper's format."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ HEAD = "2026-12-20 10:15:30,123 INFO audit.Slf4jAuditLogger: "
 
 
 class Log:
-    """What a replica tells, as lines without their beginning."""
+    """Collects a replica's audit events, as lines without their prefix."""
 
     def __init__(self, replica: ReplicaState) -> None:
         self._done: list[events.FinishedWrite] = []
@@ -30,7 +30,7 @@ class Log:
         self._done += events.finished_writes(proposals, has_failed=has_failed)
 
     def lines(self) -> list[str]:
-        """Since the last time."""
+        """Return the lines since the last call."""
         done, self._done = self._done, []
         return [line(event, 0, "server").partition(": ")[2] for one in done for event in events.events(one)]
 
@@ -107,7 +107,7 @@ def test_a_multi_is_logged_change_by_change_and_as_one_where_it_failed(world: Wo
     assert seen[-1]["result"] == "failure"
 
 
-def test_a_create_in_a_multi_is_logged_also_where_it_turns_the_counter_of_its_parent(world: World) -> None:
+def test_a_create_in_a_multi_is_logged_even_if_it_overflows_its_parents_counter(world: World) -> None:
     client, log = world.client(), Log(world.replica)
     client.multi(world.ops.create(b"/a"), world.ops.create(b"/b"))
     [done] = log._done
@@ -118,7 +118,7 @@ def test_a_create_in_a_multi_is_logged_also_where_it_turns_the_counter_of_its_pa
     assert [(event.operation, event.path) for event in events.events(done)] == [("create", b"/a"), ("create", b"/b")]
 
 
-def test_what_the_disk_had_no_room_for_has_failed(world: World) -> None:
+def test_a_write_that_a_full_disk_refused_is_logged_as_failed(world: World) -> None:
     client = world.client()
     log = Log(world.replica)
     client.send.create(b"/a")
@@ -128,7 +128,7 @@ def test_what_the_disk_had_no_room_for_has_failed(world: World) -> None:
     assert fields(told)["result"] == "failure"
 
 
-def test_every_server_tells_of_ephemerals_and_only_the_clients_own_of_writes() -> None:
+def test_every_server_logs_ephemerals_and_only_the_clients_server_logs_writes() -> None:
     ensemble = Ensemble(1, 2, 3)
     ensemble.settle()
     logs = {server_id: Log(ensemble[server_id].replica) for server_id in (1, 2, 3)}

@@ -1,4 +1,4 @@
-"""The audit log's file: of a real server, bounded, and for its owner alone."""
+"""The audit log file: its content on a real server, its rotation and its permissions."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def test_a_server_writes_who_changed_what_from_its_start_to_its_stop(tmp_path: P
         client.send(create(1, b"/a", flags=1) + set_data(2, b"/a", b"1"))
         assert [client.reply() is not None for _ in range(2)] == [True, True]
     server.stop()
-    server.start()  # The file is in nobody's way.
+    server.start()  # The file does not hinder a restart.
     server.close()
     written = tmp_path / "data" / "logs" / "audit.log"
     assert operations(written)[:4] == ["serverStart", "create", "setData", "serverStop"]
@@ -43,14 +43,14 @@ def test_full_files_are_kept_up_to_a_number(tmp_path: Path, monkeypatch: pytest.
     assert all(path.stat().st_size <= 200 for path in tmp_path.iterdir())
 
 
-def test_a_file_that_cannot_be_written_is_told_of_and_stops_nobody(
+def test_an_unwritable_file_is_reported_and_does_not_stop_the_server(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     AuditLog(tmp_path / "none" / "audit.log").close()
     assert "lines are lost" in caplog.text
 
 
-def test_each_time_that_lines_are_lost_is_told_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_each_loss_of_lines_is_reported_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     directory = tmp_path / "disk"
     log = audit_log._RotatingFile(directory / "audit.log")
     for _ in range(2):
@@ -64,7 +64,7 @@ def test_each_time_that_lines_are_lost_is_told_once(tmp_path: Path, caplog: pyte
     assert caplog.text.count("lines are lost") == 2
 
 
-def test_the_servers_own_log_will_do(caplog: pytest.LogCaptureFixture) -> None:
+def test_events_can_go_to_the_servers_own_log(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level("INFO"):
         AuditLog(None).close()
     assert "operation=serverStart\tresult=failure" in caplog.text

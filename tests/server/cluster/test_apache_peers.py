@@ -1,4 +1,4 @@
-"""A server beside an ensemble of Apache's: what it makes of trees that differ, and of strangers."""
+"""A server that observes an Apache ensemble: diverging trees, rejections and the wrong ensemble."""
 
 from __future__ import annotations
 
@@ -112,12 +112,12 @@ def is_same(server: Server, ensemble: Ensemble) -> bool:
 
 
 def forget_stat(service: Service, path: bytes) -> None:
-    """As a fault in memory might."""
+    """Corrupt a znode's stat, as a memory fault might."""
     records = service.replica.tree.records
     records[path] = records[path][:4] + bytes(len(records[path]) - 4)
 
 
-def test_a_tree_that_differs_is_told_and_healed(voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_diverged_tree_is_reported_and_repaired(voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with Server(tmp_path, observe=voter.address) as server:
         assert server.run(lambda service: service.cluster.peers.mode) == "observer"
         wait_until(lambda: is_same(server, voter.ensemble))
@@ -138,7 +138,7 @@ def test_a_tree_that_differs_is_told_and_healed(voter: Voter, tmp_path: Path, ca
     assert list(tmp_path.glob("past-*"))
 
 
-def test_a_tree_that_differs_again_soon_is_healed_once_it_may_be(
+def test_a_tree_that_soon_diverges_again_is_repaired_after_a_delay(
     voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(apache_peers, "_REPAIR_INTERVAL_S", 1.0)
@@ -165,7 +165,7 @@ def test_a_tree_that_differs_again_soon_is_healed_once_it_may_be(
             wait_until(lambda: "and were repaired" in caplog.text)
 
 
-def test_a_leader_that_turns_it_away_is_dialled_ever_more_rarely_and_said_once_to_do_so(
+def test_a_leader_that_rejects_it_is_redialled_with_backoff_and_reported_once(
     voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pauses: list[str] = []
@@ -213,7 +213,7 @@ def test_a_difference_that_is_found_while_catching_up_is_healed_too(
 
 
 def test_a_server_with_a_voters_number_observes_under_another_one(voter: Voter, tmp_path: Path) -> None:
-    """The leader would take its word for that voter's, and count a quorum that is none."""
+    """The leader would count its acknowledgements as that voter's, and so see a false quorum."""
     voter.ensemble.members = b"\n".join(b"server.%d=a:1:2:participant" % number for number in range(100, 200))
     with Server(tmp_path, observe=voter.address, my_id=150) as server:
         wait_until(lambda: is_same(server, voter.ensemble))
@@ -240,7 +240,7 @@ def test_voters_that_came_later_are_found_by_what_the_ensemble_says(voter: Voter
 
 
 @pytest.mark.parametrize("text", [b"server.1=who knows\n", b"\xff", None])
-def test_what_an_ensemble_says_of_its_members_need_not_make_sense(tmp_path: Path, text: bytes | None) -> None:
+def test_a_malformed_membership_from_the_ensemble_is_tolerated(tmp_path: Path, text: bytes | None) -> None:
     ensemble = Ensemble(9)
     ensemble.run(20)
     if text is None:
@@ -255,7 +255,7 @@ def test_what_an_ensemble_says_of_its_members_need_not_make_sense(tmp_path: Path
         voter.close()
 
 
-def test_where_nobody_has_written_yet_there_is_no_past_to_be_kept(tmp_path: Path) -> None:
+def test_an_ensemble_without_writes_has_no_history_to_keep(tmp_path: Path) -> None:
     voter = Voter(Ensemble(10))
     try:
         with Server(tmp_path, observe=voter.address) as server:
@@ -318,10 +318,10 @@ def test_a_full_disk_keeps_no_client_waiting_and_loses_nothing(
     assert not list(tmp_path.glob("past-*"))
 
 
-def test_a_tree_that_cannot_be_used_is_told_and_ends_no_server(
+def test_an_unusable_tree_is_reported_and_does_not_stop_the_server(
     voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Old versions of ZooKeeper have left znodes with an ACL that is nowhere any more."""
+    """Old versions of ZooKeeper have left znodes that refer to a missing ACL."""
     whole = written.snapshot
     monkeypatch.setattr(written, "snapshot", lambda nodes, **parts: whole(nodes, **{**parts, "acls": {}}))
     server = Server(tmp_path, observe=voter.address)

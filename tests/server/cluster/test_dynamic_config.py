@@ -1,4 +1,4 @@
-"""The files in which operators' scripts look for the members."""
+"""Writing the committed membership to zoo.cfg and its dynamic file, which operators' scripts read."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ def test_a_later_change_leaves_the_file_that_somebody_wrote_in_the_backup(zoo_cf
     assert found.ensemble.membership.voters == {1, 2}
 
 
-def test_where_no_line_says_where_clients_come_in_the_zoo_cfg_goes_on_to(zoo_cfg: Path) -> None:
+def test_the_client_port_stays_in_zoo_cfg_if_no_server_line_has_one(zoo_cfg: Path) -> None:
     bare = tuple(line.partition(";")[0] for line in LINES)
     fill(zoo_cfg, "clientPort=2999", members=bare)
     write_agreed(zoo_cfg, parse("\n".join((*bare, "version=1"))))
@@ -133,7 +133,7 @@ def test_the_line_ends_of_windows_stay(zoo_cfg: Path) -> None:
     assert zoo_cfg.read_bytes().replace(b"\r\n", b"").count(b"\n") == 0
 
 
-def test_a_link_stays_one_and_a_file_keeps_who_may_read_it(zoo_cfg: Path, tmp_path: Path) -> None:
+def test_a_symlink_stays_a_symlink_and_a_file_keeps_its_permissions(zoo_cfg: Path, tmp_path: Path) -> None:
     real = tmp_path / "real.cfg"
     fill(zoo_cfg)
     zoo_cfg.rename(real)
@@ -147,7 +147,7 @@ def test_a_link_stays_one_and_a_file_keeps_who_may_read_it(zoo_cfg: Path, tmp_pa
 
 @pytest.mark.trio
 @pytest.mark.parametrize("error", [OSError(30, "Read-only file system"), OSError(28, "No space left on device")])
-async def test_files_that_cannot_be_written_are_told_once_and_stop_nothing(
+async def test_unwritable_files_are_reported_once_and_stop_nothing(
     zoo_cfg: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, error: OSError
 ) -> None:
     before, asked = fill(zoo_cfg), []

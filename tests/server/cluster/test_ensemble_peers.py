@@ -1,4 +1,4 @@
-"""Three servers of one ensemble inside the test's own process: their disks, their differences, their ports."""
+"""An in-process ensemble of three servers: disk failures, divergence, snapshots and reconfiguration."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def configs(tmp_path: Path) -> dict[int, Config]:
 
 @asynccontextmanager
 async def running(configs: dict[int, Config]) -> AsyncIterator[dict[int, Service]]:
-    """All that are configured, once all of them serve."""
+    """Start all configured servers, and yield them once they all serve."""
     with trio.fail_after(DEADLINE_S):
         async with AsyncExitStack() as stack:
             opened = [await stack.enter_async_context(open_service(each, lambda view: {})) for each in configs.values()]
@@ -107,7 +107,7 @@ def refuse(segments: Any) -> None:
     raise DiskFullError("no space left")
 
 
-async def test_what_one_server_acknowledged_is_on_all_disks_after_an_orderly_stop(configs: dict[int, Config]) -> None:
+async def test_an_acknowledged_write_is_on_all_disks_after_a_clean_shutdown(configs: dict[int, Config]) -> None:
     async with running(configs) as services:
         async with client_of(followers_of(services)[0]) as client:
             assert (await client.ask(create(1, b"/a", b"data"))).code == 0
@@ -223,7 +223,7 @@ async def test_a_server_whose_tree_differs_stops_and_says_how(configs: dict[int,
     assert "the tree's digest is 0000000000003039, the leader's was " in str(error)
 
 
-async def test_why_a_leader_turns_a_server_away_is_told_once_until_it_serves_again(
+async def test_a_leaders_rejection_is_logged_once_until_the_server_serves_again(
     configs: dict[int, Config], caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -242,7 +242,7 @@ async def test_why_a_leader_turns_a_server_away_is_told_once_until_it_serves_aga
     ]
 
 
-async def test_a_peer_port_in_use_is_a_setting_that_makes_no_sense(configs: dict[int, Config]) -> None:
+async def test_a_peer_port_in_use_is_a_configuration_error(configs: dict[int, Config]) -> None:
     ensemble = configs[1].ensemble
     assert ensemble is not None
     [address] = ensemble.listen_addresses(ensemble.me)
@@ -255,7 +255,7 @@ async def test_a_peer_port_in_use_is_a_setting_that_makes_no_sense(configs: dict
     Store.open(configs[1].data_dir).close()
 
 
-async def test_data_with_epochs_of_a_server_that_was_alone_begins_an_ensemble(
+async def test_the_data_of_a_standalone_server_can_start_an_ensemble(
     configs: dict[int, Config], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running({n: configs[n] for n in IDS}) as services, client_of(leader_of(services)) as client:
@@ -287,7 +287,7 @@ async def test_the_last_one_to_stop_waits_for_nobody_to_take_over(
         assert leader.member.peer.role == LEADING
 
 
-async def test_who_is_waited_for_is_said(
+async def test_the_log_names_the_servers_that_are_awaited(
     configs: dict[int, Config], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(ensemble_peers, "_NO_LEADER_WARNING_MS", 100)
@@ -319,7 +319,7 @@ async def test_a_server_that_its_leader_refuses_again_and_again_warns_why(
             third.stop()
 
 
-async def test_a_server_that_a_leader_is_bringing_in_step_says_so(
+async def test_a_server_that_is_syncing_with_a_leader_says_so(
     configs: dict[int, Config], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def take_long(self: SnapshotSender, *effect: object) -> None:
@@ -361,7 +361,7 @@ async def test_a_follower_very_far_behind_gets_the_tree_as_it_is_now(
     assert int(sent.split()[6], 16) & 0xFFFF > 90, "an older one, and many txns after it"
 
 
-async def test_a_follower_without_room_for_two_trees_drops_its_own_first(
+async def test_a_follower_without_memory_for_two_trees_drops_its_own_first(
     configs: dict[int, Config], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -380,7 +380,7 @@ async def test_a_follower_without_room_for_two_trees_drops_its_own_first(
 
 
 async def test_a_follower_gets_past_what_is_damaged_in_its_leaders_log(configs: dict[int, Config]) -> None:
-    """The leader's last snapshot is from before the damage, and from before what the follower has."""
+    """The leader's last snapshot is older than both the damage and the follower's state."""
     async with running({n: configs[n] for n in (1, 2)}) as two, client_of(leader_of(two)) as client:
         leader = leader_of(two)
         await client.ask(create(0, b"/a"))
@@ -397,11 +397,11 @@ async def test_a_follower_gets_past_what_is_damaged_in_its_leaders_log(configs: 
 
 
 def spoil(log: Log, zxid: int) -> None:
-    """Have a log find damage at that zxid, whoever reads it."""
+    """Make every read of a log find damage at that zxid."""
     read_some = log.read_some
 
     def read_up_to_it(after_zxid: int, bytes_max: int) -> list[Segment]:
-        """Raises DamageError where it comes to it."""
+        """Raises DamageError on reaching that zxid."""
         found = read_some(after_zxid, bytes_max)
         if any(segment.first_zxid <= zxid <= segment.last_zxid for segment in found):
             raise segment_chain.damage("spoilt", zxid, log.path)
@@ -414,7 +414,7 @@ def spoil(log: Log, zxid: int) -> None:
 
 
 def without(configs: dict[int, Config], server_id: int, **changes: Any) -> dict[int, Config]:
-    """The others, in whose lines that server does not stand any more."""
+    """Return the other servers' configurations, with that server's line removed."""
     left = {}
     for number, config in configs.items():
         if number != server_id:
@@ -437,7 +437,7 @@ async def test_server_lines_that_all_have_change_the_members(configs: dict[int, 
         await until(lambda: all(voters_of(service) == {1, 2} for service in services.values()))
 
 
-async def test_lines_from_before_a_client_changed_the_members_count_only_once_they_are_written_anew(
+async def test_lines_older_than_a_reconfig_count_only_once_they_are_rewritten(
     configs: dict[int, Config], caplog: pytest.LogCaptureFixture
 ) -> None:
     configs = {n: replace(config, reconfig_enabled=True, skip_acl=True) for n, config in configs.items()}
@@ -524,7 +524,7 @@ async def test_a_follower_at_its_limit_has_growth_refused_at_every_server(
     async with running(configs) as services:
         tight, other = followers_of(services)
         roomy = tight._limit
-        # The three share this process and its limit, so the one gets another and does not look it up again.
+        # The three share this process and its limit, so one gets a different limit, and never rereads it.
         tight._limit, tight._next_limit_check_ms = roomy._replace(growth_bytes=1), 1 << 62
         await until(lambda: leader_of(services).replica.refuses_growth)
         async with client_of(other) as client:
@@ -561,7 +561,7 @@ async def two() -> AsyncIterator[Ensemble]:
 
 
 async def sent(two: Ensemble, store: Store, history: History, *wanted: int, number: int = -1) -> int:
-    """The zxid of the tree that the learner gets."""
+    """Send a snapshot, and return the zxid of the tree that the learner gets."""
     trees = SnapshotSender(store, Checkpoints(history.tree, store, checkpoint_txns=1_000), two[1].port)
     link = await two.link(2, 1, number)
     found: list[tuple[int, int] | None] = []

@@ -1,4 +1,4 @@
-"""What an observer says of an address at which it finds no leader."""
+"""What an observer reports about an address at which it finds no leader."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def search() -> LeaderSearch:
         (b"nothing", b"", SILENT, ""),
     ],
 )
-async def test_a_silent_port_is_asked_what_it_is_and_not_at_every_try(
+async def test_a_silent_port_is_probed_but_not_at_every_attempt(
     question: bytes, answer: bytes, found: str, advice: str
 ) -> None:
     heard = []

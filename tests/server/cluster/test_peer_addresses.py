@@ -1,4 +1,4 @@
-"""What a changed configuration does to one server's doors."""
+"""How a membership change affects the addresses that a server dials and listens on."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ OLD = parse("server.1=h1:2888:3888;2181\nserver.2=h2:2888:3888;2181")
 
 
 class Links:
-    """What is asked of the links."""
+    """Records the calls to the peer links."""
 
     def __init__(self) -> None:
         self.greeting = SimpleNamespace(ensemble_id=b"", addresses=(), lines={}, learn_line=None)
         self.elders = frozenset({3})
         self.members: dict[int, Any] = {}
         self.listeners: list[Listener] = []
-        self.clients: list[str] = []  # where they were to come in
+        self.clients: list[str] = []  # the client addresses that were requested
         self.overruled: list[int] = []
         self.agreed: list[Membership] = []
 
@@ -45,7 +45,7 @@ class Links:
 
 
 class Agreement:
-    """What a peer says of the members."""
+    """A fake consensus peer that reports the membership."""
 
     own_line = Peer.own_line
     addresses = Peer.addresses
@@ -75,7 +75,7 @@ def make(
     return roster, peer, links
 
 
-def test_members_of_now_and_of_a_change_under_way_are_dialled() -> None:
+def test_current_and_proposed_members_are_dialled() -> None:
     pending = parse("server.1=h1:2888:3888;2181\nserver.3=h3:2888:3888;2181")
     _, _, links = make(pending=pending)
     assert links.members == {1: [("h1", 2888)], 2: [("h2", 2888)], 3: [("h3", 2888)]}
@@ -98,7 +98,7 @@ def test_the_own_line_stays_in_the_files_as_written_if_only_others_can_say_more(
     assert [each.has_same_members(named) for each in links.agreed] == [True]
 
 
-def test_where_nothing_better_was_agreed_on_the_own_lines_say_where_others_are() -> None:
+def test_without_a_better_committed_address_the_local_lines_locate_the_others() -> None:
     agreed = parse("server.1=h1:2888:3888;2181\nserver.2=localhost:2888:3888;2181\nserver.3=0.0.0.0:2888:3888")
     _, _, links = make(agreed)
     assert links.members == {1: [("h1", 2888)], 2: [("h2", 2888)], 3: []}
@@ -112,7 +112,7 @@ def test_an_id_that_no_epoch_was_adopted_with_keeps_nobody_out(facts: dict[str, 
     assert links.greeting.ensemble_id == said
 
 
-def test_members_of_the_past_move_no_door_while_a_leader_brings_the_server_in_step(
+def test_old_memberships_move_no_port_while_the_server_syncs_with_a_leader(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     roster, peer, links = make()
@@ -137,7 +137,7 @@ def test_a_server_that_is_no_member_says_what_becomes_of_it(
     assert f"not a member of the ensemble {since}" in caplog.text
 
 
-def test_agreement_hears_who_is_of_an_ensemble_already() -> None:
+def test_consensus_learns_which_servers_already_belong_to_an_ensemble() -> None:
     _, peer, _ = make()
     assert peer.established_peers == {3}
 
@@ -156,7 +156,7 @@ def test_a_peer_port_that_moves_is_listened_at(
     assert links.clients == []
 
 
-def test_a_port_that_cannot_be_moved_to_wants_a_restart(
+def test_a_port_that_cannot_be_moved_needs_a_restart(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     def refuse(config: EnsembleConfig, me: object, old: object) -> list[Listener]:
@@ -171,7 +171,7 @@ def test_a_port_that_cannot_be_moved_to_wants_a_restart(
     assert links.clients == ["0.0.0.0:2181", "0.0.0.0:2182"]
 
 
-def test_lines_that_count_are_listened_to_until_they_are_agreed_on() -> None:
+def test_local_lines_that_apply_are_used_until_they_are_committed() -> None:
     agreed = replace(OLD, version=1 << 32)
     lines = parse("server.1=h1:2888:3888;2181\nserver.2=new:2888:3888;2181")
     roster, peer, links = make(agreed, local_members=lines)

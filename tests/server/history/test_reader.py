@@ -1,4 +1,4 @@
-"""Answers about the past from a data directory whose state at each zxid is known."""
+"""History queries against a data directory whose state at each zxid is known."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def past_of(made: Made) -> HistoryReader:
 
 
 def question(made: Made, kind: int, zxid: int = -1, **changes: Any) -> HistoryQuery:
-    """As the user super, unless `changes` say otherwise."""
+    """Return a query by the super user, unless `changes` say otherwise."""
     path, after, text = changes.pop("path", b"/"), changes.pop("after", None), changes.pop("text", "")
     request = HistoryRequest(kind, zxid, path, after, text)
     return HistoryQuery(request, HistoryAccess((HERE, SUPER)), made.end)._replace(**changes)
@@ -86,7 +86,7 @@ def test_nothing_after_what_is_committed_is_shown(made: Made, past: HistoryReade
     assert max(zxid for zxid, *_ in events) <= end
 
 
-def test_short_answers_go_on_where_they_ended(made: Made, past: HistoryReader) -> None:
+def test_a_truncated_reply_continues_where_it_ended(made: Made, past: HistoryReader) -> None:
     short = {"answer_bytes": 300}
     names: list[bytes] = []
     more, calls = True, 0
@@ -123,7 +123,7 @@ def test_only_super_gets_passwords_segments_and_digests_of_others(made: Made, pa
     assert sessions
     assert {password for _, password in sessions.values()} == {b""}
     assert refusal(past, question(made, Kind.SEGMENTS, 0, **modest))[0] == NoAuthError.code
-    # /app/a is closed today, and so is its past; a tree with it is refused whole, and tells no name.
+    # /app/a is closed now, and so is its history. A tree that contains it is refused without naming it.
     for after in (None, b"/app/a", b"/zookeeper"):
         assert refusal(past, question(made, Kind.SLICE, after=after, **modest)) == (NoAuthError.code, "/")
     for zxid in (-1, EPOCH + 8):
@@ -156,9 +156,9 @@ def test_what_was_dropped_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
-def test_few_files_stay_open_however_many_moments_are_looked_at(made: Made, past: HistoryReader) -> None:
+def test_few_files_stay_open_however_many_points_in_time_are_read(made: Made, past: HistoryReader) -> None:
     def open_files() -> int:
-        """In this directory: what earlier tests have left elsewhere may be closed at any moment."""
+        """Count only this directory: files that earlier tests left open elsewhere may be closed at any time."""
         return sum(file.resolve().is_relative_to(made.root.resolve()) for file in Path("/proc/self/fd").iterdir())
 
     before = open_files()
@@ -169,7 +169,7 @@ def test_few_files_stay_open_however_many_moments_are_looked_at(made: Made, past
     assert open_files() == before
 
 
-def test_a_damaged_log_is_an_error_of_the_server_and_not_its_end(made: Made, past: HistoryReader) -> None:
+def test_a_damaged_log_gives_an_error_and_does_not_stop_the_server(made: Made, past: HistoryReader) -> None:
     log = made.root / "log" / "data.mdb"
     content = bytearray(log.read_bytes())
     for found in re.finditer(b"long", content):  # a page that was freed may hold it, too

@@ -1,4 +1,4 @@
-"""What several tests of a member begin with."""
+"""Fixtures that the tests of `server.member` share."""
 
 from __future__ import annotations
 

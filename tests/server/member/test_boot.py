@@ -1,4 +1,4 @@
-"""When a member sets its data aside: over damage that is there each time, and that the others can heal."""
+"""A member sets its data aside only if the damage is persistent and the other servers can repair it."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from zkstore.testing.ports import free_ports
 
 @pytest.fixture
 def config(tmp_path: Path) -> Config:
-    """A member of three, with some data."""
+    """Return the configuration of a member of three that has some data."""
     history = History()
     store = Store.open(tmp_path)
     store.recover()
@@ -55,7 +55,7 @@ def aside(config: Config) -> list[Path]:
         (errno.ESTALE, 9, "Stale file handle"),
     ],
 )
-def test_a_disk_that_fails_to_answer_has_lost_nothing(
+def test_a_transient_read_error_loses_nothing(
     config: Config, monkeypatch: pytest.MonkeyPatch, code: int, times: int, raises: str | None
 ) -> None:
     read, left = os.pread, [code] * times
@@ -100,7 +100,7 @@ def test_data_is_set_aside_once_others_can_do_without(config: Config, monkeypatc
         listener.close()
 
 
-def test_one_voter_is_enough_to_bring_an_observer_in_step_that_sets_its_data_aside(config: Config) -> None:
+def test_one_voter_is_enough_to_sync_an_observer_that_sets_its_data_aside(config: Config) -> None:
     spoil(config)
     ensemble = config.ensemble
     assert ensemble is not None
@@ -115,7 +115,7 @@ def test_one_voter_is_enough_to_bring_an_observer_in_step_that_sets_its_data_asi
     assert len(aside(config)) == 1
 
 
-def test_a_start_removes_what_a_command_over_http_has_left_unless_another_server_is_at_it(config: Config) -> None:
+def test_startup_removes_leftover_transfer_files_unless_another_server_uses_them(config: Config) -> None:
     others = sorted(config.data_dir.iterdir())
     half = config.data_dir / transfer_files.SNAPSHOT / "version-2"
     half.mkdir(parents=True)

@@ -1,4 +1,4 @@
-"""When a checkpoint is written, what is in it, and what happens where it cannot be."""
+"""When a checkpoint is written, what it contains, and what happens if it fails."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def history() -> History:
 
 @pytest.fixture
 def fill(store: Store, history: History) -> Fill:
-    """So many znodes more, in one segment, on disk and in the tree."""
+    """Return a function that adds znodes in one segment, on disk and in the tree."""
 
     def fill(count: int) -> None:
         first = len(history.tree.records)
@@ -51,7 +51,7 @@ def fill(store: Store, history: History) -> Fill:
 
 
 def create_all(numbers: Iterable[int]) -> MultiTxn:
-    """Many znodes by one txn."""
+    """Return one txn that creates many znodes."""
     return MultiTxn(MULTI, SESSION, 1, 1_700_000_000_000, tuple(create(b"/n%d" % number) for number in numbers))
 
 
@@ -61,12 +61,12 @@ def checkpoint_zxid(store: Store) -> int:
 
 
 async def pass_time(clock: trio.testing.MockClock, seconds: float) -> None:
-    """Time for the task that looks whether a checkpoint is due, and for all that it then does in threads."""
+    """Advance the clock for the checkpoint task, and wait for the work that it does in threads."""
     clock.jump(seconds)
     await trio.testing.wait_all_tasks_blocked()
     while trio.to_thread.current_default_thread_limiter().borrowed_tokens:
         await trio.to_thread.run_sync(time.sleep, 0.001, limiter=trio.CapacityLimiter(1))
-        await trio.testing.wait_all_tasks_blocked()  # Else a task between two threads would seem to be done.
+        await trio.testing.wait_all_tasks_blocked()  # Otherwise a task between two threads would seem to be done.
 
 
 @pytest.mark.parametrize(("count", "times"), [(100, 0), (10_000, 1)])
@@ -278,7 +278,7 @@ async def test_a_checkpoint_that_is_cancelled_leaves_the_one_before(store: Store
         ("purge", DamageError("the snapshot is unsound"), "could not purge history"),
     ],
 )
-async def test_trouble_with_history_does_not_spoil_the_checkpoint(
+async def test_a_history_failure_does_not_affect_the_checkpoint(
     store: Store,
     history: History,
     fill: Fill,
@@ -316,7 +316,7 @@ async def test_history_gives_way_on_a_disk_without_space_for_a_snapshot(
     assert store.log.start.zxid == 5
 
 
-async def test_no_checkpoint_is_begun_while_another_tree_is_about_to_come(
+async def test_no_checkpoint_starts_while_another_tree_is_about_to_arrive(
     store: Store, history: History, fill: Fill
 ) -> None:
     checkpoints = Checkpoints(Tree.new(), store, checkpoint_txns=1)
@@ -329,7 +329,7 @@ async def test_no_checkpoint_is_begun_while_another_tree_is_about_to_come(
     assert checkpoint_zxid(store) == 3
 
 
-async def test_a_snapshot_that_somebody_needs_now_is_made_now(store: Store, history: History, fill: Fill) -> None:
+async def test_a_snapshot_that_is_needed_now_is_made_now(store: Store, history: History, fill: Fill) -> None:
     checkpoints = Checkpoints(history.tree, store, checkpoint_txns=1)
     for _ in range(2):
         fill(3)
@@ -341,7 +341,7 @@ async def test_a_snapshot_that_somebody_needs_now_is_made_now(store: Store, hist
     assert not checkpoints.lock.locked()
 
 
-async def test_a_snapshot_spares_the_disk_only_while_nobody_waits_for_it(
+async def test_a_snapshot_is_throttled_only_while_nobody_waits_for_it(
     store: Store, history: History, fill: Fill, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     checkpoints, haste = Checkpoints(history.tree, store, checkpoint_txns=1, snapshot_every_s=0), []
@@ -359,14 +359,14 @@ async def test_a_snapshot_spares_the_disk_only_while_nobody_waits_for_it(
     fill(3)
     assert await checkpoints.write(with_snapshot=True)
     assert haste == [False, True, False, True]
-    assert store.snapshots.urgency.is_set()  # for good: the server ends
+    assert store.snapshots.urgency.is_set()  # permanently, because the server is stopping
 
 
 @pytest.mark.parametrize("in_one_txn", [False, True])
 async def test_a_checkpoint_keeps_up_with_a_tree_that_grows_fast(
     store: Store, history: History, fill: Fill, monkeypatch: pytest.MonkeyPatch, in_one_txn: bool
 ) -> None:
-    """While each slice is written, thousands of znodes come: one checkpoint must not leave more than it began with."""
+    """Thousands of znodes are created during each slice. A checkpoint must not leave a larger backlog than it found."""
     checkpoints, put = Checkpoints(history.tree, store, checkpoint_txns=1), store.put_checkpoint
 
     def put_slowly(znodes: Sequence[tuple[bytes, bytes | None]]) -> None:
@@ -401,7 +401,7 @@ async def test_what_would_take_long_is_left_to_the_next_start_when_the_server_en
     again.close()
 
 
-async def test_a_copy_that_nobody_has_time_for_leaves_nothing_behind(
+async def test_an_abandoned_copy_leaves_nothing_behind(
     store: Store, history: History, fill: Fill, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     checkpoints = Checkpoints(history.tree, store, checkpoint_txns=1)
@@ -415,7 +415,7 @@ async def test_a_copy_that_nobody_has_time_for_leaves_nothing_behind(
 
 
 def ended_by(checkpoints: Checkpoints, finish: Callable[..., None]) -> Callable[..., None]:
-    """The server is told to stop when the checkpoint is there, and not yet copied."""
+    """Request a shutdown after the checkpoint is written and before it is copied."""
 
     def finished(*arguments: object) -> None:
         finish(*arguments)
@@ -469,7 +469,7 @@ async def test_a_checkpoint_of_a_tree_that_is_ahead_of_its_log_waits_for_the_log
     assert checkpoint_zxid(store) == late.last_zxid
 
 
-async def test_under_a_limit_of_memory_a_capture_lets_go_of_what_is_written(
+async def test_under_a_memory_limit_a_capture_releases_what_is_written(
     store: Store, history: History, fill: Fill, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fill(1000)

@@ -1,4 +1,4 @@
-"""The disk of a member: effects in order, commits that are shared, failures, and trees that arrive."""
+"""A member's disk writer: task order, group commit, failures and incoming snapshots."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def history() -> History:
 
 
 def finish(disk: Disk, count: int) -> list[TaskReport]:
-    """The next reports, as many."""
+    """Return the next `count` reports."""
     reports: list[TaskReport] = []
     while len(reports) < count:
         assert select.select([disk.descriptor], [], [], DEADLINE_S)[0], "the disk never reports"
@@ -105,7 +105,7 @@ def test_segments_that_wait_share_one_commit(
     assert commits == [1, 3]
 
 
-def test_what_follows_a_failure_is_forgotten_until_it_was_taken(
+def test_tasks_after_a_failure_are_dropped_until_it_is_cleared(
     store: Store, disk: Disk, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first, second, *_ = history.segments
@@ -141,7 +141,7 @@ def refuse(*_: object) -> None:
     raise DiskFullError("no space left")
 
 
-def test_nothing_is_written_before_the_version_that_it_needs_is_noted(
+def test_nothing_is_written_before_the_version_that_it_needs_is_recorded(
     store: Store, disk: Disk, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first = history.segments[0]
@@ -163,7 +163,7 @@ def test_nothing_is_written_before_the_version_that_it_needs_is_noted(
     assert directories.ensemble_version(store.directory) == 6
 
 
-def test_to_make_way_for_an_older_release_keeps_nobody_waiting(
+def test_a_downgrade_blocks_no_writes(
     store: Store, disk: Disk, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first, second, *_ = history.segments
@@ -204,7 +204,7 @@ def test_a_tree_that_is_in_memory_is_written_from_there(store: Store, disk: Disk
     assert recovered.tree.records == history.tree.records
 
 
-def test_a_tree_that_does_not_fit_its_digest_replaces_nothing(store: Store, disk: Disk, history: History) -> None:
+def test_a_tree_that_does_not_match_its_digest_replaces_nothing(store: Store, disk: Disk, history: History) -> None:
     first = history.segments[0]
     disk.submit([Append(first), *arriving(history.tree, history.tree.digest ^ 1)])
     *others, report = finish(disk, 5)
@@ -223,14 +223,14 @@ def test_an_arriving_tree_waits_for_the_checkpoint_that_is_being_written(store: 
     with lock:
         disk.submit(arriving(history.tree, history.tree.digest))
         finish(disk, 3)
-        while select.select([disk.descriptor], [], [], 0.2)[0]:  # a call may come after what it is about was taken
+        while select.select([disk.descriptor], [], [], 0.2)[0]:  # a wakeup may arrive after its report was taken
             assert disk.take_reports() == []
         assert store.log.end == (0, 0)
     assert finish(disk, 1)[0].error is None
     disk.close()
 
 
-def test_a_tree_that_arrives_takes_its_place_once_its_version_is_noted(
+def test_an_arriving_tree_is_installed_once_its_version_is_recorded(
     store: Store, disk: Disk, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     members = replace(parse("server.1=h:2888:3888;2181"), ensemble_version=6)
@@ -256,7 +256,7 @@ def tasks() -> list[Append]:
 
 
 def finish_all(disk: Disk) -> list[TaskReport]:
-    """What the thread reports until it has nothing more to do."""
+    """Return the thread's reports until it is idle."""
     reports: list[TaskReport] = []
     while disk.is_busy:
         assert select.select([disk.descriptor], [], [], DEADLINE_S)[0], "the disk never reports"
@@ -290,7 +290,7 @@ def test_what_a_quorum_has_is_reported_at_once_and_written_in_one_commit(
     assert disk.sync_ms.count < len(tasks)
 
 
-def test_what_comes_later_waits_until_what_is_owed_is_on_disk(store: Store, disk: Disk, tasks: list[Append]) -> None:
+def test_later_tasks_wait_until_deferred_segments_are_on_disk(store: Store, disk: Disk, tasks: list[Append]) -> None:
     first, second, *_ = tasks
     disk.submit([first], are_safe=True)
     disk.submit([second, Probe()])
@@ -317,7 +317,7 @@ def test_on_a_full_disk_it_stays_in_memory_and_is_written_once_there_is_space(
     ]
 
 
-def test_no_more_is_owed_than_fits_into_memory(
+def test_no_more_is_deferred_than_fits_into_memory(
     store: Store, disk: Disk, tasks: list[Append], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(disks, "_DEFERRED_BYTES_MAX", 1)
@@ -386,7 +386,7 @@ def test_what_follows_a_failure_was_never_reported_and_is_not_written(
 
 
 def commits(pace: SyncLatency, *times_ms: float) -> list[bool]:
-    """Whether the disk counts as quick after each."""
+    """Return whether the disk counts as fast after each commit."""
     found = []
     for time_ms in times_ms:
         pace.record(time_ms)
@@ -400,13 +400,13 @@ def test_a_disk_is_tried_in_the_loop_after_fifty_commits_without_a_stall() -> No
     assert commits(pace, 0.2) == [True]
 
 
-def test_single_slow_commits_leave_a_quick_disk_quick_and_a_standstill_does_not() -> None:
+def test_single_slow_commits_leave_a_fast_disk_fast_and_a_stall_does_not() -> None:
     pace = SyncLatency()
     commits(pace, *[0.2] * 100)
     assert all(commits(pace, *([0.2] * 19 + [15.0]) * 5))
     assert commits(pace, 20.0) == [False]
 
 
-def test_a_disk_that_is_never_quick_fails_its_trial_at_once() -> None:
+def test_a_disk_that_is_never_fast_fails_its_trial_at_once() -> None:
     pace = SyncLatency()
     assert commits(pace, *[4.0] * 102) == [*[False] * 49, True, *[False] * 50, True, False]

@@ -1,4 +1,4 @@
-"""The host of a server alone, over a disk that writes when the test lets it."""
+"""The host of a standalone server, with a fake disk that the test controls."""
 
 from __future__ import annotations
 
@@ -32,10 +32,10 @@ pytestmark = pytest.mark.request_path
 
 
 class Disk:
-    """Keeps the chain as a log does. `gate` holds the writer back while it is clear, and `wants_help` says that it is at
-    it; `failures` come first.
+    """A fake disk that checks the segment chain as the log does.
 
-    Each commit takes `takes_s` by the disk's own clock.
+    The writer sets `is_asked`, and blocks while `gate` is clear. The errors in `failures` are raised first. Each commit
+    takes `takes_s` by the disk's own clock.
     """
 
     def __init__(self) -> None:
@@ -48,7 +48,7 @@ class Disk:
         self.log = self.segments
 
     def go_over(self, version: int, overflowed_zxid: int) -> None:
-        """Everybody may read what is here."""
+        """Do nothing: every release can read this disk."""
 
     def append(self, segments: Sequence[Segment]) -> None:
         self.is_asked.set()
@@ -88,7 +88,7 @@ class World:
         self.codes()
 
     def write(self, *numbers: int) -> None:
-        """Requests whose xid is their number; nothing is handed over yet."""
+        """Send requests whose xid is their number, without handing them to the disk yet."""
         for number in numbers:
             self.replica.receive(self.client, create(number, b"/n%d" % number))
 
@@ -105,11 +105,11 @@ class World:
             self.collect()
 
     def codes(self) -> list[tuple[int, int]]:
-        """Xid and code of each answer since the last look."""
+        """Return the xid and error code of each reply since the last call."""
         return [(reply.xid, reply.code) for reply in replies(self.client)]
 
     def quicken(self) -> None:
-        """Write until the disk counts as quick."""
+        """Write until the disk counts as fast."""
         for number in range(1000, 1100):
             self.write(number)
             self.write_out()
@@ -168,7 +168,7 @@ def test_what_comes_while_the_disk_writes_forms_the_next_segment(world: World) -
     assert world.host.disk.sync_ms.count == 3
 
 
-def test_fewer_writes_than_last_time_wait_for_company_until_nothing_more_comes(world: World) -> None:
+def test_a_batch_smaller_than_the_last_waits_until_nothing_more_arrives(world: World) -> None:
     world.write(1, 2, 3)
     world.write_out()
     world.write(4)
@@ -185,7 +185,7 @@ def test_fewer_writes_than_last_time_wait_for_company_until_nothing_more_comes(w
     assert world.codes() == [(number, 0) for number in range(1, 8)]
 
 
-def test_a_quick_disk_is_not_waited_for_by_the_thread(world: World) -> None:
+def test_a_fast_disk_is_written_without_the_thread(world: World) -> None:
     world.quicken()
     world.write(1)
     world.host.seal()
@@ -196,7 +196,7 @@ def test_a_quick_disk_is_not_waited_for_by_the_thread(world: World) -> None:
     assert set(world.disk.threads) == {threading.current_thread().name}
 
 
-def test_a_disk_that_begins_to_stall_is_waited_for_by_the_thread_until_it_is_quick_again(world: World) -> None:
+def test_a_stalling_disk_is_written_by_the_thread_until_it_is_fast_again(world: World) -> None:
     world.quicken()
     world.disk.takes_s = 0.02
     world.write(1)
@@ -213,7 +213,7 @@ def test_a_disk_that_begins_to_stall_is_waited_for_by_the_thread_until_it_is_qui
     assert world.disk.threads == [threading.current_thread().name]
 
 
-def test_a_disk_that_is_quick_but_for_single_commits_stays_quick(world: World) -> None:
+def test_a_fast_disk_with_single_slow_commits_stays_fast(world: World) -> None:
     world.quicken()
     for number in range(100):
         world.disk.takes_s = 0.015 if number % 20 == 10 else 0.0002
@@ -222,9 +222,9 @@ def test_a_disk_that_is_quick_but_for_single_commits_stays_quick(world: World) -
     assert set(world.disk.threads) == {threading.current_thread().name}
 
 
-def test_a_disk_that_is_never_quick_is_only_tried_by_the_loop(world: World) -> None:
+def test_a_disk_that_is_never_fast_is_only_tried_by_the_loop(world: World) -> None:
     world.quicken()
-    world.disk.takes_s = 0.004  # too slow for the loop, and no standstill
+    world.disk.takes_s = 0.004  # too slow for the loop, but not a stall
     for number in range(104):
         world.write(number)
         world.write_out()
@@ -299,7 +299,7 @@ def test_a_full_disk_that_has_room_for_a_probe_is_not_said_to_take_writes(
 
 
 class Counting:
-    """Has some writes open and some segments under way; proposing takes all that are open."""
+    """A fake with open writes and segments in flight. Proposing takes all open writes."""
 
     def __init__(self) -> None:
         self.replica = SimpleNamespace(role=SimpleNamespace(open_count=0), pending_count=0, outstanding_bytes=0)
@@ -368,7 +368,7 @@ def test_a_few_writes_wait_for_the_segment_before_and_many_do_not() -> None:
     assert leader.sealed == [1, 16]
 
 
-def test_no_more_than_some_segments_are_under_way() -> None:
+def test_the_number_of_segments_in_flight_is_limited() -> None:
     leader = Counting()
     for _ in range(6):
         leader.ask(100)

@@ -1,4 +1,4 @@
-"""What a member counts of its roles."""
+"""The metrics of a member's elections and roles."""
 
 from zkstore.server.member.role_metrics import RoleMetrics
 
@@ -31,7 +31,7 @@ def test_only_a_leader_has_an_uptime_and_proposals() -> None:
     assert roles.leading_ms(250) is None
 
 
-def test_counters_start_anew_and_what_lasts_goes_on() -> None:
+def test_a_reset_clears_counters_and_keeps_ongoing_durations() -> None:
     roles = RoleMetrics(0)
     roles.on_serving(100, leads=True)
     roles.proposed(10)

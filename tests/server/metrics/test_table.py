@@ -15,7 +15,7 @@ from zkstore.server.metrics.table import MNTR_LINES, SECTIONS
 
 
 class CountingMember(MemberOfThree):
-    """A member whose replica has counted this."""
+    """A member that reports the counts of a given replica."""
 
     def __init__(self, server_id: int, mode: str, stats: Stats) -> None:
         super().__init__(server_id, mode)
@@ -30,7 +30,7 @@ class CountingMember(MemberOfThree):
 
 @pytest.fixture
 def ensemble() -> Ensemble:
-    """A leader, a follower and an observer that have agreed on forty writes, many of them in one group."""
+    """Return a leader, a follower and an observer that have committed forty writes, many of them in one group."""
     ensemble = Ensemble(1, 2, observers=[3])
     client = ensemble.followers()[0].client()
     ensemble.settle()
@@ -56,7 +56,7 @@ def test_the_leader_counts_the_txns_that_it_proposes_and_commits_and_learners_th
         assert (member.counted("quorum_ack_latency") > 0) is (server_id == leads)
 
 
-def test_the_time_until_a_server_is_in_step_is_told_of_what_it_was_then() -> None:
+def test_the_sync_time_is_reported_for_the_role_that_the_server_had_then() -> None:
     member = CountingMember(1, "leader", Stats())
     seen = []
     for role in ({"leads": False}, {"leads": False, "votes": False}, {"leads": True}):
@@ -71,14 +71,14 @@ def test_no_two_rows_have_the_same_place_in_mntr() -> None:
     assert len(places) == len(set(places))
 
 
-def test_mntr_has_a_leaders_figures_early_on_a_leader_and_as_zero_on_a_standalone_server() -> None:
+def test_mntr_has_leader_metrics_early_on_a_leader_and_as_zero_on_a_standalone_server() -> None:
     leader, standalone = for_mntr(MemberOfThree(2, "leader")), for_mntr(RecordedServer())
     assert list(leader)[10:15] == ["znode_count", "quorum_size", "epoch", "leader_id", "learners"]
     assert list(standalone)[9:11] == ["znode_count", "ensemble_version"]
     assert (standalone["learners"], standalone["leader_uptime"]) == (0, standalone["uptime"])
 
 
-def test_the_page_gets_the_figures_that_it_shows_with_the_values_of_mntr() -> None:
+def test_the_web_ui_gets_its_metrics_with_the_values_of_mntr() -> None:
     server = RecordedServer()
     stats = for_web_ui(server)
     assert stats.keys() >= {"uptime", "watch_count", "history_used_bytes", "history_budget_bytes", "avg_fsynctime"}

@@ -1,4 +1,4 @@
-"""Open files: how many, and how many of them are for clients."""
+"""The limit on open files, and the clients' share of it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the server says, for people and for programs."""
+"""Log output, as text and as JSON."""
 
 import io
 import json
@@ -46,7 +46,7 @@ def test_what_json_has_no_form_for_is_given_as_text() -> None:
     assert json.loads(logs.JsonFormatter().format(record))["path"] == "b'/a'"
 
 
-def test_people_get_time_level_message_and_facts() -> None:
+def test_text_has_time_level_message_and_fields() -> None:
     stream = Terminal()
     logs.configure(stream, "info", {"NO_COLOR": "1"})
 
@@ -104,7 +104,7 @@ def test_configuring_again_replaces_stream_and_level() -> None:
     assert json.loads(second.getvalue())["message"] == "now"
 
 
-def test_below_the_level_nothing_is_said() -> None:
+def test_nothing_below_the_level_is_logged() -> None:
     stream = io.StringIO()
     logs.configure(stream, "warning", {})
 
@@ -113,7 +113,7 @@ def test_below_the_level_nothing_is_said() -> None:
     assert stream.getvalue() == ""
 
 
-def test_the_journal_of_systemd_is_told_how_grave_a_line_is(tmp_path: Path) -> None:
+def test_the_systemd_journal_gets_the_priority_of_each_line(tmp_path: Path) -> None:
     with (tmp_path / "journal").open("w+") as journal, (tmp_path / "other").open("w+") as other:
         status = os.fstat(journal.fileno())
         for stream in (journal, other):

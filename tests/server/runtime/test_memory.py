@@ -1,4 +1,4 @@
-"""How much memory there is and how much is taken."""
+"""Measuring memory use, finding the limit, and the memory budget."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def test_what_the_process_holds_is_plausible() -> None:
 @pytest.mark.own_process
 def test_more_is_held_when_more_is_taken() -> None:
     before = memory.resident_bytes()
-    with mmap.mmap(-1, 64 << 20) as block:  # of its own: the heap may have so much left from earlier tests
+    with mmap.mmap(-1, 64 << 20) as block:  # a new mapping, because the heap may have that much free from earlier tests
         block.write(b"x" * len(block))
         assert memory.resident_bytes() - before > 32 << 20
 
@@ -67,7 +67,7 @@ print(memory.resident_bytes() - before)
 
 
 def test_large_blocks_that_a_thread_has_freed_go_back_to_the_system() -> None:
-    """In a process of its own, because the allocator stays that way."""
+    """This runs in a subprocess, because the allocator setting cannot be undone."""
     assert int(subprocess.check_output([sys.executable, "-c", _FREED_IN_A_THREAD])) < 4 << 20
 
 
@@ -78,7 +78,7 @@ def test_memory_is_scarce_in_its_last_quarter_and_earlier_in_a_small_group(syste
 
 
 class Groups:
-    """The control groups of a made-up process, on a made-up machine."""
+    """Fake cgroup files for a fake process."""
 
     def __init__(self, root: Path) -> None:
         self.process = root / "proc"
@@ -88,7 +88,7 @@ class Groups:
         self._memberships = ["3:cpu,cpuacct:/"]
 
     def add(self, kind: str, membership: str, root: str, limits: dict[str, str]) -> None:
-        """A mounted hierarchy and the process's place in it; `limits` by file, below the mount."""
+        """Mount a hierarchy and place the process in it. `limits` maps files below the mount to their values."""
         place = self._place / kind
         options = "rw,memory" if kind == "cgroup" else "rw,nsdelegate"
         escaped = str(place).replace(" ", "\\040")
@@ -151,7 +151,7 @@ def test_nine_tenths_of_the_lowest_limit_up_to_the_root_hold(
         ),
     ],
 )  # fmt: skip
-def test_so_they_do_in_the_older_hierarchy(
+def test_the_same_holds_for_cgroup_v1(
     groups: Groups, membership: str, root: str, limits: dict[str, str], lowest: int | None
 ) -> None:
     groups.add("cgroup2", "0::/", "/", {"cgroup.procs": ""})
@@ -184,7 +184,7 @@ def test_where_there_are_no_groups_there_is_no_limit(tmp_path: Path) -> None:
         ("looking", "the next leader will be notified", "it can lead again"),
     ],
 )
-def test_what_comes_of_it_depends_on_the_servers_part(mode: str, at_the_limit: str, below_it: str) -> None:
+def test_the_advice_depends_on_the_servers_role(mode: str, at_the_limit: str, below_it: str) -> None:
     assert memory.consequence(mode, is_tight=True).startswith(at_the_limit)
     assert memory.consequence(mode, is_tight=False) == below_it
 
@@ -195,7 +195,7 @@ MIB = 1 << 20
 
 
 @pytest.mark.parametrize("system_mib", [100, 300, 1024, 65_536])
-def test_what_may_be_under_way_at_the_last_accepted_write_fits_below_the_systems_limit(system_mib: int) -> None:
+def test_writes_in_flight_at_the_last_accepted_write_fit_below_the_systems_limit(system_mib: int) -> None:
     tree, system = Tree.new(), system_mib * MIB
     limit = system * 9 // 10
     mark = limit - memory.MemoryBudget().compute(tree, 0, limit, system).reserved_bytes

@@ -1,4 +1,4 @@
-"""Where a server listens for the others, by what the hosts of the server lines mean at its machine."""
+"""Which interfaces a server listens on, given what the hosts of the server lines resolve to."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ HOSTS = {
 
 
 def socket_address(text: str, port: int) -> SocketAddress:
-    """As the system has it."""
+    """Return an address in the form that the socket module uses."""
     host, _, zone = text.partition("%")
     return (socket.AF_INET6, (host, port, 0, int(zone or 0))) if ":" in host else (socket.AF_INET, (host, port))
 
 
 @pytest.fixture(autouse=True)
 def machine(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One that has the addresses `HERE` and knows `HOSTS`."""
+    """Fake a machine that has the addresses `HERE` and resolves `HOSTS`."""
 
     def look_up(host: str, port: int) -> list[SocketAddress]:
         found = HOSTS.get(host, (host,) if host[0].isdecimal() else ())
@@ -68,10 +68,10 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> None:
         ("localhost", ("0.0.0.0",), ("::1", "127.0.0.1"), ""),
         ("localhost", (), ("::1", "127.0.0.1"), ""),
         ("moved", ("zk2",), ALL, "moved is 10.0.0.77, which is no address of this machine"),
-        ("10.0.0.77", ("zk2",), ("10.0.0.77",), ""),  # It cannot be listened at, and the start says so.
+        ("10.0.0.77", ("zk2",), ("10.0.0.77",), ""),  # It cannot be bound, and startup reports that.
     ],
 )
-def test_what_a_host_means(host: str, others: tuple[str, ...], expected: tuple[str, ...], remark: str) -> None:
+def test_a_host_is_mapped_to_local_interfaces(host: str, others: tuple[str, ...], expected: tuple[str, ...], remark: str) -> None:
     assert network_interfaces.interfaces_for(host, others) == (expected, remark)
 
 

@@ -1,4 +1,4 @@
-"""What the first process of a container has to do."""
+"""Running as a container's first process."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from zkstore.server.runtime import pid1
 
 
 @pytest.mark.trio
-async def test_ends_that_nobody_asks_for_are_noted_and_no_others(autojump_clock: MockClock) -> None:
+async def test_only_orphaned_children_are_reaped(autojump_clock: MockClock) -> None:
     orphans = [os.posix_spawnp("true", ["true"], os.environ) for _ in range(3)]
     own = os.posix_spawnp("sleep", ["sleep", "600"], os.environ, setsigdef=[signal.SIGTERM])
     async with trio.open_nursery() as nursery:

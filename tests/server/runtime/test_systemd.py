@@ -1,4 +1,4 @@
-"""What the service manager hears, on a real socket."""
+"""Notifications to systemd, on a real socket."""
 
 import logging
 import os
@@ -34,7 +34,7 @@ def manager_at(address: str, **others: str) -> ServiceManager:
 
 @pytest.fixture(autouse=True)
 def _nobody_talks_on() -> Iterator[None]:
-    """Their threads would ask for more time until the tests end, and log that nobody hears it."""
+    """Stop the notifier threads, which would otherwise keep asking for more time and logging failures."""
     yield
     while MADE:
         MADE.pop().close()
@@ -107,7 +107,7 @@ def test_nothing_is_lost_while_the_manager_is_behind_with_reading(tmp_path: Path
 
 
 class Work:
-    """What the manager's thread looks at, every millisecond."""
+    """Fake progress, which the notifier thread polls every millisecond."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.goes_on = True
@@ -120,7 +120,7 @@ class Work:
         return (self.looks if self.goes_on else -1,)
 
     def wait_for_looks(self) -> None:
-        """So many that one would have led to something."""
+        """Wait for enough polls that one of them would have had an effect."""
         enough = self.looks + 5
         wait_until(lambda: self.looks >= enough)
 
@@ -162,7 +162,7 @@ def test_work_is_seen() -> None:
 
 
 @pytest.mark.trio
-async def test_a_watchdog_is_reassured_twice_in_its_time(tmp_path: Path, autojump_clock: MockClock) -> None:
+async def test_the_watchdog_is_pinged_twice_per_interval(tmp_path: Path, autojump_clock: MockClock) -> None:
     address = str(tmp_path / "notify")
     with listen(address) as listener:
         manager = manager_at(address, WATCHDOG_USEC="30000000", WATCHDOG_PID=str(os.getpid()))
@@ -175,5 +175,5 @@ async def test_a_watchdog_is_reassured_twice_in_its_time(tmp_path: Path, autojum
 
 @pytest.mark.trio
 @pytest.mark.parametrize("others", [{}, {"WATCHDOG_USEC": "30000000", "WATCHDOG_PID": "1"}, {"WATCHDOG_USEC": "soon"}])
-async def test_nobody_else_is(tmp_path: Path, others: dict[str, str]) -> None:
+async def test_no_other_watchdog_is_pinged(tmp_path: Path, others: dict[str, str]) -> None:
     await manager_at(str(tmp_path / "nobody"), **others).ping_watchdog()

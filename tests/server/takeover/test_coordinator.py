@@ -1,4 +1,4 @@
-"""The course of a takeover: each step waits for all of the one before, and a failure in time leaves all as it was."""
+"""The takeover's coordinator: each step waits for the previous one, and an early failure changes nothing."""
 
 from __future__ import annotations
 
@@ -22,25 +22,25 @@ SERVERS = (1, 2, 3)
 
 
 def taken(takeover: Coordinator) -> list[Action]:
-    """What is to be done."""
+    """Return the pending actions."""
     actions, takeover.actions = takeover.actions, []
     return actions
 
 
 def told(verb: TakeoverVerb, after_zxid: int = 0) -> list[Action]:
-    """All new servers are."""
+    """Return the actions that send this request to all new servers."""
     return [CallServer(server, verb, after_zxid) for server in SERVERS]
 
 
 def report_all(takeover: Coordinator, stage: TakeoverStage, digest: int = 7) -> None:
-    """All new servers have come so far; the first one has logged least."""
+    """Report this stage for all new servers. The first one has the shortest log."""
     for server in SERVERS:
         barrier_zxid = 0x500000010 + server if stage is TakeoverStage.PASSED else 0
         takeover.reported(server, ParticipantReport(stage, ORDER.name, 5, barrier_zxid, 0x500000001, digest))
 
 
 def of_five_voters() -> Coordinator:
-    """One whose new servers are armed: four of the old ones stand still, and are to be killed."""
+    """Return a takeover whose new servers are armed, with four old voters paused and about to be killed."""
     takeover = Coordinator(ORDER, SERVERS, (2, 3, 4, 5), (1,))
     report_all(takeover, TakeoverStage.PREPARED)
     for voter in (2, 3, 4, 5):
@@ -51,7 +51,7 @@ def of_five_voters() -> Coordinator:
 
 
 def at(step: Step) -> Coordinator:
-    """A takeover that has come so far, with its actions taken."""
+    """Return a takeover at that step, with its actions taken."""
     takeover = Coordinator(ORDER, SERVERS, (2, 3), (1,))
     assert taken(takeover) == told(TakeoverVerb.PREPARE)
     if step is not Step.PREPARING:
@@ -72,7 +72,7 @@ def at(step: Step) -> Coordinator:
     return takeover
 
 
-def test_the_leader_is_ended_after_those_that_are_stopped() -> None:
+def test_the_leader_is_killed_after_the_paused_voters() -> None:
     takeover = at(Step.KILLING)
     takeover.killed(3)
     assert taken(takeover) == []
@@ -83,7 +83,7 @@ def test_the_leader_is_ended_after_those_that_are_stopped() -> None:
 
 
 @pytest.mark.parametrize("step", [Step.PREPARING, Step.STOPPING, Step.PASSING])
-def test_a_failure_before_any_new_server_is_armed_lets_the_stopped_go_at_once(step: Step) -> None:
+def test_a_failure_before_any_new_server_is_armed_resumes_the_paused_voters_at_once(step: Step) -> None:
     takeover = at(step)
     takeover.fail("the cat")
     released: list[Action] = [ReleaseVoter(2), ReleaseVoter(3)] if step is Step.PASSING else []
@@ -93,7 +93,7 @@ def test_a_failure_before_any_new_server_is_armed_lets_the_stopped_go_at_once(st
     assert takeover.step is Step.CALLED_OFF and takeover.reason == "the cat"
 
 
-def test_who_may_be_armed_hears_that_it_is_called_off_before_the_stopped_go_on() -> None:
+def test_servers_that_may_be_armed_learn_of_an_abort_before_the_paused_voters_resume() -> None:
     takeover = at(Step.ARMING)
     takeover.fail("the cat")
     assert taken(takeover) == told(TakeoverVerb.WITHDRAW)
@@ -101,7 +101,7 @@ def test_who_may_be_armed_hears_that_it_is_called_off_before_the_stopped_go_on()
     assert taken(takeover) == [ReleaseVoter(2), ReleaseVoter(3)]
 
 
-def test_what_has_ended_of_the_old_ensemble_comes_back_once_all_new_servers_know_that_it_goes_on() -> None:
+def test_killed_voters_are_restarted_once_all_new_servers_know_of_the_abort() -> None:
     takeover = at(Step.PASSING)
     takeover.fail("the leader died")
     assert not takeover.is_withdrawn
@@ -109,7 +109,7 @@ def test_what_has_ended_of_the_old_ensemble_comes_back_once_all_new_servers_know
     assert takeover.is_withdrawn
 
 
-def test_who_is_found_to_be_stopped_after_it_was_called_off_goes_on_at_once() -> None:
+def test_a_voter_that_is_found_paused_after_an_abort_is_resumed_at_once() -> None:
     takeover = at(Step.STOPPING)
     takeover.fail("old server 2 follows another leader")
     taken(takeover)
@@ -117,7 +117,7 @@ def test_who_is_found_to_be_stopped_after_it_was_called_off_goes_on_at_once() ->
     assert taken(takeover) == [ReleaseVoter(3)]
 
 
-def test_who_was_told_to_end_is_not_told_to_go_on() -> None:
+def test_a_killed_voter_is_not_resumed() -> None:
     takeover = at(Step.KILLING)
     takeover.ran_again(2)
     takeover.ran_again(3)
@@ -126,7 +126,7 @@ def test_who_was_told_to_end_is_not_told_to_go_on() -> None:
     assert taken(takeover) == []
 
 
-def test_what_became_of_the_stopped_is_not_guessed() -> None:
+def test_the_state_of_paused_voters_is_not_guessed() -> None:
     takeover = at(Step.KILLING)
     takeover.fail("the connection to zk2 broke")
     assert takeover.step is Step.KILLING
@@ -136,7 +136,7 @@ def test_what_became_of_the_stopped_is_not_guessed() -> None:
     assert taken(takeover) == told(TakeoverVerb.WITHDRAW)
 
 
-def test_different_trees_at_one_zxid_call_it_off() -> None:
+def test_different_trees_at_one_zxid_abort_it() -> None:
     takeover = at(Step.PASSING)
     for server in SERVERS:
         takeover.reported(
@@ -146,7 +146,7 @@ def test_different_trees_at_one_zxid_call_it_off() -> None:
     assert "trees" in takeover.reason
 
 
-def test_a_server_that_refuses_calls_it_off() -> None:
+def test_a_server_that_refuses_aborts_it() -> None:
     takeover = at(Step.PREPARING)
     takeover.reported(2, ParticipantReport(TakeoverStage.FOLLOWING, reason="no leader"))
     assert takeover.reason == "new server 3 of your list: no leader"

@@ -1,4 +1,4 @@
-"""Where an ensemble begins that takes the place of Apache's: all logs end alike, whatever lies before."""
+"""The first segment after a takeover: all logs end identically, however their earlier segments were cut."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ END = 0x100000006
 
 
 def followed(path: Path, sizes: tuple[int, ...], config: bytes) -> tuple[Store, Tree]:
-    """A store that has logged txns of epoch 1 in segments of these sizes; its tree is as of the end of the first one.
+    """Return a store with txns of epoch 1 in segments of these sizes, and its tree as of the first segment's end.
 
-    What a server of Apache's wrote into /zookeeper/config is its own affair.
+    Each Apache server may have written something different into /zookeeper/config.
     """
     store = Store.open(path)
     tree = store.recover().tree
@@ -81,7 +81,7 @@ def test_a_log_that_ends_before_the_old_history_does_begins_nothing(tmp_path: Pa
     store.close()
 
 
-def test_what_is_known_of_a_takeover_outlives_the_process(tmp_path: Path) -> None:
+def test_the_takeover_record_survives_a_restart(tmp_path: Path) -> None:
     store, _ = followed(tmp_path, (2,), b"")
     assert foundings.read_record(store) is None
     note = TakeoverRecord(Founding(ORDER.name, END, 0x200000001, 5), False, ORDER)

@@ -1,4 +1,4 @@
-"""Three servers that follow a make-believe leader of Apache's, and take its ensemble's place, or not."""
+"""Three servers follow a fake Apache leader, and complete or abort a takeover."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ HOLD_MS = 60_000
 
 
 class Heirs:
-    """The new servers, the leader that each hears, and the election ports of the others."""
+    """The new servers, the fake leader of each, and the election ports of the old voters."""
 
     def __init__(self, path: Path, stack: ExitStack, *, speak_tls: bool = False) -> None:
         self.ensemble = Ensemble(11)
@@ -88,17 +88,17 @@ class Heirs:
         self.order = TakeoverRequest(NAME, self.ensemble.epoch, places, HOLD_MS, 1_700_000_000_000, clients)
 
     def tell(self, server: Server, verb: str, **fields: Any) -> Mapping[str, Any]:
-        """What it reports then."""
+        """Send a request to a server, and return its report."""
         message = {"verb": verb, "name": NAME, "tokens": [server.run(lambda service: service.token)], **fields}
         return trio.run(partial(rpc.call, "127.0.0.1", server.port, message, self.tls))
 
     def reach(self, stage: str) -> list[Mapping[str, Any]]:
-        """All come so far, and say so."""
+        """Wait until all servers report this stage."""
         wait_until(lambda: all(self.tell(each, "status")["stage"] == stage for each in self.servers))
         return [self.tell(each, "status") for each in self.servers]
 
     def arm(self) -> int:
-        """Up to where nobody has to be told more; the end of the old history."""
+        """Advance until the servers need no further request. Return the last zxid of the old history."""
         for server in self.servers:
             assert self.tell(server, "prepare", order=self.order)["stage"] == "prepared"
         wait_until(lambda: all(self.tell(each, "status")["sees"] == 2 for each in self.servers))
@@ -186,7 +186,7 @@ def test_they_follow_as_before_if_the_old_ensemble_goes_on(heirs: Heirs) -> None
 
 
 @pytest.mark.parametrize("speak_tls", [False, True])
-def test_who_did_not_see_how_it_ended_asks_the_others(
+def test_a_server_that_missed_the_outcome_asks_the_others(
     speak_tls: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with ExitStack() as stack:
@@ -198,7 +198,7 @@ def test_who_did_not_see_how_it_ended_asks_the_others(
         heirs.reach("succeeded")
 
 
-def test_an_order_that_makes_no_sense_changes_nothing(heirs: Heirs) -> None:
+def test_an_invalid_request_changes_nothing(heirs: Heirs) -> None:
     server = heirs.servers[0]
     token = server.run(lambda service: service.token)
     endless = {"verb": "arm", "name": NAME, "after_zxid": math.inf}
@@ -210,7 +210,7 @@ def test_an_order_that_makes_no_sense_changes_nothing(heirs: Heirs) -> None:
     assert not server.run(lambda service: service.cluster.takeover._is_authorised(wrong, "192.0.2.1"))
 
 
-def test_an_order_from_loopback_needs_the_token_which_the_command_finds(heirs: Heirs) -> None:
+def test_a_request_from_loopback_needs_the_token_which_the_command_finds(heirs: Heirs) -> None:
     server, other = heirs.servers[:2]
     for tokens in ([], [""], [other.run(lambda service: service.token)], 5):
         report = heirs.tell(server, "prepare", order=heirs.order, tokens=tokens)
@@ -220,13 +220,13 @@ def test_an_order_from_loopback_needs_the_token_which_the_command_finds(heirs: H
     assert heirs.tell(server, "prepare", order=heirs.order, tokens=found)["stage"] == "prepared"
 
 
-def test_what_is_nested_too_deeply_is_no_order() -> None:
+def test_a_request_that_is_nested_too_deeply_is_refused() -> None:
     text = b"[" * 60_000
     with pytest.raises(ProtocolError, match="is not a takeover message"):
         rpc.decode(len(text).to_bytes(4) + text)
 
 
-def test_a_plan_finds_out_whether_orders_would_be_taken(heirs: Heirs, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_plan_finds_out_whether_requests_would_be_accepted(heirs: Heirs, monkeypatch: pytest.MonkeyPatch) -> None:
     addresses = [Address("127.0.0.1", each.port) for each in heirs.servers]
     assert trio.run(NewServers(addresses, [], None).problems) == []
     monkeypatch.setattr(local_servers, "tokens_at", lambda host, port: [])

@@ -1,4 +1,4 @@
-"""A new server's part in a takeover: what brings it further, and what brings it back."""
+"""The state machine of a new server in a takeover: which events advance it, and which reset it."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ END = 0x500000007
 
 
 def armed() -> ParticipantState:
-    """At 100 ms, after an order that came at 0."""
+    """Return a state that was armed at 100 ms, after a request at 0."""
     succession = ParticipantState()
     assert succession.prepare(ORDER, 5, 0) == ""
     for place in HELD:
@@ -55,7 +55,7 @@ def test_of_five_voters_it_is_enough_that_three_have_ended() -> None:
     assert succession.stage is TakeoverStage.SUCCEEDED
 
 
-def test_who_ends_after_he_may_have_run_again_proves_nothing() -> None:
+def test_a_voter_that_ends_after_it_may_have_resumed_proves_nothing() -> None:
     succession = armed()
     succession.refused(HELD[0], 500)
     succession.refused(HELD[1], 1_000)
@@ -76,7 +76,7 @@ def test_a_port_that_never_answered_says_nothing_by_refusing() -> None:
     assert succession.stage is TakeoverStage.ARMED
 
 
-def test_who_refused_before_all_were_stopped_may_have_come_back() -> None:
+def test_a_voter_that_refused_before_all_were_paused_may_have_come_back() -> None:
     succession = ParticipantState()
     succession.prepare(ORDER, 5, 0)
     for place in HELD:
@@ -123,7 +123,7 @@ def test_a_leader_that_may_have_lost_its_quorum_takes_nothing_back() -> None:
 
 
 @pytest.mark.parametrize("epoch", [0, 4])
-def test_only_who_follows_the_leader_of_the_order_is_prepared(epoch: int) -> None:
+def test_only_a_follower_of_the_requests_leader_is_prepared(epoch: int) -> None:
     succession = ParticipantState()
     assert succession.prepare(ORDER, epoch, 0) != ""
     assert succession.stage is TakeoverStage.FOLLOWING
@@ -159,7 +159,7 @@ def test_it_is_not_armed_for_more_than_it_has() -> None:
     assert succession.stage is TakeoverStage.PASSED
 
 
-def test_called_off_it_follows_as_before_but_for_who_has_taken_over() -> None:
+def test_after_an_abort_it_follows_as_before_unless_it_has_taken_over() -> None:
     succession = armed()
     assert succession.withdraw(ORDER.name) == ""
     assert succession.stage is TakeoverStage.FOLLOWING
@@ -169,7 +169,7 @@ def test_called_off_it_follows_as_before_but_for_who_has_taken_over() -> None:
     assert succession.stage is TakeoverStage.SUCCEEDED
 
 
-def test_a_start_goes_on_with_what_the_disk_says() -> None:
+def test_a_restart_continues_from_the_record_on_disk() -> None:
     founding = founding_of(ORDER, END)
     assert ParticipantState().stage is TakeoverStage.FOLLOWING
     succession = ParticipantState(founding)

@@ -1,4 +1,4 @@
-"""Fixtures: a browser, a server with its page, and a client of it; for each file anew."""
+"""Fixtures, created once per file: a browser, a server with its web UI, and a client."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def browser() -> Iterator[Browser]:
 
 @pytest.fixture(autouse=True)
 def closed_pages(browser: Browser) -> Iterator[None]:
-    """A page that stays open goes on asking its server, and draws what it hears."""
+    """Close pages after each test, because an open page keeps querying its server and redrawing."""
     yield
     for context in browser.contexts:
         context.close()

@@ -1,4 +1,4 @@
-"""How people write on the page: znodes are made, edited, copied, moved and deleted."""
+"""Editing in the web UI: creating, changing, copying, moving and deleting znodes."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def test_an_edit_leaves_line_ends_and_a_byte_order_mark_as_they_were(
         page.context.close()
 
 
-def test_two_people_who_edit_one_znode_hear_of_each_other(
+def test_two_users_who_edit_one_znode_are_notified_of_each_other(
     browser: Browser, server: PageServer, client: KazooClient
 ) -> None:
     pages = [open_page(browser, f"{server.address}#/tree/app/database") for _ in range(2)]
@@ -234,7 +234,8 @@ def test_a_change_is_announced_after_an_import_that_left_the_shown_znode_alone(
     export_and_choose_for_import(page, tmp_path)
     page.get_by_role("dialog").get_by_role("button", name="Import").click()
     expect(page.locator("dialog")).to_have_count(0)
-    expect(page.locator(".note")).to_have_count(0)  # By then the page no longer expects to hear of its own write.
+    # By then the page no longer expects a notification of its own write.
+    expect(page.locator(".note")).to_have_count(0)
     notes = record(page, ".note")
     client.set("/app/database", b"theirs")
     assert [note["text"] for note in notes()] == ["database has changed"]

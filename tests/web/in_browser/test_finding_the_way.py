@@ -1,4 +1,4 @@
-"""The page from its first view on, by mouse, keys and screen reader."""
+"""The web UI's first load, and navigation by mouse, keyboard and screen reader."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def test_a_phone_shows_the_tree_or_the_znode(browser: Browser, server: PageServe
     expect(page.get_by_role("tree")).to_be_visible()
 
 
-def test_the_first_view_takes_one_answer(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_the_first_view_takes_one_response(browser: Browser, server: PageServer, client: KazooClient) -> None:
     page = browser.new_page()
     page.route("**/api/**", lambda route: route.abort())
     page.goto(server.address)

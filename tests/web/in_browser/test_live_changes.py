@@ -1,4 +1,4 @@
-"""What somebody looks at follows the server, and stays in its place."""
+"""The web UI updates live, and keeps the user's position."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ HIDE = """(isHidden) => {
   Object.defineProperty(document, "hidden", { value: isHidden, configurable: true });
   document.dispatchEvent(new Event("visibilitychange"));
 }"""
-"""What a browser does when somebody turns to another tab; to Playwright all are seen."""
+"""Simulates switching to another tab. In Playwright all tabs are visible."""
 
 
 def test_sessions_changes_and_what_is_deleted_come_by_themselves(
@@ -119,7 +119,7 @@ def test_children_that_come_are_counted_and_listed_as_they_were_filtered(
 
 
 def marks_in(sent: Request, path: str) -> list[int]:
-    """The zxids of a znode that a page tells its server to know; as long as it knows old ones it is told again."""
+    """Return the zxids that a page reports for a znode. The server notifies it again while they are outdated."""
     if not sent.url.endswith("/api/show"):
         return []
     return [int(each, 16) for each in (sent.post_data_json["znodes"].get(path) or [])[:3]]
@@ -142,7 +142,7 @@ def test_what_somebody_looks_at_stays_when_the_znode_changes(
     expect(page.get_by_role("button", name="Version 1")).to_have_attribute("aria-pressed", "true")
 
 
-def test_what_changes_behind_a_dialog_is_told_once_and_shown_after_it(
+def test_a_change_behind_a_dialog_is_announced_once_and_shown_after_it(
     browser: Browser, server: PageServer, client: KazooClient
 ) -> None:
     page = open_page(browser, f"{server.address}#/tree/app/database")
@@ -150,7 +150,7 @@ def test_what_changes_behind_a_dialog_is_told_once_and_shown_after_it(
     page.keyboard.press("?")
     client.set("/app/database", b"changed")
     expect(page.get_by_text("database has changed")).to_be_visible()
-    client.create("/appeared")  # which is told later
+    client.create("/appeared")  # this is announced later
     expect(page.locator(".tree-row", has_text="appeared")).to_be_visible()
     expect(page.get_by_text("database has changed")).to_have_count(1)
     page.keyboard.press("Escape")
@@ -177,7 +177,7 @@ def test_what_was_asked_while_the_server_was_away_is_shown_when_it_is_back(
     expect(page.get_by_role("slider")).to_have_count(0)
 
 
-def test_as_many_tabs_are_open_as_somebody_likes(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_any_number_of_tabs_can_be_open(browser: Browser, server: PageServer, client: KazooClient) -> None:
     first = open_page(browser, f"{server.address}#/tree/app/database")
     expect(first.get_by_text("standalone")).to_be_visible()
     first.evaluate(HIDE, True)

@@ -1,4 +1,4 @@
-"""The past on the page: moments, versions, and what is brought back."""
+"""History in the web UI: points in time, versions and undo."""
 
 from __future__ import annotations
 
@@ -37,12 +37,12 @@ def test_the_last_hour_below_a_path_is_undone(browser: Browser, server: PageServ
     assert client.exists("/elsewhere")
 
 
-def test_your_own_undo_is_told_once(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_your_own_undo_is_announced_once(browser: Browser, server: PageServer, client: KazooClient) -> None:
     client.set("/app/database", b"wrong")
     page = open_page(browser, f"{server.address}#/tree/app/database?tab=history")
     expect(page.get_by_text("standalone")).to_be_visible()
     expect(page.get_by_role("treeitem", name="database")).to_be_visible()
-    client.create("/app/heard")  # Once this shows, the server knows what the page wants to hear of.
+    client.create("/app/heard")  # Once this shows, the server has the page's subscriptions.
     expect(page.get_by_role("treeitem", name="heard")).to_be_visible()
     page.get_by_role("button", name="Undo this").click()
     marks, notes = record(page, ".tree-row.marked.data"), record(page, ".note")
@@ -112,7 +112,7 @@ def test_the_slider_leads_back_and_to_now_again(browser: Browser, server: PageSe
     expect(page.get_by_text("As of")).to_be_visible()
 
 
-def test_moments_are_understood_as_people_write_them_in_their_own_zone(browser: Browser) -> None:
+def test_times_are_parsed_as_people_write_them_in_their_own_zone(browser: Browser) -> None:
     page = browser.new_context(timezone_id="Asia/Tokyo").new_page()
     now = datetime(2026, 3, 5, 12, 0, tzinfo=ZONE)
     dates = {
@@ -142,7 +142,7 @@ def test_moments_are_understood_as_people_write_them_in_their_own_zone(browser: 
     assert page.evaluate(script, [list(wanted), round(now.timestamp() * 1000)]) == wanted
 
 
-def test_a_moment_that_cannot_be_shown_leaves_the_page_where_it_is(
+def test_a_time_that_cannot_be_shown_leaves_the_page_where_it_is(
     browser: Browser, server: PageServer, client: KazooClient
 ) -> None:
     page = open_page(browser, f"{server.address}#/tree/app", width=360)

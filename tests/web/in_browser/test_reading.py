@@ -1,4 +1,4 @@
-"""How values are shown: all bytes as they are, and text of users as text."""
+"""How the web UI shows values: without loss, and with user text never taken as markup."""
 
 from __future__ import annotations
 
@@ -139,7 +139,7 @@ def test_a_difference_holds_both_texts(browser: Browser) -> None:
     )
 
 
-def test_a_visitor_is_told_of_the_link_which_makes_the_owner_super_until_a_log_out(
+def test_a_user_is_told_of_the_link_which_makes_the_owner_super_until_a_logout(
     browser: Browser, server: PageServer, client: KazooClient
 ) -> None:
     page = open_page(browser, f"{server.address}#/gone", is_owner=False)
