@@ -196,7 +196,7 @@ def view_of(ensemble: Ensemble, server_id: int) -> ServerView:
     host = ensemble[server_id]
     told = EnsembleConfig(server_id, host.member.members)
     elsewhere: Any = None
-    port: Any = SimpleNamespace(connections={})
+    port: Any = SimpleNamespace(clients={})
     return ServerView(Config(ensemble=told), host.member, elsewhere, port, elsewhere, elsewhere, RoleMetrics(0))
 
 

@@ -26,7 +26,7 @@ class Links:
     """Records the calls to the peer links."""
 
     def __init__(self) -> None:
-        self.greeting = SimpleNamespace(ensemble_id=b"", addresses=(), lines={}, learn_line=None)
+        self.admission = SimpleNamespace(ensemble_id=b"", addresses=(), lines={}, learn_line=None)
         self.elders = frozenset({3})
         self.members: dict[int, Any] = {}
         self.listeners: list[Listener] = []
@@ -79,7 +79,7 @@ def test_current_and_proposed_members_are_dialled() -> None:
     pending = parse("server.1=h1:2888:3888;2181\nserver.3=h3:2888:3888;2181")
     _, _, links = make(pending=pending)
     assert links.members == {1: [("h1", 2888)], 2: [("h2", 2888)], 3: [("h3", 2888)]}
-    assert links.greeting.addresses == (("h1", 2888),)
+    assert links.admission.addresses == (("h1", 2888),)
 
 
 def test_a_server_learns_from_others_where_they_find_it() -> None:
@@ -87,7 +87,7 @@ def test_a_server_learns_from_others_where_they_find_it() -> None:
     named = parse("server.1=0.0.0.0:2888:3888;2181\nserver.2=h2:2888:3888;2181")
     _, _, links = make(named, named=named, found_at=found.append)
     for line in ("h1:12888:13888", "0.0.0.0:2888:3888", "none"):
-        links.greeting.learn_line(line)
+        links.admission.learn_line(line)
     assert found == [(PeerAddress("h1", 12888, 13888),)]
 
 
@@ -109,7 +109,7 @@ def test_without_a_better_committed_address_the_local_lines_locate_the_others() 
 )
 def test_an_id_that_no_epoch_was_adopted_with_keeps_nobody_out(facts: dict[str, Any], said: bytes) -> None:
     _, _, links = make(ensemble_id=b"e" * 16, **facts)
-    assert links.greeting.ensemble_id == said
+    assert links.admission.ensemble_id == said
 
 
 def test_old_memberships_move_no_port_while_the_server_syncs_with_a_leader(
@@ -151,7 +151,7 @@ def test_a_peer_port_that_moves_is_listened_at(
     roster, peer, links = make()
     peer.config = parse("server.1=h1:2999:3888;2181\nserver.2=h2:2888:3888;2181")
     roster.refresh()
-    assert links.listeners is listeners and links.greeting.addresses == (("h1", 2999),)
+    assert links.listeners is listeners and links.admission.addresses == (("h1", 2999),)
     assert "this server now listens for other servers at h1:2999" in caplog.text
     assert links.clients == []
 

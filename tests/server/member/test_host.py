@@ -80,7 +80,7 @@ class World:
         )
         member = standalone_member(self.replica)
         member.start()
-        checkpoints = SimpleNamespace(lock=threading.Lock(), go_on=lambda tree: None)
+        checkpoints = SimpleNamespace(lock=threading.Lock(), resume=lambda tree: None)
         self.host = Host(member, cast(Store, cast(Any, self.disk)), cast(Checkpoints, checkpoints), NoPeers())
         self.client = self.replica.open_connection(("127.0.0.1", 1))
         self.replica.receive(self.client, greeting())
@@ -302,7 +302,7 @@ class Counting:
     """A fake with open writes and segments in flight. Proposing takes all open writes."""
 
     def __init__(self) -> None:
-        self.replica = SimpleNamespace(role=SimpleNamespace(open_count=0), pending_count=0, outstanding_bytes=0)
+        self.replica = SimpleNamespace(role=SimpleNamespace(unsealed_count=0), pending_count=0, outstanding_bytes=0)
         self.peer = SimpleNamespace(in_flight_count=0)
         self.effects: list[str] = []
         self.forwards: list[str] = []

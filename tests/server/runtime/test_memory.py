@@ -57,7 +57,7 @@ def work():
 
 kept = []
 bytearray(2 << 20)  # Once this is freed, glibc takes smaller blocks from its heaps.
-memory.stop_hoarding()
+memory.enable_eager_release()
 before = memory.resident_bytes()
 thread = threading.Thread(target=work)
 thread.start()
