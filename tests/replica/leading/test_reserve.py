@@ -53,6 +53,16 @@ def test_new_sessions_take_nothing_from_older_ones(world: World) -> None:
     assert neighbour.create(b"/mine", bytes(10_000)).code == OK
 
 
+def test_a_new_session_takes_a_lock_after_others_have_reconnected_until_nothing_was_left(world: World) -> None:
+    fill(world, 2 << 20)
+    while drain(client := world.client(), b""):
+        client.close()
+    for _ in range(3):
+        client = world.client()
+        assert client.create(b"/lock", b"host-1", EPHEMERAL).code == OK
+        client.close()
+
+
 def test_one_address_cannot_drain_the_part_of_older_sessions(world: World) -> None:
     crowd, neighbour = [world.client("10.0.0.1") for _ in range(300)], world.client("10.0.0.2")
     fill(world, 1 << 20)

@@ -5,7 +5,8 @@ share of the remaining reserve, which is refunded when the znode is deleted. Rep
 same length is free.
 
 Reconnecting gains a client little. Sessions created after the tree filled up share a separate half of the reserve, and
-get smaller shares of it. No single address can use up either half.
+get smaller shares of it. No single address can use up either half. Only persistent znodes outlive a session, so
+ephemerals get a little extra: however often a client reconnects, the next session can still take a lock.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
 from zkstore.model.record import IMAGE_OVERHEAD, image_end
 from zkstore.model.txns import CloseSessionTxn, DeleteTxn, Txn, parts_of, paths_of
+from zkstore.protocol.opcodes import CreateMode
 from zkstore.protocol.records import CheckVersionRequest, CreateRequest, CreateTtlRequest, SetAclRequest, SetDataRequest
 from zkstore.replica.leading.prepare import stored_acl_bytes
 from zkstore.replica.proposal import Requester
@@ -31,6 +33,7 @@ _SESSION_BYTES: Final = 1 << 10  # The estimated memory of a session.
 _SESSIONS_BYTES_MIN: Final = 8 << 20  # New sessions get this much even if the reserve is smaller.
 _OLD_PARTS: Final = 64  # A session from before the limit may draw one part in this many of what is left.
 _NEW_PARTS: Final = 512  # The same for a session that was created since.
+_EPHEMERAL_EXTRA_PARTS: Final = 4  # Ephemerals may exceed a pool by one part in this many.
 
 
 class _Pool:
@@ -92,9 +95,13 @@ class Reserve:
             raise SystemFailureError  # The server is over its limit, and a checkpoint may keep the old value in memory.
         if size := sum(size for size, _ in costs):
             pool = self._pool_of(requester)
-            left = pool.left_bytes(self._replica.reserve_bytes // 2, _host_of(requester))
-            if self._by_session[requester.session_id] + size > left // (
-                _OLD_PARTS if pool is self._old else _NEW_PARTS
+            pool_bytes = self._replica.reserve_bytes // 2
+            if all(_creates_ephemeral(each) for each in requests if type(each) is not CheckVersionRequest):
+                pool_bytes += pool_bytes // _EPHEMERAL_EXTRA_PARTS
+            parts = _OLD_PARTS if pool is self._old else _NEW_PARTS
+            if (
+                self._by_session[requester.session_id] + size
+                > pool.left_bytes(pool_bytes, _host_of(requester)) // parts
             ):
                 raise SystemFailureError
         return costs
@@ -142,6 +149,10 @@ class Reserve:
             now = 0 if record is None else image_end(record) - IMAGE_OVERHEAD
             more -= max(now, *(charge.data_bytes for charge in self._by_path.get(path, ())), 0)
         return (_ENTRY_BYTES + len(path) + more if more > 0 else 0), data_bytes
+
+
+def _creates_ephemeral(request: object) -> bool:
+    return type(request) is CreateRequest and request.flags in (CreateMode.EPHEMERAL, CreateMode.EPHEMERAL_SEQUENTIAL)
 
 
 def _host_of(requester: Requester) -> str:
