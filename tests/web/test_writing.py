@@ -11,6 +11,7 @@ import trio
 from tests.waiting import DEADLINE_S
 from tests.web.pages import OWNER, live_page
 from zkstore.client import OPEN_ACL, Acl, Client
+from zkstore.client.restoring import subtrees
 from zkstore.client.session.state import SessionState
 from zkstore.errors import BadVersionError
 from zkstore.history.access import HistoryAccess
@@ -78,6 +79,25 @@ async def test_a_copy_for_which_there_is_no_memory_is_refused(tmp_path: Path) ->
         with memory.borrowing(empty):
             assert (await browser.order("copy", path="/small", target="/b"))["count"] == 1
         assert await live.client.children("/") == ["b", "large", "small", "zookeeper"]
+
+
+async def test_a_copy_is_refused_before_it_reads_values_that_do_not_fit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def record(client: Client, path: str) -> bytes | None:
+        requested.append(path)
+        return await read_record(client, path)
+
+    requested, read_record = list[str](), subtrees.record
+    monkeypatch.setattr(subtrees, "record", record)
+    async with live_page(tmp_path / "data") as live:
+        await live.client.create("/large")
+        for number in range(20):
+            await live.client.create(f"/large/{number}", bytes(100_000))
+        empty = SimpleNamespace(reserve_for_http=lambda _: False, release_for_http=lambda _: None)
+        with memory.borrowing(empty), pytest.raises(HttpError, match=r"503.*no memory for this request"):
+            await live.browser().order("copy", path="/large", target="/a")
+    assert requested == ["/large"]
 
 
 async def test_the_whole_tree_is_not_copied_into_itself(tmp_path: Path) -> None:

@@ -165,7 +165,9 @@ class WriteApi:
         with self._page.keep_session_open(client):
             file = await request.read()
             memory.borrow((writing.PLANNED_ZNODE_BYTES + 2 * len(target)) * file.count(b"\n"))
-            count, warnings = await writing.import_subtree(client, file, target, self._page.frame_bytes_max)
+            count, warnings = await writing.import_subtree(
+                client, self._page.trees.current(), file, target, self._page.frame_bytes_max
+            )
         return self._done(request, visitor, {"count": count}, warnings)
 
     def _path_of(self, given: Mapping[str, Any], name: str = "path") -> str:

@@ -10,8 +10,9 @@ write raises RequestTooLargeError before it is sent.
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import aclosing, contextmanager
+from functools import partial
 from typing import Any, Final
 
 import trio
@@ -334,19 +335,36 @@ async def _read(client: Client, tree: TreeAt, top: str) -> dict[bytes, bytes]:
     """Read a subtree with the user's rights, and add each znode's kind from `tree`."""
     found: dict[bytes, bytes] = {}
     size = 0
-    async with aclosing(subtrees.read(client, top)) as znodes:
+    async with aclosing(_walk(client, tree, top)) as znodes:
         async for path, record in znodes:
             extras = records_.extras_of(tree.get(path.encode()) or record)
             found[path.encode()] = record
             if extras is not None:
                 found[path.encode()] = records_.with_extras(record, extras._replace(acl=acl_of(record)))
             size += len(path) + len(record)
-            memory.borrow(PLANNED_ZNODE_BYTES + _COPIES * (len(path) + len(record)))
             if size > _COPIED_BYTES_MAX:
                 raise ConflictError(
                     f"{top} holds more than {_COPIED_BYTES_MAX >> 20} MB; use `zkstore restore --subtree` for that"
                 )
     return found
+
+
+async def _walk(client: Client, tree: TreeAt, top: str) -> AsyncGenerator[tuple[str, bytes], None]:
+    """Yield a subtree as the user may read it, within the server's memory limit. Raises HttpError beyond it.
+
+    Many reads are in flight at once, so each znode is paid for before it is requested, by its size in `tree`.
+    """
+    paid: dict[str, int] = {}
+
+    def pay(path: str) -> None:
+        paid[path] = len(tree.get(path.encode()) or b"")
+        memory.borrow(PLANNED_ZNODE_BYTES + _COPIES * (len(path) + paid[path]))
+
+    pay(top)
+    async with aclosing(subtrees.read(client, top, on_found=pay)) as znodes:
+        async for path, record in znodes:
+            memory.borrow(_COPIES * max(0, len(record) - paid.pop(path)))  # It may have grown since.
+            yield path, record
 
 
 async def _fill(
@@ -359,10 +377,16 @@ async def _fill(
     return len(plan.steps), await executor.execute(client, plan, bytes_max=bytes_max)
 
 
-async def import_subtree(client: Client, file: bytes, target: str, bytes_max: int) -> tuple[int, list[str]]:
+async def import_subtree(
+    client: Client, tree: TreeAt, file: bytes, target: str, bytes_max: int
+) -> tuple[int, list[str]]:
     """Import an export file with its root at `target`. Return the number of writes, and warnings."""
     wanted = await trio.to_thread.run_sync(_wanted_of, file, target)
-    there = {name: record async for path, record in subtrees.read(client, target) if (name := path.encode()) in wanted}
+    await client.sync()
+    existing = {name.decode(): len(record) for name in wanted if (record := tree.get(name)) is not None}
+    memory.borrow(_COPIES * sum(existing.values()))
+    async with aclosing(pipelining.pipelined(list(existing), partial(subtrees.record, client))) as znodes:
+        there = {path.encode(): record async for path, record in znodes if record is not None}
     with explain_missing_parent(target):
         return await _fill(client, there, wanted, bytes_max)
 

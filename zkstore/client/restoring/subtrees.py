@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Iterable, Mapping
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
 
 from zkstore.client.client import Client
 from zkstore.client.restoring import pipelining
@@ -45,11 +45,20 @@ async def changes(client: Client, now: Mapping[bytes, bytes], wanted: Mapping[by
     return result
 
 
-def read(client: Client, top: str, *, with_zookeepers: bool = False) -> AsyncGenerator[tuple[str, bytes], None]:
+def read(
+    client: Client, top: str, *, with_zookeepers: bool = False, on_found: Callable[[str], None] = lambda _: None
+) -> AsyncGenerator[tuple[str, bytes], None]:
     """Yield the subtree level by level, or nothing if `top` does not exist. Raises NoAuthError.
 
-    Znodes that are deleted meanwhile are omitted. So is /zookeeper, unless `with_zookeepers` is set.
+    Znodes that are deleted meanwhile are omitted. So is /zookeeper, unless `with_zookeepers` is set. `on_found` gets
+    each path below `top` before its znode is requested, and may raise to stop the walk.
     """
+
+    def is_wanted(path: str) -> bool:
+        if not with_zookeepers and is_reserved(path.encode()):
+            return False
+        on_found(path)
+        return True
 
     async def read_one(path: str) -> tuple[bytes, list[str]] | None:
         znode = await record(client, path)
@@ -60,7 +69,7 @@ def read(client: Client, top: str, *, with_zookeepers: bool = False) -> AsyncGen
             pass
         return None
 
-    return pipelining.subtree(top, read_one, lambda path: with_zookeepers or not is_reserved(path.encode()))
+    return pipelining.subtree(top, read_one, is_wanted)
 
 
 async def record(client: Client, path: str) -> bytes | None:
