@@ -14,9 +14,9 @@ import pytest
 import trio
 
 from tests.access.callers import Answer, in_session
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore.admin.commands import transfers
-from zkstore.client import Watch
+from zkstore.client import Watch, connect_blocking
 from zkstore.client.client import Client
 from zkstore.client.restoring import executor
 from zkstore.model.acl import ALL, OPEN_ACL, READ, Acl, digest_id
@@ -124,6 +124,28 @@ def test_an_admin_is_named_in_the_acl_of_the_root(
     server.close_app()
     server.arrange(lambda client: client.set_acl("/", (*OPEN_ACL, entry)))
     assert server.ask("/commands/restore", "POST", old, who).status == status
+
+
+@pytest.mark.parametrize(
+    ("closed", "settings", "warns"),
+    [
+        (["/app"], {}, True),
+        ([], {}, False),
+        (["/app", "/"], {}, False),
+        (["/app"], {"admin_snapshot_enabled": False, "admin_restore_enabled": False}, False),
+    ],
+)
+def test_a_start_warns_if_an_open_root_exposes_closed_znodes(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, closed: list[str], settings: dict[str, Any], warns: bool
+) -> None:
+    with Server(tmp_path, admin_enabled=False) as first, connect_blocking(first.address) as client:
+        client.create("/app")
+        for path in closed:
+            client.set_acl(path, ALICE)
+    with Server(tmp_path, admin_port=0, **settings) as second:
+        assert OpenServer(second, tmp_path).ask("/livez").status == 200
+        wait_until(lambda: OpenServer(second, tmp_path).ask("/readyz").status == 200)
+    assert ("but / is open" in caplog.text) == warns
 
 
 def test_anybody_restores_closed_znodes_into_an_open_tree(server: OpenServer, old: bytes) -> None:

@@ -5,6 +5,7 @@ Each of `SOURCES` builds its routes from a view of the server. During recovery, 
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -25,12 +26,15 @@ from zkstore.net.listeners import ClientAuth, Listener
 from zkstore.net.tls.certificates import Certificates
 from zkstore.server.access import authentication
 from zkstore.server.config.config import Config
+from zkstore.server.http_rights import open_root_warning
 from zkstore.server.runtime import descriptors
 from zkstore.server.service import Service
 from zkstore.server.stats import TRACE_MASK
 from zkstore.server.view import ServerView
 from zkstore.web import assets
 from zkstore.web import factory as page_opening
+
+logger = logging.getLogger(__name__)
 
 Source = Callable[[ServerView], Iterable[Route]]
 
@@ -96,6 +100,8 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
             server.routes, server.token = _routes(service.view, page.routes), service.token
             server.lender = service.replica.memory
             nursery.start_soon(page.run)
+            if warning := open_root_warning(service.view):
+                logger.warning("%s", warning)
 
         nursery.start_soon(server.run, listeners)
         if certificates is not None:

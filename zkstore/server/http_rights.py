@@ -190,6 +190,25 @@ class HttpRights:
         return True
 
 
+def open_root_warning(view: ServerView) -> str:
+    """Return a warning if an open `/` exposes closed znodes to the HTTP port, or else an empty string.
+
+    The server cannot tell an operator who adds a user to the ACL of `/` from an intruder who does the same.
+    """
+    config = view.config()
+    if config.skip_acl or not (config.admin_snapshot_enabled or config.admin_restore_enabled):
+        return ""
+    if not acls.allows(view.member.replica.tree.acl(ROOT), acls.ADMIN, _ANYBODY):
+        return ""
+    if all(is_reserved(path) or acls.allows_all(acl, acls.ALL, _ANYBODY, None) for path, acl in view.acls()):
+        return ""
+    return (
+        "some znodes have ACLs, but / is open: any client can add itself to the ACL of /, and then download or"
+        " overwrite the whole tree at the HTTP port. Close /, or set admin.snapshot.enabled=false and"
+        " admin.restore.enabled=false"
+    )
+
+
 def _parse_authorization(authorization: str) -> tuple[str, bytes]:
     """Parse an `Authorization` header into scheme and credential, as ZooKeeper does. Raises AuthFailedError.
 
