@@ -1,20 +1,19 @@
-"""Crashes real servers under a recorded load, and says what was lost and how long each recovery took.
+"""Crashes real servers under a recorded load, and reports what was lost and how long each recovery took.
 
     python tools/crash_test.py                                          one server, kill -9, one minute
-    python tools/crash_test.py --minutes 10 --parallel 2                two servers side by side, each by itself
+    python tools/crash_test.py --minutes 10 --parallel 2                two independent servers in parallel
     python tools/crash_test.py --servers 3 --faults kill,pause,partition --minutes 5
     python tools/crash_test.py --faults all --json report.json --picture timeline.svg
 
-Every request and its answer are recorded; what the servers have on disk is read whenever one has ended, and at the end
-all of it is judged: no acknowledged write is missing, every read equals the tree at its zxid, sessions, watches and
-ephemerals keep their promises. Checkpoints, snapshots and the dropping of old history go on all the time: the server's
-settings make them frequent.
+Every request and reply is recorded, and a server's log is read whenever its process ends. The final check requires that
+no acknowledged write is missing, that every read matches the tree at its zxid, and that sessions, watches and
+ephemerals keep their guarantees. The servers are configured to checkpoint, take snapshots and purge history often.
 
-Servers live in new directories below the one for temporary files, and at free ports: nothing else is touched. Some
-faults need more than a user may do; `--faults all` takes those that are to be had here.
+Servers use new temporary directories and free ports, and nothing else is touched. Some faults need root. `--faults all`
+selects those that are available here.
 
-Ends with 0 if nothing was wrong, with 1 if something was (data, logs and a case to replay are kept, and named), with 2
-if it cannot be run so. Ctrl-C ends it early; what has come to its end by then is reported.
+Exits with 0 on success, 1 on failure, and 2 if it cannot be run. After a failure it keeps the data, the logs and a case
+to replay, and prints where they are. Ctrl-C stops it early and reports the runs that have finished.
 """
 
 from __future__ import annotations
@@ -57,7 +56,7 @@ _TOGETHER = NemesisCase(
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Judge all runs, and print; 1 if any was wrong or none is judged, 2 if it cannot run, 130 if no run has ended."""
+    """Run the test. Return 1 if a run failed or none was checked, 2 if it cannot run, and 130 if no run finished."""
     options = _parser().parse_args(arguments)
     clean_up_on_sigterm()
     began_s = time.monotonic()
@@ -109,7 +108,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _first_case(options: argparse.Namespace) -> NemesisCase:
-    """Raises ConfigError."""
+    """Return the case of the first run. Raise ConfigError for invalid options."""
     if options.replay:
         return read_case(options.replay)
     usual = _ALONE if options.servers == 1 else _TOGETHER

@@ -1,14 +1,14 @@
-"""Writes to a server for a long time, and says minute by minute whether it stays as quick and as small as it was.
+"""Writes to a server for a long time, and reports its latency, disk use and memory use minute by minute.
 
     python tools/endurance.py --minutes 20
     python tools/endurance.py --minutes 20 --rate 3000 --size 1000 --history 512M
 
-A server of its own, with its data below the directory for temporary files; connections that each create, set and
-delete znodes of their own, as fast as they are answered or at a given rate. With a rate, a request's time counts from
-when it was due, so that a server that stands still is not spared what it kept from being sent.
+The tool starts its own server in a temporary directory. Each connection creates, sets and deletes its own znodes, at
+full speed or at a given rate. With a rate, latency counts from when a request was due, so that a stalled server is also
+charged for the requests that it delayed (no coordinated omission).
 
-Ends with 0 if the 99th percentile of the last minute is at most 1.5 times that of the second one, the disk never took
-more than its budget, and memory did not grow in the second half; with 1 if not.
+Exits with 0 if the last minute's p99 is at most 1.5 times the second minute's, disk use stayed within its budget, and
+memory did not grow in the second half. Otherwise it exits with 1.
 """
 
 from __future__ import annotations
@@ -45,12 +45,12 @@ MEMORY_GROWTH_MAX: Final = 1.1
 MEMORY_SLACK_MIB: Final = 16.0
 CHECKPOINT_TXNS: Final = 100_000
 TXN_BYTES: Final = 600
-"""What a txn may take of the disk besides its data: its path and fields, its share of segment and page."""
+"""The disk budget per txn besides its data: its path and fields, and its share of a segment and a page."""
 
 
 @dataclass(frozen=True, slots=True)
 class Minute:
-    """One line: what was answered, how long it took, and what the server takes then."""
+    """One row of the report: throughput, latency and the server's resource use."""
 
     number: int
     requests_per_s: float
@@ -63,7 +63,7 @@ class Minute:
     written_mib: float
 
     def line(self) -> str:
-        """For a person."""
+        """Format the row."""
         return (
             f"{self.number:>6} {self.requests_per_s:>10,.0f} {self.p50_ms:>9.2f} {self.p99_ms:>9.2f}"
             f" {self.longest_ms:>9.1f} {self.disk_mib:>9,.0f} {self.resident_mib:>9,.0f} {self.anonymous_mib:>10,.0f}"
@@ -75,7 +75,7 @@ HEAD: Final = "minute requests/s    p50 ms    p99 ms   longest  disk MiB  reside
 
 
 class LoadWriter:
-    """One connection: some znodes of its own, and requests whose answers come in order."""
+    """One connection, which pipelines requests for its own znodes."""
 
     def __init__(self, sock: socket.socket, number: int, nodes: int, size: int) -> None:
         self.sock = sock
@@ -89,12 +89,12 @@ class LoadWriter:
         self._unread = b""
 
     def send(self, count: int, due_s: float) -> None:
-        """That many requests more."""
+        """Send `count` more requests."""
         self.pending.extend([due_s] * count)
         self.sock.sendall(b"".join(self._request() for _ in range(count)))
 
     def receive(self) -> int:
-        """How many answers have come. Raises LoadError for an error."""
+        """Read replies and return their number. Raise LoadError if one is an error."""
         received = self.sock.recv(_RECEIVE_BYTES)
         if not received:
             raise load.LoadError("the server closed the connection")
@@ -111,7 +111,9 @@ class LoadWriter:
         return count
 
     def _request(self) -> bytes:
-        """The next one: it cannot fail, for nobody else writes there and the server keeps the order."""
+        """Return the next request. It cannot fail, as no other client writes these znodes and the server keeps the
+        order.
+        """
         (kind,) = self._random.choices([kind for kind, _ in _MIX], [weight for _, weight in _MIX])
         if kind == "create" or not self._living:
             kind = "create" if len(self._living) < self._nodes else "set"
@@ -128,7 +130,7 @@ class LoadWriter:
 
 
 def drive(writers: Sequence[LoadWriter], depth: int, rate: float, until_s: float) -> Iterator[tuple[float, int]]:
-    """Keep all at work until then; (seconds, how many) of requests that were answered so. Then what is left."""
+    """Run the load until `until_s`, then drain it. Yield (latency in seconds, number of requests)."""
     began_s = time.perf_counter()
     sent = 0
     with selectors.DefaultSelector() as selector:
@@ -157,7 +159,7 @@ def drive(writers: Sequence[LoadWriter], depth: int, rate: float, until_s: float
 def watch(
     server: RunningServer, data: Path, writers: Sequence[LoadWriter], options: argparse.Namespace
 ) -> Iterator[Minute]:
-    """One minute after the other."""
+    """Run the load, and yield the measurements of each minute."""
     for number in range(1, round(options.minutes * 60 / options.interval) + 1):
         began_s = time.perf_counter()
         took_us: dict[int, int] = defaultdict(int)
@@ -180,12 +182,12 @@ def watch(
 
 @dataclass(frozen=True, slots=True)
 class EnduranceVerdict:
-    """What is to be said of all minutes.
+    """The evaluation of a whole run.
 
     Attributes:
-        p99_growth: the last minute's against the second one's.
-        disk_mib, budget_mib: the most that the disk took, and what it may take.
-        memory_growth: anonymous memory in the last minute against that in the middle.
+        p99_growth: the last minute's p99 divided by the second minute's.
+        disk_mib, budget_mib: the peak disk use, and its limit.
+        memory_growth: anonymous memory in the last minute divided by that in the middle of the run.
     """
 
     p99_growth: float
@@ -196,11 +198,11 @@ class EnduranceVerdict:
 
     @property
     def is_well(self) -> bool:
-        """Whether all goals are reached."""
+        """Whether all goals were met."""
         return self.p99_growth <= P99_GROWTH_MAX and self.disk_mib <= self.budget_mib and self.is_flat
 
     def text(self) -> str:
-        """For a person."""
+        """Format the verdict."""
         flat = "flat" if self.is_flat else "it grows"
         return (
             f"p99 of the last minute / of the second one: {self.p99_growth:.2f} (goal: at most {P99_GROWTH_MAX})\n"
@@ -210,9 +212,9 @@ class EnduranceVerdict:
 
 
 def verdict(minutes: Sequence[Minute], budget_mib: float) -> EnduranceVerdict:
-    """Of two minutes at least."""
+    """Evaluate a run of at least two minutes."""
     second, middle, last = minutes[1], minutes[len(minutes) // 2], minutes[-1]
-    # What is mapped of the log's file is resident, too: it grows until there is as much history as there may be.
+    # Use anonymous memory. Resident memory includes the mapped log, which grows until history reaches its limit.
     growth = last.anonymous_mib / middle.anonymous_mib
     is_flat = last.anonymous_mib <= middle.anonymous_mib * MEMORY_GROWTH_MAX + MEMORY_SLACK_MIB
     p99_growth = last.p99_ms / second.p99_ms
@@ -220,8 +222,11 @@ def verdict(minutes: Sequence[Minute], budget_mib: float) -> EnduranceVerdict:
 
 
 def budget_bytes(options: argparse.Namespace) -> int:
-    """History; what is after a checkpoint while the next one is due and written; and the tree: as checkpoint, while
-    that is written once more, and as the snapshot that always stays, with the log since."""
+    """Return the disk budget: history, the txns since the checkpoint, and copies of the tree.
+
+    The txns accumulate while the next checkpoint becomes due and is written. The tree is stored as the checkpoint,
+    again while that is rewritten, and as the snapshot that is always kept, together with the log since then.
+    """
     of_one = options.size + TXN_BYTES
     tree = options.connections * options.nodes * of_one
     total: int = options.history + 3 * CHECKPOINT_TXNS * of_one + 4 * tree

@@ -1,12 +1,12 @@
-"""Upgrades three real servers of a release to today's code, and back, one by one; says how long writes stood still.
+"""Upgrades three servers from a release to this checkout and back, one by one, and reports how long writes stalled.
 
     python tools/upgrades.py
     python tools/upgrades.py --seeds 20 --first-seed 100 --rounds 12
 
-A seed chooses in which order the servers are replaced in each round, and what the clients do. All that they see is
-judged as `nemesis.py` does it. The times say something only on a machine that does nothing else.
+A seed chooses the order of the servers in each round, and the clients' load. The history is checked as in `nemesis.py`.
+The times are meaningful only on an otherwise idle machine.
 
-Ends with 0 if nothing was wrong, with 1 if something was, with 2 if it cannot be run so.
+Exits with 0 on success, 1 on failure, and 2 if it cannot be run.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _SHOWN_MAX: Final = 10
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run every seed, and print; 1 if any had problems, 2 if the release's code is not here."""
+    """Run every seed. Return 1 if any had problems, and 2 if the release's code is unavailable."""
     options = _parser().parse_args(arguments)
     clean_up_on_sigterm()
     with tempfile.TemporaryDirectory(prefix="zkstore-released-") as kept:
@@ -57,7 +57,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _is_sound(seed: int, rounds: int, code: Path) -> bool:
-    """Run one seed, and say what came of it. The servers' files are kept where something was wrong."""
+    """Run one seed, print its result, and return whether it passed. The servers' files are kept if it failed."""
     random = Random(f"upgrades {seed}")
     orders = [random.sample((1, 2, 3), 3) for _ in range(rounds)]
     upgraded, root = in_new_directory(

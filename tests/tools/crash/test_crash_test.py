@@ -1,4 +1,4 @@
-"""The crash test as its user sees it: a short real one, exit codes, and what is refused."""
+"""The crash test's command line: a short real run, exit codes and invalid options."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from zkstore.errors import ConfigError
 
 @pytest.fixture
 def play(monkeypatch: pytest.MonkeyPatch) -> Callable[..., list[NemesisCase]]:
-    """Replace the lanes; the first cases that they were given."""
+    """Return a function that fakes the parallel runs, and returns the list of first cases that they get."""
 
     def replace(*problems: str, error: Exception | None = None, has_ended: bool = True) -> list[NemesisCase]:
         cases: list[NemesisCase] = []
@@ -57,13 +57,13 @@ def test_a_server_that_is_killed_again_and_again_loses_nothing(
     assert sorted(path.name for path in tmp_path.iterdir()) == ["report.json", "timeline.svg"]
 
 
-def test_what_was_wrong_ends_with_1(play: Callable[..., list[NemesisCase]], capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_failure_exits_with_1(play: Callable[..., list[NemesisCase]], capsys: pytest.CaptureFixture[str]) -> None:
     play("survival at 0x7: gone")
     assert crash_test.main([]) == 1
     assert "--replay here/crash-test-1.json" in capsys.readouterr().out
 
 
-def test_a_test_of_which_nothing_could_be_judged_is_no_success(
+def test_a_test_in_which_no_run_could_be_checked_fails(
     play: Callable[..., list[NemesisCase]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     play()
@@ -86,7 +86,7 @@ def test_one_server_is_killed_and_several_are_paused_and_restarted_too(play: Cal
     assert cases[0].seed == 5
 
 
-def test_a_server_alone_may_drop_its_history_and_servers_together_may_not(
+def test_only_a_standalone_server_may_purge_its_history(
     play: Callable[..., list[NemesisCase]],
 ) -> None:
     cases = play()
@@ -95,7 +95,7 @@ def test_a_server_alone_may_drop_its_history_and_servers_together_may_not(
     assert cases[0].history_bytes_max < 1 << 30 < cases[1].history_bytes_max
 
 
-def test_a_case_that_was_left_behind_is_run_again(play: Callable[..., list[NemesisCase]], tmp_path: Path) -> None:
+def test_a_saved_case_is_replayed(play: Callable[..., list[NemesisCase]], tmp_path: Path) -> None:
     cases = play()
     path = tmp_path / "case.json"
     write_case(path, NemesisOutcome(NemesisCase(3, 1, plan=(Kill(10, 1, 0),)), ("kill",), findings=["it was wrong"]))
@@ -114,7 +114,7 @@ def test_a_case_that_was_left_behind_is_run_again(play: Callable[..., list[Nemes
         ["--minutes", "-1"],
     ],
 )
-def test_what_makes_no_sense_ends_with_2(
+def test_invalid_options_exit_with_2(
     arguments: list[str], play: Callable[..., list[NemesisCase]], capsys: pytest.CaptureFixture[str]
 ) -> None:
     play()
@@ -122,7 +122,7 @@ def test_what_makes_no_sense_ends_with_2(
     assert capsys.readouterr().err.startswith("crash_test: ")
 
 
-def test_a_kind_that_cannot_be_had_here_ends_with_2(
+def test_an_unavailable_kind_exits_with_2(
     play: Callable[..., list[NemesisCase]], capsys: pytest.CaptureFixture[str]
 ) -> None:
     play(error=ConfigError("power: it cannot be had here"))
@@ -130,12 +130,12 @@ def test_a_kind_that_cannot_be_had_here_ends_with_2(
     assert "power: it cannot be had here" in capsys.readouterr().err
 
 
-def test_a_test_that_fails_itself_does_not_look_like_success(play: Callable[..., list[NemesisCase]]) -> None:
+def test_a_crashed_worker_does_not_look_like_success(play: Callable[..., list[NemesisCase]]) -> None:
     play(error=LanesError("a lane ended"))
     assert crash_test.main([]) == 1
 
 
-def test_who_interrupts_it_before_anything_is_known_is_not_told_that_all_is_well(
+def test_an_interrupt_before_any_run_finishes_does_not_report_success(
     play: Callable[..., list[NemesisCase]], capsys: pytest.CaptureFixture[str]
 ) -> None:
     play(has_ended=False)
@@ -145,7 +145,7 @@ def test_who_interrupts_it_before_anything_is_known_is_not_told_that_all_is_well
     assert "nothing can be said" in error
 
 
-# --- the screen -----------------------------------------------------------------------------------
+# --- the progress display -------------------------------------------------------------------------
 
 
 class Terminal(io.StringIO):
@@ -166,14 +166,14 @@ def drawn(stream: io.StringIO) -> str:
     return stream.getvalue()
 
 
-def test_a_terminal_has_one_line_that_changes_and_goes_when_something_is_said() -> None:
+def test_a_terminal_gets_one_updating_line_that_a_message_erases() -> None:
     said = drawn(Terminal())
     assert said.startswith("\r    0 s of 60: 11 faults, 14 starts, 4,000 requests, 1 PROBLEMS")
     assert said.count("faults") == 1
     assert said.endswith(" \rFOUND something\n")
 
 
-def test_elsewhere_a_line_comes_now_and_then() -> None:
+def test_other_streams_get_a_new_line_at_intervals() -> None:
     said = drawn(io.StringIO())
     assert "\r" not in said
     assert said.splitlines()[0].endswith("1 PROBLEMS")

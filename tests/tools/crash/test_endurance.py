@@ -1,4 +1,4 @@
-"""The endurance test: a short one, what it makes of its minutes, and what is refused."""
+"""The endurance test: a short run, its verdict, and invalid options."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tools.crash.endurance import Minute, verdict
 SOME = [Minute(number, 1000.0, 1.0, 4.0, 9.0, 50.0, 90.0, 60.0, number * 10.0) for number in range(1, 7)]
 
 
-def test_a_short_run_writes_and_tells_of_every_interval(disk_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_short_run_writes_and_reports_every_interval(disk_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     figures = disk_path / "figures.json"
     flags = ["--minutes", "0.02", "--interval", "0.4", "--connections", "4", "--nodes", "20", "--json", str(figures)]
     endurance.main([*flags, "--work-dir", str(disk_path)])
@@ -28,14 +28,14 @@ def test_a_short_run_writes_and_tells_of_every_interval(disk_path: Path, capsys:
     assert list(disk_path.iterdir()) == [figures]
 
 
-def test_at_a_rate_no_more_is_sent_than_that(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_given_rate_is_not_exceeded(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     flags = ["--minutes", "0.04", "--interval", "1.2", "--connections", "2", "--rate", "100"]
     endurance.main([*flags, "--work-dir", str(tmp_path)])
     for line in capsys.readouterr().out.splitlines()[1:3]:
         assert float(line.split()[1]) <= 105
 
 
-def test_what_stays_as_it_was_is_well() -> None:
+def test_a_stable_server_passes() -> None:
     found = verdict(SOME, 100.0)
     assert found.is_well
     assert (found.p99_growth, found.disk_mib, found.memory_growth) == (1.0, 50.0, 1.0)
@@ -50,7 +50,7 @@ def test_what_stays_as_it_was_is_well() -> None:
         (-1, {"anonymous_mib": 90.0}, "it grows"),
     ],
 )
-def test_what_gets_slower_or_larger_is_not(number: int, changes: dict[str, float], text: str) -> None:
+def test_a_server_that_gets_slower_or_larger_fails(number: int, changes: dict[str, float], text: str) -> None:
     minutes = SOME.copy()
     minutes[number] = replace(minutes[number], **changes)  # type: ignore[arg-type]
     found = verdict(minutes, 100.0)
@@ -58,6 +58,6 @@ def test_what_gets_slower_or_larger_is_not(number: int, changes: dict[str, float
     assert text in found.text()
 
 
-def test_one_minute_says_nothing(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_run_of_one_minute_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
     assert endurance.main(["--minutes", "1"]) == 2
     assert "two minutes are the least" in capsys.readouterr().err

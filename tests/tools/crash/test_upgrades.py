@@ -1,4 +1,4 @@
-"""The program that upgrades and goes back: what it says of a seed, what it keeps, how it ends."""
+"""The upgrade tool's command line: reports, kept files and exit codes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Play = Callable[..., list[Sequence[Sequence[int]]]]
 
 @pytest.fixture
 def play(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Play:
-    """Replace the run itself; the rounds of each that was run."""
+    """Return a function that fakes the upgrade, and returns the list of each run's rounds."""
 
     def replace(*findings: str, outages: Sequence[Outage] = ()) -> list[Sequence[Sequence[int]]]:
         played = []
@@ -41,7 +41,7 @@ def play(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Play:
     return replace
 
 
-def test_the_longest_standstill_of_each_seed_is_told(
+def test_the_longest_stall_of_each_seed_is_reported(
     play: Play, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     play(outages=[Outage(1_000_000, 1_400_000), Outage(3_000_000, 3_700_000), Outage(9_000_000, 9_300_000)])
@@ -51,7 +51,7 @@ def test_the_longest_standstill_of_each_seed_is_told(
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_standstill_that_is_no_outage_is_not_measured(play: Play, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_stall_shorter_than_an_outage_is_not_measured(play: Play, capsys: pytest.CaptureFixture[str]) -> None:
     play()
     upgrades.main(["--seeds", "1"])
     assert "stood still for less than 250 ms" in capsys.readouterr().out
@@ -64,7 +64,7 @@ def test_each_seed_has_its_own_orders_and_all_servers_are_in_each_round(play: Pl
     assert len({str(rounds) for rounds in played}) == 4
 
 
-def test_what_was_wrong_is_told_and_the_files_are_kept(
+def test_a_failure_is_reported_and_its_files_are_kept(
     play: Play, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     play("server 1 ended by itself")
@@ -76,7 +76,7 @@ def test_what_was_wrong_is_told_and_the_files_are_kept(
     assert f"1 problems; data and logs are kept in {kept}" in told
 
 
-def test_without_the_releases_code_it_ends_with_2(
+def test_it_exits_with_2_if_the_releases_code_is_unavailable(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def fail(release: str, kept: Path) -> Path:

@@ -1,4 +1,4 @@
-"""The bodies of random requests: each method makes one, right or wrong, from the pools of `values`."""
+"""Random request bodies, valid and invalid, built from the pools in `values`."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _WATCHING_READS = (Opcode.EXISTS, Opcode.GET_DATA, Opcode.GET_CHILDREN, Opcode.G
 
 
 class Bodies:
-    """Makes bodies by a generator of random numbers."""
+    """Builds request bodies from a random number generator."""
 
     def __init__(self, numbers: random.Random) -> None:
         self._random = numbers
@@ -49,7 +49,7 @@ class Bodies:
         }
 
     def path(self) -> bytes | None:
-        """A path, mostly one where other requests go, too."""
+        """Return a path, usually one that other requests use too."""
         number = self._random.random()
         pool = values.COMMON_PATHS if number < 0.9 else values.RARE_PATHS if number < 0.97 else values.BAD_PATHS
         return self._choose(pool)
@@ -57,18 +57,18 @@ class Bodies:
     # --- writes -----------------------------------------------------------------------------------
 
     def write(self, opcode: int) -> Body:
-        """A create of any kind, delete, setData or check."""
+        """Return the body of a create of any kind, a delete, a setData or a check."""
         return self._writes[opcode]()
 
     def set_acl(self) -> SetAclRequest:
-        """setACL, never of what all scripts share: that must stay open to all."""
+        """Return a setACL. It never targets the znodes that all scripts share, which must stay open."""
         path = self.path()
         if path is not None and path.startswith(b"/"):
             path = b"~"
         return SetAclRequest(path, self._acl(path), self._version())
 
     def multi(self) -> MultiRequest:
-        """multi of any length, now and then with an operation that does not belong there."""
+        """Return a multi, occasionally with an operation that a multi does not allow."""
         kinds = (1, 1, 1, 2, 2, 5, 5, 5, 13, 13, 15, 19, 21)
         count = self._choose((0, 1, 2, 2, 3, 3, 4, 6))
         operations = [self._operation(self._choose(kinds)) for _ in range(count)]
@@ -77,7 +77,7 @@ class Bodies:
         return MultiRequest(tuple(operations))
 
     def quota(self) -> tuple[int, Body]:
-        """Something about the quota of the run's znode, or of one below it: opcode and body."""
+        """Return the opcode and body of a request about the quota of the run's znode, or of a child of it."""
         below = b"/zookeeper/quota~" + self._choose((b"", b"", b"/a"))
         path = self._choose((below, below, below + b"/zookeeper_limits", below + b"/zookeeper_stats"))
         data = self._choose(values.LIMITS if path.endswith(b"limits") else values.USAGES)
@@ -94,11 +94,11 @@ class Bodies:
         )
 
     def reconfig(self) -> ReconfigRequest:
-        """reconfig, of a server that does not take it."""
+        """Return a reconfig, which the servers will refuse."""
         return ReconfigRequest(self._choose((None, "", "server.2=x:1:2;3")), None, None, -1)
 
     def _operation(self, opcode: int) -> Op:
-        """One of a multi, with the flags on whose meaning there all agree."""
+        """Return one operation of a multi, using only flags that both servers interpret alike there."""
         request = self.write(opcode)
         while request.path is None:
             request = self.write(opcode)
@@ -140,7 +140,7 @@ class Bodies:
     # --- everything else --------------------------------------------------------------------------
 
     def multi_read(self) -> MultiRequest:
-        """multiRead; the watch flags mean nothing there."""
+        """Return a multiRead. Its watch flags have no effect."""
         count = self._choose((0, 1, 2, 3))
         operations = [
             Op(self._choose((4, 8)), PathWatchRequest(self.path(), self._random.random() < 0.3)) for _ in range(count)
@@ -150,17 +150,17 @@ class Bodies:
         return MultiRequest(tuple(operations))
 
     def auth(self) -> AuthPacket:
-        """An auth packet that succeeds."""
+        """Return an auth packet that succeeds."""
         if self._random.random() < 0.2:
             return AuthPacket(1, "ip", b"whatever")
         return AuthPacket(0, "digest", self._choose(values.CREDENTIALS))
 
     def bad_auth(self) -> AuthPacket:
-        """One that ends the connection."""
+        """Return an auth packet that makes the server close the connection."""
         return AuthPacket(0, *self._choose((("bogus", b"x"), ("digest", None), ("", b""), (None, b""))))
 
     def sample(self, opcode: int) -> Body:
-        """Any request of that opcode that leaves no watch."""
+        """Return any request with this opcode that sets no watch."""
         bodies: dict[int, Callable[[], Body]] = {
             **self._writes,
             Opcode.SET_ACL: lambda: SetAclRequest(b"~/a", values.OPEN, -1),
@@ -181,6 +181,6 @@ class Bodies:
         return PathWatchRequest(path, False) if opcode in _WATCHING_READS else PathRequest(path)
 
     def noise(self) -> bytes:
-        """Bytes that begin with a length that may be wrong."""
+        """Return garbage that starts with a length field, which may be wrong."""
         length = self._choose((b"", b"\0\0\0\0", b"\xff" * 4, b"\xff\xff\xff\xfe", b"\x7f" + b"\xff" * 3))
         return length + self._choose((b"", b"\0", b"\0\0\0\1", b"\0\0\0\1x\0\0\0\0"))

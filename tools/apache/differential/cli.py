@@ -1,16 +1,16 @@
-"""Sends the same random requests to Apache ZooKeeper and to zkstore, and reports where they do not answer alike.
+"""Sends the same random requests to Apache ZooKeeper and to zkstore, and reports where their replies differ.
 
     python tools/differential.py
     python tools/differential.py --seed 7 --scripts 1000 --steps 200
     python tools/differential.py --seed 7 --scripts 1 --only 0,12,13
     python tools/differential.py --list
 
-Each script (connects, requests right and wrong, watches, reconnects) follows from its seed. Both servers get the same
-bytes in lock step; answers, Stats, zxids, watch events and their order are compared. A script on which they
-differ is shrunk to the steps that it takes, and printed. What zkstore does otherwise on purpose is in --list. Needs
-Debian's zookeeper package; both servers keep their data in memory.
+A seed determines each script: connects, valid and invalid requests, watches and reconnects. Both servers get the same
+bytes in lockstep. Replies, Stats, zxids, watch events and their order are compared. A script that shows a difference is
+shrunk to the necessary steps, and printed. --list shows the deliberate differences. The tool needs Debian's zookeeper
+package. Both servers keep their data in memory.
 
-Ends with 0 if there was no difference, 1 if there was one, 2 if the servers could not be run.
+Exits with 0 if there was no difference, 1 if there was one, and 2 if the servers could not be run.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ from tools.harness.servers import under_test
 from tools.harness.servers.under_test import ContestantError
 
 IN_MEMORY = Path("/dev/shm")
-"""Where both servers' disks cost nothing; the default directory for such things serves, too."""
+"""Syncs cost nothing here. If it is missing, the default temporary directory is used."""
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Compare, and print; 1 if the servers differ, 2 if one of them is missing or fails."""
+    """Compare the servers. Return 1 if they differ, and 2 if one of them is missing or fails."""
     options = _parser().parse_args(arguments)
     if options.list:
         print(deliberate_differences())
@@ -60,7 +60,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def compare(pair: Pair, seeds: range, count: int, kept: Sequence[int] | None = None) -> int:
-    """Play one script for each seed, and print what differs; 1 if anything does."""
+    """Run one script per seed and print the differences. Return 1 if there are any."""
     began = time.monotonic()
     differing = 0
     for seed in seeds:
@@ -78,7 +78,7 @@ def compare(pair: Pair, seeds: range, count: int, kept: Sequence[int] | None = N
 
 
 def reduced(pair: Pair, seed: int, count: int, script: Sequence[Step], indexes: Sequence[int]) -> str:
-    """The shortest part of a script on which the servers differ, as text."""
+    """Shrink a script on which the servers differ, and return a report of the result."""
 
     def play(kept: Sequence[int]) -> Divergence | None:
         return pair.play([script[index] for index in kept])
@@ -100,7 +100,7 @@ def reduced(pair: Pair, seed: int, count: int, script: Sequence[Step], indexes: 
 
 
 def summary(replies: Counter[tuple[str, int]], scripts: int, differing: int, seconds: float) -> str:
-    """What was asked how often, and which codes came back."""
+    """Return a table of how often each request got each result code."""
     lines = []
     for name in sorted({name for name, _ in replies}):
         codes = sorted((code, times) for (each, code), times in replies.items() if each == name)
@@ -111,7 +111,7 @@ def summary(replies: Counter[tuple[str, int]], scripts: int, differing: int, sec
 
 
 def deliberate_differences() -> str:
-    """The table, as text."""
+    """Return the table of deliberate differences as text."""
     parts = []
     for number, rule in enumerate(DELIBERATE, 1):
         what, why, handling = (

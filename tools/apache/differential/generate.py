@@ -1,4 +1,4 @@
-"""A script from a seed: everything a client may send, right and wrong, with what matters most sent most."""
+"""Generates a script from a seed: a weighted mix of all that a client may send, valid or not."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ from zkstore.protocol.records import (
 
 LINKS = "abc"
 _QUOTAS_EVERY = 4
-"""Each so many seeds have quotas. They are checked against what has been committed: no bursts there."""
+"""One seed in this many uses quotas. Such scripts pipeline nothing, as quotas are checked against committed state."""
 
 _BURST_SHARE = 0.25
 
 _NOT_FOR_NOISE = (Opcode.GET_ALL_CHILDREN_NUMBER, Opcode.CHECK_WATCHES, Opcode.ADD_WATCH, Opcode.RECONFIG)
-"""What Apache's makes of nonsense there is on the list of differences."""
+"""These never get a garbage body. Apache's handling of one is a known difference."""
 
 _MANGLED = sorted(
     set(Opcode)
@@ -43,7 +43,7 @@ _STANDARD, _PERSISTENT, _RECURSIVE = range(3)
 
 
 class Generator:
-    """Makes one script. What it believes of the servers only steers its choices."""
+    """Generates one script. Its model of the servers' state only steers its choices."""
 
     def __init__(self, seed: int) -> None:
         self._random = random.Random(seed)
@@ -57,7 +57,7 @@ class Generator:
         self._bodies = Bodies(self._random)
 
     def script(self, count: int) -> list[Step]:
-        """`count` steps, and two connections in front of them."""
+        """Return a script of `count` random steps, preceded by two connects and two creates."""
         self._connect("a", is_new=True)
         self._connect("b", is_new=True)
         for path in self._random.sample(values.PARENTS, 2):
@@ -68,7 +68,7 @@ class Generator:
         return self._steps
 
     def _kinds(self) -> list[tuple[float, Callable[[], None]]]:
-        """What a step may be, each with how often it should come."""
+        """Return each kind of step with its weight."""
         request, bodies = self._request, self._bodies
         writes = {
             Opcode.CREATE: 14,
@@ -190,7 +190,7 @@ class Generator:
         return last.link if isinstance(last, Connect | SendRequest) and last.is_pipelined else self._link()
 
     def _mode(self, link: str, path: bytes | None) -> int:
-        """The one watch mode of that connection at that path."""
+        """Return the only watch mode that this connection uses on this path."""
         number = zlib.crc32(b"%d %b %b" % (self._seed, link.encode(), path or b""))
         return (_STANDARD, _STANDARD, _PERSISTENT, _RECURSIVE)[number % 4]
 
@@ -249,7 +249,7 @@ class Generator:
         self._request(Opcode.SET_ACL, self._bodies.set_acl())
         self._break_burst()
 
-    # --- identities, and what goes wrong ----------------------------------------------------------
+    # --- authentication and invalid requests ------------------------------------------------------
 
     def _auth(self) -> None:
         xid = self._random.choice((XID_AUTH, XID_AUTH, len(self._steps) + 1))
@@ -271,7 +271,7 @@ class Generator:
         self._request(opcode, PathRequest(b"~"), is_last=True, hangs_up=True)
 
     def _mangled(self) -> None:
-        """A request that is cut short, or goes on after its end, or is noise."""
+        """Add a request that is truncated, has trailing bytes, or is garbage."""
         choose = self._random.choice
         opcode = choose(_MANGLED)
         self._request(opcode, self._bodies.sample(opcode), xid=XID_PING if opcode == Opcode.PING else None)
@@ -289,7 +289,7 @@ class Generator:
             self._break_burst()
 
     def _garbage(self) -> None:
-        """A frame that is no request: the connection does not survive it."""
+        """Add a frame that is not a request, which makes the server close the connection."""
         link = self._link()
         self._break_burst()
         payload = self._random.choice((b"", b"\0", b"\0\0\0\1", b"\0\0\0\1\0\0\0"))

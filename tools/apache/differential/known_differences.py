@@ -1,7 +1,7 @@
-"""The deliberate differences: where zkstore does not answer as Apache ZooKeeper 3.8.0 does, why, and what the tester
-makes of it. Whatever is not in this table and differs is a fault of zkstore's.
+"""The deliberate differences from Apache ZooKeeper 3.8.0, and how the tester handles each one.
 
-A rule either changes what was seen of both servers until they agree, or says what a script never asks.
+Any difference that is not in this table is a bug in zkstore. A rule either masks part of both servers' replies, or
+names requests that scripts never send.
 """
 
 from __future__ import annotations
@@ -22,20 +22,20 @@ from zkstore.protocol.records import RemoveWatchesRequest
 from zkstore.protocol.responses import AclResponse, CreatedResponse, PathResponse
 
 GUARDED = b"/g"
-"""How the names of those znodes begin that some may not read; all others' ACLs let everybody read."""
+"""Only znodes whose names start with this may have an ACL that denies reading."""
 
-_ABOVE_GUARDED = (b"/", b"~")  # of the only guarded znode that gets children
+_ABOVE_GUARDED = (b"/", b"~")  # the ancestors of the only guarded znode that gets children
 _KINDS_SINCE_39 = frozenset({WatchKind.PERSISTENT, WatchKind.PERSISTENT_RECURSIVE})
 
 _LOGINS = (Opcode.AUTH, Opcode.SASL)
 _NOT_ASCII = re.compile(rb"[\x80-\xff]+")
 
 Masking = Callable[[Seen, SendRequest | None], Seen | None]
-"""What is compared instead of something seen, which answered that request if any; None: nothing is."""
+"""Maps an observation and its request, if any, to the value to compare. None means that it is ignored."""
 
 
 class Deliberate(NamedTuple):
-    """What is made of one of the manual's `DIFFERENCES`; `mask` is None where scripts stay away from it."""
+    """How the tester handles one of the manual's `DIFFERENCES`. `mask` is None if scripts avoid the difference."""
 
     name: str
     handling: str
@@ -43,12 +43,12 @@ class Deliberate(NamedTuple):
 
     @property
     def what(self) -> str:
-        """The difference itself."""
+        """The description of the difference."""
         return DIFFERENCES[self.name].what
 
     @property
     def why(self) -> str:
-        """Its reason."""
+        """The reason for the difference."""
         return DIFFERENCES[self.name].why
 
 
@@ -119,7 +119,7 @@ def _with_plain_paths(seen: Seen, request: SendRequest | None) -> Seen:
 
 
 def _plain(path: bytes | None) -> bytes | None:
-    """A path that no znode can have, with one question mark for characters that are not ASCII."""
+    """Replace each run of non-ASCII bytes with "?" if the path has characters that znode paths do not allow."""
     text = (path or b"").decode("utf-8", "replace")
     return path if all(char < "\ufffd" for char in text) else _NOT_ASCII.sub(b"?", path or b"")
 
@@ -175,7 +175,7 @@ DELIBERATE: tuple[Deliberate, ...] = (
 
 
 def masked(log: Log, steps: Sequence[Step]) -> Log:
-    """What is left to compare of one step on one server."""
+    """Return one server's log of one step, with the known differences masked."""
     requests = {step.xid: step for step in steps if isinstance(step, SendRequest)}
     return {label: _masked_link(seen, requests if label == steps[0].link else {}, steps) for label, seen in log.items()}
 
@@ -199,7 +199,7 @@ def _masked_link(log: Sequence[Seen], requests: dict[int, SendRequest], steps: S
 
 
 def _out_of_band_last(log: list[Seen]) -> list[Seen]:
-    """Answers that do not wait for others have no place among them."""
+    """Move replies to pings and logins to the end. They may overtake other replies, so their position is ignored."""
     pings = [seen._replace(zxid="") for seen in log if isinstance(seen, SeenReply) and seen.opcode == Opcode.PING]
     logins = [seen for seen in log if isinstance(seen, SeenReply) and seen.opcode in _LOGINS]
     others = [seen for seen in log if not isinstance(seen, SeenReply) or seen.opcode not in (Opcode.PING, *_LOGINS)]

@@ -1,7 +1,7 @@
-"""Plays one script on several servers in lock step: each step waits until every server has answered it for good.
+"""Runs one script on several servers in lockstep: a step ends only when every server has sent all that it causes.
 
-A *fence* makes that certain: a read on every open connection after each step. Its answer comes after all that the
-step caused on that connection, and it tells the server's zxid, which must agree, too.
+A *fence* ensures this. It is a read sent on every open connection after each step. Its reply follows everything that
+the step caused on that connection, and carries the server's zxid, which is compared too.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ from zkstore.protocol.records import (
 from zkstore.protocol.responses import ChildrenResponse
 
 ANSWER_S_MAX = 5.0
-"""A server that says nothing for so long is silent; both answer within milliseconds."""
+"""The timeout for a reply. Both servers normally reply within milliseconds."""
 
 ZXID_AHEAD = 1 << 40
 SESSION_UNKNOWN = 0x7E57
@@ -54,22 +54,22 @@ _LENGTH = struct.Struct(">i")
 _CONTROL_TIMEOUT_MS = 40_000
 
 Log = dict[str, list[Seen]]
-"""What was seen in one step, by connection."""
+"""What each connection received during one step."""
 
 
 class SilentError(Exception):
-    """A server did not answer where it must; the message names it."""
+    """A server did not send a required reply. The message names the server."""
 
 
 class SessionTicket(NamedTuple):
-    """What a client remembers of its session."""
+    """The id and password with which a client resumes its session."""
 
     session_id: int
     password: bytes
 
 
 class BlockingLink:
-    """One connection, in blocking calls."""
+    """A blocking connection to one server."""
 
     def __init__(self, name: str, address: tuple[str, int]) -> None:
         self._name = name
@@ -77,15 +77,16 @@ class BlockingLink:
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._received = b""
         self.opcodes: dict[int, int] = {}
-        """By xid, what has been asked for."""
+        """The opcode of each request that was sent, by xid."""
 
     def send(self, data: bytes) -> None:
-        """Send all; a connection that is gone shows when it is read."""
+        """Send all of `data`. Errors are ignored, because the next read reveals a closed connection."""
         with suppress(OSError):
             self._socket.sendall(data)
 
     def read_frame(self) -> bytes | None:
-        """The next frame's payload; None once the server has closed. Raises SilentError."""
+        """Return the next frame's payload, or None if the server closed the connection. Raise SilentError on timeout.
+        """
         while True:
             if len(self._received) >= 4:
                 (length,) = _LENGTH.unpack_from(self._received)
@@ -103,12 +104,12 @@ class BlockingLink:
             self._received += data
 
     def request(self, xid: int, opcode: int, body: bytes) -> bytes:
-        """A request's frame; its answer will be known by its xid."""
+        """Return a request's frame, and remember its opcode for decoding the reply."""
         self.opcodes[xid] = opcode
         return jute.buffer(RequestHeader(xid, opcode).encode() + body)
 
     def call(self, opcode: int, body: bytes) -> tuple[ReplyHeader, Reader]:
-        """One request and its answer, for connections that watch nothing and are not tested themselves."""
+        """Send one request and return its reply. This is for control connections, which set no watches."""
         self.send(self.request(1, opcode, body))
         payload = self.read_frame()
         if payload is None:
@@ -121,7 +122,7 @@ class BlockingLink:
 
 
 class Side:
-    """One server as one script sees it."""
+    """The connections and sessions that one script has on one server."""
 
     def __init__(self, name: str, address: tuple[str, int], root: bytes) -> None:
         self.name = name
@@ -137,14 +138,14 @@ class Side:
 
     @property
     def scale(self) -> Scale:
-        """How this server's numbers read."""
+        """The normaliser for this server's zxids and session ids."""
         names = {session.session_id: label for label, session in self._sessions.items()}
         return Scale(self._base_zxid, lambda session_id: names.get(session_id, hex(session_id)))
 
     # --- steps ------------------------------------------------------------------------------------
 
     def begin(self, steps: Sequence[Step]) -> None:
-        """Send what the steps, all of one connection, have to send."""
+        """Send the steps, which all belong to one connection."""
         first = steps[0]
         if isinstance(first, Connect | CloseLink):
             self.hang_up(first.link)
@@ -155,7 +156,7 @@ class Side:
             link.send(b"".join([self._bytes(link, step) for step in steps]))
 
     def end(self, steps: Sequence[Step]) -> list[Seen]:
-        """What the server answers on that connection."""
+        """Read the server's replies to the steps."""
         first = steps[0]
         link = self.links.get(first.link)
         if link is None:
@@ -166,16 +167,16 @@ class Side:
         return welcome + self._answers(first.link, link, sum(isinstance(step, SendRequest) for step in steps))
 
     def send_fences(self) -> None:
-        """Ask on every open connection for something that is answered after all the rest."""
+        """Send a fence on every open connection."""
         for link in self.links.values():
             link.send(link.request(FENCE_XID, Opcode.EXISTS, PathWatchRequest(b"/", False).encode()))
 
     def read_fences(self) -> Log:
-        """Everything that came before the fences' answers, and their zxids."""
+        """Read each connection up to and including the reply to its fence."""
         return {label: self._until_fence(label, link) for label, link in list(self.links.items())}
 
     def hang_up(self, label: str) -> None:
-        """Close from this side."""
+        """Close a connection from the client's side."""
         link = self.links.pop(label, None)
         if link is not None:
             link.close()
@@ -239,10 +240,10 @@ class Side:
             return CLOSED
         return payload
 
-    # --- clearing up ------------------------------------------------------------------------------
+    # --- cleanup ----------------------------------------------------------------------------------
 
     def clear(self) -> None:
-        """End the script's sessions and delete what it left."""
+        """Close the script's sessions and delete its znodes."""
         for label in list(self.links):
             self.hang_up(label)
         for session in self._sessions.values():
@@ -267,12 +268,12 @@ class Side:
 
 
 def _join(link: BlockingLink, session_id: int, password: bytes) -> bool:
-    """Open a session on a fresh connection, or go on with one; False if it is gone."""
+    """Open or resume a session on a new connection. Return False if the session has ended."""
     link.send(jute.buffer(ConnectRequest(0, 0, _CONTROL_TIMEOUT_MS, session_id, password, False).encode()))
     payload = link.read_frame()
     return payload is not None and ConnectResponse.decode(Reader(payload)).session_id != 0
 
 
 def _xid_of(payload: bytes) -> int | None:
-    """None for what is too short to be an answer."""
+    """Return the xid, or None if the payload is too short to be a reply."""
     return ReplyHeader.decode(Reader(payload)).xid if len(payload) >= _HEADER.size else None

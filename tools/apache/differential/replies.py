@@ -1,7 +1,7 @@
-"""What a client sees of a server's answers, in a form in which the answers of two servers can be compared.
+"""Normalises a server's replies, so that those of two servers can be compared.
 
-Absolute zxids become offsets from the run's beginning, session ids their labels, times only whether they are set;
-names that come in no order are sorted. Everything else is kept to the byte: what does not decode is shown as bytes.
+Zxids become offsets from the start of the run, session ids become labels, and times are reduced to whether they are
+set. Unordered lists of names are sorted. Everything else is kept exactly, and frames that do not decode stay bytes.
 """
 
 from __future__ import annotations
@@ -50,13 +50,13 @@ RESPONSES: dict[int, Any] = {
     Opcode.ADD_WATCH: NumberResponse,
     Opcode.WHO_AM_I: WhoAmIResponse,
 }
-"""By opcode; whatever is missing has no body."""
+"""The response record of each opcode. Other opcodes have no body."""
 
 _UNORDERED = (ChildrenResponse, Children2Response, WhoAmIResponse)
 
 
 class Connected(NamedTuple):
-    """The answer to a connect."""
+    """The reply to a connect request."""
 
     timeout_ms: int
     session: str
@@ -65,7 +65,7 @@ class Connected(NamedTuple):
 
 
 class SeenReply(NamedTuple):
-    """An answer; `zxid` is an offset (`+3`), or as it stands if it is 0 or -1. `opcode` is the request's."""
+    """A reply. `zxid` is an offset such as `+3`, unless it is 0 or -1. `opcode` is that of the request."""
 
     opcode: int
     xid: int
@@ -84,7 +84,7 @@ class SeenEvent(NamedTuple):
 
 
 class Fence(NamedTuple):
-    """The tester's own read was answered; this is the server's zxid by then."""
+    """The reply to a fence, with the server's zxid at that point."""
 
     zxid: str
 
@@ -96,7 +96,7 @@ class Bytes(NamedTuple):
 
 
 class ConnectionEnd(NamedTuple):
-    """The server closed the connection, or said nothing for too long."""
+    """The server closed the connection, or timed out."""
 
     how: str
 
@@ -108,24 +108,24 @@ NOT_OPEN = ConnectionEnd("not open")
 Seen: TypeAlias = Connected | SeenReply | SeenEvent | Fence | Bytes | ConnectionEnd
 
 FENCE_XID = 0x7FFF0001
-"""The tester's own requests; scripts count from 1."""
+"""The xid of fences. The xids of scripts count from 1."""
 
 
 class Scale(NamedTuple):
-    """One server's own numbers: the zxid at which the run began there, and who a session id is."""
+    """Normalises one server's zxids and session ids."""
 
     base_zxid: int
     session_name: Callable[[int], str]
 
     def zxid(self, zxid: int) -> str:
-        """An offset; 0 and -1 mean something of their own, and what was before the run is not its concern."""
+        """Return a zxid as an offset. 0 and -1 are special values and stay. Zxids from before the run are all equal."""
         if zxid in (0, -1):
             return str(zxid)
         return f"{zxid - self.base_zxid:+d}" if zxid >= self.base_zxid else "before"
 
 
 def see_connected(payload: bytes, scale: Scale) -> Seen:
-    """The answer to a connect."""
+    """Decode and normalise the reply to a connect request."""
     reader = Reader(payload)
     try:
         response = ConnectResponse.decode(reader)
@@ -139,7 +139,7 @@ def see_connected(payload: bytes, scale: Scale) -> Seen:
 
 
 def see(payload: bytes, opcodes: dict[int, int], scale: Scale) -> Seen:
-    """An answer or an event; `opcodes` says by xid what was asked."""
+    """Decode and normalise a reply or a watch event. `opcodes` maps xids to the requests' opcodes."""
     reader = Reader(payload)
     try:
         header = ReplyHeader.decode(reader)
@@ -182,12 +182,12 @@ def _masked_stat(stat: Stat, scale: Scale) -> tuple[str, ...]:
 
 
 def results_of(reply: SeenReply) -> tuple[Result, ...]:
-    """A multi's results; none if it has failed as a whole."""
+    """Return a multi's results, which are empty if it failed as a whole."""
     return reply.body.results if isinstance(reply.body, MultiResponse) else ()
 
 
 def describe(seen: Seen) -> str:
-    """One line for a person."""
+    """Describe an observation in one line."""
     if isinstance(seen, SeenReply):
         head = f"answer to xid {seen.xid}, zxid {seen.zxid}, code {seen.code}"
         return head if seen.body is None else f"{head}: {_plain(seen.body)}"

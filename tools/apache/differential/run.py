@@ -33,30 +33,30 @@ SETTINGS = {
     "maxSessionTimeout": "60000",
     "minSessionTimeout": "20000",
 }
-"""What both servers are told, so that nothing depends on their defaults."""
+"""Settings for both servers, so that no result depends on their defaults."""
 
 _RUN_NUMBERS = itertools.count(1)
 
 
 class Divergence(NamedTuple):
-    """The first step after which two servers were not the same to their clients."""
+    """The first step at which clients could tell the two servers apart."""
 
     step: int
     """Index of the last step that was sent."""
     logs: tuple[tuple[str, Log], ...]
-    """By server, what each connection saw, as compared."""
+    """What each connection received from each server, after masking."""
 
 
 class Pair:
-    """Two servers that should answer alike."""
+    """Two servers that should send the same replies."""
 
     def __init__(self, addresses: dict[str, Address]) -> None:
         self._addresses = addresses
         self.answers: Counter[tuple[str, int]] = Counter()
-        """How often each request was answered by each code, and "event" by type: what the scripts reached."""
+        """Coverage: counts by request and result code. Watch events are counted under "event" and their type."""
 
     def play(self, script: Sequence[Step]) -> Divergence | None:
-        """Play a script below a znode of its own; the first difference."""
+        """Run a script below a new znode. Return the first difference, if any."""
         root = b"/d%d" % next(_RUN_NUMBERS)
         sides = [Side(name, address, root) for name, address in self._addresses.items()]
         try:
@@ -84,7 +84,8 @@ class Pair:
 
 
 def _merge(sides: Sequence[Side], steps: Sequence[Step]) -> list[Log]:
-    """What each side saw of the steps that have begun: on their own connection first, then on all."""
+    """Collect what each server sent for these steps: first the replies on their connection, then all up to the fences.
+    """
     replies = [side.end(steps) for side in sides]
     for side in sides:
         if any(isinstance(step, SendRequest) and step.hangs_up for step in steps):
@@ -96,7 +97,7 @@ def _merge(sides: Sequence[Side], steps: Sequence[Step]) -> list[Log]:
 
 
 def bursts(script: Sequence[Step]) -> Iterator[tuple[int, list[Step]]]:
-    """The script in pieces that are sent at once, each with the index of its last step."""
+    """Split a script into groups of pipelined steps. Yield each with the index of its last step."""
     burst: list[Step] = []
     for index, step in enumerate(script):
         burst.append(step)
@@ -110,7 +111,7 @@ def bursts(script: Sequence[Step]) -> Iterator[tuple[int, list[Step]]]:
 
 
 def shrink(items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> list[T]:
-    """A part of `items` on which `fails` still holds, and of which no single item can be left out."""
+    """Return a subsequence of `items` for which `fails` still holds, and from which no single item can be removed."""
     kept = list(items)
     size = len(kept) // 2
     while size:
@@ -127,7 +128,7 @@ def shrink(items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> list[T]:
 
 
 def reference() -> Contestant | None:
-    """Apache ZooKeeper, told not to wait for its disk, since no power cut ends a test; None if it is not installed."""
+    """Return Apache ZooKeeper with fsync off, as no test here cuts the power. Return None if it is not installed."""
     apache = under_test.apache()
     if apache is None:
         return None
@@ -138,7 +139,7 @@ def reference() -> Contestant | None:
 
 @contextmanager
 def servers(rivals: Sequence[Contestant], home: Path) -> Iterator[dict[str, Address]]:
-    """Start them below `home`; by name, where they listen."""
+    """Start the servers below `home`, and yield their addresses by name."""
     with ExitStack() as stack:
         started = {}
         for contestant in rivals:

@@ -1,7 +1,7 @@
-"""What the differential tester does to its two servers, as a list of steps that a seed decides and a person can read.
+"""The steps of a differential test script, with their encoding and their readable form.
 
-A step names things by labels, so that one script means the same on every server and on every run: `~` in a path is
-the run's own znode, `a` is a connection, `s1` a session, and zxids count from the beginning of the run.
+Steps use labels, so that a script means the same on every server and in every run. `~` in a path is the run's own
+znode, `a` is a connection, `s1` is a session, and zxids count from the start of the run.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from zkstore.protocol.multi import MultiRequest
 from zkstore.protocol.opcodes import Opcode
 
 Body: TypeAlias = Any
-"""A request record of `zkstore.protocol`, or bytes as they stand."""
+"""A request record from `zkstore.protocol`, or raw bytes."""
 
 
 class Connect(NamedTuple):
-    """Open `link`, for a new session that gets the label `session`, or for a known one if `is_new` is False.
+    """Opens connection `link`. It creates a session labelled `session`, or resumes it if `is_new` is False.
 
-    `is_ahead` claims to have seen a zxid that no server has reached; `read_only` None leaves the byte out.
-    `is_pipelined` sends the next step's request without waiting for the answer.
+    `is_ahead` claims a zxid that no server has reached. A `read_only` of None omits that byte. `is_pipelined` sends the
+    next step's request without waiting for the reply.
     """
 
     link: str
@@ -33,10 +33,10 @@ class Connect(NamedTuple):
 
 
 class SendRequest(NamedTuple):
-    """One request on `link`.
+    """Sends one request on `link`.
 
-    `cut` bytes are missing at its end, or `tail` follows it. `is_pipelined` sends it together with the next step's
-    request; `hangs_up` closes the connection from this side after the answer.
+    `cut` bytes are removed from its end, and `tail` is appended. `is_pipelined` sends it together with the next step's
+    request. `hangs_up` closes the connection from the client's side after the reply.
     """
 
     link: str
@@ -50,7 +50,7 @@ class SendRequest(NamedTuple):
 
 
 class Frame(NamedTuple):
-    """Bytes on `link` that are no request, their length in front (another one than theirs, perhaps)."""
+    """Sends a frame that is not a request. `length` need not match the payload."""
 
     link: str
     payload: bytes
@@ -58,7 +58,7 @@ class Frame(NamedTuple):
 
 
 class CloseLink(NamedTuple):
-    """Close `link` from this side; the session lives on."""
+    """Closes `link` from the client's side. The session stays open."""
 
     link: str
 
@@ -67,7 +67,7 @@ Step: TypeAlias = Connect | SendRequest | Frame | CloseLink
 
 
 def rooted(value: Any, root: bytes, base_zxid: int) -> Any:
-    """A record, or anything in one, with `~` replaced by the run's znode and a relative zxid by the server's own."""
+    """Return `value` with `~` replaced by the run's znode, and relative zxids made absolute, recursively."""
     if isinstance(value, bytes):
         return value.replace(b"~", root)
     if isinstance(value, tuple):
@@ -82,14 +82,14 @@ def rooted(value: Any, root: bytes, base_zxid: int) -> Any:
 
 
 def encode(step: SendRequest, root: bytes, base_zxid: int) -> bytes:
-    """The body's bytes as they go out."""
+    """Return the request's body as it is sent."""
     body = rooted(step.body, root, base_zxid)
     encoded: bytes = body if isinstance(body, bytes) else body.encode()
     return encoded[: len(encoded) - step.cut] + step.tail
 
 
 def describe(step: Step) -> str:
-    """One line (a multi: several) for a person."""
+    """Describe a step in one line, or in several for a multi."""
     if isinstance(step, Connect):
         return f"{step.link}: connect " + _words(
             f"new session {step.session}" if step.is_new else f"session {step.session}",
@@ -114,7 +114,7 @@ def describe(step: Step) -> str:
 
 
 def name_of(opcode: int) -> str:
-    """An opcode's name, or its number."""
+    """Return an opcode's name, or its number if it is unknown."""
     return Opcode(opcode).name.lower() if opcode in Opcode.__members__.values() else f"opcode {opcode}"
 
 

@@ -1,6 +1,6 @@
-"""What random requests are made of: pools to choose from, in which a value stands as often as it should come.
+"""The pools from which random requests draw their values. Repeating a value increases its weight.
 
-Few paths, few versions and few users, so that requests meet: a script that mostly gets NONODE finds nothing.
+There are few paths, versions and users, so that requests interact. A script that mostly gets NONODE finds nothing.
 """
 
 from __future__ import annotations

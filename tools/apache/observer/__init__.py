@@ -1,5 +1,6 @@
-"""The proof that an observer beside Apache's servers misses nothing and changes nothing: `tools/observing.py`.
+"""Checks that a zkstore observer of an Apache ensemble misses nothing and changes nothing.
 
-run      the observer, its faults and the ensemble's, and the comparison at quiet moments
-history  the txns in Apache's logs against those that the observer has kept
+cli      the command line, `tools/observing.py`
+run      the observer, the faults, and the comparisons between rounds
+history  compares the txns in Apache's logs with those in the observer's history
 """

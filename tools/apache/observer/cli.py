@@ -1,13 +1,13 @@
-"""Has `zkstore observe` follow three of Apache's servers through a load and faults, and compares all that it keeps.
+"""Runs `zkstore observe` against three Apache servers under load and faults, and compares its data with theirs.
 
     python tools/observing.py --seconds 60
     python tools/observing.py --seconds 1800 --seed 7 --version-command "java -cp LIBRARIES org.apache...QuorumPeerMain"
 
-A seed chooses the faults: of Apache's servers, one at a time, mostly the leader, and of the observer. Some 20 s of
-them are followed by a quiet moment, at which each znode must be the same at all servers, and each txn that the ensemble
-has committed in the observer's history. How long everything takes is the machine's affair, so a seed is no replay.
+A seed chooses the faults. They hit the observer and one Apache server at a time, usually the leader. After about 20 s
+of faults the load pauses. Each znode must then be equal on all servers, and each committed txn must be in the
+observer's history. Timing depends on the machine, so a seed does not reproduce a run exactly.
 
-Ends with 0 if nothing was wrong, with 1 if something was; then the servers' data and logs are kept, and it says where.
+Exits with 0 on success. On failure it exits with 1, keeps the servers' data and logs, and prints where they are.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from tools.harness.servers.under_test import ContestantError
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run it, and print; 1 if there were problems, 2 if it cannot be run."""
+    """Run the test. Return 1 if it found problems, and 2 if it cannot be run."""
     options = _parser().parse_args(arguments)
     tell = partial(print, flush=True)
     try:
@@ -46,7 +46,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def report(outcome: ObservationOutcome) -> str:
-    """What happened, in a few lines."""
+    """Return a short report of the run."""
     lines = [f"WRONG     {problem}" for problem in outcome.problems]
     lines.append(f"faults    {_counted(outcome.struck)}")
     lines.append(f"requests  {_counted(outcome.answered)}")

@@ -1,4 +1,4 @@
-"""The txns that an ensemble of Apache's has committed, by its own logs, and those that the observer has kept."""
+"""Compares the txns that an Apache ensemble committed, according to its logs, with the observer's history."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _UNSIGNED: Final = (1 << 64) - 1
 
 
 class Txn(NamedTuple):
-    """When it happened, and for whom."""
+    """The header fields that identify a txn."""
 
     zxid: int
     time_ms: int
@@ -32,13 +32,13 @@ class Txn(NamedTuple):
 
 
 class CommittedHistory(NamedTuple):
-    """What an ensemble has done, by its own logs.
+    """An ensemble's history, read from its logs.
 
     Attributes:
-        txns: those that a majority of servers has logged, in their order; what one alone has was given up when its
+        txns: the txns that a majority has logged, in order. A txn that only one server has was discarded when its
             leader died.
-        turns: the last txn of an epoch and the first one of a later epoch, where a server has logged the one behind
-            the other. Servers of 3.8 and 3.9 may give up what a majority has logged, and so lead on from a txn before.
+        epoch_changes: pairs of zxids from different epochs that are adjacent in some server's log. Apache 3.8 and 3.9
+            can discard txns that a majority has logged, and continue from an earlier one.
     """
 
     txns: list[Txn]
@@ -46,12 +46,12 @@ class CommittedHistory(NamedTuple):
 
 
 class ObservedHistory(NamedTuple):
-    """What the observer's directory holds.
+    """The history in the observer's data directory.
 
     Attributes:
-        txns: in their order.
-        logs: after which zxid each log begins, and at which it ends.
-        troubles: what `inspect` has to complain of.
+        txns: all txns, in order.
+        logs: for each log, the zxid after which it starts and the zxid at which it ends.
+        troubles: the problems that `inspect` reports.
     """
 
     txns: list[Txn]
@@ -59,12 +59,12 @@ class ObservedHistory(NamedTuple):
     troubles: list[str]
 
     def should_have(self, zxid: int) -> bool:
-        """Whether that txn lies within a log, and not where a snapshot came instead."""
+        """Return whether a log covers this zxid, as opposed to a gap that a snapshot bridged."""
         return any(start < zxid <= end for start, end in self.logs)
 
 
 def committed(data_dirs: Sequence[Path]) -> CommittedHistory:
-    """The history of the servers that have these directories."""
+    """Read the history of the servers with these data directories."""
     held: Counter[Txn] = Counter()
     turns: set[tuple[int, int]] = set()
     for directory in data_dirs:
@@ -76,14 +76,14 @@ def committed(data_dirs: Sequence[Path]) -> CommittedHistory:
 
 
 def set_aside(data_dir: Path) -> None:
-    """Have a server that does not run begin with nothing; what it has logged still counts."""
+    """Move a stopped server's data aside, so that it starts empty. `committed` still reads the old logs."""
     aside = data_dir / f"{_ASIDE}{len(list(data_dir.glob(f'{_ASIDE}*')))}"
     aside.mkdir()
     (data_dir / layout.VERSION_DIRECTORY).rename(aside / layout.VERSION_DIRECTORY)
 
 
 def _turns(txns: Iterable[Txn]) -> Iterator[tuple[int, int]]:
-    """Where another epoch begins."""
+    """Yield the zxids on both sides of each epoch change."""
     for before, after in pairwise(sorted(txn.zxid for txn in txns)):
         if epoch_of(before) != epoch_of(after):
             yield before, after
@@ -94,11 +94,12 @@ def _txn(header: Header) -> Txn:
 
 
 def kept(data_dir: Path) -> ObservedHistory:
-    """What `zkstore inspect` says of a directory that may be in use, and of those with what was before a snapshot."""
+    """Read the observer's history with `zkstore inspect`, including the parts from before a snapshot."""
     txns: set[Txn] = set()
     logs, troubles = [], []
     for directory in (data_dir, *data_dir.glob("past-*")):
-        [summary] = _inspected(directory, "summary")  # before the log: what is logged meanwhile lies behind its end
+        # Read the summary first, so that txns logged meanwhile are past the end that it reports.
+        [summary] = _inspected(directory, "summary")
         logs.append((int(summary["log"]["start"], 16), int(summary["log"]["end"], 16)))
         troubles += summary["troubles"]
         txns |= {
@@ -109,10 +110,10 @@ def kept(data_dir: Path) -> ObservedHistory:
 
 
 def both(ensemble: Sequence[Path], observer: Path) -> tuple[CommittedHistory, ObservedHistory]:
-    """What these servers have committed, and what their observer has kept of it.
+    """Read the ensemble's history and the observer's.
 
-    The observer's is read first: though nobody writes, sessions still expire and containers still vanish, and what is
-    read later must have all that was read before.
+    The observer's is read first. Sessions expire and containers are deleted even without writers, and the ensemble's
+    history must contain everything in the observer's.
     """
     ours = kept(observer)
     return committed(ensemble), ours
@@ -125,8 +126,7 @@ def _inspected(data_dir: Path, *arguments: str) -> Iterator[dict[str, Any]]:
 
 
 def differences(theirs: CommittedHistory, ours: ObservedHistory) -> Iterator[str]:
-    """A sentence for each txn that is not the same in both, but for those that a snapshot stands for, or that the
-    ensemble went on without."""
+    """Describe each txn that differs, except those that a snapshot replaced or that the ensemble discarded."""
     known, held = {txn.zxid: txn for txn in theirs.txns}, {txn.zxid: txn for txn in ours.txns}
     given_up = theirs.turns.intersection(_turns(ours.txns))
     for zxid in sorted(known.keys() | held.keys()):

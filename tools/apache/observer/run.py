@@ -1,4 +1,4 @@
-"""One run: an ensemble under load and faults, its observer, and the comparison of both at quiet moments."""
+"""One run: an Apache ensemble under load and faults, its observer, and their comparison between rounds."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ _RECEIVE_BYTES: Final = 1 << 18
 
 
 class Gates:
-    """A port for each server, through which the observer reaches it and can be cut off without any rights.
+    """A TCP proxy between the observer and each server. It can cut the observer off without root privileges.
 
-    A gate whose server does not listen takes a connection and closes it at once, as a load balancer does.
+    If a server is not listening, the proxy accepts the connection and closes it at once, as a load balancer does.
 
     Attributes:
-        addresses: where the observer finds the gates, in the order of the servers.
+        addresses: the proxy's address for each server, in the servers' order.
     """
 
     def __init__(self) -> None:
@@ -62,16 +62,16 @@ class Gates:
             task_status.started()
 
     def hold(self) -> None:
-        """Let nothing through, in either direction: packets are lost."""
+        """Stop relaying in both directions, as if packets were lost."""
         self._open = trio.Event()
 
     def hang_up(self) -> None:
-        """Reset all connections that there are."""
+        """Close all open connections."""
         for connection in self._connections:
             connection.cancel()
 
     def open(self) -> None:
-        """Let data through again after `hold`."""
+        """Resume relaying after `hold`."""
         self._open.set()
 
     async def _relay(self, caller: trio.SocketStream, server: Address) -> None:
@@ -97,7 +97,7 @@ _FLAGS: Final = ("--host", "127.0.0.1", "--admin-port", "0", "--four-letter-word
 
 
 class ObservingServer(ServerProcess):
-    """`zkstore observe` of one ensemble. It keeps its port and its data over all starts."""
+    """A `zkstore observe` process. It keeps its port and its data across restarts."""
 
     def __init__(self, home: Path, ensemble: Sequence[Address]) -> None:
         self.address: Address = ("127.0.0.1", free_ports(1)[0])
@@ -107,7 +107,7 @@ class ObservingServer(ServerProcess):
         self._forgotten_bytes = 0
 
     def wait_until_serving(self) -> dict[str, str]:
-        """Wait until clients are answered; its figures. Raises ContestantError if that never comes."""
+        """Wait until it serves clients, and return its stats. Raise an error if it exits or times out."""
         give_up_s = time.monotonic() + START_S_MAX
         while not (figures := self.figures()):
             if not self.is_running or time.monotonic() > give_up_s:
@@ -116,7 +116,7 @@ class ObservingServer(ServerProcess):
         return figures
 
     def figures(self) -> dict[str, str]:
-        """Its answer to mntr; empty while it does not answer."""
+        """Return its reply to `mntr`, or an empty dict if it does not reply."""
         try:
             reply = four_letter_word(self.address, b"mntr").decode()
         except OSError:
@@ -124,52 +124,52 @@ class ObservingServer(ServerProcess):
         return dict(re.findall(r"^(\S+)\t(.*)$", reply, re.MULTILINE))
 
     def complaints(self) -> list[str]:
-        """What it logged as an error, or wrote beside its log."""
+        """Return the errors and tracebacks in its log."""
         content = self.log(self._forgotten_bytes)
         found = [str(record["message"]) for record in records(content) if record["level"] in ("error", "critical")]
         return found + [line.decode(errors="replace") for line in content.splitlines() if line.startswith(b"Traceback")]
 
     def forget_complaints(self) -> None:
-        """Leave out what it has complained of so far, which was the ensemble's fault."""
+        """Ignore the errors logged so far, which the ensemble caused."""
         self._forgotten_bytes = self.log_path.stat().st_size
 
 
 ROUND_S: Final = 20.0
-"""How long there are faults between two comparisons."""
+"""The duration of the faults between two comparisons."""
 
 AT_REST_S_MAX: Final = 600.0
-"""How long it may take until all agree and were read, once nobody strikes or writes; a busy machine takes minutes."""
+"""The timeout for all servers to converge and be read, once faults and writes stop. A busy machine needs minutes."""
 
 _WRITERS: Final = 6
 _SYNC_S: Final = apache_ensemble.SYNC_LIMIT * apache_ensemble.TICK_MS / 1000
 _LASTS: Final = (0.3, 1, 2, 3)
-"""How long a fault lasts, in multiples of the time that a server may be silent."""
+"""Fault durations, in multiples of the sync limit."""
 
 _SERVING_FIRST: Final = 0.8
-"""How often the observer is left alone until it serves; otherwise it may be struck while it joins."""
+"""The probability that a fault waits until the observer serves. Otherwise it may hit the observer while it joins."""
 
 _SERVING_S_MAX: Final = 30.0
 _SHOWN_MAX: Final = 5
-"""Differences of one kind that are told."""
+"""The most differences of one kind that are reported."""
 
 _SNAP_COUNTS: Final = (300, 3000, 100_000)
-"""Txns to each log file of Apache's: whether a learner is sent txns or a snapshot depends on that."""
+"""Txns per Apache log file. This decides whether a learner is sent txns or a snapshot."""
 
 
 @dataclass
 class ObservationOutcome:
-    """What was found.
+    """The result of a run.
 
     Attributes:
-        problems: a sentence for each; none if all is well.
-        struck: the faults.
-        answered: how the writers' requests ended.
-        compared: how many znodes there were at each quiet moment.
-        txns: how many the ensemble has committed.
-        kept: how many of them are in the observer's history; the rest came in by snapshots.
-        digests: how many the observer has compared since its last start.
-        apart: how often one of Apache's servers was found to differ from its leader. Those of 3.8 and 3.9 come apart
-            now and then when they lose a leader; no observer can agree with all of them then.
+        problems: one message per problem.
+        injected: the faults, counted by kind.
+        answered: the writers' requests, counted by result.
+        compared: the number of znodes at each comparison.
+        txns: the number of txns that the ensemble committed.
+        kept: how many of them are in the observer's history. The rest arrived in snapshots.
+        digests: the number of digests that the observer has compared since its last start.
+        diverged: how often an Apache server differed from its leader. Versions 3.8 and 3.9 occasionally diverge when
+            they lose a leader, and then no observer can agree with all of them.
     """
 
     problems: list[str] = field(default_factory=list)
@@ -184,7 +184,7 @@ class ObservationOutcome:
 
 @dataclass(frozen=True, slots=True)
 class ObservationTarget:
-    """What takes part in a run."""
+    """The servers and the proxy of a run, and its result so far."""
 
     ensemble: ContestingEnsemble
     observer: ObservingServer
@@ -193,7 +193,7 @@ class ObservationTarget:
 
 
 async def run(home: Path, seed: int, seconds: float, command: str | None, tell: Tell) -> ObservationOutcome:
-    """Play a run; what the servers write stays below `home`. Raises ContestantError where no ensemble comes about."""
+    """Perform a run with all files below `home`. Raise an error if the ensemble does not come up."""
     outcome, random = ObservationOutcome(), Random(seed)
     settings = {"snapCount": str(random.choice(_SNAP_COUNTS))}
     with apache_ensemble.ensemble(home, command, settings) as ensemble:
@@ -211,7 +211,7 @@ async def run(home: Path, seed: int, seconds: float, command: str | None, tell: 
 
 
 async def _rounds(stage: ObservationTarget, load: ClientLoad, random: Random, seconds: float, tell: Tell) -> None:
-    """Faults, then a comparison while the writers pause; again until the time is over, or there is a problem."""
+    """Alternate faults and comparisons until the time is up or a problem is found."""
     outcome, until_s = stage.outcome, trio.current_time() + seconds
 
     async def keep_striking(once: _Strike, dice: Random, end_s: float) -> None:
@@ -224,7 +224,7 @@ async def _rounds(stage: ObservationTarget, load: ClientLoad, random: Random, se
 
     while trio.current_time() < until_s and not outcome.problems:
         end_s = min(trio.current_time() + ROUND_S, until_s)
-        async with trio.open_nursery() as nursery:  # side by side, so that both may be down at once
+        async with trio.open_nursery() as nursery:  # concurrently, so that both can be down at once
             for once in (_strike_ensemble, _strike_observer):
                 nursery.start_soon(keep_striking, once, Random(random.random()), end_s)
         with load.paused():
@@ -236,7 +236,7 @@ _Strike = Callable[[ObservationTarget, Random, float], Awaitable[str]]
 
 
 async def _strike_ensemble(stage: ObservationTarget, dice: Random, for_s: float) -> str:
-    """Strike one of Apache's servers, mostly the leader, so that a quorum is left; say what was done."""
+    """Inject a fault into one Apache server, usually the leader, so that a quorum remains. Return its description."""
     leader = await trio.to_thread.run_sync(stage.ensemble.wait_until_serving)
     number = leader if dice.random() < 0.75 else (leader + 1) % SERVERS
     kind = dice.choice(OF_A_PROCESS)
@@ -245,7 +245,7 @@ async def _strike_ensemble(stage: ObservationTarget, dice: Random, for_s: float)
 
 
 async def _strike_observer(stage: ObservationTarget, dice: Random, for_s: float) -> str:
-    """Strike the observer's process, or its way to the ensemble; say what was done."""
+    """Inject a fault into the observer or its connections. Return its description."""
     if dice.random() < _SERVING_FIRST:
         with trio.move_on_after(_SERVING_S_MAX):
             while not await trio.to_thread.run_sync(stage.observer.figures):
@@ -264,7 +264,7 @@ async def _strike_observer(stage: ObservationTarget, dice: Random, for_s: float)
 
 
 async def _compare(stage: ObservationTarget) -> None:
-    """All that clients can see, and all that was ever committed."""
+    """Compare the trees and the histories of the ensemble and the observer."""
     outcome, observer = stage.outcome, stage.observer
     servers = [*stage.ensemble.addresses, observer.address]
     with trio.move_on_after(AT_REST_S_MAX) as waiting:
@@ -285,7 +285,7 @@ async def _compare(stage: ObservationTarget) -> None:
     directories = [stage.ensemble.data_dir(number) for number in range(SERVERS)]
     committed, kept = await trio.to_thread.run_sync(history.both, directories, observer.data_dir)
     outcome.problems += [*kept.troubles, *islice(history.differences(committed, kept), _SHOWN_MAX)]
-    if not odd:  # else it rightly says that its leader's tree has changed
+    if not odd:  # Otherwise the observer correctly logs that its leader's tree has changed.
         outcome.problems += observer.complaints()[:_SHOWN_MAX]
     outcome.txns, outcome.kept = len(committed.txns), len(kept.txns)
     figures = await trio.to_thread.run_sync(observer.wait_until_serving)
@@ -298,18 +298,18 @@ async def _compare(stage: ObservationTarget) -> None:
 
 
 def _apart(ensemble: ContestingEnsemble, trees: Sequence[Mapping[str, SeenZnode]]) -> set[int]:
-    """The servers whose tree is not their leader's."""
+    """Return the servers whose tree differs from their leader's."""
     leader = ensemble.wait_until_serving()
     return {number for number, tree in enumerate(trees) if tree != trees[leader]}
 
 
 async def _bring_together(stage: ObservationTarget, odd: Iterable[int]) -> None:
-    """Have these servers get everything anew from their leader, as an operator would, and restart the observer."""
+    """Make these servers resync from their leader, as an operator would, and restart the observer."""
     for number in odd:
         stage.ensemble.kill(number, signal.SIGTERM)
         await trio.to_thread.run_sync(stage.ensemble.wait_for_end, number)
         history.set_aside(stage.ensemble.data_dir(number))
-        stage.ensemble.start(number)  # not in a worker thread, whose end would end the server
+        stage.ensemble.start(number)  # Not in a worker thread: the server would die when that thread exits.
     await trio.to_thread.run_sync(stage.ensemble.wait_until_serving)
     await trio.to_thread.run_sync(stage.observer.stop)
     stage.observer.forget_complaints()

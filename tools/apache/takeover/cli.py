@@ -1,15 +1,15 @@
-"""Has three servers of ours take over from three of Apache's, again and again, while clients work at all six.
+"""Repeatedly lets three zkstore servers take over from three Apache servers, while clients use all six.
 
     python tools/takeovers.py --rounds 10
     python tools/takeovers.py --rounds 100 --seed 7 --version-command "java -cp LIBRARIES org.apache...QuorumPeerMain"
 
-In every second round something goes wrong at some moment: the command, a new server, the old leader or an old voter is
-killed, or a new server is paused. Some of the old servers are started again at once, as a service manager does. Then
-either Apache's ensemble goes on or ours has taken over, and if it is still whole, a second attempt must succeed. A seed
-chooses faults and load; how long everything takes is the machine's affair.
+Every second round injects a fault at a random time: the command, a new server, the old leader or an old voter is
+killed, or a new server is paused. Some old servers are restarted at once, as a service manager would do. Afterwards
+either Apache's ensemble or zkstore must serve. If Apache's does and is still complete, a second attempt must succeed. A
+seed chooses the faults and the load, but timing depends on the machine.
 
-Ends with 0 if nothing was wrong, with 1 if something was; then the servers' data and logs are kept, and it says where.
-Ctrl-C or SIGTERM ends it early, with what was found until then.
+Exits with 0 on success. On failure it exits with 1, keeps the servers' data and logs, and prints where they are. Ctrl-C
+or SIGTERM stops it early and prints the results so far.
 """
 
 from __future__ import annotations
@@ -32,15 +32,15 @@ from tools.harness.servers.fork_server import Nursery
 from tools.harness.servers.under_test import ContestantError
 
 _USUAL_S: Final = 1.0
-"""How long a takeover is taken to last until one was seen."""
+"""The assumed duration of a takeover, until one has been measured."""
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run them, and print; 1 if there were problems, 2 if it cannot be run."""
+    """Run the rounds. Return 1 if they found problems, and 2 if they cannot be run."""
     options = _parser().parse_args(arguments)
     rounds: list[TakeoverRound] = []
     failures: list[str] = []
-    # For Ctrl-C trio waits for a good moment. Shells have their background jobs ignore it.
+    # trio delivers SIGINT at a safe point, so SIGTERM is turned into it. Shells make background jobs ignore SIGINT.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     nursery = Nursery()
@@ -63,7 +63,7 @@ def main(arguments: Sequence[str]) -> int:
 def _round(
     number: int, before: Sequence[TakeoverRound], options: argparse.Namespace, nursery: Nursery
 ) -> TakeoverRound:
-    """Play one, and print its line; its files are kept if something was wrong."""
+    """Run one round and print its result. Its files are kept if it found a problem."""
     usual_s = _usual_s(before) if number % 2 else None
     random = Random(f"takeover {options.seed} {number}")
     outcome, home = in_new_directory(
@@ -82,12 +82,12 @@ def _usual_s(rounds: Sequence[TakeoverRound]) -> float:
 
 
 def _clean(rounds: Sequence[TakeoverRound]) -> list[Attempt]:
-    """Takeovers in which nothing went wrong."""
+    """Return the takeovers that succeeded without a fault."""
     return [attempt for each in rounds for attempt in each.attempts if attempt.has_taken_over and not attempt.fault]
 
 
 def line(outcome: TakeoverRound) -> str:
-    """One round in a few words."""
+    """Describe one round in one line."""
     said = [
         f"{attempt.fault + ', ' if attempt.fault else ''}{'taken over' if attempt.has_taken_over else 'Apache goes on'}"
         f" in {attempt.took_s:.1f} s, writes stood still for {attempt.standstill_s:.2f} s,"
@@ -98,7 +98,7 @@ def line(outcome: TakeoverRound) -> str:
 
 
 def summary(rounds: Sequence[TakeoverRound]) -> str:
-    """All of them in a few lines."""
+    """Summarise all rounds."""
     attempts = [attempt for each in rounds for attempt in each.attempts]
     clean = _clean(rounds)
     struck = [attempt for attempt in attempts if attempt.fault]

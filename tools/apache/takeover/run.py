@@ -1,7 +1,6 @@
-"""The proof that zkstore takes over from Apache's running servers and no client loses anything: `tools/takeovers.py`.
+"""One round of the takeover test: three Apache servers, three zkstore servers, clients on all six, and a takeover.
 
-`play` is one round: three of Apache's servers, three of zkstore's beside them, clients at all six, and a takeover.
-Where a fault has kept Apache's ensemble in place, and whole, a second attempt without a fault has to succeed.
+If a fault leaves Apache's ensemble serving and complete, a second attempt without a fault must succeed.
 """
 
 from __future__ import annotations
@@ -47,7 +46,7 @@ from tools.harness.servers.under_test import Contestant, ContestantError
 from zkstore.server.takeover.coordinator import Step
 
 _TIMES: Final = {"tickTime": str(apache_ensemble.TICK_MS), "initLimit": "40", "syncLimit": "20"}
-"""As in most ensembles, a leader waits 10 s for silent followers. A part of that is what a takeover may take."""
+"""As in most ensembles, a leader waits 10 s for silent followers. A takeover may use only a part of that time."""
 
 _BEGINS: Final = Step.PREPARING.value
 _CALLED_OFF: Final = Step.CALLED_OFF.value
@@ -57,17 +56,17 @@ _FOLLOW_S_MAX: Final = 120.0
 _SERVE: Final = [sys.executable, "-m", "zkstore", "serve"]
 
 DARK_S_MAX: Final = 10.0
-"""How long it may be that nobody serves, whatever goes wrong."""
+"""The longest acceptable time without service, whatever the fault."""
 
 _BEFORE_S: Final = 1.0
 _AFTER_S: Final = 1.0
 _PATIENCE_S: Final = 60.0
 _ATTEMPTS_MAX: Final = 4
 _TRY_AGAIN: Final = ("too long", "under way")
-"""In what the command says where it ran out of time, or where new servers wait for one that was killed."""
+"""Phrases that the command prints when it timed out, or when the new servers still wait for a killed command."""
 
 _SHOWN_MAX: Final = 5
-"""Problems of one kind that are told."""
+"""The most problems of one kind that are reported."""
 
 _PAUSES_S: Final = (0.3, 1.0, 3.0)
 _FAULTS: Final = {
@@ -79,11 +78,11 @@ _FAULTS: Final = {
     "the old leader is killed and starts again": ("leader", "kill"),
     "an old voter is killed and starts again": ("voter", "kill"),
 }
-"""What is hit, and by which of `faults.KINDS`. With None an old server is killed and stays down."""
+"""Each fault's target, and its kind from `faults.KINDS`. With None, an old server is killed and stays down."""
 
 
 def newcomers(home: Path, old: ContestingEnsemble) -> ContestingEnsemble:
-    """Three servers that know each other, with their data below `home`, beside the `old` ones."""
+    """Return an ensemble of three zkstore servers that follow the `old` ones, with their data below `home`."""
     settings = {
         **_TIMES,
         "maxSessionTimeout": "60000",
@@ -94,12 +93,12 @@ def newcomers(home: Path, old: ContestingEnsemble) -> ContestingEnsemble:
 
 
 def modes(servers: ContestingEnsemble) -> list[str | None]:
-    """What each says that it is; None where it serves nobody, also after a while."""
+    """Return each server's mode as `srvr` reports it, or None for a server that does not serve."""
     return [srvr_line(address, "Mode") for address in servers.addresses]
 
 
 async def wait_until_serving(new: ContestingEnsemble) -> None:
-    """Wait until each of them serves clients. Raises ContestantError."""
+    """Wait until all of these servers serve clients. Raise an error on timeout."""
     with trio.move_on_after(_FOLLOW_S_MAX):
         while None in await trio.to_thread.run_sync(modes, new):
             await trio.sleep(ASK_AGAIN_S)
@@ -108,7 +107,7 @@ async def wait_until_serving(new: ContestingEnsemble) -> None:
 
 
 class TakeoverCommand(ServerProcess):
-    """`zkstore takeover start`, which reaches the old servers by their process ids."""
+    """A `zkstore takeover start` process, which finds the old servers through pid files."""
 
     def __init__(self, home: Path, old: ContestingEnsemble, new: ContestingEnsemble, nursery: Nursery) -> None:
         self._old = old
@@ -120,26 +119,26 @@ class TakeoverCommand(ServerProcess):
         super().__init__(arguments, home / "takeover.log", nursery=nursery)
 
     def note_pid(self, number: int) -> None:
-        """Where one of the old servers runs now."""
+        """Write the pid file of one old server."""
         (self._pids / f"{number + 1}").write_text(f"{self._old.pid(number)}\n")
 
     @property
     def is_called_off(self) -> bool:
-        """Whether it has said that the old ensemble goes on, or has not even begun."""
+        """Whether the command has called the takeover off, or failed before starting it."""
         said = self.log().decode()
         return self.exit_code == 1 and (_CALLED_OFF in said or _BEGINS not in said)
 
 
 class TakeoverStriker:
-    """One fault at one moment of a takeover, both chosen by a seed. The new servers all run again in the end.
+    """Injects one seeded fault at a seeded time during a takeover. All new servers are running again afterwards.
 
     Attributes:
-        what: the fault and its moment, for the report.
-        ended: the old server that stays down, if one does.
+        what: the fault and its time, for the report.
+        ended: the old server that stays down, if any.
     """
 
     def __init__(self, random: Random, old: ContestingEnsemble, new: ContestingEnsemble, usual_s: float) -> None:
-        """A takeover without a fault takes as long as `usual_s`."""
+        """`usual_s` is the duration of a takeover without a fault."""
         self._random, self._old, self._new = random, old, new
         self._name = random.choice(list(_FAULTS))
         self._after_s = random.uniform(0, 1.1 * usual_s)
@@ -148,7 +147,7 @@ class TakeoverStriker:
         self._leader = old.leader() or 0
 
     async def strike(self, command: TakeoverCommand) -> None:
-        """Wait for the moment, and do it."""
+        """Wait until the chosen time, and inject the fault."""
         await trio.sleep(self._after_s)
         (target, kind), for_s = _FAULTS[self._name], self._random.choice(_PAUSES_S)
         number = (self._leader + (self._random.randrange(1, SERVERS) if target == "voter" else 0)) % SERVERS
@@ -159,12 +158,12 @@ class TakeoverStriker:
             self.ended.send(signal.SIGKILL)
         elif target == "new":
             await faults.strike(ContestingServer(self._new, self._random.randrange(SERVERS)), kind, for_s)
-        else:  # as a service manager does that knows nothing of a takeover
+        else:  # Restart it, as a service manager that knows nothing of the takeover would.
             await faults.strike(ContestingServer(self._old, number), kind, for_s)
             command.note_pid(number)
 
     async def revive(self) -> None:
-        """Start the old server that is down, as a service manager does once a takeover is called off."""
+        """Restart the old server that is down, as a service manager would after a takeover is called off."""
         if self.ended is not None:
             server, self.ended = self.ended, None
             await trio.to_thread.run_sync(server.wait)
@@ -173,14 +172,14 @@ class TakeoverStriker:
 
 @dataclass
 class Attempt:
-    """One start of the command.
+    """One run of the takeover command.
 
     Attributes:
-        fault: what went wrong, "" for nothing.
-        has_taken_over: ours serve; otherwise Apache's go on.
-        standstill_s: the longest time without an answer to a write, to anybody.
-        reconnections: of each client.
-        took_s: from the start of the command to its end.
+        fault: the injected fault, or "" for none.
+        has_taken_over: whether zkstore serves afterwards. Otherwise Apache does.
+        standstill_s: the longest time in which no client's write was acknowledged.
+        reconnections: how often each client reconnected.
+        took_s: how long the command ran.
     """
 
     fault: str = ""
@@ -192,7 +191,7 @@ class Attempt:
 
 @dataclass
 class TakeoverRound:
-    """What came of it: a sentence for each problem."""
+    """The result of a round, with one message per problem."""
 
     attempts: list[Attempt] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
@@ -201,7 +200,7 @@ class TakeoverRound:
 
 @dataclass
 class _Stage:
-    """What takes part in a round."""
+    """The servers and clients of a round."""
 
     home: Path
     old: ContestingEnsemble
@@ -210,16 +209,16 @@ class _Stage:
     load: ClientLoad
 
     def connections(self) -> list[int]:
-        """How many each client has had."""
+        """Return how many connections each client has had."""
         return [client.client.connections if client.client else 0 for client in self.load.clients]
 
 
 async def play(
     home: Path, random: Random, command: str | None, usual_s: float | None, nursery: Nursery
 ) -> TakeoverRound:
-    """One round; all files stay below `home`. With `usual_s`, which is what a takeover takes, there is a fault.
+    """Run one round with all files below `home`. If `usual_s`, a takeover's usual duration, is given, inject a fault.
 
-    Raises ContestantError where the servers do not come to serve.
+    Raise an error if the servers do not come up.
     """
     outcome = TakeoverRound()
     with ExitStack() as stack:
@@ -246,7 +245,7 @@ async def play(
 
 
 async def _insist(stage: _Stage, attempts: list[Attempt]) -> list[str]:
-    """Where Apache's ensemble is whole, ours takes over in the end. A busy machine may be too slow for it at times."""
+    """Retry until zkstore has taken over, and return any problems. A busy machine can make an attempt time out."""
     while not attempts[-1].has_taken_over:
         said = (stage.home / "takeover.log").read_text()[-500:].strip()
         if not attempts[-1].fault and (
@@ -260,7 +259,7 @@ async def _insist(stage: _Stage, attempts: list[Attempt]) -> list[str]:
 
 
 async def _attempt(stage: _Stage, striker: TakeoverStriker | None) -> Attempt:
-    """Have the command do it, and wait until writes are answered again."""
+    """Run the takeover command, and wait until writes are acknowledged again."""
     before, began_s = stage.connections(), trio.current_time()
     attempt = Attempt("" if striker is None else striker.what)
     command = TakeoverCommand(stage.home, stage.old, stage.new, stage.nursery)
@@ -284,7 +283,7 @@ async def _attempt(stage: _Stage, striker: TakeoverStriker | None) -> Attempt:
 
 
 async def _judge(stage: _Stage, last: Attempt) -> list[str]:
-    """All that is wrong in the end."""
+    """Run the final checks, and return the problems."""
     problems = []
     with trio.move_on_after(_PATIENCE_S) as resting:
         async with trio.open_nursery() as tasks:
@@ -305,13 +304,13 @@ async def _judge(stage: _Stage, last: Attempt) -> list[str]:
 
 
 async def _old_truths(old: ContestingEnsemble) -> list[str]:
-    """Nobody writes anything at Apache's servers once ours have taken over."""
+    """Check that Apache's servers accept no writes after zkstore has taken over."""
     takes = [await trio.to_thread.run_sync(takes_a_write, address) for address in old.addresses]
     return ["zkstore has taken over, and Apache's servers take writes, too"] if any(takes) else []
 
 
 async def _that_serve(ensembles: Sequence[ContestingEnsemble]) -> list[Address]:
-    """Where clients are served; new servers have the time to come back."""
+    """Return the addresses of the servers that serve, after waiting for the new servers to come back."""
     await wait_until_serving(ensembles[-1])
     found: list[Address] = []
     for ensemble in ensembles:
@@ -324,7 +323,7 @@ async def _that_serve(ensembles: Sequence[ContestingEnsemble]) -> list[Address]:
 
 
 async def _unseen(clients: Sequence[LoadClient], version: int) -> list[str]:
-    """Each client that watches has to hear of the last change."""
+    """Check that every watching client is notified of the last change."""
     watching = [client for client in clients if isinstance(client, WatchingClient)]
     give_up_s = time.monotonic() + DARK_S_MAX
     while any(client.seen != version for client in watching) and time.monotonic() < give_up_s:
@@ -333,7 +332,7 @@ async def _unseen(clients: Sequence[LoadClient], version: int) -> list[str]:
 
 
 def broken_promises(record: AcknowledgedWrites, seen: Sequence[Mapping[str, SeenZnode]]) -> list[str]:
-    """A sentence for each promise that is broken; `seen` is the tree of each server that serves."""
+    """Return one message per violated guarantee. `seen` holds the tree of each serving server."""
     first, *others = seen
     found = [*islice(record.problems, _SHOWN_MAX), *record.contested()]
     for judge in (_written, _ephemerals, _counted):

@@ -1,11 +1,11 @@
-"""A file of which one page cannot be read, as on a disk with a bad sector: not for Python, and not through a map.
+"""Makes one page of a file unreadable, like a bad sector, for both system calls and memory maps.
 
-The kernel has the file read by a process of ours, by the protocol of FUSE, and that answers EIO for the page: a system
-call fails, and a look through a map raises SIGBUS. It is mounted for this process and those that it starts, in a mount
-namespace of their own, and so is gone with them. Not every user may do so.
+A child process serves the file through FUSE and returns EIO for that page. A system call then fails, and an access
+through a map raises SIGBUS. The mount is in a private mount namespace of this process and its children, so it
+disappears with them. Mounting needs privileges.
 
-Of the protocol (linux/fuse.h, version 7.31) there is as much as one file needs that is opened, read, mapped, written,
-lengthened and synced. Little-endian, as all machines are that this runs on.
+Only the part of the FUSE protocol (linux/fuse.h, version 7.31) is implemented that is needed to open, read, map, write,
+extend and sync one file. The structs assume a little-endian machine.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ _WRITTEN: Final = Struct("<2I")
 _SIZE_IS_SET: Final = 1 << 3
 _DATA_BYTES_MAX: Final = 1 << 17
 _NEW_NAMESPACE: Final = 0x00020000
-_PRIVATE: Final = 1 << 18 | 1 << 14  # and so for all that is mounted below
-_SAFE: Final = 2 | 4  # no device, no setuid
+_PRIVATE: Final = 1 << 18 | 1 << 14  # MS_PRIVATE | MS_REC
+_SAFE: Final = 2 | 4  # MS_NOSUID | MS_NODEV
 _DETACH: Final = 2
 _DIE_WITH_PARENT: Final = 1
 
@@ -46,9 +46,9 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class BadPage:
-    """While it is entered, one page of a file cannot be read. Raises OSError where nothing can be mounted.
+    """A context manager that makes one page of a file unreadable. It raises OSError if it cannot mount.
 
-    What is written meanwhile is in the file afterwards.
+    Writes inside the block reach the real file.
     """
 
     def __init__(self, path: Path, page: int) -> None:
@@ -75,14 +75,15 @@ class BadPage:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
-        _libc.umount2(f"/proc/self/fd/{self._mounted}".encode(), _DETACH)  # wherever it was moved to
+        _libc.umount2(f"/proc/self/fd/{self._mounted}".encode(), _DETACH)  # works even if the file was moved
         os.close(self._mounted)
         os.kill(self._server, signal.SIGKILL)
         os.waitpid(self._server, 0)
 
 
 def can_be_had(scratch: Path) -> bool:
-    """Whether this user can have such a file; asked in a child, which it changes."""
+    """Return whether this user can mount a `BadPage`. The attempt runs in a child, as it changes the mount namespace.
+    """
     scratch.write_bytes(bytes(PAGE_BYTES))
     child = os.fork()
     if child == 0:
@@ -103,7 +104,7 @@ def _refuse(result: int) -> None:
 
 
 def _serve(device: int, file: int, page: int) -> NoReturn:
-    """In a child: answer the kernel as long as it asks."""
+    """Serve the kernel's FUSE requests. This runs in the child."""
     try:
         _libc.prctl(_DIE_WITH_PARENT, signal.SIGKILL, 0, 0, 0)
         while True:
@@ -117,7 +118,7 @@ def _serve(device: int, file: int, page: int) -> NoReturn:
 
 
 def _answer(opcode: int, asked: bytes, file: int, page: int) -> tuple[int, bytes]:
-    """An error, or 0 and what was asked for."""
+    """Return the errno, or 0, and the reply's body for one FUSE request."""
     if opcode == _INIT:
         return 0, _INIT_OUT.pack(*_VERSION, 0, 0, 0, 0, _DATA_BYTES_MAX, 1, _DATA_BYTES_MAX // PAGE_BYTES, 0)
     if opcode in (_GETATTR, _SETATTR):

@@ -1,15 +1,21 @@
-"""Spoils a small store in every way in turn, and looks what a start and `zkstore verify` make of it.
+"""Corrupts a small store in every way in turn, and checks how startup and `zkstore verify` react.
 
     python tools/damage_sweep.py
     python tools/damage_sweep.py --flips 20000 --seed 7 --only tree/data.mdb
 
-Every bit of what LMDB's metadata pages say, every byte of the rest of them, every page of every LMDB file in several
-ways, every file as a whole (missing, empty, foreign, truncated, older, another's), every part of the directory as it
-was some time ago or gone, in all combinations, single bits anywhere; and, where a file system can be mounted, every
-page of every file in turn cannot be read. Each is tried on a store that was stopped in order and on one that was not.
+The sweep covers:
 
-A start has to arrive at what was written, or to refuse with a sentence that names the place and a command that makes a
-sound directory of what is left; the command is tried. Ends with 0 if it always did, with 1 if not.
+- every bit that LMDB reads of its meta pages, and every other byte of them;
+- every page of every LMDB file, in several ways;
+- every whole file: missing, empty, foreign, truncated, older, or swapped with another;
+- every combination of older and missing parts of the directory;
+- single bits at random positions;
+- an I/O error on every page of every file, if a file system can be mounted.
+
+Each is tried on a store that was shut down cleanly and on one that crashed.
+
+Startup must either recover what was written, or refuse with a message that names the location and a repair command. The
+sweep runs that command too. Exits with 0 if all trials passed, and 1 otherwise.
 """
 
 from __future__ import annotations
@@ -39,7 +45,7 @@ _PROGRESS_S: Final = 10.0
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Try every damage that was chosen, and print what came of them; 1 if any went wrong."""
+    """Try every selected corruption and print the results. Return 1 if any trial failed."""
     options = _parser().parse_args(arguments)
     counts: Counter[tuple[str, str, str]] = Counter()
     wrong: list[tuple[DirectoryDamage, TrialResult, bool]] = []
@@ -78,7 +84,7 @@ def _chosen(sample: Sample, scratch: Path, options: argparse.Namespace) -> Itera
 
 
 def _memory() -> Path | None:
-    """Nothing here is about a disk, and memory is quicker."""
+    """Return a directory in memory, if there is one. It is faster, and no trial depends on a real disk."""
     return _MEMORY if os.access(_MEMORY, os.W_OK) else None
 
 

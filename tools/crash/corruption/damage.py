@@ -1,8 +1,7 @@
-"""Damage to a small store: what is spoilt in turn.
+"""Enumerates the corruptions of a small store. Each one is a set of changes to the store's files.
 
-A damage is some changes of the store's files. Bit by bit and page by page single files are spoilt; whole files are
-missing, empty, foreign, shortened, another's; and an operator has brought an older copy of a part of the directory
-back, or of several, or has lost them, in every combination.
+Single files are corrupted bit by bit and page by page. Whole files are missing, empty, foreign, truncated or swapped.
+Parts of the directory are lost, or restored from an older copy as an operator might do, in every combination.
 """
 
 from __future__ import annotations
@@ -16,9 +15,9 @@ from typing import Final, NamedTuple
 from tools.crash.corruption.sample_store import Sample
 
 PAGE_BYTES: Final = 4096
-META_BYTES: Final = 168  # of a meta page: all that LMDB reads there
+META_BYTES: Final = 168  # the part of a meta page that LMDB reads
 PARTS: Final = ("log/", "tree/", "snapshots/", "clean", "format")
-"""What an operator may bring back by itself."""
+"""The parts of a data directory that an operator might restore separately."""
 
 _NOW, _OLDER, _MISSING = "now", "older", "missing"
 _SNAPSHOTS: Final = "snapshots/"
@@ -26,7 +25,7 @@ _CHECKPOINT: Final = "tree/data.mdb"
 
 
 class FileChange(NamedTuple):
-    """`content` takes the place of a file, or, where `at` is given, of as many bytes there; None: the file is gone."""
+    """Replaces a file with `content`, or overwrites its bytes from offset `at`. A content of None deletes the file."""
 
     file: str
     content: bytes | None
@@ -34,15 +33,15 @@ class FileChange(NamedTuple):
 
 
 class DirectoryDamage(NamedTuple):
-    """What is done before a start.
+    """One corruption, applied before a start.
 
     Attributes:
-        file: which is spoilt, or several.
-        changes: of files.
-        armed: a failpoint for the start.
-        unreadable: a page of `file` whose reading fails.
-        may_be_older: nothing in the directory says that there was ever more than some time before.
-        is_read: `verify` has to find it whatever a start makes of it.
+        file: the corrupted file, or a description of several.
+        changes: the changes to the files.
+        armed: a failpoint to arm for the start.
+        unreadable: a page of `file` that cannot be read.
+        may_be_older: nothing left in the directory reveals the newer state, so startup may recover an older one.
+        is_read: `verify` must report the corruption, whatever startup does.
     """
 
     file: str
@@ -55,7 +54,7 @@ class DirectoryDamage(NamedTuple):
 
 
 def damages(sample: Sample, random: Random, flips: int) -> Iterator[DirectoryDamage]:
-    """Every damage in turn; `flips` single bits besides, anywhere."""
+    """Yield every corruption, and then `flips` single-bit flips at random positions."""
     for file, content in sample.files.items():
         yield from _whole(sample, file, content, random)
         if len(content) <= PAGE_BYTES or file.endswith("generation"):
@@ -65,7 +64,7 @@ def damages(sample: Sample, random: Random, flips: int) -> Iterator[DirectoryDam
     for file in sorted(file for file in sample.files if file.endswith("data.mdb")):
         content = sample.files[file]
         for at in range(min(2 * PAGE_BYTES, len(content))):
-            # A snapshot has a checksum, before which all bytes are alike.
+            # A snapshot has a checksum, which treats all bytes alike.
             is_read = at % PAGE_BYTES < META_BYTES and not file.startswith(_SNAPSHOTS)
             for bit in range(8) if is_read else (random.randrange(8),):
                 yield _flip(file, "meta bit", content, at, bit)
@@ -82,23 +81,23 @@ def damages(sample: Sample, random: Random, flips: int) -> Iterator[DirectoryDam
 
 
 def unreadable(sample: Sample) -> Iterator[DirectoryDamage]:
-    """Every page of every file in turn cannot be read."""
+    """Yield an I/O error for every page of every file."""
     for file, content in sample.files.items():
         if file == "clean":
-            continue  # a start removes it, and nobody can remove what is mounted
+            continue  # Startup deletes this file, and a mount point cannot be deleted.
         for page in range((len(content) + PAGE_BYTES - 1) // PAGE_BYTES):
             yield _of(file, "unreadable page", (), unreadable=page)
 
 
 def _of(file: str, kind: str, changes: tuple[FileChange, ...], *, unreadable: int | None = None) -> DirectoryDamage:
-    """A snapshot is looked at where there is no checkpoint, which has gone then."""
+    """Build a corruption. For a snapshot, delete the checkpoint too, because startup would not read it otherwise."""
     if not file.startswith(_SNAPSHOTS):
         return DirectoryDamage(file, kind, changes, unreadable=unreadable)
     return DirectoryDamage(file, kind, (*changes, FileChange(_CHECKPOINT, None)), unreadable=unreadable, is_read=True)
 
 
 def _whole(sample: Sample, file: str, content: bytes, random: Random) -> Iterator[DirectoryDamage]:
-    """The file as a whole."""
+    """Yield the corruptions of a whole file."""
     for kind, instead in (
         ("missing", None),
         ("empty", b""),
@@ -118,7 +117,7 @@ def _whole(sample: Sample, file: str, content: bytes, random: Random) -> Iterato
 
 
 def _page(file: str, content: bytes, page: int, random: Random) -> Iterator[DirectoryDamage]:
-    """One page of an LMDB file."""
+    """Yield the corruptions of one page of an LMDB file."""
     at = page * PAGE_BYTES
     here = content[at : at + PAGE_BYTES]
     other = random.randrange(len(content) // PAGE_BYTES) * PAGE_BYTES
@@ -132,7 +131,7 @@ def _page(file: str, content: bytes, page: int, random: Random) -> Iterator[Dire
     ):
         if instead != here:
             yield _of(file, kind, (FileChange(file, instead, at),))
-    for offset in range(64):  # the header and the first offsets of nodes
+    for offset in range(64):  # the header and the first node offsets
         yield _flip(file, "page's head", content, at + offset, random.randrange(8))
     yield DirectoryDamage(file, "failing read", armed=f"environment.read=fail(EIO)@{page + 1}")
 
@@ -142,7 +141,7 @@ def _flip(file: str, kind: str, content: bytes, at: int, bit: int) -> DirectoryD
 
 
 def _mixtures(sample: Sample) -> Iterator[DirectoryDamage]:
-    """Each part as it is, as it was, or gone; not all of them gone, for that is a new directory."""
+    """Yield every mix of current, older and missing parts, except all missing, which is just a new directory."""
     for states in product((_NOW, _OLDER, _MISSING), repeat=len(PARTS)):
         chosen = dict(zip(PARTS, states, strict=True))
         changes = tuple(change for part, state in chosen.items() for change in _part(sample, part, state))
@@ -163,7 +162,7 @@ def _part(sample: Sample, part: str, state: str) -> Iterator[FileChange]:
 
 
 def _may_be_older(sample: Sample, chosen: Mapping[str, str]) -> bool:
-    """The log is the older one, and so is all that would give it away."""
+    """Return whether the log is the older one, and no other part reveals that."""
     tells: Sequence[str] = ("tree/", _SNAPSHOTS, *(("clean",) if "clean" in sample.files else ()))
     return chosen["log/"] == _OLDER and all(chosen[part] != _NOW for part in tells)
 

@@ -1,4 +1,4 @@
-"""A small store with all that there can be, and what it was at every moment of its making."""
+"""Builds a small store with every kind of file, and records its state after each segment."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ _NOT_DATA: Final = ("lock", "lock.mdb", "opening")
 
 
 class SampleEnd(NamedTuple):
-    """Where a segment ends: the tree's digest then, and the segment's CRC."""
+    """The tree's digest at the end of a segment, and the segment's CRC."""
 
     digest: int
     crc: int
 
 
 class SampleWriter:
-    """Appends one segment after the other to a store whose tree, and last segment's CRC, are given.
+    """Appends segments to a store, continuing from a given tree and CRC.
 
     Attributes:
-        tree: with all that was appended.
-        ends: of the segments, by zxid.
+        tree: the tree with all appended segments applied.
+        ends: the state at the end of each segment, by zxid.
     """
 
     def __init__(self, tree: Tree, crc: int) -> None:
@@ -42,7 +42,7 @@ class SampleWriter:
         self.ends = {tree.zxid: SampleEnd(tree.digest, crc)}
 
     def add(self, store: Store, number: int) -> None:
-        """One more segment."""
+        """Append one segment."""
         path = b"/n%d" % number if number % 10 else b"/" + b"long" * 150 + b"%d" % number
         txns = [CreateTxn(CREATE, _SESSION, 1, _TIME_MS, path, b"data %d" % number, None, 0)]
         if number == 0:
@@ -67,7 +67,7 @@ class SampleWriter:
 
 
 def checkpoint(tree: Tree, store: Store) -> None:
-    """Bring a store's checkpoint to where the tree is, as the server does."""
+    """Write a checkpoint of `tree` to the store, as the server does."""
     capture = tree.begin_capture()
     store.begin_checkpoint()
     while znodes := capture.take(500):
@@ -77,13 +77,13 @@ def checkpoint(tree: Tree, store: Store) -> None:
 
 
 class Sample:
-    """The store, made below `root`; stopped in order, or as a crash leaves it.
+    """The sample store, built below `root`, as a clean shutdown or a crash leaves it.
 
     Attributes:
-        files: the content of each of its files.
-        older: the same some time before, when it had been stopped in order.
-        ends: the segments' ends, by zxid.
-        tree: what a start arrives at.
+        files: the content of each file.
+        older: the files after an earlier clean shutdown.
+        ends: the state at the end of each segment, by zxid.
+        tree: the tree that startup must recover.
     """
 
     def __init__(self, root: Path, *, is_clean: bool) -> None:
@@ -105,7 +105,7 @@ class Sample:
         for number in range(30, 35):
             writer.add(store, number)
         checkpoint(writer.tree, store)
-        store.take_snapshot()  # which tells on an older log
+        store.take_snapshot()  # This snapshot reveals a log that was replaced by the older one.
         for number in range(35, 40):
             writer.add(store, number)
         checkpoint(writer.tree, store)

@@ -1,9 +1,8 @@
-"""What comes of damage: a start, and `verify`, in a child that may die of it.
+"""Runs startup and `verify` on a corrupt store, in a child process because they might crash.
 
-A start may arrive at the very tree that was written, with or without a warning, or it may refuse with a sentence that
-names the place; nothing else is right. Where it arrives, it also has to go on: what is written then has to be there at
-the next start. Where it refuses and names a command as the way back, the command has to work: it makes a directory
-that starts, with a tree that there once was.
+Two results are correct: startup recovers exactly the tree that was written, with or without a warning, or it refuses
+with a message that names the location. After a recovery, new writes must survive the next start. After a refusal, each
+repair command in the message must produce a directory that starts with a tree that once existed.
 """
 
 from __future__ import annotations
@@ -40,10 +39,10 @@ UNNAMED, UNFOUND, NO_WAY_BACK = "unnamed", "unfound", "no way back"
 RIGHT: Final = (SAME, HEALED, LATER, OLDER, REFUSED)
 
 Run = Callable[[list[str]], int]
-"""zkstore's command line."""
+"""Runs zkstore's command line and returns its exit code."""
 
 Content = dict[str, bytes | None]
-"""Of the files of a directory; None for those that are gone."""
+"""The content of each file in a directory. None means that the file is missing."""
 
 _BATCH: Final = 100
 _PATIENCE_S: Final = 120.0
@@ -53,14 +52,14 @@ _ADDED: Final = range(100, 104)
 
 
 class TrialResult(NamedTuple):
-    """What came of it: one of the words above, and what was said."""
+    """The result of a trial: one of the outcomes above, and the message."""
 
     outcome: str
     text: str
 
 
 class _Lane:
-    """A child that tries some damages one after the other, and what it has told."""
+    """A child process that runs a batch of trials, and how many results it has reported."""
 
     def __init__(self, damages: list[DirectoryDamage], child: int, reading: int) -> None:
         self.damages = damages
@@ -73,9 +72,9 @@ class _Lane:
 def attempts(
     sample: Sample, damages: Iterable[DirectoryDamage], scratch: Path, *, run: Run | None = None, parallel: int = 1
 ) -> Iterator[tuple[DirectoryDamage, TrialResult]]:
-    """Start on copies with these damages, below `scratch`, in children, so many at a time.
+    """Try each corruption on a copy of the sample below `scratch`, in up to `parallel` child processes.
 
-    With `run`, zkstore's command line, the ways back that refusals name are gone, too.
+    If `run` is given, it is used to test the repair commands that refusals name.
     """
     left = iter(damages)
     lanes: dict[int, _Lane] = {}
@@ -109,13 +108,13 @@ def attempts(
 
 
 def attempt(sample: Sample, damage: DirectoryDamage, scratch: Path, run: Run | None = None) -> TrialResult:
-    """The same with one damage."""
+    """Like `attempts`, for one corruption."""
     ((_, found),) = attempts(sample, [damage], scratch, run=run)
     return found
 
 
 def _ended(lane: _Lane) -> Iterator[tuple[DirectoryDamage, TrialResult]]:
-    """A child that ended before it reported all its damages has died of the next one."""
+    """Reap a child. If it has not reported all its trials, the next one killed it."""
     os.close(lane.reading)
     _, status = os.waitpid(lane.child, 0)
     if lane.count < len(lane.damages):
@@ -129,7 +128,7 @@ def _begun(sample: Sample, damages: list[DirectoryDamage], scratch: Path, run: R
     reading, writing = os.pipe()
     child = os.fork()
     if child == 0:
-        faulthandler.disable()  # how it dies is told by its parent
+        faulthandler.disable()  # The parent reports the crash.
         os.close(reading)
         _report(writing, sample, damages, scratch, run)
     os.close(writing)
@@ -137,12 +136,12 @@ def _begun(sample: Sample, damages: list[DirectoryDamage], scratch: Path, run: R
 
 
 def _report(writing: int, sample: Sample, damages: list[DirectoryDamage], scratch: Path, run: Run | None) -> NoReturn:
-    """In the child: try one after the other, and tell the parent."""
+    """Run the trials and send their results to the parent. This runs in the child."""
     try:
         os.dup2(os.open(os.devnull, os.O_WRONLY), _STDERR)
         vars(lmdb_probe)["check_in_subprocess"] = lambda path: (
             None
-        )  # which would catch, at a price, what must not get there
+        )  # The probe is slow, and would hide corruption that must be caught before it reaches LMDB.
         for damage in damages:
             try:
                 found = _tried(sample, damage, scratch, run)
@@ -174,7 +173,7 @@ def _tried(sample: Sample, damage: DirectoryDamage, scratch: Path, run: Run | No
 
 
 def _is_there(writer: SampleWriter, scratch: Path) -> bool:
-    """Whether the next start finds what was written after this one."""
+    """Return whether the next start recovers what was written after this one."""
     store = Store.open(scratch, map_bytes=MAP_BYTES)
     try:
         return _is_same(store.recover().tree, writer.tree)
@@ -183,20 +182,20 @@ def _is_there(writer: SampleWriter, scratch: Path) -> bool:
 
 
 def _verified(sample: Sample, damage: DirectoryDamage, found: TrialResult, scratch: Path) -> TrialResult:
-    """What came of it, if `verify` finds the same damage, too."""
+    """Return `found` if `verify` reports the corruption too, and a failure otherwise."""
     _lay_out(sample, damage, scratch)
     with ExitStack() as stack:
         if damage.unreadable is not None:
             stack.enter_context(BadPage(scratch / damage.file, damage.unreadable))
         verified = verify(scratch)
-    # Salvage is no damage to `verify`: it tells of it in another way.
+    # `verify` does not count a salvage as a finding, but reports it separately.
     if verified.findings or (verified.awaiting and found.outcome == HEALED):
         return found
     return TrialResult(UNFOUND, f"`verify` says nothing; {found.outcome}: {found.text}")
 
 
 def _start(sample: Sample, damage: DirectoryDamage, scratch: Path) -> tuple[SampleWriter | None, TrialResult]:
-    """Start and go on; None if it arrives where it must not. Raises StorageError."""
+    """Start the store and write to it. The writer is None if a wrong tree was recovered. Raise StorageError."""
     store = Store.open(scratch, map_bytes=MAP_BYTES)
     try:
         recovered = store.recover()
@@ -221,7 +220,7 @@ def _start(sample: Sample, damage: DirectoryDamage, scratch: Path) -> tuple[Samp
 
 
 def _read_history(store: Store, scratch: Path) -> TrialResult:
-    """What lies before the checkpoint is nothing to a start. It is told of when it is read."""
+    """Read the whole log. Startup skips what precedes the checkpoint, so corruption there shows only on a read."""
     try:
         for _ in store.log.read(store.log.start.zxid):
             pass
@@ -238,7 +237,7 @@ def _refused(error: StorageError, lack: str, scratch: Path) -> TrialResult:
 
 
 def _lack(text: str, sample: Sample, can_be_saved: bool, scratch: Path, run: Run) -> str:
-    """What is wrong with the ways back that a refusal names; empty if nothing is."""
+    """Run the repair commands that a refusal names. Return what is wrong with them, or "" if they work."""
     commands = _COMMAND.findall(text)
     if not commands:
         return "it names no command"
@@ -248,7 +247,7 @@ def _lack(text: str, sample: Sample, can_be_saved: bool, scratch: Path, run: Run
         with redirect_stdout(StringIO()):
             code = run([str(new) if word == "NEWDIR" else word for word in split(command)])
         if code == 1 and not can_be_saved:
-            continue  # as it says itself
+            continue  # The command reports that nothing can be saved.
         if code:
             return f"`{command}` ends with {code}"
         store = Store.open(new, map_bytes=MAP_BYTES)
@@ -261,7 +260,7 @@ def _lack(text: str, sample: Sample, can_be_saved: bool, scratch: Path, run: Run
 
 
 def _has_snapshot(sample: Sample, content: Content) -> bool:
-    """Whether a whole one is there still."""
+    """Return whether an intact snapshot remains."""
     folders = {str(Path(file).parent) for file in content if file.startswith("snapshots/")}
     return any(
         content.get(f"{folder}/data.mdb") is not None
@@ -272,7 +271,7 @@ def _has_snapshot(sample: Sample, content: Content) -> bool:
 
 
 def _lay_out(sample: Sample, damage: DirectoryDamage, scratch: Path) -> Content:
-    """A copy of the sample, with the damage."""
+    """Write a copy of the sample with the corruption applied, and return its content."""
     shutil.rmtree(scratch, ignore_errors=True)
     content: Content = {**sample.files}
     for file, instead, at in damage.changes:

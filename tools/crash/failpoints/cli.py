@@ -1,13 +1,13 @@
-"""Lets real servers meet every failpoint, under recorded clients, and judges what is left.
+"""Triggers every failpoint in real servers under recorded clients, and checks the resulting history.
 
     python tools/failpoint_sweep.py
     python tools/failpoint_sweep.py log.append checkpoint.finish --action crash
     python tools/failpoint_sweep.py --json --output kept > report.json
 
-For each failpoint and action: servers under load are armed; when it has struck, servers that have ended start again
-without help, and everything that was recorded is judged. A failpoint that is never reached fails the sweep.
+For each failpoint and action, servers run under load with the failpoint armed. After it fires, servers that exited are
+restarted without repair, and the recorded history is checked. A failpoint that is never reached fails the sweep.
 
-Ends with 0 if nothing was wrong, with 1 if something was, with 2 if it cannot be run so.
+Exits with 0 on success, 1 on failure, and 2 if it cannot be run.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _PARALLEL: Final = 2
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Try what was chosen, and print; 1 if any trial found a problem, 2 if nothing has that name, action and load."""
+    """Run the selected trials. Return 1 if any found a problem, and 2 if the options select none."""
     options = _parser().parse_args(arguments)
     names = [name for name in FAILPOINTS if not options.words or any(word in name for word in options.words)]
     chosen = [trial for name in names for trial in trials(name) if trial[1].startswith(options.action)]
@@ -51,7 +51,7 @@ def main(arguments: Sequence[str]) -> int:
 def sweep(
     chosen: Sequence[tuple[str, str, Load]], output: Path, parallel: int, tell: Callable[[str], None]
 ) -> list[PlayOutcome]:
-    """Run all of these; where something is wrong, the files are kept below `output`."""
+    """Run these trials. The files of failed trials are kept below `output`."""
     nurseries = [Nursery() for _ in range(parallel)]
     idle = nurseries.copy()
 
@@ -71,7 +71,7 @@ def sweep(
 
 
 def summary(outcomes: Sequence[PlayOutcome]) -> list[str]:
-    """For people."""
+    """Return the lines of the report."""
     failed = [outcome for outcome in outcomes if outcome.problems]
     names = {outcome.name for outcome in outcomes}
     struck = {outcome.name for outcome in outcomes if outcome.has_struck}

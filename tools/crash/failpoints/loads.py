@@ -1,7 +1,7 @@
-"""What servers and clients go through, so that each failpoint is reached: one function for each kind of life.
+"""The scenarios that reach the failpoints, one function each.
 
-A load is told what it works with, a `Scene`, and asks it for one step after the other; the scene raises `StruckError`
-as soon as the failpoint has struck, wherever the load is then.
+A load calls the steps of a `LoadDriver`. Whichever step is running raises `FailpointFiredError` as soon as the
+failpoint has fired.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ SMALL_MAP: Final = "tools.crash.failpoints.small_map"
 
 
 class StruckError(Exception):
-    """The failpoint has struck: the load has done what it is for."""
+    """The failpoint has fired, so the load has served its purpose."""
 
 
 class Scene(Protocol):
-    """What a load can ask for; every step ends the load where the failpoint has struck."""
+    """The steps that a load can use. A step that waits ends the load once the failpoint has fired."""
 
     servers: dict[int, EnsembleServer]
 
@@ -32,26 +32,26 @@ class Scene(Protocol):
         """Start servers."""
 
     def serve(self, *ids: int) -> None:
-        """Wait until these serve, or enough servers for clients to be served."""
+        """Wait until these servers serve. Without ids, wait for a quorum."""
 
     def work(self, for_s: float, answers: int = 0) -> None:
-        """Let the clients work for so long, and on until so many requests more are answered."""
+        """Run the clients for `for_s`, and then until they have received this many more replies."""
 
     def stop(self, *ids: int) -> None:
-        """SIGTERM, and wait for the end."""
+        """Send SIGTERM, and wait for the servers to exit."""
 
     def kill(self, *ids: int) -> None:
-        """kill -9."""
+        """Kill the servers with SIGKILL."""
 
     def leader(self) -> int:
-        """The leader's id."""
+        """Return the leader's id."""
 
 
 Load = Callable[[Scene], None]
 
 
 def life(scene: Scene) -> None:
-    """A server alone: a new directory, some work, an orderly stop, a start, work, a crash, a start, work."""
+    """Run a standalone server from an empty directory through a clean restart and a crash."""
     scene.start(1)
     scene.serve()
     scene.work(1.2, answers=80)
@@ -67,7 +67,7 @@ def life(scene: Scene) -> None:
 
 
 def later_life(scene: Scene) -> None:
-    """A server alone that has worked already when it is armed."""
+    """Run a standalone server that already has data when the failpoint is armed."""
     scene.start(1, armed=False)
     scene.serve()
     scene.work(0.8, answers=50)
@@ -79,8 +79,10 @@ def later_life(scene: Scene) -> None:
 
 
 def history(scene: Scene) -> None:
-    """A server alone that has more history than it may keep. What it drops must have been read for the verdict: that
-    is done whenever it has ended."""
+    """Run a standalone server until it purges history.
+
+    It restarts often, because its log is read at each stop, and the checker needs all that is purged.
+    """
     scene.start(1, armed=False)
     scene.serve()
     for _ in range(16):
@@ -92,7 +94,7 @@ def history(scene: Scene) -> None:
 
 
 def small_map(scene: Scene) -> None:
-    """A server alone that writes until its maps have to grow."""
+    """Run a standalone server until its LMDB maps have to grow."""
     scene.servers[1].program = SMALL_MAP
     scene.start(1)
     scene.serve()
@@ -104,7 +106,7 @@ def small_map(scene: Scene) -> None:
 
 
 def spoilt_checkpoint(scene: Scene) -> None:
-    """A server alone that finds its checkpoint damaged, and has a snapshot."""
+    """Restart a standalone server that has a corrupt checkpoint and a snapshot."""
     scene.start(1, armed=False)
     scene.serve()
     scene.work(1.2, answers=200)
@@ -116,7 +118,7 @@ def spoilt_checkpoint(scene: Scene) -> None:
 
 
 def ensemble(scene: Scene) -> None:
-    """Three servers: they find together, work, and lose their leader."""
+    """Run three servers that elect a leader, serve, and lose the leader."""
     scene.start(1, 2, 3)
     scene.serve()
     scene.work(1.5, answers=50)
@@ -129,7 +131,7 @@ def ensemble(scene: Scene) -> None:
 
 
 def later_ensemble(scene: Scene) -> None:
-    """Three servers that have worked already; then one after the other starts anew, armed."""
+    """Run three servers unarmed, and then restart them one by one with the failpoint armed."""
     scene.start(1, 2, 3, armed=False)
     scene.serve(1, 2, 3)
     scene.work(1.0, answers=50)
@@ -142,20 +144,20 @@ def later_ensemble(scene: Scene) -> None:
 
 
 def far_behind(scene: Scene) -> None:
-    """Three servers, of which one was away for longer than the one that leads then keeps history."""
+    """Run three servers, one of which is down until the next leader has purged the txns that it needs."""
     scene.start(1, 2, 3, armed=False)
     scene.serve(1, 2, 3)
     scene.work(0.5, answers=50)
     scene.stop(3)
     last_zxid = log_ends(scene.servers[3].directory)[1]
-    while True:  # How much it takes depends on how many writes share a segment, and that on the machine.
+    while True:  # The load needed depends on how many writes share a segment, which varies between machines.
         scene.work(2.0, answers=1_000)
         scene.stop(1, 2)
         if log_ends(scene.servers[2].directory)[0] > last_zxid:
             break
         scene.start(1, 2, armed=False)
         scene.serve(1, 2)
-    scene.start(2, 3)  # Only server 2, which keeps little, can lead with server 3.
+    scene.start(2, 3)  # Server 2, which keeps little history, is the only possible leader.
     scene.serve(2, 3)
     scene.work(1.0)
     scene.start(1)
@@ -163,12 +165,12 @@ def far_behind(scene: Scene) -> None:
 
 
 def tail(scene: Scene) -> None:
-    """Three servers, of which one has what was never agreed on."""
+    """Run three servers, one of which has logged a txn that was never committed."""
     scene.start(1, 2, 3, armed=False)
     scene.serve(1, 2, 3)
     scene.work(0.5, answers=50)
     scene.stop(1, 2, 3)
-    # Of the one that has most: no other may have another txn under the same zxid.
+    # Extend the longest log, so that no other server has a different txn with the same zxid.
     odd = max(scene.servers, key=lambda server_id: log_ends(scene.servers[server_id].directory)[1])
     others = [server_id for server_id in scene.servers if server_id != odd]
     add_tail(scene.servers[odd].directory)
@@ -211,29 +213,29 @@ LOADS: Final[dict[str, tuple[Load, ...]]] = {
     "log.facts.": (life, ensemble),
     "": (life,),
 }
-"""The loads for names that begin so; the first that fits counts."""
+"""The loads for each prefix of a failpoint's name. The first match wins."""
 
 
 def loads_of(name: str) -> tuple[Load, ...]:
-    """The lives in which a failpoint is tried; each has to reach it."""
+    """Return the loads in which a failpoint is tried. Each of them must reach it."""
     return next(loads for prefix, loads in LOADS.items() if name.startswith(prefix))
 
 
 def servers_of(load: Load) -> int:
-    """How many servers live it."""
+    """Return the number of servers that a load needs."""
     return 3 if load in (ensemble, later_ensemble, far_behind, tail) else 1
 
 
-# --- what is done to the files of a stopped server, so that its next start has work to do ---------
+# --- changes to a stopped server's files, which its next start must handle ------------------------
 
 
 def spoil_checkpoint(directory: Path) -> None:
-    """The checkpoint is not what was written any more."""
+    """Corrupt the checkpoint by overwriting it with the log's file."""
     shutil.copyfile(locate(directory).log / "data.mdb", locate(directory).tree / "data.mdb")
 
 
 def log_ends(directory: Path) -> tuple[int, int]:
-    """The zxids after which the log of a server begins that does not run, and at which it ends."""
+    """Return the zxid after which a stopped server's log starts, and the zxid at which it ends."""
     log = Log(locate(directory).log, read_only=True)
     try:
         return log.start.zxid, log.end.zxid
@@ -242,7 +244,7 @@ def log_ends(directory: Path) -> tuple[int, int]:
 
 
 def add_tail(directory: Path) -> None:
-    """The log ends with a segment that nobody else has: its leader went before it had sent it to anybody."""
+    """Append a segment that no other server has, as if its leader had died before sending it."""
     log = Log(locate(directory).log)
     try:
         last = log.last()

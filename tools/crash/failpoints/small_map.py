@@ -1,4 +1,4 @@
-"""`zkstore serve` whose LMDB files are mapped small, so that a little load has to make the maps grow.
+"""Runs `zkstore serve` with LMDB maps so small that a light load makes them grow.
 
 python -m tools.crash.failpoints.small_map CLOCK_FILE serve --data-dir data
 """

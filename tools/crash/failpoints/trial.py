@@ -1,4 +1,4 @@
-"""One failpoint with one action: a load until it strikes, then starts without help, calm, and the verdict."""
+"""One trial: runs a load until a failpoint fires, restarts the servers without repair, and checks the history."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ TIMEOUT_MS: Final = 1_500
 _CLIENTS: Final = 6
 _THINK_US: Final = 15_000
 _TICK_MS: Final = 250
-_SERVE_US_MAX: Final = 180_000_000  # on a machine that is busy with other things
+_SERVE_US_MAX: Final = 180_000_000  # generous, for a busy machine
 _STOP_US_MAX: Final = 60_000_000
 _AFTER_US: Final = 1_200_000
 _AGAIN_US: Final = 1_500_000
 _KEEPS_ALL: Final = ("--history-bytes-max", str(1 << 40))
 _KEPT_OF_HISTORY: Final = {"history": "100K", "far_behind": "200K"}
-"""By load. It is more than a server writes in one life without big values: what it drops must have been read."""
+"""History limits by load. Each exceeds what a server writes between two stops, so that nothing is purged unread."""
 
 _CHECKPOINTS: Final = ("--checkpoint-txns", "40")
 
@@ -40,13 +40,13 @@ ACTIONS: Final = ("crash", "delay(250)@1-4")
 
 @dataclass(slots=True)
 class PlayOutcome:
-    """What came of it.
+    """The result of a trial.
 
     Attributes:
-        problems: all that is wrong; empty where nothing is.
-        has_struck: the failpoint was reached.
-        answered: requests that were answered.
-        refused: the server ended by itself, with a sentence, for the error that it met.
+        problems: one message per problem.
+        has_struck: the failpoint fired.
+        answered: the number of requests that got a reply.
+        refused: a server exited with an error message because of the injected error.
     """
 
     name: str
@@ -59,27 +59,27 @@ class PlayOutcome:
     problems: list[str] = field(default_factory=list)
 
     def to_json(self) -> dict[str, Any]:
-        """The record of a trial that `--json` prints."""
+        """Return the record that `--json` prints."""
         return asdict(self)
 
 
 def trials(name: str) -> list[tuple[str, str, Load]]:
-    """All that is tried at one failpoint: every action in every load, every error once."""
+    """Return the trials of one failpoint: every action in every load, and every error once."""
     found = [(name, action, load) for load in loads_of(name) for action in ACTIONS]
     for error in FAILPOINTS[name].errors:
-        if error not in ("EDQUOT", "ENFILE", "EROFS"):  # which are handled as ENOSPC, EMFILE and EIO are
+        if error not in ("EDQUOT", "ENFILE", "EROFS"):  # These are handled like ENOSPC, EMFILE and EIO.
             found.append((name, f"fail({error})@1-3", loads_of(name)[-1]))
     return found
 
 
 class Play(RecordedRun):
-    """One trial, with its files below an empty directory; the servers are processes of the nursery's."""
+    """One trial, with its files below an empty directory. The fork server starts its servers."""
 
     def __init__(self, name: str, action: str, load: Load, root: Path, nursery: Nursery) -> None:
         self.outcome = PlayOutcome(name, action, load.__name__)
         self._name = name
         self._armed = f"{name}={action}"
-        if name in ("log.append.after_failure", "write.failed"):  # Something has to fail first.
+        if name in ("log.append.after_failure", "write.failed"):  # These are reached only after another failure.
             self._armed += ";log.journal.before_sync=fail(ENOSPC)@9"
         self._load = load
         count = servers_of(load)
@@ -98,12 +98,14 @@ class Play(RecordedRun):
         )
 
     def _flags(self, server_id: int, count: int) -> tuple[str, ...]:
-        """Of several servers one keeps all of history, for the verdict; all others may need a tree, and send one."""
+        """Return a server's flags. In an ensemble, server 1 keeps all history for the checker, and the others may
+        purge.
+        """
         kept = _KEPT_OF_HISTORY.get(self._load.__name__) if count == 1 or server_id > 1 else None
         return (*_CHECKPOINTS, *(("--history-bytes-max", kept) if kept else _KEEPS_ALL))
 
     def run(self) -> PlayOutcome:
-        """Live the load until the failpoint strikes, recover, rest, and judge."""
+        """Run the load until the failpoint fires, recover, let the clients finish, and check the history."""
         began_s = time.monotonic()
         outcome = self.outcome
         try:
@@ -123,15 +125,15 @@ class Play(RecordedRun):
         outcome.took_s = round(time.monotonic() - began_s, 1)
         return outcome
 
-    # --- what loads ask for: `loads.Scene` ----------------------------------------------------------
+    # --- the steps of `loads.LoadDriver` ------------------------------------------------------------
 
     def start(self, *ids: int, armed: bool = True) -> None:
-        """See `loads.Scene`, also for what follows."""
+        """Start servers. `loads.LoadDriver` documents this and the following methods."""
         for server_id in ids:
             self._launch(self.servers[server_id], self._armed if armed else "")
 
     def serve(self, *ids: int) -> None:
-        """Raises StruckError also where it takes too long; then that is among the problems."""
+        """On timeout, record a problem and end the load."""
 
         def is_served() -> bool:
             return all(self.servers[each].is_ready for each in ids) if ids else self._is_served()
@@ -142,13 +144,13 @@ class Play(RecordedRun):
             raise StruckError
 
     def work(self, for_s: float, answers: int = 0) -> None:
-        """Ends without them if the answers do not come in time, and says nothing."""
+        """Return silently if the replies do not arrive in time."""
         wanted = self._answers() + answers
         self._load_until(int(for_s * 1_000_000), lambda: False)
         self._load_until(_SERVE_US_MAX, lambda: self._answers() >= wanted)
 
     def stop(self, *ids: int) -> None:
-        """A server that does not end in time is killed, and that is among the problems."""
+        """If a server does not exit in time, kill it and record a problem."""
         for server_id in ids:
             self.servers[server_id].send(SIGTERM)
         self._disturbed()
@@ -159,7 +161,7 @@ class Play(RecordedRun):
                 self.servers[server_id].kill()
 
     def kill(self, *ids: int) -> None:
-        """The history is told of one disturbance, when all of these are gone."""
+        """Record a single disturbance in the history, after all of these servers are dead."""
         for server_id in ids:
             self.servers[server_id].kill()
         self._disturbed()
@@ -168,12 +170,13 @@ class Play(RecordedRun):
         leaders = self._ensemble.leaders()
         return leaders[max(leaders)] if leaders else max(self.servers)
 
-    # --- after the strike -----------------------------------------------------------------------------
+    # --- after the failpoint has fired ----------------------------------------------------------------
 
     def _recover(self) -> None:
-        """Start the servers that have ended, unarmed and without repair, and those that the failpoint may still strike.
+        """Restart the servers that have exited, and those in which the failpoint could still fire, unarmed and
+        unrepaired.
 
-        The others go on by themselves, also if it has struck them. From now on all history is kept.
+        The others must recover by themselves, even if it fired in them. From now on, all history is kept.
         """
         self._go_on(_AFTER_US)
         self._restart_ended()
@@ -192,13 +195,13 @@ class Play(RecordedRun):
             self.outcome.problems.append("nobody is answered when all is well again")
 
     def _are_ready(self) -> bool:
-        """Whether all serve; on a busy machine one may end only now, over what has struck long before."""
+        """Return whether all servers serve. On a busy machine, one may exit only now because of an earlier fault."""
         self._restart_ended()
         return all(server.is_ready for server in self.servers.values())
 
     def _is_harmless(self, server: EnsembleServer) -> bool:
         if self._load.__name__ == "history":
-            return False  # It would drop what the verdict needs.
+            return False  # It would purge history that the checker needs.
         return not server.is_armed or ("@" in self._armed and self._has_struck(server))
 
     def _restart_ended(self) -> None:
@@ -241,7 +244,7 @@ class Play(RecordedRun):
         self.outcome.problems += [*findings, *map(str, verdict.violations)]
         self.outcome.answered = self._answers()
 
-    # --- inside -----------------------------------------------------------------------------------------
+    # --- helpers ----------------------------------------------------------------------------------------
 
     def _launch(self, server: EnsembleServer, armed: str, *flags: str) -> None:
         if server.starts:
@@ -250,7 +253,7 @@ class Play(RecordedRun):
         server.start(armed, flags)
 
     def _take(self, server: EnsembleServer) -> None:
-        """Read what it has logged. Without its format file it has never come so far as to serve anybody."""
+        """Read the server's log. Without a format file, it never got far enough to serve a client."""
         if locate(server.directory).format.exists():
             super()._take(server)
 
@@ -259,11 +262,11 @@ class Play(RecordedRun):
         return ready > len(self.servers) // 2
 
     def _has_struck(self, *servers: EnsembleServer) -> bool:
-        """Whether the failpoint has ever struck one of these servers, or any."""
+        """Return whether the failpoint has fired in one of these servers, or in any if none are given."""
         return any(f"failpoint {self._name}: ".encode() in server.log() for server in servers or self.servers.values())
 
     def _load_until(self, at_most_us: int, holds: Callable[[], bool]) -> None:
-        """Go on until something holds, or no server runs. Raises StruckError as soon as the failpoint has struck."""
+        """Run until `holds` is true or no server runs. Raise FailpointFiredError as soon as the failpoint has fired."""
         self._go_on_until(at_most_us, lambda: holds() or self._has_struck() or self._have_ended(*self.servers))
         if self._has_struck():
             self._disturbed()
@@ -274,7 +277,7 @@ class Play(RecordedRun):
 
 
 def _bad_end(server: EnsembleServer, *, may_refuse: bool) -> str | None:
-    """What is wrong with how its process has ended, if it has. To refuse with a sentence may be right."""
+    """Return a problem if the server exited abnormally. With `may_refuse`, an exit with an error message is normal."""
     code, output = server.exit_code, server.log_since_start()
     has_refused = code in (1, 2) and (b'"level": "critical"' in output or b"zkstore serve: " in output)
     if code in (None, 0, -SIGKILL) or (may_refuse and has_refused):

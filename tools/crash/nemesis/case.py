@@ -1,4 +1,4 @@
-"""What to run, and what came of it: plain values, which a report or a file can hold."""
+"""The parameters and the result of a run, as plain values that can be saved as JSON."""
 
 from __future__ import annotations
 
@@ -18,22 +18,22 @@ from zkstore.errors import ConfigError
 
 @dataclass(frozen=True, slots=True)
 class NemesisCase:
-    """What to run: everything but the time that things take follows from it.
+    """The parameters of a run. They determine everything except timing.
 
     Attributes:
-        servers: one stands alone; several are an ensemble.
-        for_ms: how long faults come.
-        kinds: of faults; empty for all that this machine allows.
-        think_us: the mean pause of a client between two recipes.
-        timeouts_ms: of sessions.
-        calm_ms: how long clients go on once there is no fault any more.
-        local_sessions: new sessions are known to one server only; with `upgrades_sessions` to all before they own
-            something.
-        checkpoint_txns, history_bytes_max: the servers' settings. Only of a server alone may history be dropped.
-        pace: how the faults of a plan follow each other.
-        in_turn: a fault waits until clients are served again after the one before; most do.
-        forks: a server's process begins as a copy of one that has imported everything, where it can.
-        plan: the faults; None for those that the seed makes.
+        servers: the number of servers. One runs standalone.
+        for_ms: how long faults are injected.
+        kinds: the kinds of faults. Empty means all that this machine allows.
+        think_us: a client's mean pause between two recipes.
+        timeouts_ms: the session timeouts.
+        calm_ms: how long clients continue after the last fault.
+        local_sessions: new sessions are local to one server. With `upgrades_sessions`, they become global before
+            they own an ephemeral.
+        checkpoint_txns, history_bytes_max: server settings. Only a standalone server may purge history.
+        pace: the timing of the planned faults.
+        in_turn: most faults wait until clients are served again after the previous one.
+        forks: start servers from a fork server that has imported everything, where possible.
+        plan: the faults, or None to derive them from the seed.
     """
 
     seed: int
@@ -54,23 +54,23 @@ class NemesisCase:
     plan: tuple[Fault, ...] | None = None
 
     def faults(self, kinds: tuple[str, ...]) -> tuple[Fault, ...]:
-        """What is to happen; `kinds` are those that this machine allows."""
+        """Return the plan of faults. `kinds` are those that this machine allows."""
         if self.plan is not None:
             return self.plan
         return tuple(planning.plan(self.seed, self.servers, self.for_ms, kinds, self.pace)) if kinds else ()
 
     def with_plan(self, kinds: tuple[str, ...]) -> NemesisCase:
-        """The same with its faults written out."""
+        """Return a copy with an explicit plan."""
         return replace(self, kinds=kinds, plan=self.faults(kinds))
 
     def to_json(self) -> dict[str, Any]:
-        """The case as `from_json` reads it."""
+        """Return the case in the form that `from_json` reads."""
         plan = None if self.plan is None else [to_json(fault) for fault in self.plan]
         return {**asdict(self), "pace": self.pace._asdict(), "plan": plan}
 
     @classmethod
     def from_json(cls, given: Mapping[str, Any]) -> NemesisCase:
-        """What `to_json` made. Raises ConfigError for what is no case."""
+        """Parse the output of `to_json`. Raise ConfigError if it is invalid."""
         known = {each.name for each in fields(cls)}
         if set(given) - known or "seed" not in given:
             raise ConfigError(f"a case has a seed, and of {', '.join(sorted(known))} what differs from the usual")
@@ -90,16 +90,16 @@ class NemesisCase:
 
 @dataclass(slots=True)
 class NemesisOutcome:
-    """What came of it.
+    """The result of a run.
 
     Attributes:
-        kinds: of faults that could come.
-        findings: what was wrong beside the verdict's violations.
-        epochs: how many leaders there were.
-        late_us: how much too late the clients were called at most: how busy the machine was.
-        starts: how often a server's process was started.
-        is_judged: False where history was dropped before it could be read, so that nothing can be said.
-        dropped_zxid: up to where the servers had dropped their history at the end; 0 if nobody did.
+        kinds: the kinds of faults that were enabled.
+        findings: problems other than the verdict's violations.
+        epochs: the number of leaders.
+        late_us: the clients' worst scheduling delay, which shows how busy the machine was.
+        starts: the number of server processes that were started.
+        is_judged: False if history was purged before it could be read, so that the run cannot be checked.
+        dropped_zxid: the zxid up to which the servers had purged history at the end, or 0.
     """
 
     case: NemesisCase
@@ -119,12 +119,12 @@ class NemesisOutcome:
 
     @property
     def problems(self) -> list[str]:
-        """All that is wrong, as text."""
+        """All findings and violations, as text."""
         violations = self.verdict.violations if self.verdict is not None else []
         return [*self.findings, *map(str, violations)]
 
     def to_json(self) -> dict[str, Any]:
-        """The record of a run that `report` and `--json` use."""
+        """Return the record that `report` and `--json` use."""
         verdict = self.verdict
         return {
             "seed": self.case.seed,
@@ -157,7 +157,7 @@ def write_case(path: Path, outcome: NemesisOutcome) -> None:
 
 
 def read_case(path: Path) -> NemesisCase:
-    """A case that `write_case` wrote. Raises ConfigError."""
+    """Read a case that `write_case` wrote. Raise ConfigError if that fails."""
     try:
         found = json.loads(path.read_text(encoding="utf-8"))
     except (OSError, ValueError) as error:

@@ -1,18 +1,18 @@
-"""Runs real servers, under recorded clients, through faults that a seed chooses, and judges all that was recorded.
+"""Injects seeded faults into real servers under recorded clients, and checks the recorded history.
 
     python tools/nemesis.py --minutes 1
     python tools/nemesis.py --minutes 20 --servers 5 --first-seed 100
     python tools/nemesis.py --seed 7 --kinds kill,pause
     python tools/nemesis.py --replay nemesis-7.json
 
-A seed names the clients and the faults, which are printed as they come; how long everything takes is the machine's
-affair, so a seed is no replay. Each seed gets new servers and --seconds of faults, and then about half a minute in
-which all must come right. Where something is wrong, the servers' data and logs are kept, and the report names them.
+A seed determines the clients and the faults, which are printed as they happen. Timing depends on the machine, so a seed
+does not reproduce a run exactly. Each seed gets new servers, --seconds of faults, and about half a minute to recover.
+After a failure the servers' data and logs are kept, and the report says where.
 
-Faults of the network need the right to make network namespaces, those of power and of full disks the right to mount;
-as root, normally. Slow disks need strace.
+Network faults need permission to create network namespaces. Power cuts and full disks need permission to mount. Both
+normally mean root. Slow disks need strace.
 
-Ends with 0 if nothing was wrong, with 1 if something was, with 2 if it cannot be run so.
+Exits with 0 on success, 1 on failure, and 2 if it cannot be run.
 """
 
 from __future__ import annotations
@@ -40,10 +40,10 @@ _LOCAL, _UPGRADING = 0.2, 0.8
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run every case, and print; 1 if any had problems, 2 if it cannot be run so."""
+    """Run every case. Return 1 if any had problems, and 2 if they cannot be run."""
     options = _parser().parse_args(arguments)
     clean_up_on_sigterm()
-    # Where the report is JSON, progress must not come between.
+    # Progress must not mix with a JSON report.
     tell = partial(print, file=sys.stderr if options.json else sys.stdout, flush=True)
     began_s = time.monotonic()
     runs: list[Kept] = []
@@ -83,7 +83,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _cases(options: argparse.Namespace) -> Iterator[NemesisCase]:
-    """Raises ConfigError if the file to replay is none."""
+    """Yield the cases to run. Raise ConfigError if the file to replay is invalid."""
     if options.replay is not None:
         yield read_case(options.replay)
         return
@@ -97,14 +97,14 @@ def _cases(options: argparse.Namespace) -> Iterator[NemesisCase]:
 
 
 def _with_sessions(case: NemesisCase) -> NemesisCase:
-    """Some seeds have local sessions, most of which may be upgraded."""
+    """Enable local sessions for some seeds, and session upgrades for most of those."""
     random = Random(f"sessions {case.seed}")
     are_local = random.random() < _LOCAL
     return replace(case, local_sessions=are_local, upgrades_sessions=are_local and random.random() < _UPGRADING)
 
 
 def _run(case: NemesisCase, output: Path, tell: partial[None]) -> Kept:
-    """One seed, and what is to be said of it."""
+    """Run one case and print its result."""
     kept = run_and_keep(case, output, "nemesis", tell)
     for problem in kept.outcome.problems[:_SHOWN_MAX]:
         tell(f"WRONG {problem}")

@@ -1,6 +1,6 @@
-"""Disks that fail when they are told to: one that gets full, one whose power goes, and one that is slow.
+"""Disk faults: full disks, power cuts, slow syncs and corrupt pages.
 
-All need the system's help: the right to mount, or to trace a process. Each raises OSError where that is not to be had.
+The first three need permission to mount or to trace a process, and raise OSError without it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from zkstore.storage.directory import locate
 _MEGABYTES: Final = 1024
 _SPARE_BYTES: Final = 16 << 10
 _IMAGE_BYTES: Final = 4 << 30
-_SHUTDOWN: Final = 0x8004587D  # FS_IOC_SHUTDOWN of ext4, XFS and F2FS, made for tests of them
+_SHUTDOWN: Final = 0x8004587D  # FS_IOC_SHUTDOWN, which ext4, XFS and F2FS provide for testing
 _WITHOUT_FLUSH: Final = Struct("I").pack(2)
 _WAITS: Final = "fdatasync,fsync,msync"
 _PAGE_BYTES: Final = 4096
@@ -31,10 +31,10 @@ _TRY_S: Final = 0.2
 
 
 class SmallFileSystem:
-    """A file system in memory, made smaller and larger.
+    """A tmpfs that can be shrunk to simulate a full disk.
 
     Attributes:
-        is_full: there is no space on it now.
+        is_full: whether it is currently shrunk.
     """
 
     def __init__(self, path: Path) -> None:
@@ -44,27 +44,27 @@ class SmallFileSystem:
         _run("mount", "-t", "tmpfs", "-o", f"size={_MEGABYTES}m", "zkstore-nemesis", str(path))
 
     def fill(self) -> None:
-        """From now on there is no space but for a few pages."""
+        """Shrink it so that only a few pages are free."""
         found = os.statvfs(self.path)
         used_bytes = (found.f_blocks - found.f_bfree) * found.f_frsize
         _run("mount", "-o", f"remount,size={(used_bytes + _SPARE_BYTES) // 1024}k", str(self.path))
         self.is_full = True
 
     def free(self) -> None:
-        """There is space again."""
+        """Restore its full size."""
         _run("mount", "-o", f"remount,size={_MEGABYTES}m", str(self.path))
         self.is_full = False
 
     def close(self) -> None:
-        """Let go of it; what is on it is lost."""
+        """Unmount it, discarding its content."""
         _run("umount", "--lazy", str(self.path))
 
 
 class PoweredDisk:
-    """An ext4 file system of its own, in a sparse file: its power can go, and with it all that nobody synced.
+    """An ext4 file system in a sparse file, whose power can be cut.
 
-    The kernel forgets the pages it has not written, as it does when the machine loses its power; what it has written
-    is kept, as by a drive that keeps its word about its cache.
+    A cut discards the pages that the kernel has not written yet, as a real power loss does. Written pages survive, as
+    on a drive that honours cache flushes.
     """
 
     def __init__(self, path: Path) -> None:
@@ -85,7 +85,7 @@ class PoweredDisk:
         _run("mount", "-o", "noatime", self._device, str(self.path))
 
     def cut(self) -> None:
-        """The power goes, and comes back. Nobody may have a file open on it any more."""
+        """Cut the power and remount. No process may have a file open on it."""
         here = os.open(self.path, os.O_RDONLY)
         try:
             fcntl.ioctl(here, _SHUTDOWN, _WITHOUT_FLUSH)
@@ -95,7 +95,7 @@ class PoweredDisk:
         self._mount()
 
     def close(self) -> None:
-        """Let go of it; what is on it is lost."""
+        """Unmount it and detach its loop device."""
         with suppress(OSError):
             _run("umount", "--lazy", str(self.path))
         with suppress(OSError):
@@ -103,9 +103,9 @@ class PoweredDisk:
 
 
 class SlowSyncs:
-    """While it is there, whenever a process waits for its disk that takes `sync_ms` longer; strace sees to it.
+    """Uses strace to delay each of a process's syncs by `sync_ms`, until it is stopped.
 
-    All other calls of the process take somewhat longer, too, for strace looks at each.
+    All other system calls get somewhat slower too, because strace intercepts each one.
     """
 
     def __init__(self, pid: int, sync_ms: int) -> None:
@@ -114,11 +114,11 @@ class SlowSyncs:
         self._process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
     def stop(self) -> None:
-        """As fast as ever again, in a moment."""
+        """Tell strace to detach, without waiting for it."""
         self._process.send_signal(signal.SIGTERM)
 
     def close(self) -> None:
-        """Stop, and wait for that."""
+        """Stop, and wait for strace to exit."""
         self.stop()
         try:
             self._process.wait(_END_S)
@@ -128,9 +128,9 @@ class SlowSyncs:
 
 
 def damage(directory: Path, of_log: bool, place_permille: int) -> None:
-    """Overwrite a page in use of the log's file, or the checkpoint's, in a data directory that no server uses.
+    """Overwrite one used page of the log or the checkpoint, in a stopped server's data directory.
 
-    The first two pages of such a file say where everything is; they are spared, for what they say is there twice.
+    The first two pages are LMDB's meta pages. They are spared, because they back each other up.
     """
     located = locate(directory)
     path = (located.log if of_log else located.tree) / "data.mdb"
@@ -138,7 +138,7 @@ def damage(directory: Path, of_log: bool, place_permille: int) -> None:
         return
     data = path.read_bytes()
     starts = range(_META_PAGES * _PAGE_BYTES, len(data), _PAGE_BYTES)
-    # Such a file is lengthened in advance, by zeros.
+    # These files are preallocated with zeros.
     used = [start for start in starts if data.count(0, start, start + _PAGE_BYTES) < _PAGE_BYTES]
     if used:
         with path.open("r+b") as file:
@@ -148,7 +148,7 @@ def damage(directory: Path, of_log: bool, place_permille: int) -> None:
 
 
 def refuse_tracing() -> None:
-    """Raises OSError where this user cannot slow down the disk of a process that was started here."""
+    """Raise OSError if this user cannot attach strace to a child process."""
     if shutil.which("strace") is None:
         raise OSError("strace is not installed")
     child = subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)

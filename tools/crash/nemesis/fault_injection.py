@@ -1,4 +1,4 @@
-"""Carries out a plan of faults on the servers of a run, and tells of each."""
+"""Executes a plan of faults on the servers of a run, and logs each fault."""
 
 from __future__ import annotations
 
@@ -53,15 +53,15 @@ _OfOne = Kill | Power | CrashPoint | Damage | Pause | Restart | Isolate | Flap |
 
 @dataclass
 class Stage:
-    """What the faults of a run act on, and how they report back to the run.
+    """The targets of a run's faults, and the callbacks through which faults report to the run.
 
     Attributes:
-        disturbed: to be called whenever a fault begins or ends.
-        is_served: whether a client was answered since then.
-        ended: to be called when a server's process has ended, before it is started again.
-        damage: overwrites a page of a stopped server's log or checkpoint, that many thousandths into the file.
-        findings: servers that ended by themselves, or did not end when they were told to.
-        is_over: all is healed, so no fault is left to undo.
+        disturbed: call this whenever a fault starts or ends.
+        is_served: returns whether any client got a reply since the given time.
+        ended: call this after a server's process has ended, before restarting it.
+        damage: overwrites a page of a stopped server's log or checkpoint, at a position given in thousandths.
+        findings: servers that exited unexpectedly, or did not exit when asked to.
+        is_over: all faults have been healed, so nothing is left to undo.
     """
 
     sockets: Sockets
@@ -76,19 +76,19 @@ class Stage:
     is_over: bool = False
 
     def find(self, text: str) -> None:
-        """Note a finding, and tell of it at once."""
+        """Record a finding and print it at once."""
         self.tell(f"FOUND {text}")
         self.findings.append(text)
 
     def later(self, delay_ms: int, action: Callable[[], None]) -> None:
-        """Do something after a while."""
+        """Schedule an action."""
         self.sockets.call_at(self.sockets.now_us + delay_ms * 1000, action)
 
     def until(self, for_ms: int, undo: Callable[[], None]) -> None:
-        """Undo something after a while, unless all has been undone by then."""
+        """Schedule the end of a fault. It is skipped if everything has been healed by then."""
 
         def act() -> None:
-            """The end of a fault is a disturbance, too."""
+            """The end of a fault counts as a disturbance too."""
             if not self.is_over:
                 self.disturbed()
                 undo()
@@ -97,7 +97,7 @@ class Stage:
 
 
 class Processes:
-    """Ends servers and starts them."""
+    """Kills, pauses, stops and starts server processes."""
 
     def __init__(self, stage: Stage) -> None:
         self._stage = stage
@@ -110,7 +110,7 @@ class Processes:
         server.start(crash_at)
 
     def kill(self, servers: Sequence[EnsembleServer], down_ms: int, *, with_power: bool = False) -> None:
-        """kill -9 of some servers at once; of their machines, too, if `with_power`."""
+        """Kill several servers at once with SIGKILL. If `with_power`, cut their disks' power too."""
         for server in servers:
             server.is_wanted = False
             server.send(signal.SIGKILL)
@@ -120,7 +120,7 @@ class Processes:
                 self._stage.places.powered[server.server_id].cut()
 
         def start() -> None:
-            """Skips a server that runs again by now, or is not meant to run any more."""
+            """Start the servers, except those that already run again or are no longer meant to run."""
             for server in servers:
                 if not server.is_wanted and server.is_meant:
                     self.start(server)
@@ -131,12 +131,12 @@ class Processes:
             start()
 
     def crash_at(self, server: EnsembleServer, failpoint: str) -> None:
-        """kill -9, and a start of which the process kills itself sooner or later."""
+        """Kill a server, and restart it with a failpoint at which it will crash."""
         server.kill()
         self.start(server, failpoint)
 
     def damage(self, server: EnsembleServer, down_ms: int, damage: Callable[[], None]) -> bool:
-        """kill -9 and damage to what is on the disk; not while another one has not recovered from the same."""
+        """Kill a server and corrupt its data. Return False if the last corrupted server has not recovered yet."""
         if self._damaged is not None and not self._damaged.serves:
             return False
         self._damaged = server
@@ -146,23 +146,23 @@ class Processes:
         return True
 
     def pause(self, server: EnsembleServer, for_ms: int) -> None:
-        """SIGSTOP, and SIGCONT after a while."""
+        """Send SIGSTOP, and SIGCONT after `for_ms`."""
         pid = server.pid
         server.send(signal.SIGSTOP)
         self._stage.until(for_ms, lambda: server.send(signal.SIGCONT) if server.pid == pid else None)
 
     def restart(self, server: EnsembleServer) -> None:
-        """SIGTERM, and a new start."""
+        """Send SIGTERM, and start the server again after it exits."""
         self.stop(server)
         self.start_again(server)
 
     def stop(self, server: EnsembleServer) -> None:
         """Send SIGTERM, also to a server that is paused."""
         server.terminate(self._stage.sockets.now_us)
-        server.send(signal.SIGCONT)  # One that was paused could not hear.
+        server.send(signal.SIGCONT)  # A paused process cannot handle SIGTERM.
 
     def start_again(self, server: EnsembleServer, since_us: int = -1) -> None:
-        """Start a server once its process has ended, which it was told to; or has been killed."""
+        """Start a server that was stopped or killed, as soon as its process has ended."""
         stage = self._stage
         since_us = stage.sockets.now_us if since_us < 0 else since_us
         if server.is_wanted:
@@ -182,7 +182,7 @@ class Processes:
         stage.later(_LOOK_MS, lambda: self.start_again(server, since_us))
 
     def roll(self, servers: list[EnsembleServer], gap_ms: int) -> None:
-        """One restart after the other."""
+        """Restart the servers one after another."""
         server = servers.pop(0)
         if server.is_running and server.is_wanted:
             self.restart(server)
@@ -190,7 +190,7 @@ class Processes:
             self._stage.until(gap_ms, lambda: self.roll(servers, gap_ms))
 
     def slow_disk(self, server: EnsembleServer, for_ms: int, sync_ms: int) -> None:
-        """Let it wait longer for its disk for a while."""
+        """Delay the server's syncs for `for_ms`."""
         tracer = SlowSyncs(server.pid, sync_ms)
         self._tracers.append(tracer)
 
@@ -207,11 +207,11 @@ class Processes:
 
 
 class Striker:
-    """Strikes when the plan says so.
+    """Injects faults at their planned times.
 
     Attributes:
-        struck: how often each kind did something.
-        strikes: all that did something, oldest first.
+        counts: how many faults of each kind took effect.
+        injected: the faults that took effect, oldest first.
     """
 
     def __init__(self, stage: Stage, admin: Admin | None) -> None:
@@ -224,14 +224,14 @@ class Striker:
         self.strikes: list[Strike] = []
 
     def schedule(self, fault: Fault, began_us: int) -> None:
-        """Let it come when it is due, counted from then."""
+        """Schedule a fault at its planned time, counted from `began_us`."""
         now_us = self._stage.sockets.now_us
         self._stage.later(fault.at_ms - (now_us - began_us) // 1000, lambda: self._strike(fault))
 
     def schedule_in_turn(self, faults: Sequence[Fault]) -> None:
-        """Let each come so long after the one before as planned, counted from when clients were answered again.
+        """Inject the faults with their planned gaps, counting each gap from when clients get replies again.
 
-        One in a few is counted from the one before itself, and so comes while a server starts.
+        For about one fault in five, the gap counts from the previous fault instead, so that it hits a starting server.
         """
         if self._stage.is_over or not faults:
             return
@@ -252,7 +252,7 @@ class Striker:
             self._stage.later(_SERVICE_LOOK_MS, lambda: self._await_service(since_us, action))
 
     def watch(self) -> None:
-        """From now on read the logs, and look after servers that end by themselves; they are started again."""
+        """Keep following the servers' logs, and restart any server that exits by itself."""
         self._ensemble.follow_logs(self._stage.sockets.now_us)
         for server in self._ensemble.unexpected_ends():
             if server.is_armed and server.exit_code == -signal.SIGKILL:
@@ -267,12 +267,13 @@ class Striker:
         self._stage.later(_LOOK_MS, self.watch)
 
     def _finds_no_space(self, server: EnsembleServer) -> bool:
-        """Whether it was started on the full disk with nothing, and said so: it may, and is tried again."""
+        """Return whether the server exited because it was started on the full disk. That is allowed, and it is retried.
+        """
         disk = self._stage.places.small_disk
         return disk is not None and disk.is_full and server.exit_code == 1 and _NO_SPACE in server.last_words()
 
     def _crashed(self, server: EnsembleServer) -> None:
-        """It came by its failpoint."""
+        """Record that a server crashed at its failpoint, and restart it."""
         now_us = self._stage.sockets.now_us
         self._stage.disturbed()
         self._stage.tell(f"{now_us / 1e6:8.3f} s  server {server.server_id} has killed itself at its failpoint")
@@ -282,7 +283,7 @@ class Striker:
         self.strikes.append(Strike("CrashPoint", now_us, now_us, server.server_id, is_alone, is_alone))
 
     def heal(self) -> None:
-        """No fault any more: everything that was taken away is given back, all servers run."""
+        """End all faults, and bring all servers back."""
         self._stage.is_over = True
         self._stage.disturbed()
         if self._stage.places.namespaces is not None:
@@ -298,7 +299,7 @@ class Striker:
     def _strike(self, fault: Fault) -> None:
         stage = self._stage
         if stage.is_over:
-            return  # The machine was so busy that it comes too late: nobody would ever undo it.
+            return  # A busy machine delayed this fault until after the healing, so nothing would undo it.
         stage.disturbed()
         began_us = stage.sockets.now_us
         leader = self._ensemble.leader()
@@ -311,13 +312,13 @@ class Striker:
         lasts_ms = getattr(fault, "for_ms", 0) or getattr(fault, "down_ms", 0)
         hit_all = len(hit) >= len(self._ensemble.voters)
         server_id = hit[0].server_id if len(hit) == 1 else 0
-        # What hits everybody is over, at the earliest, when this returns: servers have been killed and started.
+        # A fault that hits all servers lasts at least until now, because killing and starting them takes time.
         until_us = max(stage.sockets.now_us, began_us + lasts_ms * 1000)
         self.struck[kind] += 1
         self.strikes.append(Strike(kind, began_us, until_us, server_id, hit_all or leader in hit, hit_all))
 
     def _hit(self, fault: Fault, leader: EnsembleServer | None) -> list[EnsembleServer] | None:
-        """The servers that were hit, empty if the fault names none; None if there was nothing to do."""
+        """Apply a fault. Return the servers that it targeted, which may be none, or None if it had no effect."""
         running = [server for server in self._ensemble.servers.values() if server.is_running]
         if isinstance(fault, KillAll | PowerAll):
             self._processes.kill(running, fault.down_ms, with_power=isinstance(fault, PowerAll))
@@ -372,11 +373,13 @@ class Striker:
             return self._send_away(server_id, fault.for_ms)
         return True
 
-    # --- the members ------------------------------------------------------------------------------
+    # --- membership -------------------------------------------------------------------------------
 
     def _can_be_spared(self, server_id: int) -> bool:
-        """Whether the others are a quorum, which can bring a server in step that has lost its data, and with it its
-        vote. Of two voters the other one never is."""
+        """Return whether the other voters are a quorum, which a server needs in order to resync after losing its data.
+
+        Such a server cannot vote, so with two voters the answer is always no.
+        """
         admin = self._admin
         if admin is None:
             return True
@@ -384,7 +387,7 @@ class Striker:
         return admin.is_content and members is not None and members.has_quorum(members.voters - {server_id})
 
     def _send_away(self, server_id: int, for_ms: int) -> bool:
-        """The ensemble goes on without a server for a while; without one at a time."""
+        """Remove a voter from the ensemble for `for_ms`. Only one is removed at a time."""
         admin = self._admin
         assert admin is not None, "no plan has this without somebody who changes the members"
         if not set(self._ensemble.voters) <= set(admin.wanted) or server_id not in self._ensemble.voters:
@@ -394,7 +397,8 @@ class Striker:
         return True
 
     def _invite(self, for_ms: int) -> list[EnsembleServer] | None:
-        """One server more, an observer first, then a voter; one visit at a time."""
+        """Add the spare server for `for_ms`, first as an observer and then as a voter, unless it is a member already.
+        """
         admin = self._admin
         assert admin is not None, "no plan has this without somebody who changes the members"
         (visitor,) = self._ensemble.visitors()
@@ -408,13 +412,13 @@ class Striker:
         return [visitor]
 
     def see_off(self) -> None:
-        """Stop the visiting server for good."""
+        """Stop the spare server permanently."""
         for visitor in self._ensemble.visitors():
             visitor.is_meant = False
             self._processes.stop(visitor)
 
     def _see_off(self, visitor: EnsembleServer) -> None:
-        """The visitor goes, and is stopped once the others go on without it."""
+        """Remove the spare server from the ensemble, and stop it once the removal has taken effect."""
         admin = self._admin
         assert admin is not None, "it was invited"
         admin.wanted.pop(visitor.server_id, None)

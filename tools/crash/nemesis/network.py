@@ -1,9 +1,9 @@
-"""The network of the servers under test, in which packets get lost at will.
+"""A network for the servers under test, in which packets can be dropped on demand.
 
-Where this user may, each server lives in a network namespace of its own, all at one bridge, with the clients outside.
-A packet is lost because its sender is told a link-layer address that nobody has: no firewall is needed, connections
-that stand are hit too, and one direction can be cut without the other. Elsewhere the servers share the loopback, on
-which nothing gets lost.
+Each server gets its own network namespace. One bridge connects them to each other and to the clients outside. To drop
+packets, the sender is given a link-layer address that does not exist. That needs no firewall, affects established
+connections too, and can cut a single direction. Without permission to create namespaces, the servers share the loopback
+interface, and there are no network faults.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _CLIENTS_HOST: Final = 254
 
 
 class Namespaces(ServerNetwork):
-    """A namespace for each server. Raises OSError where this user may not make some."""
+    """One network namespace per server. Creating it raises OSError if this user lacks permission."""
 
     def __init__(self, servers: Sequence[int]) -> None:
         number = os.getpid()
@@ -60,22 +60,22 @@ class Namespaces(ServerNetwork):
         return f"{self._tag}-{server_id}"
 
     def address(self, server_id: int) -> str:
-        """The IP address of a server, or of CLIENTS."""
+        """Return the IP address of a server, or of CLIENTS."""
         return f"{self._subnet}.{server_id or _CLIENTS_HOST}"
 
     def prefix(self, server_id: int) -> list[str]:
-        # `ip netns exec` would give it its own view of what is mounted, in which no power can be cut.
+        # `ip netns exec` would also create a mount namespace, which would prevent power cuts.
         return ["nsenter", f"--net=/run/netns/{self._name(server_id)}"]
 
     def block(self, sender: int, receiver: int) -> None:
-        """Lose the packets in this direction from now on. Blocks add up."""
+        """Drop all packets in this direction. Blocks are counted, and each needs its own `unblock`."""
         self._blocks[sender, receiver] += 1
         if self._blocks[sender, receiver] == 1:
             where = (*self._neighbour(sender, "replace", receiver), "lladdr", _NOBODY, "nud", "permanent")
             _run(*where, "dev", self._device(sender))
 
     def unblock(self, sender: int, receiver: int) -> None:
-        """With the last block gone, the sender asks for the true address again."""
+        """Remove one block. After the last one, the sender resolves the real address again."""
         self._blocks[sender, receiver] -= 1
         if self._blocks[sender, receiver] == 0:
             _run(*self._neighbour(sender, "del", receiver), "dev", self._device(sender))
@@ -88,7 +88,9 @@ class Namespaces(ServerNetwork):
         return f"{self._tag}b" if sender == CLIENTS else "eth0"
 
     def slow(self, server_id: int, kbit_s: int) -> None:
-        """Limit what a server sends; 0 lifts the limit. A packet that would wait over half a second is lost."""
+        """Limit a server's outgoing bandwidth, or lift the limit with 0. Packets that would wait over 0.5 s are
+        dropped.
+        """
         discipline = ("dev", "eth0", "root")
         if kbit_s:
             rate = ("tbf", "rate", f"{kbit_s}kbit", "burst", "16kbit", "latency", "500ms")
@@ -117,7 +119,7 @@ class Namespaces(ServerNetwork):
 
 
 def _run(*command: str) -> None:
-    """Raises OSError with what the command says."""
+    """Run a command. Raise OSError with its error output if it fails."""
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
         raise OSError(f"{' '.join(command)}: {done.stderr.strip() or done.returncode}")

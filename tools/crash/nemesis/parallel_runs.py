@@ -1,4 +1,4 @@
-"""Runs of the crash test side by side, each in a process of its own, and what the screen says meanwhile."""
+"""Runs the crash test in parallel worker processes, and displays their progress."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ _NAME: Final = "crash-test"
 
 
 class LanesError(Exception):
-    """The test itself has failed."""
+    """A worker process of the test itself has failed."""
 
 
 class Lanes:
-    """`count` lanes; each takes one seed after the other until the time is up, at least one.
+    """Runs `count` workers, which reports call lanes. Each runs at least one seed, and more until the time is up.
 
-    `is_replay`: the first case, `first`, is the only one.
+    With `is_replay`, only the case `first` is run.
     """
 
     def __init__(self, first: NemesisCase, output: Path, count: int, for_s: float, *, is_replay: bool) -> None:
@@ -43,7 +43,7 @@ class Lanes:
         self._ended: set[int] = set()
 
     def run(self) -> list[dict[str, Any]]:
-        """Run all lanes; the records of their runs. Ctrl-C ends it early. Raises ConfigError and LanesError."""
+        """Return the records of all runs. Ctrl-C stops early. Raise ConfigError or ParallelRunsError on failure."""
         context = multiprocessing.get_context("spawn")
         news: Any = context.Queue()
         until_s = time.time() + self._for_s
@@ -89,7 +89,7 @@ class Lanes:
             self._screen.draw()
 
     def _end(self, processes: list[Any]) -> None:
-        """Lanes that are still there take their servers down."""
+        """Terminate the remaining workers, which stop their own servers."""
         for process in processes:
             if process.is_alive() and len(self._ended) < self._count:
                 process.terminate()
@@ -100,7 +100,7 @@ class Lanes:
 
 
 def _lane(first: NemesisCase, stride: int, lane: int, output: Path, *, until_s: float, news: Any) -> None:
-    """One case after the other, in a process of its own."""
+    """Run one case after another. This is a worker's main function."""
     clean_up_on_sigterm()
     parent = multiprocessing.parent_process()
     test_began_s = time.time()
@@ -120,9 +120,9 @@ def _play(case: NemesisCase, lane: int, output: Path, news: Any, parent: BasePro
     began_s = time.time()
 
     def look(progress: RunProgress) -> None:
-        """Ends this process where its parent is gone."""
+        """Report progress, or exit if the parent has died."""
         if parent is not None and not parent.is_alive():
-            raise SystemExit(1)  # Nobody would ever hear of it.
+            raise SystemExit(1)  # Nobody would receive the results.
         news.put(("progress", lane, progress))
 
     def tell(text: str) -> None:
@@ -138,7 +138,7 @@ def _play(case: NemesisCase, lane: int, output: Path, news: Any, parent: BasePro
 
 
 class LanesScreen:
-    """What a waiting person sees: one line that changes on a terminal, a line now and then elsewhere."""
+    """Shows progress: on a terminal as one updating line, and elsewhere as a new line at intervals."""
 
     def __init__(self, stream: TextIO, for_s: float) -> None:
         self._stream = stream
@@ -152,7 +152,7 @@ class LanesScreen:
         self._drawn = 0
 
     def note(self, lane: int, progress: RunProgress) -> None:
-        """Note how far a lane has come."""
+        """Record a worker's progress."""
         self._now[lane] = progress
 
     def done(self, lane: int, record: dict[str, Any]) -> None:
@@ -163,7 +163,7 @@ class LanesScreen:
         self._problems += len(record["problems"])
 
     def draw(self) -> None:
-        """Show it, not too often."""
+        """Show the progress line, unless it was shown recently."""
         now_s = time.monotonic()
         if now_s < self._next_s:
             return
@@ -182,12 +182,12 @@ class LanesScreen:
         self._stream.flush()
 
     def say(self, text: str) -> None:
-        """Print a line that the changing one does not overwrite."""
+        """Print a permanent line."""
         self.clear()
         self._stream.write(text + "\n")
 
     def clear(self) -> None:
-        """Take the changing line away."""
+        """Erase the progress line."""
         if self._is_terminal and self._drawn:
             self._stream.write("\r" + " " * self._drawn + "\r")
             self._drawn = 0

@@ -1,4 +1,4 @@
-"""A recorded client that changes the members: it asks until they are as wanted."""
+"""A recorded client that sends reconfig requests until the membership matches a target."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ _LOOK_US: Final = 250_000
 
 
 class Admin:
-    """A `clients.User` that compares the members with `wanted`, and asks for one change at a time.
+    """A `clients.User` that compares the membership with `wanted`, and requests one change at a time.
 
     Attributes:
-        wanted: the role of each server that is to belong; nobody else is to.
-        found: the members as last read.
+        wanted: the target membership, as the role of each server.
+        found: the membership as last read.
     """
 
     def __init__(
@@ -64,16 +64,16 @@ class Admin:
         )
 
     def start(self) -> None:
-        """Connect, and begin to look at the members."""
+        """Connect, and start polling the membership."""
         self._client.start()
 
     def rest(self) -> None:
-        """Ask for nothing more."""
+        """Stop sending requests."""
         self._is_resting = True
 
     @property
     def is_content(self) -> bool:
-        """The members are as wanted, as far as it knows."""
+        """Whether the membership, as last read, matches the target."""
         return self.found is not None and self._roles(self.found) == self.wanted
 
     @staticmethod
@@ -81,21 +81,21 @@ class Admin:
         return {one.server_id: VOTER if one.is_voter else OBSERVER for one in members.members}
 
     def is_member(self, server_id: int) -> bool:
-        """Whether the ensemble had this server, when that was last read."""
+        """Return whether this server was a member at the last read."""
         return self.found is not None and server_id in self.found.by_id
 
-    # --- what the client says ---------------------------------------------------------------------
+    # --- callbacks from the client ----------------------------------------------------------------
 
     def connected(self) -> None:
-        """Look at once."""
+        """Read the membership at once."""
         self._turn += 1
         self._look(self._turn)
 
     def answered(self, call: Call) -> None:
-        """Compare, and change something; or look again after a while."""
+        """Request the next change, or schedule the next poll."""
         if call.opcode == Opcode.GET_DATA and not call.code:
             text = Reader(call.body).buffer()
-            # Before the first leader has said who belongs, nothing stands there.
+            # The znode is empty until the first leader writes the membership.
             self.found = membership.parse(text, CONFIG.decode()) if text else None
             request = self._change()
             if request is not None and not self._is_resting:
@@ -106,14 +106,14 @@ class Admin:
         self._world.call_at(self._world.now_us + _LOOK_US, lambda: self._look(turn))
 
     def told(self, event_type: int, path: bytes) -> None:
-        """It watches nothing."""
+        """Do nothing, as this client sets no watches."""
 
     def lost(self) -> None:
-        """What was asked may have been done or not; it will look."""
+        """Cancel the scheduled poll. The next read shows whether an outstanding change was applied."""
         self._turn += 1
 
     def expired(self) -> None:
-        """Go on with a new session."""
+        """Continue with a new session."""
         self._turn += 1
         if not self._is_resting:
             self._world.call_at(self._world.now_us + _LOOK_US, self._renew)
@@ -129,7 +129,7 @@ class Admin:
     # --- one change -------------------------------------------------------------------------------
 
     def _change(self) -> ReconfigRequest | None:
-        """Somebody comes or gets another role first, then somebody goes; None if all is as wanted."""
+        """Return the next change, or None if none is needed. Additions and role changes come before removals."""
         if self.found is None:
             return None
         roles = self._roles(self.found)

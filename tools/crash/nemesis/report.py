@@ -1,7 +1,7 @@
-"""What is told of runs under faults: text, figures for programs, and a picture of what happened when. Pure.
+"""Builds the reports of fault runs: text, a JSON summary and an SVG timeline. It does no I/O.
 
-A run's record is what `run.Kept.to_json` gives. The picture needs two things more: `lane` (which of the runs side
-by side) and `began_s` (when it began, since the test did).
+A run's record comes from `run.RunResult.to_json`. The picture needs two more fields: `lane`, the number of the parallel
+worker, and `began_s`, the run's start relative to the test's.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _LOST_RULES: Final = ("survival", "final state", "agreement")
 
 
 def summary(records: Sequence[Record], asked: Sequence[str], took_s: float) -> dict[str, Any]:
-    """All figures of a test; `asked` are the kinds of faults that were chosen."""
+    """Return the statistics over all runs. `asked` are the kinds of faults that were selected."""
     struck: Counter[str] = Counter()
     checks: Counter[str] = Counter()
     took: defaultdict[str, list[int]] = defaultdict(list)
@@ -70,7 +70,7 @@ def _spread(values: Sequence[int]) -> dict[str, float]:
 
 
 def text(found: dict[str, Any], program: str, shown_max: int = 10) -> Iterator[str]:
-    """The report for a person, line by line; `program` can replay what is kept."""
+    """Yield the lines of the text report. `program` is the tool that can replay failed cases."""
     faults, problems = found["faults"], found["problems"]
     checks = sum(found["checks"].values())
     yield f"tried      {sum(faults.values()):,} faults in {found['runs']} runs, {found['took_s']:.0f} s:" + (
@@ -117,9 +117,9 @@ def text(found: dict[str, Any], program: str, shown_max: int = 10) -> Iterator[s
 
 
 def picture(records: Sequence[Record], subtitle: str) -> str:
-    """An SVG: time to the right, a row for each of the servers or ensembles side by side.
+    """Return an SVG timeline with one row per parallel worker.
 
-    In a row: answers per second, in red the share of time in which no write was answered, and below it the faults.
+    A row shows replies per second, the share of time without an acknowledged write in red, and the faults below.
     """
     lanes = sorted({record["lane"] for record in records})
     end_s = max((record["began_s"] + record["timeline"]["seconds"] for record in records), default=1.0) or 1.0
@@ -174,7 +174,7 @@ def _row(records: Sequence[Record], top: float, end_s: float, label: str) -> Ite
 
 
 def _spill(bins: list[float], since_s: float, until_s: float, bin_s: float, rate: float) -> None:
-    """Add `rate` times the part of each bin that lies between the two."""
+    """Add to each bin `rate` times its overlap with the interval from `since_s` to `until_s`."""
     first, last = int(since_s / bin_s), min(len(bins) - 1, int(until_s / bin_s))
     for index in range(first, last + 1):
         bins[index] += rate * max(0.0, min(until_s, (index + 1) * bin_s) - max(since_s, index * bin_s))
@@ -183,7 +183,7 @@ def _spill(bins: list[float], since_s: float, until_s: float, bin_s: float, rate
 def _bars(
     values: Sequence[float], most: float, base: float, high: float, step: float, colour: str, more: str = ""
 ) -> str:
-    """One path of bars that stand on `base`; a negative `high` lets them grow upwards."""
+    """Return an SVG path of bars that start at `base`. With a negative `high` they grow upwards."""
     parts = [
         f"M{_LEFT + index * step:.1f} {base:.1f}v{high * min(1.0, value / most):.1f}h{step:.2f}V{base:.1f}z"
         for index, value in enumerate(values)

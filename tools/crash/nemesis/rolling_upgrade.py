@@ -1,7 +1,7 @@
-"""Servers that are replaced, one after the other, by those of another release, and back, while clients write.
+"""Rolling upgrades and downgrades between a release and this checkout, while clients write.
 
-In the first round all go from the release to today's code, in the second one back, and so on. The way back stays open,
-however long it takes.
+The first round upgrades all servers, the second downgrades them, and so on. The servers run with `upgradeHold`, so a
+downgrade stays possible however long the run takes.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ _PATIENCE_US: Final = 60_000_000
 
 
 class TwoReleaseServer(EnsembleServer):
-    """A server whose process is of the other release at each start. The leader is killed, the others are stopped."""
+    """A server that switches to the other version at each start. A leader is killed, and others are stopped cleanly."""
 
     released: ClassVar[Path]
     killed = 0
 
     def environ(self) -> dict[str, str]:
-        """The next process imports the release and this checkout in turn."""
+        """Return an environment that imports the release or this checkout, alternating with each start."""
         return old_releases.importing(self.released if self.starts % 2 == 0 else old_releases.ROOT)
 
     def terminate(self, now_us: int) -> None:
-        """SIGKILL for a leader, SIGTERM for others."""
+        """Send SIGKILL to a leader, and SIGTERM to any other server."""
         self.follow_log(now_us)
         if self.roles and self.roles[-1].epoch:
             self.killed += 1
@@ -45,26 +45,26 @@ class TwoReleaseServer(EnsembleServer):
 
 
 class Upgraded(NamedTuple):
-    """What came of it, and the servers, which have ended."""
+    """The result of an upgrade run, and its stopped servers."""
 
     outcome: NemesisOutcome
     servers: Sequence[TwoReleaseServer]
 
     @property
     def problems(self) -> list[str]:
-        """All that is wrong, as text."""
+        """All problems, as text."""
         return self.outcome.problems
 
     @property
     def standstill_us(self) -> int:
-        """The longest time in which no write was answered, though some were asked; 0 for what is no outage."""
+        """The longest time in which writes were pending and none got a reply, or 0 if there was no outage."""
         return max((outage.until_us - outage.from_us for outage in self.outcome.timeline.outages), default=0)
 
 
 def upgrade(root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]], tell: Tell) -> Upgraded:
-    """Three servers that begin with a release's `code`; in each round all are replaced, in that order.
+    """Start three servers on a release's `code`, and in each round replace them in that round's order.
 
-    Their files are put below `root`, which is empty.
+    Their files go below `root`, which must be empty.
     """
 
     class OfRelease(TwoReleaseServer):
@@ -81,7 +81,7 @@ def upgrade(root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]], 
 
 
 class _Upgrades(Run):
-    """A run in which one server after the other is replaced, each once all serve again."""
+    """A run that replaces the servers one by one, and waits each time until all serve again."""
 
     order: Sequence[int] = ()
 
@@ -92,7 +92,7 @@ class _Upgrades(Run):
         self._await_starts(len(_VOTERS) + len(self.order))
 
     def _await_starts(self, starts: int) -> None:
-        """Until that many processes have been started, all servers serve, and clients have worked for a while."""
+        """Wait until `starts` processes have been started, all servers serve, and the clients have run briefly."""
         servers = self._ensemble.servers.values()
 
         def all_serve() -> bool:

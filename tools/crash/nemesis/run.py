@@ -1,4 +1,4 @@
-"""One whole run: servers, clients, faults; then calm, rest, the end of all servers at once, and the verdict."""
+"""One nemesis run: start servers and clients, inject faults, heal, stop everything, and check the history."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ _START_US_MAX: Final = 60_000_000
 _MEMBERS_US_MAX: Final = 60_000_000
 _SERVED_US_MAX: Final = 60_000_000
 _SLACK: Final = 20
-"""What is to be over in a certain time gets so many times longer as clients were called too late at most: a machine
-that is busy with something else holds up the servers, too."""
+"""Deadlines are extended by this multiple of the clients' worst scheduling delay, as a busy machine slows servers too.
+"""
 _ALIKE_US_MAX: Final = 60_000_000
 _PROGRESS_US: Final = 500_000
 _TOLD_EVERY: Final = 10
@@ -42,7 +42,7 @@ _ASK_S: Final = 1.0
 
 
 class RunProgress(NamedTuple):
-    """How far a run is: faults that struck, processes started, requests and answers so far."""
+    """A run's progress: faults injected, processes started and requests sent so far, and the current time."""
 
     struck: int
     starts: int
@@ -54,11 +54,11 @@ Look = Callable[[RunProgress], None]
 
 
 class Kept(NamedTuple):
-    """What came of a case.
+    """A run's outcome, and where its files were kept.
 
     Attributes:
-        directory: with the servers' data and logs; None if nothing was wrong.
-        case_file: the case with its plan of faults, to be run again; None if nothing was wrong.
+        directory: the servers' data and logs, or None if the run passed.
+        case_file: the case with its plan of faults, for replay, or None if the run passed.
     """
 
     outcome: NemesisOutcome
@@ -66,16 +66,16 @@ class Kept(NamedTuple):
     case_file: Path | None
 
     def to_json(self) -> dict[str, Any]:
-        """For reports, and for programs."""
+        """Return the record that reports use."""
         where = {"kept": self.directory and str(self.directory), "case_file": self.case_file and str(self.case_file)}
         return {**self.outcome.to_json(), **where}
 
 
 def run_and_keep(case: NemesisCase, output: Path, name: str, tell: Tell, look: Look | None = None) -> Kept:
-    """Run a case; what must be kept is kept in `output`. Raises ConfigError for kinds that cannot be had here."""
+    """Run a case, and keep its files in `output` if it fails. Raise ConfigError for unavailable kinds of faults."""
     directory, case_file = output / f"{name}-{case.seed}", output / f"{name}-{case.seed}.json"
     with tempfile.TemporaryDirectory(prefix="zkstore-nemesis-") as root:
-        # A disk's image is a sparse file, and its content is there without it.
+        # Skip the sparse disk images. Their content is copied from the mount points.
         ignored = shutil.ignore_patterns("*.image")
         keep = partial(shutil.copytree, root, directory, dirs_exist_ok=True, ignore=ignored)
         outcome = run(case, Path(root), tell, keep, look)
@@ -88,13 +88,12 @@ def run_and_keep(case: NemesisCase, output: Path, name: str, tell: Tell, look: L
 def run(
     case: NemesisCase, root: Path, tell: Tell, keep: Callable[[], object], look: Look | None = None
 ) -> NemesisOutcome:
-    """Run a case with its files below `root`, which is empty. Raises ConfigError for kinds that cannot be had here.
+    """Run a case in the empty directory `root`. Raise ConfigError for unavailable kinds of faults.
 
-    `keep` is called if something was wrong, while all of the files, also those on small disks, are still there.
-    `look` is called twice a second.
+    If the run fails, `keep` is called while all disks are still mounted. `on_progress` is called twice a second.
     """
     with ExitStack() as stack:
-        # There is one server more than the case has, which can come and go.
+        # An ensemble gets one spare server, for membership changes.
         places = Places(case, range(1, case.servers + (2 if case.servers > 1 else 1)), root, stack)
         outcome = Run(case, ensemble_of(case, places, root, stack), places, tell, look).play()
         if outcome.problems:
@@ -110,7 +109,7 @@ def ensemble_of(
     kind: type[EnsembleServer] = EnsembleServer,
     settings: str = "",
 ) -> RealEnsemble:
-    """The servers of a case, not yet started; `stack` kills them."""
+    """Return the servers of a case, not yet started. `stack` kills them on exit."""
     if case.local_sessions:
         upgrades = str(case.upgrades_sessions).lower()
         settings += f"localSessionsEnabled=true\nlocalSessionsUpgradingEnabled={upgrades}\n"
@@ -166,7 +165,7 @@ class Run(RecordedRun):
         )
 
     def _is_served(self, since_us: int) -> bool:
-        """Whether a client was answered since then."""
+        """Return whether any client got a reply since `since_us`."""
         newest = self._history.channels[-2 * self._case.clients :]
         return any(
             isinstance(item, Call) and item.returned_us > since_us
@@ -175,13 +174,15 @@ class Run(RecordedRun):
         )
 
     def _damage(self, server: EnsembleServer, of_log: bool, place_permille: int) -> None:
-        """Read its log first: once it has begun anew, that history may be nowhere else."""
+        """Corrupt a server's data. Read its log first, since that history may exist nowhere else after the server
+        resets.
+        """
         self._take(server)
         self._shelf.put_away(server.server_id)
         disk.damage(server.directory, of_log, place_permille)
 
     def play(self) -> NemesisOutcome:
-        """Start the servers, strike them under load, let all come to rest, and judge."""
+        """Start the servers, inject faults under load, let everything settle, and check the history."""
         outcome, stage = self._outcome, self._stage
         try:
             for voter in self._ensemble.voters:
@@ -222,7 +223,7 @@ class Run(RecordedRun):
             self._striker.see_off()
 
     def _let_strike(self, began_us: int) -> None:
-        """Schedule the faults, and let the clients work until their time is over."""
+        """Schedule the faults, and run the clients for the case's duration."""
         faults = self._case.faults(self._outcome.kinds)
         if self._case.in_turn and faults:
             self._stage.later(faults[0].at_ms, lambda: self._striker.schedule_in_turn(faults))
@@ -251,7 +252,7 @@ class Run(RecordedRun):
         outcome.epochs = len(self._ensemble.leaders()) if self._case.servers > 1 else outcome.starts
         for server in servers.values():
             for role in server.roles:
-                if role.epoch:  # Sessions' time began anew with each leader.
+                if role.epoch:  # Each new leader restarts the session timeouts.
                     history.led(max(history.calm_us, role.time_us))
         if began_anew := sum(server.began_anew for server in servers.values()):
             outcome.struck["BeganAnew"] = began_anew
@@ -277,7 +278,7 @@ class Run(RecordedRun):
             answer_us=5_000_000 + slack_us,
         )
 
-    # --- looking at the servers -------------------------------------------------------------------
+    # --- querying the servers ---------------------------------------------------------------------
 
     def _is_led(self) -> bool:
         return self._ensemble.leader() is not None

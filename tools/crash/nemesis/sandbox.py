@@ -1,7 +1,7 @@
-"""Where the servers of a run live: their network and their disks, as far as this user may make some that can fail.
+"""Sets up a run's network and disks so that they can fail, as far as this user's privileges allow.
 
-Without the right to make network namespaces no packet is lost, without the right to mount no disk gets full and no
-power fails, without strace no disk is slow. A case that names such a kind is refused with the reason.
+Packet loss needs network namespaces, full disks and power cuts need mounts, and slow disks need strace. A case that
+explicitly names an unavailable kind of fault is refused, with the reason.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ _ONLY_AS_ROOT: Final = "run as root, or leave this kind away"
 
 
 class Places:
-    """Network and disks; `stack` takes them down.
+    """The network and disks of a run. `stack` tears them down.
 
     Attributes:
-        kinds: of faults that can come.
-        namespaces: the servers' network, if it can fail; without them the servers share the loopback.
-        small_disk: the last server's, if disks can get full here.
-        powered: disks whose power can fail, by server.
-        directories: of the servers' data.
+        kinds: the kinds of faults that are enabled.
+        namespaces: the servers' network, or None if they share the loopback interface.
+        small_disk: the last server's disk, if it can be filled.
+        powered: the disks whose power can be cut, by server.
+        directories: each server's data directory.
     """
 
     def __init__(self, case: NemesisCase, ids: Sequence[int], root: Path, stack: ExitStack) -> None:
@@ -37,7 +37,7 @@ class Places:
         self._ids = ids
         self._root = root
         self._stack = stack
-        self._lacking: dict[str, str] = {}  # kinds, and why
+        self._lacking: dict[str, str] = {}  # the reason why each unavailable kind is unavailable
         self.namespaces: Namespaces | None = None
         self.small_disk: SmallFileSystem | None = None
         self.powered: dict[int, PoweredDisk] = {}
@@ -54,7 +54,7 @@ class Places:
         self.kinds = tuple(kind for kind in case.kinds or KINDS if kind not in self._lacking)
 
     def _try(self, kinds: set[str] | frozenset[str], make: Callable[[], None]) -> None:
-        """Make what these kinds need, if they are wanted. Raises ConfigError if they were asked for by name."""
+        """Set up what these kinds need, if wanted. Raise ConfigError if that fails and they were requested by name."""
         wanted = {kind for kind in self._case.kinds or KINDS if kind in kinds and kind not in self._lacking}
         if not wanted:
             return
@@ -76,7 +76,7 @@ class Places:
         self.directories[last] = self.small_disk.path / str(last)
 
     def _make_powered_disks(self) -> None:
-        """For every server but the one whose disk gets full: what lies in memory survives any cut."""
+        """Create one for each server except the one on the small disk, which is in memory and would survive any cut."""
         for server_id in self._ids:
             if self.small_disk is None or server_id != self._case.servers or self._case.servers == 1:
                 disk = PoweredDisk(self._root / f"disk-{server_id}")

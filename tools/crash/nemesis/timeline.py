@@ -1,6 +1,6 @@
-"""When things happened in a run: what struck, how long until writes were answered again, and how much got through.
+"""The timeline of a run: its faults, recovery times, outages and throughput.
 
-Times are microseconds since the clients' world began. Pure: `drawn_from` reads a history that is over.
+Times are microseconds on the clients' clock. The module does no I/O: `from_history` reads a finished history.
 """
 
 from __future__ import annotations
@@ -15,23 +15,23 @@ from tools.harness.checkers.history import Call, RunHistory
 from tools.harness.checkers.outages import Outage, is_served, outages
 
 SLICE_US: Final = 250_000
-"""Answers are counted in slices of time of that length."""
+"""Replies are counted in time slices of this length."""
 
 OUTAGE_US_MIN: Final = 250_000
-"""So long without an answer to a write that somebody waits for is an outage."""
+"""A longer time in which pending writes get no reply counts as an outage."""
 
 _ENDS_PROCESSES: Final = frozenset({"Kill", "KillAll", "Power", "PowerAll", "CrashPoint", "Damage", "Restart"})
 _STOPS_SERVICE: Final = _ENDS_PROCESSES | {"Pause", "Isolate", "Flap"}
 
 
 class Strike(NamedTuple):
-    """One fault that did something.
+    """A fault that took effect.
 
     Attributes:
-        at_us, until_us: from when to when.
-        server_id: whom it hit; 0 for several.
+        at_us, until_us: its start and end.
+        server_id: the server that it hit, or 0 for several.
         hit_leader: it hit the leader, or all servers.
-        hit_all: while it lasts, nobody can be served.
+        hit_all: no client can be served while it lasts.
     """
 
     kind: str
@@ -43,8 +43,8 @@ class Strike(NamedTuple):
 
 
 class RecoveryTime(NamedTuple):
-    """How long it took until a write was answered that had been asked since: counted from the fault, or from its end
-    where everybody was hit."""
+    """The time until a new write got a reply. It counts from the fault's start, or from its end if it hit all servers.
+    """
 
     kind: str
     at_us: int
@@ -53,11 +53,13 @@ class RecoveryTime(NamedTuple):
 
 @dataclass(slots=True)
 class Timeline:
-    """Attributes:
-    began_us, ended_us: when clients began to ask, and when they stopped.
-    answered: answers in each slice of `SLICE_US` since `began_us`.
-    recoveries: from faults that take a leader, or everybody, away; those that were hit again before are left out.
-    hit_again: how many were left out.
+    """The timeline of one run.
+
+    Attributes:
+        began_us, ended_us: when the clients started and stopped.
+        answered: the number of replies in each slice of `SLICE_US` since `began_us`.
+        recoveries: one per fault that took out the leader, unless the next such fault came before the recovery.
+        hit_again: the number of faults left out of `recoveries`.
     """
 
     began_us: int = 0
@@ -69,7 +71,7 @@ class Timeline:
     answered: list[int] = field(default_factory=list)
 
     def to_json(self) -> dict[str, Any]:
-        """For programs; milliseconds since the clients began."""
+        """Return the timeline as JSON, with times in milliseconds since the clients started."""
 
         def ms(time_us: int) -> int:
             return (time_us - self.began_us) // 1000
@@ -91,7 +93,7 @@ class Timeline:
 
 
 def drawn_from(history: RunHistory, strikes: Sequence[Strike], began_us: int, ended_us: int) -> Timeline:
-    """The timeline of a run, of which clients asked from `began_us` to `ended_us`."""
+    """Compute the timeline of a run whose clients were active from `began_us` to `ended_us`."""
     calls = [
         call
         for channel in history.channels

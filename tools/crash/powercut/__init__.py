@@ -1,47 +1,50 @@
-"""Power cuts on real LMDB files: what a store writes is recorded, and every image that a cut may leave is started.
+"""Simulated power cuts on real LMDB files: records a store's writes, and recovers from the images that a cut can leave.
 
-    libc_hooks    stands between this process's libraries and the C library
-    recorder      what is written and synced below a directory, in order; nothing escapes it
-    events        the recording
-    markers       marks in it: what the storage was asked for, and when it said that it was done
-    disk          the model of a disk: what is safe, what may be there or not, and the choices among that
-    oracle        what must be found, at each moment
-    startup       starts the storage on an image
+    libc_hooks    intercepts this process's calls to the C library
+    recorder      records every write and sync below a directory, in order
+    events        the contents of a recording
+    markers       marks in the recording when each storage operation was called and when it returned
+    disk          the disk model: what is durable, what may or may not be there, and choices among the latter
+    oracle        what recovery must find after a cut at each point
+    startup       starts the storage on a disk image
     campaign      all cuts of one recording
-    writer        makes what is written
-    loads         what is done to a store: appends, checkpoints, purges, cuts, installs, full disks, starts, damage
-    real_servers  real servers: recorded alone or as a learner, and started on an image to be asked
-    run           all of that in processes of their own; what is wrong is kept, to be looked at again
+    writer        generates the segments to write
+    loads         the workloads: appends, checkpoints, purges, truncations, installs, full disks, starts, corruption
+    real_servers  records real servers, standalone or as a learner, and queries one that was started on an image
+    run           runs all this in child processes, and saves failed cases for replay
 
-Why functions of the C library are interposed, and strace or a preloaded library are not used: it needs neither a tracer
-nor a compiler, so that it runs wherever the tests do; it works inside one process, where loads, marks and full disks
-can be ordered to the instruction; and what it has seen is compared with the files at the end, byte for byte. What it
-cannot see is memory shared for writing. LMDB's data files are not written so (no `writemap`); its lock file is, and
-holds anything after a cut.
+Hooking the C library needs neither a tracer nor a compiler, unlike strace or LD_PRELOAD, so it runs wherever the tests
+do. It works within one process, so loads, markers and full disks are ordered exactly. At the end, the recording is
+compared with the files byte for byte. The hooks cannot see writes through shared memory maps. LMDB does not write its
+data files that way (no `writemap`). It does write its lock file that way, so that file may hold anything after a cut.
 
-What must hold, for every image: the storage starts without help; every append that has returned is there, of one under
-way some first part, segments whole; what was refused or cut off never comes back; promises and the ensemble's id are
-there; an installed tree is there whole or not at all; snapshots that were taken are there and sound; and, where a
-snapshot or the beginning of the log is the second way back, the same without the checkpoint.
+For every image, the following must hold:
 
-What LMDB itself does not promise, and what zkstore makes of it:
+- The storage starts without repair.
+- Every append that returned is there. Of an append in flight, a prefix of whole segments is there.
+- Refused or truncated segments never come back.
+- Promised epochs and the ensemble's id are there.
+- An installed tree is there completely or not at all.
+- Finished snapshots are there and intact.
+- If a snapshot or the start of the log provides a fallback, all this also holds without the checkpoint.
 
-- An append is on disk when the log's journal has it (`storage.journal`), which is no matter of LMDB's. A journal whose
-  newest record a cut has torn holds old sectors and new ones; every sector has a checksum, so that this is told from
-  damage.
-- A new file's first two pages are not synced by LMDB before it returns; zeros in their place are refused ever after. So
-  a new environment gets its name only when all of it is on disk (`storage.lmdb_env`).
-- LMDB's meta pages have no checksum. It relies on 512 bytes being written whole or not at all, as disks promise; the
-  112 bytes that it writes there lie within one sector. A disk that tears a sector may leave a meta page of nonsense:
-  LMDB would refuse the file or read garbage, segments' CRCs and the tree's digest would show it, and the server would
-  not start with it. That is detected, not survived, by a server alone; a member of an ensemble is brought in step anew.
-- LMDB's other pages have no checksums either. A sync that has returned and lied, or bits that turn over later, are
-  found by the CRC of each segment, the chain of segments, the digest of the tree and the checksums of snapshots; the
-  checkpoint is then replaced from a snapshot and the log, and a damaged log is named and not used.
-- A page that makes no sense may end the process. The next start looks at the files by a process of its own first
-  (`storage.lmdb_probe`). None of the images here does that.
-- A file that is shorter than its last page would end the process, too: its length is compared before it is used.
+LMDB has some gaps, which zkstore handles as follows:
 
-What the model of the disk leaves out: writes after a failed sync (the storage then writes no more, and tests of the
-storage fail its syncs), and a disk that acknowledges syncs and forgets them.
+- An append is durable once it is in the log's journal (`storage.journal`), which does not involve LMDB. A torn journal
+  record mixes old and new sectors. Every sector has a checksum, which distinguishes this from corruption.
+- LMDB does not sync a new file's first two pages, and refuses the file forever if they read as zeros. So a new
+  environment gets its final name only when all of it is on disk (`storage.lmdb_env`).
+- LMDB's meta pages have no checksum. It relies on atomic 512-byte sector writes, and the 112 bytes that it writes there
+  are within one sector. If a disk tears a sector, LMDB refuses the file or reads garbage. The segments' CRCs and the
+  tree's digest then stop the server from starting. A standalone server detects this but does not survive it. A member
+  of an ensemble resyncs.
+- LMDB's other pages have no checksums either. A sync that lied, or later bit rot, is caught by each segment's CRC, the
+  chain of segments, the tree's digest and the snapshots' checksums. A corrupt checkpoint is rebuilt from a snapshot and
+  the log. A corrupt log is reported and not used.
+- An invalid page can crash the process. The next start checks the files in a subprocess first (`storage.lmdb_probe`).
+  None of the images here causes such a crash.
+- A file that ends before its last page would crash the process too, so its length is checked before use.
+
+The disk model omits two things: disks that acknowledge a sync and then lose the data, and writes after a failed sync.
+The storage writes nothing after a failed sync, and its own tests cover that.
 """

@@ -1,7 +1,7 @@
-"""Cuts the power at the moments of one recording, again and again, and has each image started and judged.
+"""Cuts the power repeatedly at the cut points of one recording, and starts and checks each resulting disk image.
 
-Images are told apart by their content. One that was seen before is not started again, but judged again all the same:
-at a later moment more is demanded of it.
+Images are deduplicated by content. A repeated image is not started again, but it is checked again, because a later cut
+point requires more of it.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ _SECOND_WAY_EVERY = 16
 
 
 class PowerCut(NamedTuple):
-    """A power cut: when so many events were taken, and what reached the disk.
+    """A power cut after `taken` events. `kind` and `number` select which unsynced writes reached the disk.
 
-    `is_second_way`: the checkpoint is spoilt as well, so that the start must find another way back.
+    With `is_second_way`, the checkpoint is corrupted too, so that startup must use its fallback.
     """
 
     taken: int
@@ -36,7 +36,7 @@ class PowerCut(NamedTuple):
 
 
 class Defect(NamedTuple):
-    """Something that is wrong after a power cut."""
+    """A problem found after a power cut."""
 
     plan: PowerCut
     message: str
@@ -44,14 +44,14 @@ class Defect(NamedTuple):
 
 @dataclass(slots=True)
 class CutTally:
-    """What was looked at.
+    """Counts of what was tested.
 
     Attributes:
-        moments: of all recordings.
-        images: different ones, each started.
-        judged: images at their moments.
-        second_ways: images that were started once more without their checkpoint.
-        kinds: choices by kind.
+        moments: cut points, over all recordings.
+        images: distinct images, each of which was started.
+        judged: checks of an image at a cut point.
+        second_ways: images that were also started without their checkpoint.
+        kinds: checks by kind of choice.
     """
 
     moments: int = 0
@@ -61,7 +61,7 @@ class CutTally:
     kinds: Counter[str] = field(default_factory=Counter)
 
     def add(self, other: CutTally) -> None:
-        """Count another recording's, too."""
+        """Add another recording's counts."""
         self.moments += other.moments
         self.images += other.images
         self.judged += other.judged
@@ -70,9 +70,9 @@ class CutTally:
 
 
 class Campaign:
-    """All cuts of one recording. `scratch` is where images are laid out, best in memory.
+    """All cuts of one recording. Images are written to `scratch`, which should be in memory.
 
-    `about_to` is called with each plan before its image is started: a page that makes no sense may end the process.
+    `about_to` is called with each cut before its image is started, because an invalid page can crash the process.
     """
 
     def __init__(
@@ -94,7 +94,7 @@ class Campaign:
         self.tally.moments = len(self._moments)
 
     def run(self, images_max: int) -> Iterator[Defect]:
-        """Until there were so many different images, or hardly any new one is found."""
+        """Yield defects until `images_max` distinct images were tried, or a round finds almost no new ones."""
         with startup.unprobed():
             for round_number in range(_ROUNDS_MAX):
                 before = self.tally.images
@@ -130,7 +130,7 @@ class Campaign:
             yield Defect(plan, complaint)
 
     def _second_way(self, image: Image, plan: PowerCut, expected: Expectation) -> Iterator[Defect]:
-        """The checkpoint is worth nothing: a snapshot, or the beginning, and the log after it must do."""
+        """Start the image with a corrupt checkpoint, if a snapshot or the complete log must allow recovery."""
         spoilt = without_checkpoint(image)
         starts = [chain.ends[0] == (0, 0) and chain.image is None for chain, _, _ in expected.chains]
         if spoilt is None or not (expected.snapshots or all(starts)):
@@ -148,12 +148,12 @@ class Campaign:
 
 
 def is_spoilt(recording: Recording, plan: PowerCut) -> bool:
-    """Whether there is damage that no loss of power has made."""
+    """Return whether the image has corruption beyond what the power cut caused."""
     return plan.is_second_way or bool(recording.about.get("sets_aside"))
 
 
 def moments(events: list[Event]) -> Iterator[int]:
-    """When to cut: before each sync, when the most is unsafe, and after each mark, when the most is demanded."""
+    """Yield the cut points: before each sync, when most is unsynced, and after each marker, when most is required."""
     for number, event in enumerate(events):
         if isinstance(event, Sync) or (isinstance(event, Write) and event.is_durable):
             yield number
@@ -163,7 +163,7 @@ def moments(events: list[Event]) -> Iterator[int]:
 
 
 def image_of(recording: Recording, plan: PowerCut) -> Image:
-    """The image that a plan makes."""
+    """Return the disk image that a cut leaves."""
     disk = RecordedDisk(recording)
     for event in recording.events[: plan.taken]:
         disk.take(event)
@@ -172,7 +172,7 @@ def image_of(recording: Recording, plan: PowerCut) -> Image:
 
 
 def without_checkpoint(image: Image) -> Image | None:
-    """The image with nonsense for its checkpoint; None where it has none."""
+    """Return the image with its checkpoint zeroed, or None if it has no checkpoint."""
     path = f"{startup.DATA}/tree/data.mdb"
     content = image.get(path)
     return {**image, path: bytes(len(content))} if content else None

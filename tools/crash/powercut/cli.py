@@ -1,16 +1,16 @@
-"""Cuts the power under a store, at every moment of what it does, and sees whether it starts with all that it promised.
+"""Simulates power cuts throughout a store's work, and checks that it recovers everything that it acknowledged.
 
     python tools/power_cuts.py --images 20000
     python tools/power_cuts.py --images 100000 --seed 100 --jobs 2
     python tools/power_cuts.py --loads "appends,installs" --images 5000
     python tools/power_cuts.py --replay power-cut-appends-3-1
 
-A load is recorded: every write and every sync of real LMDB files. Then the images that a power cut may leave are built,
-each is started, and what is found there is held against what had been promised by then. `tools.crash.powercut` has
-the model of the disk. What a load draws comes from its seed; the threads of a server and the keys of a log do not, so
-a case that failed is kept whole, with its recording and its image, for `--replay`.
+The tool records every write and sync that a load makes to real LMDB files. It then builds the disk images that a power
+cut can leave, starts the store on each, and compares the result with what had been acknowledged by then.
+`tools.crash.powercut` describes the disk model. A seed determines the load, but not a server's thread scheduling or a
+log's keys. So a failed case is saved whole, with its recording and its image, for `--replay`.
 
-Ends with 0 if nothing was wrong, with 1 if something was, with 2 if it cannot be run so.
+Exits with 0 on success, 1 on failure, and 2 if it cannot be run.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ _MEMORY: Final = Path("/dev/shm")
 _BATCH_IMAGES: Final = 1_000
 _JOBS_MAX: Final = 256
 _FRUITLESS_MAX: Final = 3
-"""Recordings in a row that came to no image, and at least one of each load."""
+"""Give up after this many recordings in a row produce no image, but not before each load was tried."""
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Try the images or replay a case, and print; 1 if anything was wrong, 2 if it cannot be run so."""
+    """Try the images or replay a case. Return 1 on failure, and 2 if it cannot be run."""
     options = _parser().parse_args(arguments)
     unknown = set(options.loads) - set(run.NAMES)
     if unknown or not options.loads:

@@ -1,18 +1,17 @@
-"""A disk as a power cut finds it: what has reached it, and what may have or not.
+"""A model of a disk at a power cut: what is durable, and what may or may not have reached it.
 
-The model is weaker than any file system that is in use, so that what survives here survives there:
+The model guarantees less than any common file system, so code that survives here survives there:
 
-- A file's content is safe from fsync and fdatasync on, its length, too; a directory's names from the directory's own
-  fsync on. (ext4, XFS and Btrfs make a new file's name safe together with the file; here they do not.)
-- Everything since may be there or not, in any order, sector by sector; but of one sector's contents it is always one
-  that it has had, and later ones come later. 512 bytes are written whole or not at all, as every disk promises.
-- A length may be there without the content, which then reads as zeros, or as what lay there before (ext4 with
-  data=writeback), and content without the length, which then is lost.
-- One change of names (a rename above all) happens whole or not at all, as in every file system with a journal; one
-  between two directories is safe when both were synced. Several
-  that are not safe yet may be there in any choice, even across directories, but for those of one and the same name,
-  whose order holds. (ext4 and XFS keep the order of all.)
-- Memory of a file that was shared for writing holds anything.
+- A file's content and length are durable after fsync or fdatasync. A directory's entries are durable after the
+  directory's own fsync. (ext4, XFS and Btrfs make a new file's name durable with the file. This model does not.)
+- Any subset of the sectors written since then may be there. Each sector holds one of the versions that it has had,
+  because disks write 512 bytes atomically.
+- A length may be there without its content, which then reads as zeros or as stale data (ext4 with data=writeback).
+  Content may be there without its length, and is then lost.
+- A directory change, such as a rename, is atomic, as in every journaling file system. A rename between two directories
+  is durable once both are synced. Any subset of the unsynced changes may be there, even across directories, except that
+  changes to the same name keep their order. (ext4 and XFS keep the order of all.)
+- A file that was mapped for shared writing may hold anything.
 """
 
 from __future__ import annotations
@@ -28,12 +27,12 @@ SECTOR_BYTES: Final = 512
 
 Naming: TypeAlias = Create | Rename | Remove
 Image: TypeAlias = dict[str, bytes | None]
-"""Path to content; None for a directory."""
+"""The content at each path. None stands for a directory."""
 
 
 @dataclass(slots=True)
 class FileState:
-    """One file. Versions and sizes are those since the last sync, each with the number of its event, oldest first."""
+    """One file. `versions` and `sizes` hold the changes since the last sync with their event numbers, oldest first."""
 
     durable: bytes = b""
     latest: bytearray = field(default_factory=bytearray)
@@ -41,7 +40,7 @@ class FileState:
     sizes: list[tuple[int, int]] = field(default_factory=list)
 
     def changed(self, at: int, first: int, last: int) -> None:
-        """Note the sectors from `first` to `last` as they are now."""
+        """Record the current content of the sectors from `first` to `last`, and the length."""
         latest, durable = self.latest, self.durable
         for sector in range(first, last + 1):
             content = bytes(latest[sector * SECTOR_BYTES : (sector + 1) * SECTOR_BYTES]).ljust(SECTOR_BYTES, b"\0")
@@ -57,13 +56,13 @@ class FileState:
             self.sizes.append((at, len(latest)))
 
     def sync(self) -> None:
-        """All of it is safe."""
+        """Make the whole file durable."""
         if self.versions or self.sizes:
             self.durable = bytes(self.latest)
             self.versions, self.sizes = {}, []
 
     def sync_sectors(self, first: int, last: int) -> None:
-        """These are safe, and the length."""
+        """Make these sectors and the length durable."""
         durable = bytearray(self.durable)
         end = len(self.latest)
         durable = durable.ljust(end, b"\0")[:end]
@@ -77,14 +76,14 @@ class FileState:
 
 @dataclass(slots=True)
 class Choice:
-    """What of the unsafe has reached the disk.
+    """A choice of which unsynced changes reached the disk.
 
     Attributes:
-        names: the numbers of the changes of names.
-        until: file and sector to the number of the last event that counts there.
-        size_until: file to the number of the last event that counts for its length.
-        lost: what stands in a sector that the length covers and no content has reached, if not zeros.
-        shared: what stands in a file whose memory was shared: its length to content.
+        names: the event numbers of the directory changes that did.
+        until: maps a file and a sector to the last event that reached that sector.
+        size_until: maps a file to the last event that reached its length.
+        lost: the content of sectors within the length that no write reached. Empty means zeros.
+        shared: returns the content of a mapped file, given its length.
     """
 
     names: frozenset[int]
@@ -95,11 +94,11 @@ class Choice:
 
 
 class RecordedDisk:
-    """Takes a recording's events one after the other.
+    """The disk's state while a recording's events are applied one by one.
 
     Attributes:
-        taken: how many events there were.
-        naming: unsafe changes of names with their numbers, oldest first.
+        taken: the number of events applied.
+        naming: the unsynced directory changes with their event numbers, oldest first.
     """
 
     def __init__(self, recording: Recording) -> None:
@@ -118,7 +117,7 @@ class RecordedDisk:
                 self.files[node] = FileState(content, bytearray(content))
 
     def take(self, event: Event) -> None:
-        """The next event."""
+        """Apply the next event."""
         if isinstance(event, Write):
             self._write(event)
         elif isinstance(event, Resize):
@@ -139,18 +138,18 @@ class RecordedDisk:
         self.taken += 1
 
     def latest(self) -> Image:
-        """What programs see now."""
+        """Return the files as running programs see them now."""
         return {
             path: None if node in self._latest else bytes(self.files[node].latest)
             for path, node in _walk(self._latest, ROOT, "")
         }
 
     def unsafe_files(self) -> list[int]:
-        """Files with content or a length that is not safe yet."""
+        """Return the files with unsynced content or length."""
         return [node for node, file in self.files.items() if file.versions or file.sizes]
 
     def image(self, choice: Choice) -> Image:
-        """What a power cut now would leave."""
+        """Return the image that a power cut would leave now."""
         entries = dict(self._durable)
         copied: set[int] = set()
         for number, event in self.naming:
@@ -163,7 +162,7 @@ class RecordedDisk:
             path: None if node in entries else self._content(node, choice) for path, node in _walk(entries, ROOT, "")
         }
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- helpers ----------------------------------------------------------------------------------
 
     def _write(self, event: Write) -> None:
         file = self.files[event.node]
@@ -232,7 +231,7 @@ class RecordedDisk:
 
 
 def keys(event: Naming) -> list[tuple[int, str]]:
-    """The names that a change is about."""
+    """Return the directory entries that a change affects."""
     found = [(event.parent, event.name)]
     if isinstance(event, Rename):
         found.append((event.new_parent, event.new_name))
@@ -240,7 +239,7 @@ def keys(event: Naming) -> list[tuple[int, str]]:
 
 
 def parents(event: Naming) -> set[int]:
-    """The directories whose syncs make a change safe: it takes all of them."""
+    """Return the directories that must all be synced to make a change durable."""
     return {parent for parent, _ in keys(event)}
 
 
@@ -261,7 +260,7 @@ def _walk(entries: dict[int, dict[str, int]], node: int, prefix: str) -> Iterato
             yield from _walk(entries, child, f"{prefix}{name}/")
 
 
-# --- which of the unsafe writes reach the disk ----------------------------------------------------
+# --- which unsynced writes reach the disk ---------------------------------------------------------
 
 ALL: Final = "all"
 NOTHING: Final = "nothing"
@@ -273,7 +272,7 @@ _PAGE_SECTORS: Final = 4096 // SECTOR_BYTES
 
 
 def plain_choices(disk: RecordedDisk) -> Iterator[tuple[str, int]]:
-    """Everything (a killed process), nothing, and everything up to some event."""
+    """Yield the deterministic choices: everything (as after a kill), nothing, and some prefixes of the events."""
     yield ALL, 0
     yield NOTHING, 0
     numbers = sorted(
@@ -286,7 +285,7 @@ def plain_choices(disk: RecordedDisk) -> Iterator[tuple[str, int]]:
 
 
 def make_choice(disk: RecordedDisk, kind: str, number: int) -> Choice:
-    """The choice that a kind and a number name; the same two always make the same choice."""
+    """Return the choice that a kind and a number identify. The result is deterministic."""
     last = disk.taken
     if kind == ALL:
         return _up_to(disk, last)
@@ -321,7 +320,7 @@ def _drawn(disk: RecordedDisk, random: Random) -> Choice:
 
 
 def _names(disk: RecordedDisk, random: Random) -> frozenset[int]:
-    """All, none, a first part, or any: of each name the older changes first."""
+    """Choose all, none, a prefix or a subset of the directory changes. Changes to one name keep their order."""
     numbers = [number for number, _ in disk.naming]
     how = random.choice(("all", "none", "first", "any", "any", "but one"))
     if not numbers or how == "none":
@@ -344,7 +343,8 @@ def _names(disk: RecordedDisk, random: Random) -> frozenset[int]:
 
 
 def _until(disk: RecordedDisk, node: int, random: Random) -> Callable[[int], int]:
-    """Sectors of one file, by themselves or by pages: all, none, half, but one, one only, or up to some event."""
+    """Choose which sectors or pages of a file reach the disk: all, none, some, all but one, one, or a prefix of events.
+    """
     last, versions = disk.taken, disk.files[node].versions
     how = random.choice(("all", "none", "half", "half", "but one", "one", "up to"))
     grain = random.choice((1, _PAGE_SECTORS))
@@ -368,7 +368,7 @@ def _until(disk: RecordedDisk, node: int, random: Random) -> Callable[[int], int
 
 
 def _reached(random: Random, share: float, last: int) -> int:
-    """A grain reached the disk as it is now, not at all, or, rarely, as it was some events ago."""
+    """Choose whether a sector or page has its latest content, its old content or, rarely, that of a few events ago."""
     if random.random() < 0.1:
         return last - random.randrange(1, 12)
     return last if random.random() < share else -1

@@ -1,6 +1,6 @@
-"""What is recorded: every change of the files below a directory, every sync, and marks of what was promised when.
+"""The events of a recording: file changes, syncs, and markers of what was acknowledged when.
 
-Files and directories have numbers, `node`s, that outlive a rename. Directory 0 is the one that was recorded.
+Files and directories are identified by `node` numbers, which survive a rename. Node 0 is the recorded directory.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ ROOT: Final = 0
 
 
 class Write(NamedTuple):
-    """Bytes at an offset. `is_durable`: the descriptor was one whose writes wait for the disk (O_DSYNC)."""
+    """A write at an offset. `is_durable` means that the descriptor was opened with O_DSYNC."""
 
     node: int
     offset: int
@@ -24,14 +24,14 @@ class Write(NamedTuple):
 
 
 class Resize(NamedTuple):
-    """A file was cut off, or lengthened by a hole."""
+    """A file was truncated, or extended with a hole."""
 
     node: int
     size: int
 
 
 class Sync(NamedTuple):
-    """fsync or fdatasync has returned: a file's content and size, or a directory's names, are on disk."""
+    """fsync or fdatasync returned, so a file's content and size, or a directory's entries, are durable."""
 
     node: int
 
@@ -46,7 +46,7 @@ class Create(NamedTuple):
 
 
 class Rename(NamedTuple):
-    """An entry has another name, perhaps in another directory; what had that one before is gone."""
+    """An entry was renamed, possibly into another directory, replacing any entry with the new name."""
 
     parent: int
     name: str
@@ -55,20 +55,20 @@ class Rename(NamedTuple):
 
 
 class Remove(NamedTuple):
-    """A file or an empty directory is gone."""
+    """A file or an empty directory was removed."""
 
     parent: int
     name: str
 
 
 class Mapped(NamedTuple):
-    """A file's memory was shared for writing: what is in it after a power cut nobody knows."""
+    """A file was mapped for shared writing, so its content after a power cut is unknown."""
 
     node: int
 
 
 class Milestone(NamedTuple):
-    """Something that somebody outside may rely on from here; `markers` says what there is."""
+    """A point that changes what recovery must find. `markers` lists the kinds."""
 
     kind: str
     value: Any
@@ -80,30 +80,30 @@ _KINDS: Final[tuple[type[Any], ...]] = (Write, Resize, Sync, Create, Rename, Rem
 
 
 class File(NamedTuple):
-    """A file or directory that was there when the recording began, on disk."""
+    """A file or directory that was durable when the recording started."""
 
     parent: int
     name: str
     node: int
     content: bytes | None
-    """None: a directory."""
+    """None for a directory."""
 
 
 @dataclass(slots=True)
 class Recording:
-    """One recording. `about` names it, and how the store is to be opened."""
+    """One recording. `about` identifies it, and holds the options for opening the store."""
 
     about: dict[str, Any]
     before: list[File]
     events: list[Event]
 
     def save(self, path: Path) -> None:
-        """To a file."""
+        """Write the recording to a file."""
         events = [(_KINDS.index(type(event)), *event) for event in self.events]
         path.write_bytes(msgpack.packb((self.about, [tuple(file) for file in self.before], events)))
 
     @classmethod
     def load(cls, path: Path) -> Recording:
-        """From a file that `save` has written. Raises OSError, and ValueError where it is none."""
+        """Read a file that `save` wrote. Raise OSError, or ValueError if it is not a recording."""
         about, before, events = msgpack.unpackb(path.read_bytes(), strict_map_key=False, use_list=False)
         return cls(about, [File(*fields) for fields in before], [_KINDS[kind](*fields) for kind, *fields in events])

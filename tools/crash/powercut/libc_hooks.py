@@ -1,11 +1,11 @@
-"""Stands between the libraries of this process and the C library: chosen functions of theirs lead to Python first.
+"""Redirects selected C library calls of this process to Python functions.
 
-A shared object calls the C library through slots of its own, which the loader has filled (ELF: the relocations of the
-dynamic section that name a symbol). To interpose is to put another address there. That needs no compiler, no tracer
-and no second process, and reaches what is written in C, LMDB above all, as well as the interpreter itself.
+A shared object calls the C library through slots that the loader has filled: in ELF, the relocations of the dynamic
+section that name a symbol. A hook overwrites the address in such a slot. This needs no compiler, tracer or second
+process, and it covers C extensions such as LMDB as well as the interpreter.
 
-For 64-bit Linux. Calls that a library makes within itself, or without the C library, are not seen: the recorder
-compares its outcome with the files at the end.
+It works on 64-bit Linux only. It misses calls within a library and direct system calls, so the recorder compares its
+recording with the files at the end.
 """
 
 from __future__ import annotations
@@ -29,9 +29,10 @@ _PAGE_BYTES: Final = 4096
 _READ_WRITE: Final = 3
 _INTERPRETER: Final = "libpython"
 _EXTENSIONS: Final = ("lmdb", "_socket", "mmap")
-"""Parts of the names of the objects that are looked at; the main program has no name there."""
+"""Substrings of the names of the shared objects to hook. The main program has an empty name, and is hooked too."""
 _NOT_OF_THE_INTERPRETER: Final = (b"mmap", b"mmap64")
-"""It asks for its own memory so, in the midst of which nothing of it can run."""
+"""These are not hooked in the interpreter. It allocates its own memory with them, and cannot run Python code meanwhile.
+"""
 
 
 class _Header(ctypes.Structure):
@@ -58,15 +59,16 @@ class _Loaded(ctypes.Structure):
 
 _VISIT: Final = ctypes.CFUNCTYPE(ctypes.c_int, ctypes.POINTER(_Loaded), ctypes.c_size_t, ctypes.c_void_p)
 _LIBRARY: Final = ctypes.CDLL("libc.so.6", use_errno=True)
-"""By its name: without one, some functions are found in the interpreter, where a stub leads through a slot of its own.
-What stands in that slot would call itself."""
+"""The C library, opened by name. Otherwise some lookups find a stub in the interpreter that jumps through a hooked
+slot, and the hook would call itself.
+"""
 
 
 class Interposed:
-    """Functions of the C library that lead elsewhere, from construction until `restore`.
+    """Hooks C library functions, from construction until `restore`.
 
-    `replacements` maps a name to the function's C type and to what is called with the real one in front of the
-    arguments. The type must be made with `use_errno`: the last call of the real one decides what errno is.
+    `replacements` maps a name to the function's C type and its replacement, which gets the real function as its first
+    argument. The type must be created with `use_errno`, so that the last call of the real function sets errno.
     """
 
     def __init__(self, replacements: Mapping[str, tuple[Any, Callable[..., Any]]]) -> None:
@@ -76,7 +78,7 @@ class Interposed:
         for name, (prototype, replacement) in replacements.items():
             if hasattr(_LIBRARY, name):
                 wanted[name.encode()] = prototype(_bound(replacement, prototype((name, _LIBRARY))))
-        self._kept = wanted  # C holds nothing but addresses
+        self._kept = wanted  # keeps the callbacks alive, since C holds only their addresses
         self._slots: list[tuple[int, int]] = []
         for address, symbol in _slots():
             if symbol in wanted:
@@ -86,7 +88,7 @@ class Interposed:
                 slot.value = ctypes.cast(wanted[symbol], ctypes.c_void_p).value or 0
 
     def restore(self) -> None:
-        """Everything leads where it did before; doing so twice is harmless."""
+        """Remove the hooks. Calling this twice is harmless."""
         for address, value in self._slots:
             ctypes.c_uint64.from_address(address).value = value
         self._slots = []
@@ -97,18 +99,18 @@ def _bound(replacement: Callable[..., Any], real: Any) -> Callable[..., Any]:
 
 
 def _make_writable(address: int) -> None:
-    """The loader protects the slots that it has filled for good."""
+    """Make a slot's page writable. The loader makes slots read-only once they are final."""
     page = address & ~(_PAGE_BYTES - 1)
     if _LIBRARY.mprotect(ctypes.c_void_p(page), ctypes.c_size_t(_PAGE_BYTES), _READ_WRITE):
         raise ConfigError("recording what is written is forbidden here: memory cannot be made writable")
 
 
 def _slots() -> list[tuple[int, bytes]]:
-    """(address, name of the symbol) of every slot in the objects that write files for a server."""
+    """Return (address, symbol) for every slot in the shared objects through which a server writes files."""
     found: list[tuple[int, bytes]] = []
 
     def visit(loaded: Any, _: int, __: Any) -> int:
-        """Called for each object that is loaded; 0 asks for the next one."""
+        """Collect the slots of one loaded object. Returning 0 continues the iteration."""
         path = (loaded.contents.name or b"").decode("utf-8", "replace")
         name = "/".join(path.split("/")[-2:])
         is_extension = any(part in name for part in _EXTENSIONS)
@@ -135,7 +137,7 @@ def _dynamic(loaded: Any) -> dict[int, int]:
 
 
 def _tables(loaded: Any) -> Iterator[tuple[int, int]]:
-    """(address, bytes) of the tables of relocations."""
+    """Yield (address, size in bytes) for each relocation table."""
     entries = _dynamic(loaded)
     for at, size in ((_DT_JMPREL, _DT_PLTRELSZ), (_DT_RELA, _DT_RELASZ)):
         if at in entries and size in entries:
@@ -152,5 +154,5 @@ def _named(loaded: Any, address: int, size: int) -> Iterator[tuple[int, bytes]]:
 
 
 def _absolute(loaded: Any, value: int) -> int:
-    """Some loaders write absolute addresses into the dynamic section, some leave those of the file."""
+    """Return an absolute address. Some loaders relocate the dynamic section's addresses, and some do not."""
     return int(value if value >= loaded.base else value + loaded.base)

@@ -1,6 +1,6 @@
-"""What is done to a store while it is recorded, each load for a way of writing that has its own risks.
+"""The workloads that run on a recorded store. Each one exercises a different write path.
 
-Two loads begin on an image that an earlier recording may have left: a power cut while the store recovers from one.
+`record_recovery` starts from an image of an earlier recording, which tests a power cut during recovery.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from zkstore.storage.store import Store
 from zkstore.storage.tree_image import ImageMark
 
 _SMALL_MAP_BYTES: Final = 1 << 17
-"""Too small for nearly everything, so that the map has to grow."""
+"""Too small for almost any load, so that the map has to grow."""
 
 _HISTORY_BYTES: Final = 60_000
 _ROWS: Final = 20
@@ -45,7 +45,7 @@ _ENSEMBLE: Final = bytes(range(16))
 
 
 class Desk:
-    """A store under a recorder, and the writer who works on it."""
+    """A store that is being recorded, and the writer that generates its segments."""
 
     def __init__(self, recorder: Recorder, random: Random, writer: HistoryWriter) -> None:
         self.recorder = recorder
@@ -54,25 +54,25 @@ class Desk:
         self.store = self.open()
 
     def open(self) -> Store:
-        """Start on what is there."""
+        """Open the store and recover it."""
         self.store, _ = startup.open_recovered(self.recorder.root, self.recorder.about)
         self.is_open = True
         return self.store
 
     def stop(self, *, with_note: bool = True) -> None:
-        """Stop in order."""
+        """Close the store, with a shutdown marker unless `with_marker` is False."""
         tree = self.writer.tree
         self.is_open = False
         self.store.close(ShutdownMarker(tree.zxid, tree.digest, 1) if with_note else None)
 
     def append(self, times: int) -> None:
-        """Single segments mostly, now and then some that share a commit, and a big one."""
+        """Append `times` times: usually one segment, sometimes several in one commit, and rarely a big one."""
         for _ in range(times):
             count = self.random.choice((1, 1, 1, 2, 6))
             self.store.append(self.writer.group(count, big=self.random.random() < 0.05))
 
     def checkpoint(self) -> None:
-        """As the server does it, in slices."""
+        """Write a checkpoint in slices, as the server does."""
         capture = self.writer.tree.begin_capture()
         try:
             self.store.begin_checkpoint()
@@ -86,7 +86,7 @@ class Desk:
         self.writer.tree.end_capture()
 
     def install(self, writer: HistoryWriter) -> None:
-        """Another tree arrives and takes the place of this one."""
+        """Replace the tree with another writer's, as a learner does when it receives a snapshot."""
         incoming = self.store.begin_incoming()
         rows = list(writer.tree.records.items())
         for at in range(0, len(rows), _ROWS):
@@ -172,7 +172,7 @@ def _refusals(desk: Desk) -> None:
 
 
 def _append_until_full(desk: Desk) -> None:
-    """Small groups, which the journal has space for, and large ones, which the table has to take."""
+    """Alternate small appends, which fit in the journal, and large ones, which go to LMDB, until the disk is full."""
     while True:
         for big in (False, True):
             before = desk.writer.fork()
@@ -210,7 +210,7 @@ def record(name: str, seed: int, root: Path) -> Recording:
 
 
 def record_recovery(recording: Recording, plan: PowerCut, root: Path) -> Recording:
-    """A start on the image of a power cut, and some work after it."""
+    """Record a recovery from the image of a power cut, followed by some appends."""
     image = image_of(recording, plan)
     startup.lay_out(image, root)
     writer, begun = survey(root, recording.about)
@@ -248,9 +248,9 @@ def _recorded(root: Path, about: dict[str, Any], run: Callable[[Recorder], Desk]
 
 
 def _journal_as(about: Mapping[str, Any]) -> AbstractContextManager[object]:
-    """Have the journal take the way that the load asks for, whichever file system holds the recording.
+    """Make the journal use direct writes or not, as the load requires, whichever file system holds the recording.
 
-    A direct write is as unsafe as any other until its sync: the disk has a cache of its own.
+    A direct write is not durable before its sync either, because the disk has its own cache.
     """
     opening_ = system.open_direct
 
@@ -263,7 +263,7 @@ def _journal_as(about: Mapping[str, Any]) -> AbstractContextManager[object]:
 
 
 def survey(root: Path, about: Mapping[str, Any]) -> tuple[HistoryWriter, Any]:
-    """What is on an image: a writer that goes on there, and the first mark of a recording."""
+    """Read an image. Return a writer that continues its history, and the value of a recording's "begin" marker."""
     store, recovered = startup.open_recovered(root, about)
     try:
         tree, log = recovered.tree, store.log
@@ -290,10 +290,10 @@ def survey(root: Path, about: Mapping[str, Any]) -> tuple[HistoryWriter, Any]:
 
 
 def _record_damaged_member(seed: int, root: Path) -> Recording:
-    """Record a member that finds its data damaged, sets it aside, begins anew and appends.
+    """Record a member that finds its data corrupt, quarantines it, starts empty and appends.
 
-    After any cut the next start must know that this server has lost data, which epoch it had promised and to which
-    ensemble it belongs. A server that took itself for a new one would vote as if it had never promised anything.
+    After any cut, the next start must know that this server lost data, which epoch it promised, and which ensemble it
+    belongs to. A server that took itself for new would vote as if it had never promised anything.
     """
     about = {"load": DAMAGED_MEMBER, "seed": seed, "is_member": True, "sets_aside": True}
     random = Random(seed)
@@ -313,7 +313,7 @@ def _record_damaged_member(seed: int, root: Path) -> Recording:
 
 
 def _damage(root: Path, random: Random, *, has_snapshot: bool) -> None:
-    """Leave data of a member whose log does not fit together any more."""
+    """Create a member's data directory with a corrupt log."""
     store = startup.open_store(root, {})
     store.recover()
     store.log.set_ensemble_id(_ENSEMBLE)
@@ -331,11 +331,11 @@ def _damage(root: Path, random: Random, *, has_snapshot: bool) -> None:
         store.append(segments)
     store.close()
     file = root / startup.DATA / "log" / "data.mdb"
-    content, beginning = file.read_bytes(), segments[2].data[:200]  # which lies on one page
+    content, beginning = file.read_bytes(), segments[2].data[:200]  # short enough to be within one page
     file.write_bytes(content.replace(beginning, beginning[:-1] + bytes([beginning[-1] ^ 1])))
 
 
 def _begun() -> Any:
-    """An empty server's tree; what was promised; and that something was lost."""
+    """Return the "begin" marker of a member that lost its data: an empty tree, its promised epoch and its ensemble."""
     tree = Tree.new()
     return [BEGINNING], list(tree.records.items()), [], tree.digest, [], (_PROMISED, 0, LOST), _ENSEMBLE, []

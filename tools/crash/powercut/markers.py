@@ -1,15 +1,15 @@
-"""Marks in a recording: what the storage was asked for, and when it said that it was done.
+"""Adds markers to a recording when a storage operation is called and when it returns.
 
-    begin      the recording goes on where another one's disk was cut off: what that disk held
-    <what>     the storage was asked for `what`: append, promise, belong, cut, drop, install, remove
-    done       it returned; the value is `what`
-    refused    it said that nothing of it has happened
-    failed     it said that it does not know
-    taken      there is a snapshot of that zxid
-    told       somebody outside was told of a zxid that is on this disk
-    promised   somebody outside was told of an epoch that is
+    begin      the recording continues from another one's image; the value is that image's state
+    <what>     the operation `what` was called: append, promise, belong, cut, drop, install or remove
+    done       the operation returned; the value is `what`
+    refused    the operation failed and had no effect
+    failed     the operation failed, and its effect is unknown
+    taken      a snapshot of this zxid is complete
+    told       a client or peer was told that this zxid is on disk
+    promised   a peer was told that this epoch is on disk
 
-A mark of what was asked for holds what came with it; `oracle` reads them.
+The marker of a call holds the call's arguments. `oracle` interprets the markers.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from zkstore.storage.store import Store
 _INCOMING: Final = "tree.incoming"
 
 _Wrap = Callable[[Any], Any]
-"""Makes another method of a method."""
+"""Wraps a method."""
 
 
 def _promises(log: Log, epochs: Epochs, *, enrols: bool = False) -> tuple[int, int, int | None]:
@@ -39,7 +39,7 @@ def _promises(log: Log, epochs: Epochs, *, enrols: bool = False) -> tuple[int, i
 
 @contextmanager
 def witnessed(recorder: Recorder) -> Iterator[None]:
-    """Everything that is asked of any store of this process is marked in the recording meanwhile."""
+    """Within this block, mark the operations of every store in this process in the recording."""
     witness = _Witness(recorder)
     witness.take_place()
     try:
@@ -49,16 +49,16 @@ def witnessed(recorder: Recorder) -> Iterator[None]:
 
 
 class _Witness:
-    """Stands in front of the storage's methods."""
+    """Patches the storage's methods to add markers."""
 
     def __init__(self, recorder: Recorder) -> None:
         self._recorder = recorder
         self._originals: list[tuple[type[Any], str, Any]] = []
-        # What has come in of trees that are to replace a server's own: its znodes, and its mark with its sessions.
+        # The incoming trees received so far: the znodes of each, and its image mark with its sessions.
         self._arrivals: dict[Checkpoint, tuple[list[Any], Any]] = {}
 
     def take_place(self) -> None:
-        """From now on, all is marked."""
+        """Patch the methods."""
         marked, replace = self._marked, self._replace
         replace(Log, "append", marked("append", lambda _, segments: [segment.data for segment in segments]))
         replace(Log, "set_epochs", marked("promise", _promises))
@@ -73,7 +73,7 @@ class _Witness:
         replace(Checkpoint, "finish", self._finishing)
 
     def leave(self) -> None:
-        """All methods are what they were."""
+        """Restore the original methods."""
         for owner, name, original in self._originals:
             setattr(owner, name, original)
 
@@ -83,9 +83,9 @@ class _Witness:
         setattr(owner, name, wrap(original))
 
     def _marked(self, what: str, value: Callable[..., Any]) -> _Wrap:
-        """One mark before the method, and one for how it ended.
+        """Return a wrapper that adds one marker before the call, and one for its result.
 
-        `value` gets what the method gets, before it is called, and gives what the first mark holds.
+        `value` is called first with the method's arguments, and returns the first marker's value.
         """
         mark = self._recorder.mark
 
@@ -108,7 +108,7 @@ class _Witness:
         return wrap
 
     def _taking(self, original: Any) -> Any:
-        """One mark, and only after the call: what could not be taken leaves none."""
+        """Wrap `Snapshots.take`. It gets a single marker, and only if it succeeds."""
         mark = self._recorder.mark
 
         def take(self: Snapshots, checkpoint: Checkpoint, zxid: int) -> Any:
@@ -118,10 +118,10 @@ class _Witness:
 
         return take
 
-    # --- trees that come in -----------------------------------------------------------------------
+    # --- incoming trees ---------------------------------------------------------------------------
 
     def _collecting(self, original: Any) -> Any:
-        """Keeps the znodes. Checkpoints of the server's own are not looked at."""
+        """Collect the znodes of an incoming tree. The server's own checkpoints are ignored."""
         arrivals = self._arrivals
 
         def put(self: Checkpoint, znodes: Any) -> None:
@@ -132,7 +132,7 @@ class _Witness:
         return put
 
     def _finishing(self, original: Any) -> Any:
-        """Keeps mark and sessions, also of a tree without any znodes."""
+        """Collect the image mark and the sessions of an incoming tree, even if it has no znodes."""
         arrivals = self._arrivals
 
         def finish(self: Checkpoint, mark: Any, sessions: Any, *rest: Any) -> None:
@@ -144,6 +144,6 @@ class _Witness:
         return finish
 
     def _arrived(self, _: Store, incoming: Checkpoint, loaded: object = None) -> Any:
-        """The whole of it, for the mark of its install."""
+        """Return the whole incoming tree, as the value of its "install" marker."""
         rows, (mark, sessions) = self._arrivals.pop(incoming)
         return mark.zxid, mark.digest, mark.crc, rows, [(number, *one) for number, one in sessions.items()]

@@ -1,8 +1,8 @@
-"""What must be on a disk after a power cut at some moment of a recording, from its marks alone.
+"""Derives from a recording's markers what recovery must find after a power cut at any point.
 
-Of the log, everything up to the last append that has returned, and of one under way any first part; a cut, an install
-and a promise are there whole from their return on, and before it whole or not at all. Dropping old history may be
-undone. A snapshot that was taken is there and sound.
+The log must hold every append that returned, and may hold a prefix of one in flight. A truncation, an install and a
+promise are atomic, and are durable once they return. A purge of old history may be undone. A finished snapshot must be
+there and intact.
 """
 
 from __future__ import annotations
@@ -21,25 +21,25 @@ from zkstore.protocol.segment import Segment
 
 End = tuple[int, int]
 Promises = tuple[int, int, int | None]
-"""The epochs accepted and current, and the enrolment."""
+"""The accepted epoch, the current epoch and the enrolment."""
 
 BEGINNING: Final[End] = (0, 0)
 
 
 def content_of(tree: Tree) -> int:
-    """All that a tree holds, as a number to be compared within this process."""
+    """Return a hash of the whole tree. It is comparable only within this process."""
     return hash((frozenset(tree.records.items()), frozenset(tree.sessions.items()), tree.zxid, tree.digest))
 
 
 @dataclass(frozen=True)
 class Chain:
-    """A history: the ends of its segments from the oldest one known, and a tree at one of them.
+    """A history: the ends of its segments from the oldest known one, and the tree at one of them.
 
     Attributes:
-        ends: (zxid, crc), oldest first.
-        base: the index of the end that `image` is the tree at.
-        image: rows, sessions and digest; None for the tree of an empty server.
-        segments: those after `base`.
+        ends: (zxid, crc) of each segment, oldest first.
+        base: the index of the end to which `image` belongs.
+        image: the tree's rows, sessions and digest, or None for an empty tree.
+        segments: the segments after `base`.
     """
 
     ends: tuple[End, ...] = (BEGINNING,)
@@ -48,29 +48,29 @@ class Chain:
     segments: tuple[Segment, ...] = ()
 
     def longer(self, segments: tuple[Segment, ...]) -> Chain:
-        """With more segments after its end."""
+        """Return a copy with these segments appended."""
         ends = self.ends + tuple((segment.last_zxid, segment.crc) for segment in segments)
         return replace(self, ends=ends, segments=self.segments + segments)
 
     def cut(self, zxid: int) -> Chain:
-        """Without what comes after `zxid`."""
+        """Return a copy truncated after `zxid`."""
         count = sum(end[0] <= zxid for end in self.ends)
         assert count > self.base, "a cut before the tree that was begun with"
         return replace(self, ends=self.ends[:count], segments=self.segments[: count - 1 - self.base])
 
     def holder(self, zxid: int) -> int:
-        """The index of the first end at or after `zxid`."""
+        """Return the index of the first end at or after `zxid`."""
         return sum(end[0] < zxid for end in self.ends)
 
 
 class Expectation(NamedTuple):
-    """What may be found.
+    """The states that recovery may find.
 
     Attributes:
-        chains: histories, each with the indexes of the first and the last end that the log may have.
-        epochs, ensembles: any of these.
-        snapshots: zxids of those that must be there.
-        told_zxid, told_epoch: what others rely on.
+        chains: the possible histories, each with the lowest and highest index at which the log may end.
+        epochs, ensembles: the possible values.
+        snapshots: the zxids of the snapshots that must exist.
+        told_zxid, told_epoch: the highest zxid and epoch acknowledged to others.
     """
 
     chains: tuple[tuple[Chain, int, int], ...] = ((Chain(), 0, 0),)
@@ -82,13 +82,13 @@ class Expectation(NamedTuple):
 
 
 class FoundState(NamedTuple):
-    """What a start finds on a disk; `error` if it does not come that far.
+    """The state that recovery found, or the `error` that stopped it.
 
     Attributes:
-        start, ends: of the log: what it continues, and the ends of its segments.
-        tree, content: the recovered tree's zxid, and all of it (`content_of`).
-        snapshots: zxid to content; None for one that is not sound.
-        complaints: what was not as it should be, and could be healed.
+        start, ends: the position after which the log starts, and the ends of its segments.
+        tree_zxid, content: the recovered tree's zxid and hash (`content_of`).
+        snapshots: each snapshot's zxid and hash. The hash is None if it is corrupt.
+        complaints: the warnings about damage that recovery repaired.
     """
 
     error: str = ""
@@ -103,7 +103,7 @@ class FoundState(NamedTuple):
 
 
 class Oracle:
-    """Knows of every moment of one recording what must be found after it."""
+    """Knows what recovery must find after a cut at each point of one recording."""
 
     def __init__(self, recording: Recording) -> None:
         self._contents: dict[End, int] = {}
@@ -115,11 +115,11 @@ class Oracle:
                 self._expectations.append(self._after(self._expectations[-1], event))
 
     def expectation(self, taken: int) -> Expectation:
-        """For a power cut when so many events were taken."""
+        """Return the expectation for a power cut after `taken` events."""
         return self._expectations[bisect_right(self._at, taken) - 1]
 
     def contents(self, taken: int) -> set[int]:
-        """Of all trees that may be recovered after a power cut then."""
+        """Return the hashes of all trees that may be recovered after a cut at that point."""
         return {
             self._content(chain, end)
             for chain, least, most in self.expectation(taken).chains
@@ -127,7 +127,7 @@ class Oracle:
         }
 
     def judge(self, found: FoundState, expected: Expectation, *, is_spoilt: bool = False) -> str | None:
-        """What is wrong; None if nothing is. A loss of power leaves no damage, unless the image `is_spoilt` besides."""
+        """Return what is wrong, or None. A power cut must cause no warnings, unless the image was also corrupted."""
         if found.error:
             return f"the server does not start: {found.error}"
         if found.complaints and not is_spoilt:
@@ -197,7 +197,7 @@ class Oracle:
             self._contents[segment.last_zxid, segment.crc] = content_of(tree)
         return self._contents[end]
 
-    # --- what marks say ---------------------------------------------------------------------------
+    # --- interpreting markers ---------------------------------------------------------------------
 
     def _after(self, before: Expectation, mark: Milestone) -> Expectation:
         chain, least, most = before.chains[0]
@@ -233,7 +233,7 @@ class Oracle:
 
 
 def tree_of(chain: Chain) -> Tree:
-    """The tree at a chain's base."""
+    """Return the tree at a chain's base."""
     if chain.image is None:
         return Tree.new()
     rows, sessions, digest = chain.image
@@ -250,7 +250,7 @@ def _begun(value: Any) -> Expectation:
 
 
 def _ended(before: Expectation, mark: Milestone) -> Expectation:
-    """After done, refused or failed."""
+    """Return the expectation after a "done", "refused" or "failed" marker."""
     chain, least, most = before.chains[0]
     if mark.kind == "done":
         if mark.value == "append":

@@ -1,11 +1,11 @@
-"""Real servers: recordings of one alone under clients and of a learner, and one that is started on an image to `ask`.
+"""Records real servers, standalone or as a learner, and queries a server that was started on a disk image.
 
     python -m tools.crash.powercut.real_servers ROOT FILE ABOUT FLAGS [CONFIG]
 
-runs a server whose data lie in ROOT/data under a recorder, until it is told to stop, and saves the recording in FILE.
-ABOUT and FLAGS are JSON.
+This command runs a recorded server with its data in ROOT/data. When the server is stopped, it saves the recording in
+FILE. ABOUT and FLAGS are JSON.
 
-A server alone marks what it told its clients, from the answers as they leave; a learner what it told its leader.
+A standalone server marks the zxids in its outgoing replies. A learner marks what it acknowledges to its leader.
 """
 
 from __future__ import annotations
@@ -47,14 +47,14 @@ _SOME: Final = 60
 
 
 class RecordingError(ZkStoreError):
-    """A real server did not come to serve, for whatever reason: perhaps it had no time."""
+    """A real server did not start serving. It may just have timed out."""
 
 
 # --- the server's process -------------------------------------------------------------------------
 
 
 def main(arguments: list[str]) -> None:
-    """Serve and record."""
+    """Run a server and record it."""
     root, file = Path(arguments[0]), Path(arguments[1])
     about, flags = json.loads(arguments[2]), json.loads(arguments[3])
     config, _ = configuration.load(Path(arguments[4]) if arguments[4:] else None, flags, {})
@@ -74,7 +74,7 @@ def main(arguments: list[str]) -> None:
 
 
 def _begun(root: Path, about: Mapping[str, Any]) -> Any:
-    """What lies there already; None for a new directory."""
+    """Return the "begin" marker's value for the existing data, or None for a new directory."""
     if not (root / startup.DATA / "format").exists():
         return None
     copy = root.with_name(f"{root.name}-copy")
@@ -86,7 +86,7 @@ def _begun(root: Path, about: Mapping[str, Any]) -> Any:
 
 
 def _told(_: int, data: bytes) -> Milestone | None:
-    """The zxid of the last answer in what leaves by a socket. Events and greetings have no number of a request."""
+    """Return a marker with the highest zxid of the replies in `data`. Events and handshakes have no positive xid."""
     told, at = 0, 0
     while at + _ANSWER.size <= len(data):
         length, xid, zxid, _code = _ANSWER.unpack_from(data, at)
@@ -98,7 +98,7 @@ def _told(_: int, data: bytes) -> Milestone | None:
 
 def _telling(recorder: Recorder, send: Callable[..., None]) -> Callable[..., None]:
     def tell(self: PeerLinks, link: int, message: LinkMessage) -> None:
-        """The mark comes first: from then on somebody may know."""
+        """Add the marker before sending, because the peer may know from then on."""
         if isinstance(message, Ack):
             recorder.mark("told", message.zxid)
         elif isinstance(message, EpochAck | NewLeaderAck):
@@ -108,7 +108,7 @@ def _telling(recorder: Recorder, send: Callable[..., None]) -> Callable[..., Non
     return tell
 
 
-# --- what is done with it -------------------------------------------------------------------------
+# --- the loads ------------------------------------------------------------------------------------
 
 
 def _recorded(root: Path, about: dict[str, Any], flags: dict[str, str], *config: str) -> ServerProcess:
@@ -117,7 +117,7 @@ def _recorded(root: Path, about: dict[str, Any], flags: dict[str, str], *config:
 
 
 def _port(server: ServerProcess) -> int:
-    """Raises RecordingError if the server does not come to serve."""
+    """Wait for the server's client port. Raise RecordingError if it does not start serving."""
     port = server.wait_for_port()
     if port is None:
         raise RecordingError(f"a server does not serve: {server.last_words()}")
@@ -125,7 +125,7 @@ def _port(server: ServerProcess) -> int:
 
 
 def _alone(seed: int, root: Path) -> Iterator[Recording]:
-    """Clients write, checkpoints are taken, and history is purged."""
+    """Record a standalone server while clients write, checkpoints are taken and history is purged."""
     about = {"load": "server", "seed": seed, "is_member": False}
     flags = {
         "data_dir": str(root / startup.DATA),
@@ -141,8 +141,8 @@ def _alone(seed: int, root: Path) -> Iterator[Recording]:
 
 
 def _member(seed: int, root: Path) -> Iterator[Recording]:
-    """A server comes to an ensemble that has dropped the beginning of history, and later once more: the whole tree is
-    sent to it first, and then segments."""
+    """Record a server that joins an ensemble twice: first through a snapshot, as history was purged, then by segments.
+    """
     about = {"load": "learner", "seed": seed, "is_member": True}
     random = Random(seed)
     others = root.with_name("others")
@@ -152,7 +152,7 @@ def _member(seed: int, root: Path) -> Iterator[Recording]:
     lines = "".join(f"{network.line(one)};127.0.0.1:{ports.client}\n" for one, ports in network.ports.items())
 
     def config(number: int, data: Path) -> str:
-        """Write a server's zoo.cfg and myid; the path of the first."""
+        """Write a server's zoo.cfg and myid, and return the path of zoo.cfg."""
         path = others / f"{number}.cfg"
         path.write_text(f"{_SETTINGS}snapCount=50\nzkstore.historyBytesMax=40000\ndataDir={data}\n{lines}")
         data.mkdir(parents=True, exist_ok=True)
@@ -182,7 +182,7 @@ LOADS: Final[dict[str, Callable[[int, Path], Iterator[Recording]]]] = {"server":
 
 
 def record(name: str, seed: int, root: Path) -> Iterator[Recording]:
-    """One of `LOADS` on a new directory; one after the other. Raises RecordingError."""
+    """Yield the recordings of one of `LOADS`, made in a new directory. Raise RecordingError on failure."""
     shutil.rmtree(root, ignore_errors=True)
     root.mkdir(parents=True)
     yield from LOADS[name](seed, root)
@@ -192,7 +192,7 @@ def record(name: str, seed: int, root: Path) -> Iterator[Recording]:
 
 
 def ask(root: Path, about: Mapping[str, Any], expected: Tree) -> str | None:
-    """What is wrong with the server's answers; None if nothing is. `root` is an image that was laid out; it is used."""
+    """Start a server on the image in `root`, which changes it. Return how its tree differs from `expected`, or None."""
     arguments = ["serve", "--data-dir", str(root / startup.DATA), "--host", "127.0.0.1", "--client-port", "0"]
     if about.get("has_own_log_directory"):
         arguments += ["--data-log-dir", str(root / startup.LOG)]

@@ -1,10 +1,9 @@
-"""Records what this process does to the files below a directory, in order, whichever library does it.
+"""Records, in order, every change that this process makes to the files below a directory, through any library.
 
-Nothing that writes may escape unseen, or the images would prove too much: at the end all that was recorded is carried
-out once more in memory and must come to what lies on disk, byte for byte. A sync that escaped would only make the disk
-look worse than it was.
+A missed write would invalidate the test. So at the end the recording is replayed in memory, and must match the files
+byte for byte. A missed sync would only make the test stricter.
 
-Calls are taken one at a time, so a sync covers just what was written before it.
+Calls are serialised, so a sync covers exactly the writes before it.
 """
 
 from __future__ import annotations
@@ -57,8 +56,8 @@ def _prototype(result: Any, *arguments: Any) -> Any:
 class Recorder:
     """Records from construction until `stop`.
 
-    `is_full` has every write that would lengthen a file fail for want of space. `told`, where set, is asked what a
-    mark for some bytes that leave by a socket is worth; None where there is none.
+    While `is_full` is set, writes that would extend a file fail with ENOSPC. `told`, if given, is called with the data
+    sent on each socket, and returns a marker to record or None.
     """
 
     def __init__(
@@ -77,30 +76,30 @@ class Recorder:
 
     @property
     def events(self) -> list[Event]:
-        """What was recorded so far."""
+        """The events recorded so far."""
         return self._recording.events
 
     def mark(self, kind: str, value: Any) -> None:
-        """Note that something was promised."""
+        """Add a marker."""
         with self._lock:
             self.events.append(Milestone(kind, value))
 
     def stop(self) -> Recording:
-        """End, and see that nothing escaped. Raises InvariantError if something did."""
+        """Stop and return the recording. Raise InvariantError if it missed a write."""
         self._interposed.restore()
         disk = RecordedDisk(self._recording)
         for event in self.events:
             disk.take(event)
         for path, content in disk.latest().items():
             file = self.root / path
-            if file.name == "lock.mdb":  # memory that processes share; nothing of it means anything later
+            if file.name == "lock.mdb":  # shared memory, whose content does not matter later
                 continue
             found = file.read_bytes() if content is not None and file.is_file() else None
             if found != content or not file.exists():
                 raise InvariantError("recording", 0, f"{path} was written by a way that was not recorded")
         return self._recording
 
-    # --- where things are -------------------------------------------------------------------------
+    # --- mapping files to nodes -------------------------------------------------------------------
 
     def _look(self, path: Path, parent: int, name: str, node: int) -> None:
         status = path.lstat()
@@ -121,7 +120,7 @@ class Recorder:
         return self._nodes.get((status.st_dev, status.st_ino))
 
     def _entry(self, path: str) -> tuple[int, str] | None:
-        """The parent's node and the name; None for what lies elsewhere."""
+        """Return the parent's node and the name, or None for a path outside the recorded directory."""
         parent, _, name = path.rstrip("/").rpartition("/")
         try:
             status = Path(parent).stat()
@@ -136,7 +135,7 @@ class Recorder:
         self._nodes[status.st_dev, status.st_ino] = self._made
         self.events.append(Create(*entry, self._made, is_directory))
 
-    # --- what is called ---------------------------------------------------------------------------
+    # --- the hooks --------------------------------------------------------------------------------
 
     def _replacements(self) -> dict[str, tuple[Any, Callable[..., Any]]]:
         opening = _prototype(_INT, _TEXT, _INT, _INT)
@@ -223,7 +222,7 @@ class Recorder:
             return written
 
     def _refuses(self, descriptor: int, end: int) -> bool:
-        """Whether there is no space for a write that ends there, as errno says then."""
+        """Return whether a write that ends at `end` must fail with ENOSPC, and set errno if so."""
         if not self.is_full or end <= os.fstat(descriptor).st_size:
             return False
         ctypes.set_errno(_NO_SPACE)

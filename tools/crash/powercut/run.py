@@ -1,8 +1,8 @@
-"""Runs of many power cuts: loads are recorded and cut, in processes of their own, and what is wrong is kept.
+"""Runs batches of power cuts in child processes, and saves the cases that fail.
 
-A batch is one load with one seed. Its process records it and cuts it; then it records some starts on its images and
-cuts those; then it has real servers started on a few. A page that makes no sense may end the process: the batch's
-directory says of which recording and which cut that was.
+A batch is one load with one seed. Its process records the load and cuts it, records some recoveries and cuts those, and
+then starts real servers on a few images. An invalid page can crash the process, so the batch's directory always holds
+the current recording and cut.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ _PLAN: Final = "plan.json"
 
 
 class Batch(NamedTuple):
-    """What one process does: a load, its seed, and how much of it.
+    """The work of one process: a load, its seed, and limits.
 
     Attributes:
-        images_max: different images of the load itself; a recovery gets a tenth of that.
-        servers: images on which a real server is started and asked.
+        images_max: the most distinct images of the load itself. Each recovery gets a tenth of that.
+        servers: the number of images on which a real server is started and queried.
     """
 
     load: str
@@ -55,13 +55,13 @@ class Batch(NamedTuple):
 
 @dataclass(slots=True)
 class BatchOutcome:
-    """What came of a batch.
+    """The result of a batch.
 
     Attributes:
-        recordings: that were cut.
-        servers: real ones that were started and asked.
-        findings: sentences.
-        cases: where those are kept that can be replayed, one for each finding.
+        recordings: the number of recordings that were cut.
+        servers: the number of real servers that were queried.
+        findings: one message per problem.
+        cases: the directories of the findings that can be replayed.
     """
 
     batch: Batch
@@ -75,7 +75,7 @@ class BatchOutcome:
 def batches(
     names: tuple[str, ...], seed: int, images: int, servers: int, scratch: Path, output: Path
 ) -> Iterator[Batch]:
-    """Without end: every load in turn, with one seed after the other. `images` of each."""
+    """Yield batches forever: every load in turn, for one seed after another."""
     for number in count(seed):
         for load in names:
             place = scratch / f"{load.replace(' ', '-')}-{number}"
@@ -83,7 +83,7 @@ def batches(
 
 
 def outcomes(work: Iterator[Batch], jobs: int) -> Generator[BatchOutcome, None, None]:
-    """Of batch after batch, `jobs` at a time, each when it is done. Close the generator to end them all."""
+    """Run `jobs` batches at a time, and yield each result when it is ready. Closing the generator stops them all."""
     running: dict[Connection, tuple[BaseProcess, Batch]] = {}
     try:
         while True:
@@ -119,12 +119,12 @@ def _begin(batch: Batch) -> tuple[Connection, tuple[BaseProcess, Batch]]:
 
 
 def _report(connection: Connection, batch: Batch) -> None:
-    logging.getLogger("zkstore").addHandler(logging.NullHandler())  # starts on images have much to say
+    logging.getLogger("zkstore").addHandler(logging.NullHandler())  # Recovery logs many messages.
     connection.send(run(batch))
 
 
 def _died(batch: Batch, code: int) -> BatchOutcome:
-    """Its process has ended in the midst of it: the cut it was about to start on is kept."""
+    """Return the result of a batch whose process died, and save the cut that it was trying."""
     reason = signal.Signals(-code).name if code < 0 else f"exit code {code}"
     outcome = BatchOutcome(batch)
     message = f"the process died with {reason}"
@@ -140,7 +140,7 @@ def _died(batch: Batch, code: int) -> BatchOutcome:
 
 
 def run(batch: Batch) -> BatchOutcome:
-    """One batch, in this process."""
+    """Run one batch in this process."""
     scratch = Path(batch.scratch)
     shutil.rmtree(scratch, ignore_errors=True)
     scratch.mkdir(parents=True)
@@ -158,7 +158,7 @@ def _cut_all(outcome: BatchOutcome, scratch: Path) -> None:
     for recording in _recordings(batch, scratch):
         _cut(outcome, recording, batch.images_max, scratch)
         if batch.load == loads.DAMAGED_MEMBER:
-            continue  # its images are no server's that is alone
+            continue  # Its images cannot be started as a standalone server.
         for _ in range(_RECOVERIES):
             plan = _plan(recording, random)
             try:
@@ -178,7 +178,7 @@ def _recordings(batch: Batch, scratch: Path) -> Iterator[Recording]:
 
 
 def _plan(recording: Recording, random: Random) -> PowerCut:
-    """A cut to recover from: often one that has lost whatever was not safe, for that is the most work."""
+    """Choose a cut to recover from. Half of them lose all unsynced writes, which gives recovery the most work."""
     marks = [number for number, event in enumerate(recording.events, start=1) if isinstance(event, Milestone)]
     if random.random() < 0.5 and marks:
         return PowerCut(random.choice(marks), "nothing", random.getrandbits(40))
@@ -203,7 +203,7 @@ def _cut(outcome: BatchOutcome, recording: Recording, images_max: int, scratch: 
 
 
 def _ask(outcome: BatchOutcome, recording: Recording, random: Random, scratch: Path) -> None:
-    """Have real servers started on some images. One that is alone serves all that it has."""
+    """Start and query real servers on some images. They run standalone, so that they serve all that they have."""
     about = {**recording.about, "is_member": False}
     oracle = Oracle(recording)
     for _ in range(outcome.batch.servers):
@@ -227,7 +227,7 @@ def _ask(outcome: BatchOutcome, recording: Recording, random: Random, scratch: P
 
 
 def _keep(outcome: BatchOutcome, recording: Recording, finding: Defect) -> None:
-    """Save what is wrong: the recording, the plan, and the image that it makes."""
+    """Save a failed case: the recording, the cut and its image."""
     batch = outcome.batch
     where = Path(batch.output) / f"power-cut-{batch.load.replace(' ', '-')}-{batch.seed}-{len(outcome.findings) + 1}"
     shutil.rmtree(where, ignore_errors=True)
@@ -241,8 +241,8 @@ def _keep(outcome: BatchOutcome, recording: Recording, finding: Defect) -> None:
 
 
 def replay(case: Path, scratch: Path, tell: Callable[[str], None]) -> str | None:
-    """Do a kept case again; what is wrong still, None if nothing is. Raises OSError, ValueError and TypeError where
-    it is none."""
+    """Replay a saved case, and return its problem or None. Raise OSError, ValueError or TypeError if it is not a case.
+    """
     recording = Recording.load(case / _RECORDING)
     plan = PowerCut(*json.loads((case / _PLAN).read_text()))
     image: Image = image_of(recording, plan)

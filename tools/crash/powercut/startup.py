@@ -1,4 +1,4 @@
-"""Starts the storage on an image as a server would, and takes down what it finds there."""
+"""Starts the storage on a disk image as a server would, and captures the recovered state."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
 
 DATA: Final = "data"
-"""The data directory below the directory that is recorded."""
+"""The data directory, relative to the recorded directory."""
 
 LOG: Final = "log-elsewhere"
-"""The log's, where it has one of its own."""
+"""The log's directory, if it has a separate one."""
 
 
 def lay_out(image: Image, root: Path) -> None:
-    """Write an image below `root`, in place of what is there."""
+    """Write an image to `root`, replacing its content."""
     shutil.rmtree(root, ignore_errors=True)
     root.mkdir(parents=True)
     base = str(root)
@@ -47,7 +47,7 @@ def lay_out(image: Image, root: Path) -> None:
 
 
 def open_store(root: Path, about: Mapping[str, Any]) -> Store:
-    """The store as the recorded one was opened."""
+    """Open the store with the options of the recorded one."""
     log = root / LOG if about.get("has_own_log_directory") else None
     return Store.open(
         root / DATA,
@@ -59,7 +59,7 @@ def open_store(root: Path, about: Mapping[str, Any]) -> Store:
 
 
 def open_recovered(root: Path, about: Mapping[str, Any]) -> tuple[Store, Recovered]:
-    """The same, and what it has recovered. Where it `sets_aside` what is damaged, as a member of three does it."""
+    """Open and recover the store. With `sets_aside`, corrupt data is quarantined, as by a member of three servers."""
     if about.get("sets_aside"):
         return boot.open_store(replace(_member_of_three(), data_dir=root / DATA))
     store = open_store(root, about)
@@ -71,7 +71,7 @@ def open_recovered(root: Path, about: Mapping[str, Any]) -> tuple[Store, Recover
 
 
 def start(root: Path, about: Mapping[str, Any]) -> FoundState:
-    """Open, recover, look at everything, and let go."""
+    """Open and recover the store, return its state, and close it."""
     try:
         store, recovered = open_recovered(root, about)
         try:
@@ -107,8 +107,7 @@ def _look(store: Store, recovered: Recovered) -> FoundState:
 
 @contextmanager
 def unprobed() -> Iterator[None]:
-    """Starts do without the look by a child process, which takes longer than all the rest. The images that need it
-    are looked at by a process of their own."""
+    """Skip the LMDB probe, whose subprocess takes longer than the rest of a start. Batches have their own processes."""
     original = lmdb_probe.check_in_subprocess
     lmdb_probe.check_in_subprocess = lambda path: None
     try:

@@ -1,4 +1,4 @@
-"""Makes what a leader would have a store write: segments that continue each other, and the tree they lead to."""
+"""Generates a random chain of segments, as a leader would, and maintains the resulting tree."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ _BIG_BYTES: Final = 150_000
 
 
 class HistoryWriter:
-    """One history, from an empty tree or from where another one has come to.
+    """Generates one history, starting from an empty tree or a given one.
 
     Attributes:
-        tree: after all segments made so far.
-        crc: of the last one.
+        tree: the tree after all segments so far.
+        crc: the CRC of the last segment.
     """
 
     def __init__(self, random: Random, tree: Tree | None = None, crc: int = 0) -> None:
@@ -50,35 +50,36 @@ class HistoryWriter:
         self._committed: tuple[int, int] | None = None
 
     def fork(self) -> HistoryWriter:
-        """Another one at the same place."""
+        """Return an independent copy of this writer."""
         other = HistoryWriter(self._random, deepcopy(self.tree), self.crc)
         other._epoch, other._committed = self._epoch, self._committed
         return other
 
     def uncommitted(self) -> HistoryWriter:
-        """Another one at the same place, whose segments say of nothing but this place that it is committed: as those
-        do that may be cut off."""
+        """Return a copy whose segments mark nothing after this point as committed, so that they may be truncated."""
         other = self.fork()
         other._committed = self.tree.zxid, self.tree.digest
         return other
 
     def arrived(self) -> HistoryWriter:
-        """Another one whose tree came here whole, so that a checkpoint has it all already."""
+        """Return a copy whose tree is freshly loaded, as after an install, so that the checkpoint already has all of
+        it.
+        """
         tree = Tree.load(self.tree.records.items(), dict(self.tree.sessions), self.tree.zxid, self.tree.digest)
         other = HistoryWriter(self._random, tree, self.crc)
         other._epoch = self._epoch
         return other
 
     def next_epoch(self) -> int:
-        """All that follows is of a new epoch: its number."""
+        """Start a new epoch and return its number."""
         self._epoch += 1
         return self._epoch
 
     def group(self, count: int, *, big: bool = False) -> list[Segment]:
-        """Several segments of one or a few drawn txns each; the last one is `big`."""
+        """Return `count` segments of a few random txns each. If `big`, the last one is large."""
         return [self._segment(big=big and index == count - 1) for index in range(count)]
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- helpers ----------------------------------------------------------------------------------
 
     def _segment(self, *, big: bool) -> Segment:
         tree, random = self.tree, self._random

@@ -1,7 +1,7 @@
-"""A recipe, and the actor that carries it out at one place.
+"""The base class of recipe tests, and the actor that runs one at a place.
 
-A recipe's turn is written once, as a coroutine. With a blocking client nothing in it ever suspends, so a plain thread
-can drive it. `done`, `entered` and `each` hide the difference between the two clients.
+A recipe's turn is written once, as a coroutine. With a blocking client it never suspends, so a plain thread can drive
+it. `done`, `entered` and `each` hide the difference between the two clients.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ import anyio
 from tools.crash.torture.evidence import BrokenPromise, Evidence, NoteFile
 
 STOP: Final = "stop"
-"""An order to stumble: the process pauses itself. Any other order is the seconds for which it blocks."""
+"""A stall request that makes the process pause itself. Any other request is a number of seconds to block."""
 
 
 @dataclass
@@ -30,10 +30,10 @@ class RecipeActor:
     """One task or thread of a worker.
 
     Attributes:
-        client: the worker's, which all its actors share.
-        place: the znode at and below which the actor works. It exists.
-        seat: which of the place's actors this is, from 0.
-        name: of the turn under way. No other turn has it.
+        client: the worker's client, which all its actors share.
+        place: the existing znode at and below which the actor works.
+        seat: the actor's index among those of its place, from 0.
+        name: the unique name of the current turn.
         home: the run's directory.
     """
 
@@ -48,27 +48,27 @@ class RecipeActor:
     name: str = ""
 
     def note(self, what: str, **facts: Any) -> None:
-        """Write to the journal. The facts must fit into JSON."""
+        """Write an entry to the journal. The facts must be JSON-serialisable."""
         self.journal.write(self.place, self.worker, self.name, what, facts)
 
     @property
     def is_ending(self) -> bool:
-        """Whether the run has asked all actors to rest. A turn that waits for others' turns must look at this."""
+        """Whether the run has asked all actors to stop. A turn that waits for other turns must check this."""
         return rest_order(self.home).exists()
 
     async def sleep(self, for_s: float) -> None:
-        """Wait, and let the worker's other actors go on."""
+        """Sleep without blocking the worker's other actors."""
         if self.is_thread:
             time.sleep(for_s)
         else:
             await anyio.sleep(for_s)
 
     def cancelled_after(self, for_s: float) -> AbstractContextManager[object]:
-        """Cancel the block after so long. A thread cannot be cancelled, and goes on."""
+        """Cancel the block after `for_s`. In a thread, which cannot be cancelled, do nothing."""
         return nullcontext() if self.is_thread else anyio.move_on_after(for_s)
 
     def stumble(self) -> None:
-        """Call this where standing still does most harm. The actor blocks or pauses here if a fault has ordered it."""
+        """Block or pause here if a fault has requested it. Call this where a stall does the most harm."""
         path = stumble_order(self.home, self.worker)
         try:
             order = path.read_text()
@@ -76,28 +76,29 @@ class RecipeActor:
         except FileNotFoundError:
             return
         if order == STOP:
-            # Sent to the process, it would go to the main thread, and this one could still make its write.
+            # A signal sent to the process would go to the main thread, and this thread could still make its write.
             signal.raise_signal(signal.SIGSTOP)
         else:
             time.sleep(float(order))
 
 
 def stumble_order(home: Path, worker: int) -> Path:
-    """The file that tells a worker to stumble."""
+    """Return the file that asks a worker to stall."""
     return home / f"worker-{worker}.stumble"
 
 
 def rest_order(home: Path) -> Path:
-    """The file that tells all actors to begin no more turns."""
+    """Return the file that asks all actors to start no more turns."""
     return home / "rest"
 
 
 class Recipe(ABC):
-    """What actors do at a place, and what must be true of it afterwards. Each actor has an instance of its own.
+    """The test of one recipe: what actors do at a place, and what must hold afterwards. Each actor has its own
+    instance.
 
     Attributes:
-        seats: how many workers have an actor at each of its places.
-        may_be_broken: a fault may delete an ephemeral znode of the place, as an operator would.
+        seats: the number of actors at each place, each in a different worker.
+        may_be_broken: a fault may delete one of the place's ephemeral znodes, as an operator might.
     """
 
     seats = 3
@@ -105,22 +106,22 @@ class Recipe(ABC):
 
     @abstractmethod
     async def turn(self, actor: RecipeActor) -> bool:
-        """Use the recipe once, and say whether that was completed.
+        """Use the recipe once, and return whether that completed.
 
         A ClientError ends the turn and is counted. Any other exception is a violation.
         """
 
     @abstractmethod
     def check(self, evidence: Evidence) -> Iterator[BrokenPromise]:
-        """The promises that were broken at one place."""
+        """Yield the violations at one place."""
 
     def figures(self, evidence: Evidence) -> dict[str, int]:
-        """Counts for the report, which adds them up over all places."""
+        """Return counts for the report, which sums them over all places."""
         return {}
 
 
 async def done(call: Any) -> Any:
-    """The result of a call to either client."""
+    """Return the result of a call to either client."""
     return await call if inspect.isawaitable(call) else call
 
 
@@ -136,12 +137,12 @@ async def entered(manager: Any) -> AsyncIterator[Any]:
 
 
 def each(items: Any) -> AsyncIterator[Any]:
-    """Go through an iterator of either client."""
+    """Iterate over an iterator of either client."""
     return aiter(items) if hasattr(items, "__aiter__") else _Blocking(iter(items))
 
 
 class _Blocking(AsyncIterator[Any]):
-    """It is no generator, since a thread has no loop that would close one."""
+    """Adapts a blocking iterator. It is not an async generator, because a thread has no event loop to close one."""
 
     def __init__(self, items: Iterator[Any]) -> None:
         self._items = items

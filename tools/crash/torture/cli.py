@@ -1,16 +1,16 @@
-"""Tortures the recipes: worker processes under asyncio, trio and threads use them on real servers, through faults.
+"""Tests the client's recipes under faults, from worker processes that use asyncio, trio and threads on real servers.
 
     python tools/torture.py --turns 10000
     python tools/torture.py --apache --servers 1 --recipes lock,election --faults pause,kill
     python tools/torture.py --kazoo
 
-With --kazoo the workers use kazoo's lock, and violations are to be expected. A seed names the faults and their order.
-The machine decides how long everything takes, so a seed is no replay. If something is wrong, the journal and the
-servers' data and logs are kept, and the report says where.
+With --kazoo the workers use kazoo's lock, and violations are expected. A seed determines the faults and their order.
+Timing depends on the machine, so a seed does not reproduce a run exactly. After a failure the journal and the servers'
+data and logs are kept, and the report says where.
 
-To cut a server off from the others, it needs the right to make network namespaces; root normally has it.
+Partitioning the servers needs permission to create network namespaces, which normally means root.
 
-Ends with 0 if nothing was wrong, with 1 if something was, with 2 if it cannot be run so.
+Exits with 0 on success, 1 on failure, and 2 if it cannot be run.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _SHOWN_MAX: Final = 3
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run one case and print its report; 1 if a promise was broken, 2 if it cannot be run so."""
+    """Run one case and print its report. Return 1 if there was a violation, and 2 if it cannot be run."""
     options = _parser().parse_args(arguments)
     clean_up_on_sigterm()
     began_s = time.monotonic()

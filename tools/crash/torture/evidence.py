@@ -1,7 +1,7 @@
-"""What a run leaves to be judged: the workers' notes, and the changes in a server's log.
+"""The input of the checks: the workers' journal, and the changes in a server's log.
 
-All workers append to one journal, a line at a time. So its order is the order in which they wrote, and it can stand for
-a storage that they share. Times are those of the machine's monotonic clock, which no fault moves.
+All workers append to one journal, a line at a time. Its order is therefore the order of their writes, so it can also
+stand in for a shared external storage. Times come from the machine's monotonic clock, which no fault changes.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ DELETED: Final = "deleted"
 
 
 class ActorNote(NamedTuple):
-    """A line of the journal. `turn` is a name that no other turn has; it begins with the worker's number."""
+    """One line of the journal. `turn` is a unique name that starts with the worker's number."""
 
     time_s: float
     place: str
@@ -40,7 +40,7 @@ class ActorNote(NamedTuple):
 
 
 class LoggedChange(NamedTuple):
-    """A znode was CREATED, SET or DELETED at the request of a session, or by that session's end."""
+    """A znode was CREATED, SET or DELETED by a session's request, or because that session ended."""
 
     zxid: int
     session_id: int
@@ -51,29 +51,29 @@ class LoggedChange(NamedTuple):
 
 
 class BrokenPromise(NamedTuple):
-    """A broken promise. Reports count by `kind`, and show the first few texts."""
+    """A violated guarantee. Reports count violations by `kind`, and show the first few texts."""
 
     kind: str
     text: str
 
 
 class Evidence(NamedTuple):
-    """All that happened at one place and below it, oldest first."""
+    """All journal entries and changes at and below one place, oldest first."""
 
     place: str
     notes: Sequence[ActorNote]
     changes: Sequence[LoggedChange]
 
     def noted(self, what: str) -> list[ActorNote]:
-        """The notes of one kind."""
+        """Return the journal entries of one kind."""
         return [note for note in self.notes if note.what == what]
 
 
 class NoteFile:
-    """The file of notes, open in one process.
+    """One process's handle on the shared journal file.
 
     Attributes:
-        notes: those of all processes, as of the last `follow`.
+        notes: the entries of all processes, as of the last `follow`.
     """
 
     def __init__(self, path: Path) -> None:
@@ -82,13 +82,13 @@ class NoteFile:
         self.notes: list[ActorNote] = []
 
     def write(self, place: str, worker: int, turn: str, what: str, facts: dict[str, Any]) -> None:
-        """Append a note. It takes no lock, which a paused process would keep."""
-        # A process that is killed may leave half a line, so each note begins a new one.
+        """Append an entry. This takes no lock, because a paused process would keep it."""
+        # A killed process may leave half a line, so each entry starts a new one.
         line = json.dumps([time.monotonic(), place, worker, turn, what, facts])
         os.write(self._descriptor, f"\n{line}\n".encode())
 
     def follow(self) -> list[ActorNote]:
-        """Read the notes that are new, and return them."""
+        """Read and return the new entries."""
         unread = os.pread(self._descriptor, os.fstat(self._descriptor).st_size - self._read_bytes, self._read_bytes)
         whole = unread[: unread.rfind(b"\n") + 1]
         self._read_bytes += len(whole)
@@ -102,10 +102,10 @@ class NoteFile:
 
 
 class ServerLog:
-    """The changes in one server's log. Its methods are the `Verbs` that Apache's txns call.
+    """The changes in one server's log. It implements the callbacks that `apache_txns.apply` calls.
 
     Attributes:
-        has_gap: txns are missing, because the server was sent a snapshot in their place.
+        has_gap: txns are missing, because the server received a snapshot instead.
     """
 
     def __init__(self) -> None:
@@ -115,7 +115,7 @@ class ServerLog:
         self._ephemerals: dict[bytes, int] = {}
 
     def read_zkstore(self, directory: Path) -> None:
-        """Read the log of a zkstore server that has ended."""
+        """Read the log of a stopped zkstore server."""
         log = Log(locate(directory).log, read_only=True)
         try:
             self.has_gap = log.start.zxid > 0
@@ -139,7 +139,7 @@ class ServerLog:
                 self.close_session(self._zxid, txn.session_id, txn.paths)
 
     def read_apache(self, directory: Path) -> None:
-        """Read the logs of an Apache server that has ended."""
+        """Read the logs of a stopped Apache server."""
         entries = {one.header.zxid: one for log in layout.find(directory).logs for one in LogReader(log).entries()}
         for zxid, entry in sorted(entries.items()):
             self.has_gap |= zxid not in (self._zxid + 1, (epoch_of(zxid) << 32) + 1)
@@ -173,10 +173,10 @@ class ServerLog:
             self.delete(zxid, path)
 
     def set_acl(self, path: bytes, acl: tuple[Acl, ...], aversion: int) -> None:
-        """No check asks about ACLs."""
+        """Do nothing, as no check uses ACLs."""
 
     def open_session(self, session_id: int, timeout_ms: int) -> None:
-        """It changes no znode."""
+        """Do nothing, as no znode changes."""
 
     def refuse(self, code: int) -> None:
-        """It changes no znode."""
+        """Do nothing, as no znode changes."""

@@ -1,4 +1,4 @@
-"""The faults of a torture. `FAULTS` is their table; each fault undoes itself before it returns."""
+"""The faults of a torture run, listed in `FAULTS`. Each fault undoes itself before it returns."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _JUMPS_MS: Final = (2_000, 60_000, 3_600_000, 400 * 24 * 3_600_000)
 
 
 class Worker(NamedTuple):
-    """A worker as the run sees it."""
+    """A worker's process and its proxy."""
 
     number: int
     process: ServerProcess
@@ -35,11 +35,11 @@ class Worker(NamedTuple):
 
 @dataclass(frozen=True)
 class Blow:
-    """What one fault may use.
+    """The arguments of one fault.
 
     Attributes:
-        worker: the one that is hit, if the fault hits a worker.
-        for_s: how long the fault lasts: often longer than a session's timeout.
+        worker: the target, if the fault hits a worker.
+        for_s: the fault's duration, which often exceeds the session timeout.
         breakable: the places at which an operator may delete a znode.
     """
 
@@ -52,13 +52,13 @@ class Blow:
 
 
 def operator(stage: TortureStage) -> Client:
-    """A client that goes through no proxy."""
+    """Return a client that connects directly, without a proxy."""
     servers = ",".join(f"{host}:{port}" for host, port in (server.address for server in stage.servers.values()))
     return connect(servers, connect_timeout_ms=30_000)
 
 
 async def ephemerals_below(client: Client, path: str) -> list[str]:
-    """The ephemeral znodes of all sessions at a path and below it."""
+    """Return the ephemeral znodes of all sessions at and below a path."""
     try:
         names, stat = await client.children_and_stat(path)
     except NoNodeError:
@@ -90,7 +90,7 @@ async def _pause(blow: Blow) -> bool:
 
 
 async def _stumble(blow: Blow, order: str) -> bool:
-    """Have the worker stand still between its check and its write. False if it does not come by there soon."""
+    """Stall the worker between its check and its write. Return False if it does not reach that point soon."""
     path = stumble_order(blow.home, blow.worker.number)
     draft = path.with_suffix(".draft")
     draft.write_text(order)
@@ -159,7 +159,7 @@ def _cut_off(mode: str) -> Callable[[Blow], Awaitable[bool]]:
 
 
 class TortureFault(NamedTuple):
-    """A row of FAULTS. `do` says whether the fault came about. Servers suffer one fault at a time."""
+    """A row of FAULTS. `do` returns whether the fault took effect. Faults that hit servers run one at a time."""
 
     do: Callable[[Blow], Awaitable[bool]]
     hits_servers: bool = False

@@ -1,7 +1,7 @@
-"""kazoo's lock behind the calls of zkstore's blocking client.
+"""Adapts kazoo's lock to the interface of zkstore's blocking client.
 
-It is used as carefully as kazoo's documentation advises: a listener hears of SUSPENDED and LOST, and `check` fails from
-then on. kazoo has no fence, no time left and no guard, so writes go out as they are.
+The adapter is as careful as kazoo's documentation advises: a listener watches for SUSPENDED and LOST, and `check` fails
+from then on. kazoo has no fencing token, remaining lease time or guarded transaction, so writes are unprotected.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from zkstore.errors import ClientError
 
 
 class KazooLocks:
-    """A started client. As a context manager it stops at the block's end."""
+    """A kazoo client, as a context manager that starts and stops it."""
 
     def __init__(self, servers: str, timeout_ms: int) -> None:
         retry = {"max_tries": -1, "max_delay": 0.2}
@@ -37,7 +37,7 @@ class KazooLocks:
 
     @contextmanager
     def lock(self, path: str, *, name: str, timeout_ms: int | None) -> Iterator[KazooHeld]:
-        """Raises ClientError for whatever kazoo raises."""
+        """Hold a lock within the block. Convert kazoo's exceptions to ClientError."""
         lock = self.kazoo.Lock(path, name)
         try:
             if not lock.acquire(blocking=timeout_ms != 0, timeout=timeout_ms / 1000 if timeout_ms else None):
@@ -53,7 +53,7 @@ class KazooLocks:
 
 
 class KazooHeld:
-    """What a holder of kazoo's lock can know."""
+    """The equivalent of `Held` for kazoo's lock."""
 
     fence = None
     time_left_s = 0.0
@@ -63,19 +63,19 @@ class KazooHeld:
         self._doubts = locks.doubts
 
     def check(self) -> None:
-        """Raises ClientError if the connection has been in doubt since the lock was taken."""
+        """Raise ClientError if the connection has been suspended or lost since the lock was acquired."""
         if self._locks.doubts != self._doubts or not self._locks.kazoo.connected:
             raise ClientError("the connection was suspended or lost")
 
     def transaction(self) -> KazooHeld:
-        """It stands for its own transaction, which has one write."""
+        """Return this object, which doubles as a transaction with a single write."""
         return self
 
     def set(self, path: str, data: bytes) -> KazooHeld:
-        """Name the write."""
+        """Remember the write."""
         self._write = path, data
         return self
 
     def commit(self) -> Any:
-        """Send it."""
+        """Send the write."""
         return self._locks.kazoo.set(*self._write)

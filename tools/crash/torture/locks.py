@@ -1,9 +1,9 @@
-"""Lock, read-write lock, semaphore and election: one body for all, and their promises.
+"""Tests of the lock, read-write lock, semaphore and election, which share one critical section.
 
-The body is careless on purpose. It checks that it holds the lock, may then stand still, and writes without looking
-again: once to a storage that knows only fences, and once to a znode under the lock's guard.
+The critical section is deliberately careless. It checks that it holds the lock, may then stall, and writes without
+checking again: once to a storage that checks only fences, and once to a znode under the lock's guard.
 
-Who held the lock at a zxid is worked out from the server's log alone. A contender's znode has its turn's name as data.
+The holder at each zxid is derived from the server's log alone. A contender's znode has its turn's name as data.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ _WORK_S: Final = (0, 0, 0.002, 0.005, 0.02)
 
 @dataclass
 class _Turn:
-    """What the log and the notes say of one turn.
+    """What the log and the journal say about one turn.
 
     Attributes:
-        asked_zxid: the czxid of its last znode that had nobody in its way at some time; 0 if it had none.
-        was_broken: another session deleted its znode, so it may have been wrong for a moment about holding the lock.
-        from_s, until_s: while it was sure to hold the lock: by `check`, and by the time left that it was told.
+        asked_zxid: the czxid of its last znode that reached the front of the queue, or 0 if none did.
+        was_broken: another session deleted its znode, so it may briefly have been wrong about holding the lock.
+        from_s, until_s: when it was sure to hold the lock, according to `check` and the remaining time.
     """
 
     name: str
@@ -49,13 +49,13 @@ class _Turn:
 
 
 class LockRecipe(Recipe):
-    """One holder at a time, in the order of asking."""
+    """A lock has one holder at a time, in request order."""
 
     may_be_broken = True
     leases = 1
 
     def contend(self, actor: RecipeActor, path: str, timeout_ms: int | None) -> Any:
-        """The context manager that takes it."""
+        """Return the context manager that acquires the lock."""
         return actor.client.lock(path, name=actor.name, timeout_ms=timeout_ms)
 
     async def turn(self, actor: RecipeActor) -> bool:
@@ -72,7 +72,7 @@ class LockRecipe(Recipe):
         return False  # type: ignore[unreachable]  # It was cancelled.
 
     async def body(self, actor: RecipeActor, held: Any) -> None:
-        """What a holder does."""
+        """Run the critical section."""
         _make_sure(actor, held)
         await actor.sleep(actor.random.choice(_WORK_S))
         _make_sure(actor, held)
@@ -121,7 +121,7 @@ class LockRecipe(Recipe):
         return len(turns) <= self.leases or all(turn.is_shared for turn in turns)
 
     def _replay(self, evidence: Evidence, turns: dict[str, _Turn]) -> Iterator[BrokenPromise]:
-        """Follow the line through the log, fill in `turns`, and find guarded writes of those who did not hold."""
+        """Replay the lock's queue from the log, fill in `turns`, and report guarded writes by non-holders."""
         line: dict[str, tuple[_Turn, LoggedChange]] = {}
         holders: list[_Turn] = []
         for change in evidence.changes:
@@ -155,7 +155,7 @@ class LockRecipe(Recipe):
 
 
 class ReadWriteRecipe(LockRecipe):
-    """Any number of readers or one writer. A reader does not pass a writer that waits."""
+    """A read-write lock has any number of readers or one writer. A reader does not overtake a waiting writer."""
 
     seats = 4
 
@@ -167,7 +167,7 @@ class ReadWriteRecipe(LockRecipe):
 
 
 class SemaphoreRecipe(LockRecipe):
-    """At most two holders, in the order of asking."""
+    """The semaphore has at most two holders, in request order."""
 
     seats = 4
     leases = 2
@@ -177,7 +177,7 @@ class SemaphoreRecipe(LockRecipe):
 
 
 class ElectionRecipe(LockRecipe):
-    """A lock's promises, and `leader` names the one whose body runs."""
+    """An election gives a lock's guarantees, and `leader` names the contender that holds it."""
 
     may_be_broken = False
 
@@ -199,7 +199,7 @@ class ElectionRecipe(LockRecipe):
 
 
 def _make_sure(actor: RecipeActor, held: Any) -> None:
-    # The clock is read first: a pause between these lines can then only shorten what is claimed.
+    # Read the clock first, so that a pause between these lines can only shorten the claimed time.
     until_s = time.monotonic() + held.time_left_s
     held.check()
     actor.note("sure", until_s=until_s)
@@ -218,7 +218,7 @@ def _add_beliefs(evidence: Evidence, turns: dict[str, _Turn]) -> None:
 
 
 def _shrinking_fences(sure: Sequence[_Turn]) -> Iterator[BrokenPromise]:
-    """A writer's fence is above all before it, and a reader's is above those of the writers before it."""
+    """Check that a writer's fence exceeds all earlier ones, and that a reader's exceeds those of earlier writers."""
     of_all = of_writers = -1
     for turn in sure:
         if turn.fence is None:
@@ -230,9 +230,9 @@ def _shrinking_fences(sure: Sequence[_Turn]) -> Iterator[BrokenPromise]:
 
 
 def _late_stores(evidence: Evidence, turns: dict[str, _Turn]) -> Iterator[tuple[str, str, bool]]:
-    """Writes that reached the storage after a later holder's: whose, after whose, and whether the storage took them.
+    """Yield (writer, later holder, accepted) for each write that reached the storage after a later holder's.
 
-    The storage refuses a fence below the highest that it has seen. Without fences it must take everything.
+    The storage refuses a fence below the highest that it has seen. Without fences it must accept everything.
     """
     highest, latest = 0, _Turn("")
     for note in evidence.noted("stored"):

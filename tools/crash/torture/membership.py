@@ -1,7 +1,7 @@
-"""Registrations, groups and service discovery: a member is never there twice, comes back, and is seen as it was.
+"""Tests of registrations, groups and service discovery: no member is registered twice, and views show real data.
 
-A member's data is its turn's name and a number that grows with each update. So the server's log tells whose each znode
-is, and what a view may show at each zxid.
+A member's data is its turn's name and a number that grows with each update. So the server's log shows who owns each
+znode, and what a view may show at each zxid.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ _WORK_S: Final = (0, 0.005, 0.02, 0.1, 0.4)
 
 
 class GroupRecipe(Recipe):
-    """Members with numbered znodes join, update their data, look at the group and leave."""
+    """Members with sequential znodes join, update their data, read the group and leave."""
 
     may_be_broken = True
 
     def join(self, actor: RecipeActor, path: str, text: str) -> Any:
-        """The context manager that makes a member."""
+        """Return the context manager that registers a member."""
         return actor.client.group(path).join(text.encode())
 
     def update(self, member: Any, text: str) -> Any:
@@ -34,11 +34,11 @@ class GroupRecipe(Recipe):
         return member.update(text.encode())
 
     def view(self, actor: RecipeActor, path: str) -> Any:
-        """The context manager that shows the members."""
+        """Return the context manager that provides a view of the members."""
         return actor.client.group(path)
 
     def text_of(self, value: Any) -> str:
-        """The text in a znode's data, or in what the view shows."""
+        """Return the text in a znode's data, or in a value of the view."""
         return str(value.decode())
 
     async def turn(self, actor: RecipeActor) -> bool:
@@ -60,11 +60,11 @@ class GroupRecipe(Recipe):
         return False  # type: ignore[unreachable]  # It was cancelled.
 
     def check(self, evidence: Evidence) -> Iterator[BrokenPromise]:
-        present: dict[str, tuple[str, int]] = {}  # by a znode's name: its turn and its session
-        latest: dict[str, int] = {}  # by turn
+        present: dict[str, tuple[str, int]] = {}  # the turn and session of each znode, by name
+        latest: dict[str, int] = {}  # the latest update's number, by turn
         versions: set[tuple[str, str]] = set()
         members = {change.session_id for change in evidence.changes if change.is_ephemeral}
-        broken: set[int] = set()  # sessions whose znode the operator deleted; their next write may hit its successor
+        broken: set[int] = set()  # Sessions whose znode the operator deleted. Their next write may hit its successor.
         for change in evidence.changes:
             parent, _, name = change.path.rpartition("/")
             if parent != f"{evidence.place}/members":
@@ -110,7 +110,7 @@ class GroupRecipe(Recipe):
 
 
 class RegistrationRecipe(GroupRecipe):
-    """All actors of a place want the same name, and none takes it from another."""
+    """All actors of a place compete for the same name, and none may take it from another."""
 
     def join(self, actor: RecipeActor, path: str, text: str) -> Any:
         return actor.client.register(f"{path}/one", text.encode(), timeout_ms=actor.random.choice((0, None, None)))

@@ -1,7 +1,7 @@
-"""The mirror: one actor writes as fast as it can, and the others keep a copy each for as long as their process lives.
+"""The test of the mirror: one actor writes at full speed, and each of the others keeps a copy while its process lives.
 
-A million changes would not fit the journal. So a copier notes a digest of each stretch that it has read, and the check
-works out the same digest from the server's log. A change that was found by comparing is noted in full.
+A million changes would not fit in the journal. So a copier records a digest of each range that it has read, and the
+check computes the same digest from the server's log. Changes found by comparing trees are recorded in full.
 
     python tools/torture.py --recipes mirror --copies 1 --workers 4 --turns 2800 --turns-a-round 40
 """
@@ -24,7 +24,7 @@ from tools.harness.servers.under_test import parse_memory
 from zkstore.errors import ClientError, NodeExistsError, RequestError
 
 GROWTH_MIB_MAX: Final = 100
-"""By how much a copier's process may grow. The copy itself is a few hundred small znodes."""
+"""The most that a copier's process may grow. The copy itself is only a few hundred small znodes."""
 
 _LANES: Final = 16
 _REQUESTS_A_LANE: Final = 3
@@ -36,7 +36,8 @@ _LAST_LAP: Final = b"last"
 
 
 def digest_of_changes(changes: Iterable[tuple[int, str, str, bytes]]) -> int:
-    """It depends on the order, except among neighbouring deletions: a session's znodes go in any order."""
+    """Return a digest that depends on the order, except among adjacent deletions: ephemerals are deleted in any order.
+    """
     digest = position = 0
     for zxid, what, path, data in changes:
         position += what != DELETED
@@ -45,14 +46,14 @@ def digest_of_changes(changes: Iterable[tuple[int, str, str, bytes]]) -> int:
 
 
 def digest_of_tree(tree: Mapping[str, bytes]) -> int:
-    """Of the paths and their data."""
+    """Return a digest of the paths and their data."""
     return sum(crc32(data, crc32(path.encode())) for path, data in tree.items())
 
 
 class MirrorRecipe(Recipe):
-    """Each change once and in order, and a copy that is the tree of one moment.
+    """A mirror delivers each change once and in order, and its copy is the tree at one zxid.
 
-    An actor has one long turn, and notes each of the writer's laps as completed.
+    An actor has one long turn, and records each of the writer's laps as completed.
     """
 
     seats = 4
@@ -69,7 +70,7 @@ class MirrorRecipe(Recipe):
     async def _write(self, actor: RecipeActor) -> None:
         client, lanes = actor.client, [f"{actor.place}/lane-{number}" for number in range(_LANES)]
         if any(not name.startswith(("mirror-", "zookeeper")) for name in await done(client.children("/"))):
-            del lanes[1:]  # Other recipes are played, too, and need their share of the machine.
+            del lanes[1:]  # Other recipes are running too, and need their share of the CPU.
         while True:
             is_last = actor.is_ending
             if actor.is_thread:
@@ -92,7 +93,7 @@ class MirrorRecipe(Recipe):
 
     async def _write_lane(self, actor: RecipeActor, lane: str) -> None:
         client, random = actor.client, actor.random
-        with suppress(ClientError, RequestError):  # Then it no longer knows what is there, and looks again.
+        with suppress(ClientError, RequestError):  # After an error the state is unknown, so the next call rereads it.
             if (present := self._present.pop(lane, None)) is None:
                 with suppress(NodeExistsError):
                     await done(client.create(lane))
@@ -161,7 +162,7 @@ class MirrorRecipe(Recipe):
             wrong = [path for path in served.keys() | copied.keys() if served.get(path) != copied.get(path)]
             actor.note("ended", wrong=sorted(wrong), digest=digest_of_tree(tree))
 
-    # --- the verdict ------------------------------------------------------------------------------
+    # --- the checks -------------------------------------------------------------------------------
 
     def check(self, evidence: Evidence) -> Iterator[BrokenPromise]:
         for note in evidence.noted("unfitting"):
@@ -186,7 +187,8 @@ class MirrorRecipe(Recipe):
 def _note_moment(actor: RecipeActor, mirror: Any) -> None:
     zxid, is_whole = mirror.zxid, mirror.is_of_one_moment
     digest = digest_of_tree({path: znode.data or b"" for path, znode in mirror.items()})
-    is_whole &= mirror.is_of_one_moment and mirror.zxid == zxid  # A thread's mirror moves on while it looks.
+    # In a thread, the mirror can advance while it is being read.
+    is_whole &= mirror.is_of_one_moment and mirror.zxid == zxid
     resident_mib = round(parse_memory(Path("/proc/self/status").read_text()).resident_mib)
     actor.note("held", zxid=zxid if is_whole else -1, digest=digest, resident_mib=resident_mib)
 
@@ -214,7 +216,7 @@ def _check_stretches(evidence: Evidence) -> Iterator[BrokenPromise]:
 
 
 def _check_compared(evidence: Evidence) -> Iterator[BrokenPromise]:
-    """Versions may be missing. But each one was written, and none comes twice or after a later one."""
+    """Check that each version was really written, and came once and in order. Versions may be skipped."""
     if not (notes := evidence.noted("compared")):
         return
     written = {(one.path, one.zxid, crc32(one.data)) for one in evidence.changes if one.what != DELETED}

@@ -1,4 +1,4 @@
-"""A proxy between one worker and all servers. It has a port for each server, and spoils traffic while it is told to."""
+"""A TCP proxy between one worker and all servers. It has one port per server, and disrupts traffic on demand."""
 
 from __future__ import annotations
 
@@ -22,15 +22,15 @@ _LATE_S: Final = (0.01, 0.4)
 
 
 class Proxy:
-    """Passes everything on until one of its attributes says otherwise.
+    """Forwards all traffic until one of its attributes says otherwise.
 
     Attributes:
-        servers: the connect string that leads through it.
-        held: the directions, REQUESTS and ANSWERS, in which everything is kept back for now.
-        delay_s: the most by which each piece is delayed.
-        loses_answers: now and then it hangs up in place of an answer, so the request has been carried out.
-        is_late: now and then it hangs up on a request, and passes that on when the client may have connected again.
-        spoiled: how many answers it has lost and how many requests it has passed on late.
+        servers: the connect string that leads through the proxy.
+        held: the directions, REQUESTS and REPLIES, in which traffic is currently held back.
+        delay_s: the maximum random delay of each chunk.
+        drops_replies: sometimes close the connection instead of forwarding a reply, after the request took effect.
+        is_late: sometimes close the connection on a request, and forward it after the client may have reconnected.
+        disrupted: the numbers of dropped replies and of late requests.
     """
 
     def __init__(self, addresses: Sequence[tuple[str, int]], random: Random) -> None:
@@ -44,7 +44,7 @@ class Proxy:
         self.spoiled = {ANSWERS: 0, REQUESTS: 0}
 
     async def start(self, nursery: trio.Nursery) -> None:
-        """Listen, and serve in that nursery."""
+        """Start listening, and serve in `nursery`."""
         for port, address in self._routes.items():
             await nursery.start(partial(trio.serve_tcp, partial(self._serve, address), port, host="127.0.0.1"))
 
@@ -67,7 +67,7 @@ class Proxy:
         with suppress(*_BROKEN):
             while True:
                 data = await source.receive_some()
-                while way in self.held:  # The end of a connection is kept back too.
+                while way in self.held:  # The end of a connection is held back too.
                     await trio.sleep(0.02)
                 if not data:
                     break

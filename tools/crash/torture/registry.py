@@ -26,5 +26,5 @@ RECIPES: Final[dict[str, type[Recipe]]] = {
 
 
 def recipe_at(place: str) -> Recipe:
-    """A new instance of the recipe that is played at a place such as /lock-0."""
+    """Return a new instance of the recipe that runs at a place such as /lock-0."""
     return RECIPES[place[1:].rpartition("-")[0]]()

@@ -1,4 +1,4 @@
-"""One torture: rounds of faults, each followed by a calm in which every actor must get on, and then the verdict."""
+"""One torture run: rounds of faults, after each of which every actor must make progress, and then the checks."""
 
 from __future__ import annotations
 
@@ -32,10 +32,10 @@ from tools.harness.servers.under_test import Contestant
 
 _PRELOADED: Final = ("tools.crash.torture.registry", "zkstore.client.client", "asyncio", "trio")
 _PATIENCE_S: Final = 30
-"""How long an actor may be silent when no fault is left."""
+"""How long an actor may write no journal entry after all faults have ended."""
 
 _TRYING_S_MAX: Final = 150
-"""How long its turns may go on failing. On a machine that is very busy, short sessions end without any fault."""
+"""How long an actor's turns may keep failing. On a very busy machine, short sessions expire without any fault."""
 
 _LOOK_AGAIN_S: Final = 0.1
 _FAULTS_A_ROUND: Final = 4
@@ -44,12 +44,12 @@ _LASTS_TIMEOUTS: Final = (0.2, 0.6, 0.9, 1.1, 1.4, 1.7, 2.0)
 
 @dataclass(frozen=True)
 class TortureCase:
-    """What to run. It ends with the first round after which `turns` are completed, or `for_s` have passed.
+    """The parameters of a run. It ends after the round in which `turns` turns are completed or `for_s` has passed.
 
     Attributes:
-        styles: of the workers, in rotation.
-        copies: at how many places each recipe is played.
-        turns_a_round: so many are completed from one round of faults to the next, at least.
+        styles: the workers' concurrency styles, assigned in rotation.
+        copies: the number of places at which each recipe runs.
+        turns_a_round: the minimum number of turns between two rounds of faults.
     """
 
     program: Contestant
@@ -67,18 +67,18 @@ class TortureCase:
 
     @property
     def places(self) -> list[str]:
-        """The znodes at which recipes are played."""
+        """The znodes at which the recipes run."""
         return [f"/{recipe}-{copy}" for recipe in self.recipes for copy in range(self.copies)]
 
 
 @dataclass
 class TortureOutcome:
-    """What came of it.
+    """The result of a run.
 
     Attributes:
-        struck: the faults that came about, by kind.
+        injected: the faults that took effect, by kind.
         failures: the errors that ended turns, by class.
-        left_out: kinds of faults that cannot be had here.
+        left_out: the kinds of faults that are unavailable here.
     """
 
     struck: Counter[str] = field(default_factory=Counter)
@@ -94,7 +94,7 @@ class TortureOutcome:
 
 
 def run(case: TortureCase, home: Path, tell: Tell) -> TortureOutcome:
-    """Play a case with all its files in `home`. Raises ContestantError if the servers do not serve."""
+    """Run a case with all its files in `home`. Raise an error if the servers do not serve."""
     with ExitStack() as stack:
         stage = TortureStage(case.program, case.servers, case.timeout_ms, home, stack)
         nursery = stack.enter_context(closing(Nursery(preloaded=_PRELOADED)))
@@ -153,7 +153,7 @@ class _Torture:
         return Worker(number, process, proxy)
 
     def _shuffled(self, kinds: list[str]) -> Iterator[str]:
-        """Each kind comes once before any comes again, so that a short run meets them all."""
+        """Yield every kind once before repeating any, so that a short run covers them all."""
         while kinds:
             yield from self._random.sample(kinds, len(kinds))
 
@@ -189,7 +189,9 @@ class _Torture:
                 self.outcome.violations.append(BrokenPromise("worker failed", f"worker {one.number}: {said}"))
 
     async def _strike(self) -> None:
-        """A few faults that overlap, each at another worker. Some workers are spared, to take over from the others."""
+        """Inject a few overlapping faults, each into a different worker. Some workers are spared, so that they can take
+        over.
+        """
         random, timeout_s = self._random, self._case.timeout_ms / 1000
         breakable = [place for place in self._case.places if recipe_at(place).may_be_broken]
         at_servers = trio.Lock()
@@ -209,14 +211,15 @@ class _Torture:
                 faults.start_soon(deal, kind, random.uniform(0, timeout_s / 3), blow)
 
     async def _calm(self, turns: int) -> bool:
-        """Wait until every actor has completed a turn, and all together so many. False if one never does."""
+        """Wait until every actor has completed a turn and the total reaches `turns`. Return False if an actor is stuck.
+        """
         await self._stage.wait_until_serving()
         return await self._wait_for_all("completed", time.monotonic(), turns)
 
     async def _wait_for_all(self, what: str, since_s: float, turns: int = 0) -> bool:
         while True:
             for one in self._workers:
-                one.process.send(signal.SIGCONT)  # It may have paused itself just after its fault had ended.
+                one.process.send(signal.SIGCONT)  # It may have paused itself just after its fault ended.
             for note in self._journal.follow():
                 self._last_s[note.what, note.place, note.worker] = self._heard_s[note.place, note.worker] = note.time_s
                 self.outcome.figures["turns completed"] += note.what == "completed"
@@ -229,7 +232,7 @@ class _Torture:
                 await self._report("stuck" if silent else "no turn succeeds", silent or behind, now_s - since_s)
                 return False
             if not behind and now_s > since_s + _PATIENCE_S:
-                since_s = now_s  # All must go on until there are enough turns.
+                since_s = now_s  # Every actor must keep making progress until there are enough turns.
             await trio.sleep(_LOOK_AGAIN_S)
 
     async def _report(self, kind: str, actors: Sequence[tuple[str, int]], for_s: float) -> None:
@@ -241,7 +244,7 @@ class _Torture:
                 self.outcome.violations.append(BrokenPromise(kind, text))
 
     async def _rest(self) -> None:
-        """The actors end, and their sessions stay. What they leave would block others for as long as those last."""
+        """Stop the actors but keep their sessions, and report leftover ephemerals, which would block other clients."""
         since_s = time.monotonic()
         rest_order(self._home).touch()
         if not await self._wait_for_all("rested", since_s):

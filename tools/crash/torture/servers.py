@@ -1,4 +1,4 @@
-"""The servers of a torture: one or three, of zkstore or of Apache, all with the same short ticks."""
+"""The servers of a torture run: one or three, zkstore or Apache, all with the same short tick."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ from tools.harness.servers.under_test import Contestant, ContestantError, Runnin
 _TICKS_A_TIMEOUT: Final = 10
 _SETTINGS: Final = {
     "initLimit": "100",
-    # A follower that is cut off must go on serving for longer than a session lasts, or no client would be misled.
+    # A partitioned follower must keep serving for longer than the session timeout, or no client would be misled.
     "syncLimit": str(2 * _TICKS_A_TIMEOUT),
     "admin.enableServer": "false",
 }
 _WHOLE_LOG: Final = {"snapshotSizeFactor": "1000000", "commitLogCount": "20000"}
-"""Apache's leader then sends a follower the txns that it missed, and no snapshot."""
+"""With these settings, Apache's leader sends a follower the txns that it missed instead of a snapshot."""
 
 
 class StagedServer:
-    """One server, as `faults.strike` needs it."""
+    """One server, with the methods that fault injection needs."""
 
     def __init__(self, program: Contestant, home: Path, address: tuple[str, int], settings: dict[str, str]) -> None:
         self.address = address
@@ -40,16 +40,16 @@ class StagedServer:
         self.directory.mkdir(parents=True)
 
     def start(self) -> None:
-        """Start it on the data that it has."""
+        """Start the server on its existing data."""
         home, port = self.directory.parent, self.address[1]
         self._running = RunningServer(self._program, home, snap_count=10**7, port=port, settings=self._settings)
 
     def send(self, number: signal.Signals) -> None:
-        """Send it a signal."""
+        """Send a signal to the server."""
         self._running.kill(number)
 
     def wait(self) -> None:
-        """Wait until it has ended."""
+        """Wait until the server has exited."""
         self._running.stop()
 
     def kill(self) -> None:
@@ -59,11 +59,11 @@ class StagedServer:
 
 
 class TortureStage:
-    """Started servers, which `stack` ends.
+    """The running servers. `stack` kills them on exit.
 
     Attributes:
-        servers: by id.
-        namespaces: their network if it can be cut. That takes several servers, and the right to make namespaces.
+        servers: the servers by id.
+        namespaces: their network, if it can be partitioned. That needs several servers and network namespaces.
     """
 
     def __init__(self, program: Contestant, count: int, timeout_ms: int, home: Path, stack: ExitStack) -> None:
@@ -91,14 +91,14 @@ class TortureStage:
             stack.callback(server.kill)
 
     async def modes(self) -> dict[int, str | None]:
-        """What each server says it is: leader, follower or standalone. None if it does not serve."""
+        """Return each server's mode: leader, follower, standalone, or None if it does not serve."""
         return {
             one: await trio.to_thread.run_sync(srvr_line, server.address, "Mode", 0.5)
             for one, server in self.servers.items()
         }
 
     async def wait_until_serving(self) -> None:
-        """Raises ContestantError if it takes minutes until all serve."""
+        """Wait until all servers serve. Raise an error on timeout."""
         give_up_s = time.monotonic() + SERVING_S_MAX
         while not all((modes := await self.modes()).values()):
             if time.monotonic() > give_up_s:
@@ -106,7 +106,8 @@ class TortureStage:
             await trio.sleep(0.1)
 
     def changes(self) -> list[LoggedChange]:
-        """What the longest whole log holds, once the servers have ended. Raises ContestantError if all have gaps."""
+        """Return the changes in the longest complete log of the stopped servers. Raise an error if all logs have gaps.
+        """
         logs = [ServerLog() for _ in self.servers]
         for log, server in zip(logs, self.servers.values(), strict=True):
             (log.read_apache if self._is_apache else log.read_zkstore)(server.directory)

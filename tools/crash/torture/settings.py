@@ -1,4 +1,4 @@
-"""A setting that two applications share and both change. Each change counts up and names its author."""
+"""The test of a setting that two applications update. Each update increments a count and names its author."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ _LOOK_AGAIN_S: Final = 0.05
 
 @dataclass(frozen=True)
 class SharedValue:
-    """`by` names one call of `update`."""
+    """The setting's value. `by` identifies one call of `update`."""
 
     count: int = 0
     by: str = ""
 
 
 class SettingRecipe(Recipe):
-    """Nobody sees a value out of order, each update counts once, and all end on the last value.
+    """No actor sees a value out of order, each update counts once, and all actors end on the last value.
 
-    An actor keeps its setting open through all faults. So it has one long turn, and notes each update as completed.
+    An actor keeps its setting open through all faults. So it has one long turn, and records each update as completed.
     """
 
     seats = 2
@@ -69,7 +69,7 @@ class SettingRecipe(Recipe):
         actor.note("completed")
 
     async def _settle(self, actor: RecipeActor, setting: Any) -> None:
-        """The last value must arrive unasked, so this waits for the highest that any actor has seen."""
+        """Wait for the highest value that any actor has seen. It must arrive without an explicit read."""
         (actor.home / f"{actor.place[1:]}.{actor.seat}.{setting.value.count}.last").touch()
         give_up_s = time.monotonic() + _SETTLING_S
         while time.monotonic() < give_up_s:

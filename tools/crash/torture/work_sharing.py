@@ -1,4 +1,4 @@
-"""Queue, counter, barriers and partitioner, with their promises."""
+"""Tests of the queue, the counter, the barriers and the partitioner."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ _PARTITIONS: Final = 5
 
 
 class _GivingUpError(Exception):
-    """A body fails on purpose."""
+    """Raised to make a block fail on purpose."""
 
 
 class QueueRecipe(Recipe):
-    """Each item is put once, first taken in order, and finished once, together with its write."""
+    """Each item is put once, is first taken in order, and is finished once, atomically with its write."""
 
     may_be_broken = True
 
@@ -98,10 +98,10 @@ class QueueRecipe(Recipe):
 
 
 class CounterRecipe(Recipe):
-    """Each addition is applied once. One that was not confirmed is applied once at most."""
+    """Each acknowledged addition is applied exactly once, and any other at most once."""
 
     async def turn(self, actor: RecipeActor) -> bool:
-        amount = actor.random.randrange(1, 2**60)  # It tells the additions apart in the log.
+        amount = actor.random.randrange(1, 2**60)  # A unique amount identifies the addition in the log.
         actor.note("adding", amount=amount)
         actor.note("added", amount=amount, value=await done(actor.client.counter(f"{actor.place}/count").add(amount)))
         await actor.sleep(0.01)
@@ -122,10 +122,10 @@ class CounterRecipe(Recipe):
 
 
 class BarrierRecipe(Recipe):
-    """Nobody passes while it is set. The first seat sets and lifts it."""
+    """No actor passes the barrier while it is set. The first actor sets and lifts it."""
 
     is_sure = False
-    """No earlier lift can still be on its way."""
+    """Whether no earlier lift can still be in flight."""
 
     async def turn(self, actor: RecipeActor) -> bool:
         barrier = actor.client.barrier(f"{actor.place}/gate")
@@ -165,7 +165,7 @@ class BarrierRecipe(Recipe):
 
 
 class DoubleBarrierRecipe(Recipe):
-    """A member enters only in a full round, and leaves well only after all of that round have finished."""
+    """A member enters only with a full group, and leaves normally only after the whole group has finished."""
 
     may_be_broken = True
 
@@ -201,7 +201,8 @@ class DoubleBarrierRecipe(Recipe):
 
 
 class PartitionerRecipe(Recipe):
-    """No partition has two holders, fences grow, and plans are even. A turn ends only once all partitions are held."""
+    """No partition has two holders, fences grow, and plans are balanced. A turn ends only once all partitions are held.
+    """
 
     async def turn(self, actor: RecipeActor) -> bool:
         work = partial(self._work, actor, time.monotonic() + actor.random.uniform(0.1, 1))

@@ -1,8 +1,8 @@
 """A worker: a process with one client, and an actor at each of its places.
 
-    python -m tools.crash.torture.worker ORDERS
+    python -m tools.crash.torture.worker CONFIG
 
-ORDERS is a `WorkerOrders` as a JSON list. The process runs until it is killed.
+CONFIG is a `WorkerConfig` as a JSON list. The process runs until it is killed.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _AFTER_FAILURE_S: Final = 0.02
 
 
 class WorkerOrders(NamedTuple):
-    """What a worker is to do. `style` is one of STYLES, or KAZOO. `seats` has its seat at each of its places."""
+    """A worker's parameters. `style` is one of STYLES, or KAZOO. `seats` maps each of its places to its seat there."""
 
     number: int
     style: str
@@ -49,7 +49,7 @@ class WorkerOrders(NamedTuple):
 
 
 def clock_file(home: Path, worker: int) -> Path:
-    """The file that says how far a worker's wall clock is off."""
+    """Return the file that holds the offset of a worker's wall clock."""
     return home / f"worker-{worker}.clock"
 
 
@@ -114,7 +114,7 @@ def _in_threads(orders: WorkerOrders) -> None:
 
 
 def main(orders: WorkerOrders) -> None:
-    """Work until the process is killed."""
+    """Run the actors until the process is killed."""
     clock.wear(clock_file(Path(orders.home), orders.number))
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(name)s %(message)s")
     if orders.style in (THREADS, KAZOO):

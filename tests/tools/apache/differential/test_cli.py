@@ -1,4 +1,4 @@
-"""The differential tester with servers: Apache ZooKeeper beside zkstore, and zkstore beside another one."""
+"""The differential tester with real servers: Apache ZooKeeper against zkstore, and zkstore against itself."""
 
 from __future__ import annotations
 
@@ -30,28 +30,28 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
 
 
 @pytest.mark.heavy
-def test_apache_zookeeper_and_zkstore_answer_alike(pair: Pair, capsys: pytest.CaptureFixture[str]) -> None:
+def test_apache_zookeeper_and_zkstore_send_the_same_replies(pair: Pair, capsys: pytest.CaptureFixture[str]) -> None:
     code = cli.compare(pair, range(1, 21), 60)
     assert code == 0, capsys.readouterr().out
     assert pair.answers["create", 0] > 50
 
 
 @pytest.mark.long
-def test_they_answer_alike_for_long(pair: Pair, capsys: pytest.CaptureFixture[str]) -> None:
+def test_they_send_the_same_replies_in_many_long_scripts(pair: Pair, capsys: pytest.CaptureFixture[str]) -> None:
     code = cli.compare(pair, range(1000, 1600), 200)
     assert code == 0, capsys.readouterr().out
 
 
 @pytest.fixture(scope="module")
 def unequal_pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
-    """Two zkstores, of which one does not serve TTL znodes."""
+    """Two zkstore servers, one of which refuses TTL znodes."""
     usual = under_test.zkstore()
     other = replace(usual, name="without TTL znodes", settings={"extendedTypesEnabled": "false"})
     with servers([usual, other], tmp_path_factory.mktemp("unequal")) as addresses:
         yield Pair(addresses)
 
 
-def test_a_difference_is_found_and_shrunk_to_the_steps_that_it_takes(unequal_pair: Pair) -> None:
+def test_a_difference_is_found_and_shrunk_to_the_necessary_steps(unequal_pair: Pair) -> None:
     create = SendRequest("b", 9, Opcode.CREATE_TTL, CreateTtlRequest(b"~/c", b"", OPEN_ACL, CreateMode.TTL, 1000))
     needed: list[Step] = [Connect("b", "s2", is_new=True), create]
     script = [Connect("a", "s1", is_new=True), *needed]
@@ -64,7 +64,7 @@ def test_a_difference_is_found_and_shrunk_to_the_steps_that_it_takes(unequal_pai
     assert shrink(script, lambda kept: unequal_pair.play(kept) is not None) == needed
 
 
-def test_a_difference_is_printed_with_the_command_that_shows_it_again(
+def test_a_difference_is_printed_with_the_command_that_reproduces_it(
     unequal_pair: Pair, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert cli.compare(unequal_pair, range(3, 4), 200) == 1
@@ -88,7 +88,7 @@ def _may_ask_for_ttl(step: Step) -> bool:
     return step.opcode in (Opcode.CREATE_TTL, Opcode.MULTI) or getattr(step.body, "flags", 0) >= CreateMode.TTL
 
 
-def test_without_apache_zookeeper_the_program_says_so(
+def test_the_tool_reports_that_apache_zookeeper_is_missing(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(under_test, "APACHE_ENVIRONMENT", Path("/nowhere/zkEnv.sh"))

@@ -1,4 +1,4 @@
-"""The differential tester without servers: its scripts, what it compares, what it lets pass, how it shrinks."""
+"""The differential tester without servers: script generation, normalisation, masking and shrinking."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def test_a_seed_decides_the_whole_script() -> None:
     assert Generator(5).script(50) != Generator(6).script(50)
 
 
-def test_scripts_ask_for_everything_that_a_client_may_ask_for() -> None:
+def test_scripts_cover_every_opcode_that_a_client_may_send() -> None:
     steps = [step for seed in range(30) for step in Generator(seed).script(100)]
     asked = {step.opcode for step in steps if isinstance(step, SendRequest)}
     assert asked >= set(Opcode) - SERVERS_OWN
@@ -65,7 +65,7 @@ def test_scripts_ask_for_everything_that_a_client_may_ask_for() -> None:
     }
 
 
-def test_a_connection_asks_for_sasl_once() -> None:
+def test_a_connection_sends_at_most_one_sasl_request() -> None:
     asked: list[tuple[int, str]] = []
     for seed in range(300):
         for step in Generator(seed).script(100):
@@ -82,7 +82,7 @@ def test_every_step_has_a_line_that_names_its_connection() -> None:
         assert describe(step).startswith(f"{step.link}: ")
 
 
-def test_paths_and_zxids_are_the_servers_own_when_they_are_sent() -> None:
+def test_paths_and_zxids_are_translated_for_the_server_when_they_are_sent() -> None:
     step = SendRequest("a", 1, Opcode.SET_WATCHES, SetWatches(3, (b"~/a",), (), (b"~",)))
     assert encode(step, b"/d1", 100) == SetWatches(103, (b"/d1/a",), (), (b"/d1",)).encode()
 
@@ -101,10 +101,10 @@ def test_only_requests_of_one_connection_are_sent_together() -> None:
     assert [last for last, _ in bursts([first, second, first])] == [1, 2]
 
 
-# --- what is compared -----------------------------------------------------------------------------
+# --- normalisation --------------------------------------------------------------------------------
 
 
-def test_zxids_times_and_session_ids_are_seen_as_what_they_mean() -> None:
+def test_zxids_times_and_session_ids_are_normalised() -> None:
     stat = Stat(105, 0, 12, 11, 1, 0, 0, 7, 1, 0, 99)
     payload = ReplyHeader(3, 106, 0).encode() + DataResponse(b"x", stat).encode()
     seen = see(payload, {3: Opcode.GET_DATA}, SCALE)
@@ -114,12 +114,12 @@ def test_zxids_times_and_session_ids_are_seen_as_what_they_mean() -> None:
     assert "mtime=earlier than its creation" in seen.body.stat
 
 
-def test_names_that_come_in_any_order_are_compared_sorted() -> None:
+def test_unordered_names_are_compared_sorted() -> None:
     payload = ReplyHeader(3, 106, 0).encode() + ChildrenResponse((b"b", b"a")).encode()
     assert see(payload, {3: Opcode.GET_CHILDREN}, SCALE) == SeenReply(8, 3, "+6", 0, ChildrenResponse((b"a", b"b")))
 
 
-def test_events_and_connects_are_seen_too() -> None:
+def test_events_and_connect_replies_are_normalised_too() -> None:
     event = ReplyHeader(XID_NOTIFICATION, -1, 0).encode() + WatcherEvent(1, 3, b"/a").encode()
     assert see(event, {}, SCALE) == SeenEvent(1, 3, b"/a", "-1")
     welcome = ConnectResponse(0, 4000, 7, bytes(16), None).encode()
@@ -127,19 +127,19 @@ def test_events_and_connects_are_seen_too() -> None:
 
 
 @pytest.mark.parametrize("noise", [b"", b"\0\0", b"too much"])
-def test_what_does_not_decode_is_compared_byte_by_byte(noise: bytes) -> None:
+def test_a_frame_that_does_not_decode_is_compared_as_bytes(noise: bytes) -> None:
     payload = ReplyHeader(3, 106, 0).encode() + noise
     expected = SeenReply(Opcode.DELETE, 3, "+6", 0, None) if noise == b"" else Bytes(payload.hex())
     assert see(payload, {3: Opcode.DELETE}, SCALE) == expected
     assert see_connected(payload, SCALE) == Bytes(payload.hex())
 
 
-def test_an_answer_to_an_xid_that_was_never_sent_is_shown_as_it_is() -> None:
+def test_a_reply_to_an_unknown_xid_is_shown_as_bytes() -> None:
     payload = ReplyHeader(9, 106, 0).encode()
     assert see(payload, {3: Opcode.DELETE}, SCALE) == Bytes(payload.hex())
 
 
-# --- what passes ----------------------------------------------------------------------------------
+# --- masking --------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -152,7 +152,7 @@ def test_an_answer_to_an_xid_that_was_never_sent_is_shown_as_it_is() -> None:
         CLOSED,
     ],
 )
-def test_ordinary_answers_are_compared_as_they_are(seen: Seen) -> None:
+def test_ordinary_replies_are_not_masked(seen: Seen) -> None:
     assert compared(seen) == [seen]
 
 
@@ -161,7 +161,7 @@ def test_the_zxid_of_an_event_is_not_compared_and_its_path_is() -> None:
     assert compared(SeenEvent(1, 3, b"/d1/a", "-1")) != compared(SeenEvent(1, 3, b"/d1/b", "-1"))
 
 
-def test_who_may_not_read_matters_only_for_guarded_names() -> None:
+def test_read_permission_is_masked_only_for_guarded_names() -> None:
     assert compared(SeenEvent(1, 3, b"/d1/g/a", "-1")) == []
     refused, found = (SeenReply(Opcode.EXISTS, 3, "+6", code, None) for code in (-102, 0))
     for path, passes in ((b"~/g", True), (b"~/a", False)):
@@ -186,13 +186,13 @@ def test_the_stat_of_a_create_in_a_multi_is_not_compared_and_its_path_is() -> No
     assert multi(Result(Opcode.CREATE2, 0, CreatedResponse(b"/d1/b", stat))) != plain
 
 
-def test_the_server_may_close_where_the_tester_hangs_up_and_nowhere_else() -> None:
+def test_a_close_by_the_server_is_masked_only_where_the_tester_hangs_up() -> None:
     unknown = SendRequest("a", 3, 99, b"", hangs_up=True)
     assert compared(CLOSED, unknown) == []
     assert compared(CLOSED, DELETE) == [CLOSED]
 
 
-def test_a_ping_has_no_place_in_a_burst_and_one_where_it_is_alone() -> None:
+def test_the_position_and_zxid_of_a_ping_are_masked_only_in_a_burst() -> None:
     ping = SendRequest("a", XID_PING, Opcode.PING)
     pong, deleted = SeenReply(Opcode.PING, XID_PING, "+6", 0, None), SeenReply(Opcode.DELETE, 3, "+6", 0, None)
     burst = [DELETE, ping]
@@ -200,7 +200,7 @@ def test_a_ping_has_no_place_in_a_burst_and_one_where_it_is_alone() -> None:
     assert compared(pong, ping) != compared(pong._replace(zxid="+5"), ping)
 
 
-def test_every_deliberate_difference_is_told_with_its_reason() -> None:
+def test_every_deliberate_difference_is_listed_with_its_reason() -> None:
     text = " ".join(deliberate_differences().split())
     for rule in DELIBERATE:
         assert rule.what in text and rule.why in text
@@ -210,7 +210,7 @@ def test_every_deliberate_difference_is_told_with_its_reason() -> None:
 
 
 @given(items=st.lists(st.integers(), unique=True, min_size=1, max_size=40), data=st.data())
-def test_a_script_shrinks_to_what_the_difference_takes_and_keeps_its_order(
+def test_shrinking_keeps_exactly_the_necessary_steps_in_order(
     items: list[int], data: st.DataObject
 ) -> None:
     needed = set(data.draw(st.lists(st.sampled_from(items), min_size=1, max_size=4)))

@@ -1,4 +1,4 @@
-"""The proof that an observer beside Apache's servers misses nothing: what it finds, and that it finds nothing wrong."""
+"""The observer test: its checks detect differences, and a real run passes."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ def test_every_difference_of_a_znode_is_found() -> None:
     assert found == ["/acl", "/data", "/lost", "/more", "/stat"]
 
 
-def test_txns_that_are_missing_made_up_or_changed_are_found_and_a_snapshot_excuses_a_gap() -> None:
+def test_missing_extra_and_changed_txns_are_found_and_a_snapshot_explains_a_gap() -> None:
     theirs = [Txn(zxid, 1000 + zxid, 7, zxid) for zxid in range(1, 10)]
     ours = [theirs[0], theirs[2], theirs[6], theirs[7]._replace(time_ms=0), theirs[8], Txn(10, 0, 7, 0)]
     found = list(history.differences(CommittedHistory(theirs, set()), ObservedHistory(ours, [(0, 3), (6, 10)], [])))
     assert [re.findall(r"txn (\w+)", each)[0] for each in found] == ["0x2", "0x8", "0xa"]
 
 
-def test_txns_that_one_of_the_servers_went_on_without_are_not_missed() -> None:
+def test_txns_that_the_ensemble_discarded_do_not_count_as_missing() -> None:
     kept, given_up, next_ = Txn(0x10000000A, 1, 7, 1), Txn(0x10000000B, 2, 7, 2), Txn(0x200000001, 3, 7, 3)
     ours = ObservedHistory([kept, next_], [(0, next_.zxid)], [])
     logged = [kept, given_up, next_]
@@ -49,7 +49,7 @@ def test_txns_that_one_of_the_servers_went_on_without_are_not_missed() -> None:
     assert [re.findall(r"txn (\w+)", each)[0] for each in found] == ["0x10000000b"]
 
 
-def test_what_happens_while_histories_are_read_is_no_difference(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_txns_committed_while_the_histories_are_read_are_not_differences(monkeypatch: pytest.MonkeyPatch) -> None:
     happened = [Txn(1, 1, 7, 1)]
 
     def go_on() -> list[Txn]:
@@ -64,7 +64,7 @@ def test_what_happens_while_histories_are_read_is_no_difference(monkeypatch: pyt
     assert not list(history.differences(*history.both([], Path())))
 
 
-def test_a_txn_that_the_observer_logs_while_its_history_is_read_is_not_missed(
+def test_a_txn_that_the_observer_logs_while_its_history_is_read_does_not_count_as_missing(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     happened = [Txn(1, 1, 7, 1)]
@@ -81,7 +81,7 @@ def test_a_txn_that_the_observer_logs_while_its_history_is_read_is_not_missed(
 
 
 @pytest.mark.trio
-async def test_a_gate_lets_nothing_through_while_it_holds_and_hangs_up_when_told() -> None:
+async def test_the_proxy_holds_traffic_back_and_closes_connections_on_request() -> None:
     async def echo(stream: trio.SocketStream) -> None:
         async for received in stream:
             await stream.send_all(received)
@@ -108,7 +108,7 @@ async def test_a_gate_lets_nothing_through_while_it_holds_and_hangs_up_when_told
 @pytest.mark.first
 @pytest.mark.heavy
 @pytest.mark.interop
-def test_an_observer_keeps_all_that_an_ensemble_does_through_faults(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_observer_keeps_the_whole_history_of_an_ensemble_under_faults(capsys: pytest.CaptureFixture[str]) -> None:
     require_apache()
     assert cli.main(["--seconds", "20"]) == 0, capsys.readouterr().out
     assert re.search(r"^compared  [1-9]", capsys.readouterr().out, re.MULTILINE)

@@ -1,4 +1,4 @@
-"""The proof that zkstore takes over from Apache's servers without a loss: what it finds, and that it finds nothing."""
+"""The takeover test: its checks detect losses, and a real takeover passes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ async def answer(seconds: float = 0, *, lost: bool = False) -> None:
 
 
 @pytest.mark.trio
-async def test_a_write_without_an_answer_may_be_there_or_not(autojump_clock: trio.testing.MockClock) -> None:
+async def test_an_unacknowledged_write_may_or_may_not_be_applied(autojump_clock: trio.testing.MockClock) -> None:
     record = AcknowledgedWrites()
     path = f"{WRITTEN}/a"
     await record.write(path, b"old", answer())
@@ -43,7 +43,7 @@ async def test_a_write_without_an_answer_may_be_there_or_not(autojump_clock: tri
     assert b"other".hex() in other
 
 
-def test_lost_doubled_and_strange_znodes_are_each_found() -> None:
+def test_lost_duplicated_and_unexpected_znodes_are_found() -> None:
     record = AcknowledgedWrites(counts={5: "one"}, ephemerals={f"{PRESENT}/a": OWNER, f"{PRESENT}/b": OWNER})
     tree = {
         COUNTER: znode(b"5", version=4),
@@ -68,14 +68,14 @@ def test_servers_with_different_trees_are_found() -> None:
     assert difference.startswith("/more")
 
 
-def test_two_who_hold_the_lock_at_once_are_found() -> None:
+def test_two_simultaneous_lock_holders_are_found() -> None:
     holds = [LockHold(1, 2, "a"), LockHold(3, 4, "b"), LockHold(3.9, 5, "c")]
     assert AcknowledgedWrites(holds=holds[:2]).contested() == []
     assert AcknowledgedWrites(holds=holds[::-1]).contested() == ["b and c held the lock at once, for 100.0 ms"]
 
 
 @pytest.mark.trio
-async def test_who_counts_to_a_number_that_somebody_else_had_is_found() -> None:
+async def test_a_counter_value_that_two_clients_received_is_found() -> None:
     record = AcknowledgedWrites()
     record.counted(1, "a")
     record.counted(2, "b")
@@ -84,7 +84,7 @@ async def test_who_counts_to_a_number_that_somebody_else_had_is_found() -> None:
     assert record.problems == ["b and a were both told that they had counted to 2"]
 
 
-def test_writes_stand_still_between_two_answers_even_if_none_follows() -> None:
+def test_a_stall_is_measured_between_replies_and_up_to_the_end_of_the_interval() -> None:
     record = AcknowledgedWrites(answered_s=[1.0, 2.5, 2.6])
     assert record.standstill_s(2.0, 3.0) == pytest.approx(1.5)
     assert record.standstill_s(2.55, 2.7) == pytest.approx(0.1)
@@ -92,7 +92,7 @@ def test_writes_stand_still_between_two_answers_even_if_none_follows() -> None:
     assert AcknowledgedWrites().standstill_s(2.0, 9.0) == 7.0
 
 
-def test_a_round_and_all_of_them_are_told_in_a_few_lines() -> None:
+def test_one_round_and_all_rounds_are_summarised_in_a_few_lines() -> None:
     clean = Attempt("", True, 0.25, [1, 0, 1], 1.5)
     struck = Attempt("the command is killed after 0.20 s", False, 0.5, [0, 0, 0], 0.2)
     rounds = [TakeoverRound([clean], [], 700), TakeoverRound([struck, clean], ["lost"], 800)]

@@ -1,4 +1,4 @@
-"""A page that cannot be read: by a system call, and through a map."""
+"""A file with an unreadable page, accessed by system calls and through a memory map."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ BAD = 3
 
 
 def in_child(act: Callable[[], object]) -> int:
-    """How a child ends that does it: 0, 1 for an exception, minus the number of a signal."""
+    """Run `act` in a child. Return 0 on success, 1 for an exception, or the negated number of a fatal signal."""
     child = os.fork()
     if child == 0:
         code = 1
-        faulthandler.disable()  # its signal is what is looked for
+        faulthandler.disable()  # The test expects a fatal signal.
         try:
             act()
             code = 0
@@ -41,7 +41,7 @@ def file(tmp_path: Path) -> Path:
     return path
 
 
-def test_one_page_is_an_error_and_all_others_are_what_they_were(file: Path) -> None:
+def test_one_page_fails_with_eio_and_all_others_are_unchanged(file: Path) -> None:
     def look() -> None:
         with BadPage(file, BAD), file.open("rb", buffering=0) as opened:
             assert file.stat().st_size == PAGES * PAGE_BYTES
@@ -57,7 +57,7 @@ def test_one_page_is_an_error_and_all_others_are_what_they_were(file: Path) -> N
     assert file.read_bytes()[BAD * PAGE_BYTES] == BAD
 
 
-def test_a_look_through_a_map_is_a_signal(file: Path) -> None:
+def test_reading_the_page_through_a_map_raises_sigbus(file: Path) -> None:
     import mmap
 
     def look(page: int) -> None:
@@ -68,7 +68,7 @@ def test_a_look_through_a_map_is_a_signal(file: Path) -> None:
     assert in_child(lambda: look(BAD)) == -signal.SIGBUS
 
 
-def test_what_is_written_and_lengthened_is_there_afterwards(file: Path) -> None:
+def test_writes_and_extensions_reach_the_real_file(file: Path) -> None:
     def write() -> None:
         with BadPage(file, BAD), file.open("r+b", buffering=0) as opened:
             os.pwrite(opened.fileno(), b"written", PAGE_BYTES + 5)
@@ -81,7 +81,7 @@ def test_what_is_written_and_lengthened_is_there_afterwards(file: Path) -> None:
     assert len(content) == 7 * PAGE_BYTES
 
 
-def test_it_is_gone_wherever_the_file_was_moved_to(file: Path) -> None:
+def test_the_file_is_unmounted_even_if_it_was_moved(file: Path) -> None:
     def move() -> None:
         folder = file.parent / "folder"
         folder.mkdir()

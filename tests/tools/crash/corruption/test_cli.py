@@ -1,4 +1,4 @@
-"""The damage sweep's command line, and what it says."""
+"""The damage sweep's command line and report."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tools.crash.corruption.sample_store import Sample
 from tools.crash.corruption.trial import HEALED, RIGHT, WRONG, Run, TrialResult
 
 
-def test_all_is_well_with_a_table_of_what_came_of_it(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_passing_sweep_prints_a_table_of_outcomes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     arguments = ["--only", "format", "--kind", "byte", "--every", "400", "--flips", "0", "--directory", str(tmp_path)]
     assert cli.main(arguments) == 0
     lines = capsys.readouterr().out.splitlines()
@@ -23,7 +23,7 @@ def test_all_is_well_with_a_table_of_what_came_of_it(tmp_path: Path, capsys: pyt
     assert list(tmp_path.iterdir()) == []
 
 
-def test_what_goes_wrong_is_told(
+def test_failed_trials_are_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def attempts(

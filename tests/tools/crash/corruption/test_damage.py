@@ -1,4 +1,4 @@
-"""Damage: what is spoilt, and that nothing is left out."""
+"""The enumeration of corruptions is complete."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def all_(sample: Sample) -> list[DirectoryDamage]:
     return list(damages(sample, Random(0), flips=200))
 
 
-def test_every_file_is_spoilt_in_every_way(sample: Sample, all_: list[DirectoryDamage]) -> None:
+def test_every_file_is_corrupted_in_every_way(sample: Sample, all_: list[DirectoryDamage]) -> None:
     kinds: dict[str, set[str]] = {}
     for damage in all_:
         kinds.setdefault(damage.file, set()).add(damage.kind)
@@ -34,7 +34,7 @@ def test_every_file_is_spoilt_in_every_way(sample: Sample, all_: list[DirectoryD
     assert {file for file in kinds if file.startswith("snapshots")}
 
 
-def test_every_bit_that_lmdb_reads_of_its_metadata_is_turned_over(sample: Sample, all_: list[DirectoryDamage]) -> None:
+def test_every_bit_that_lmdb_reads_of_its_meta_pages_is_flipped(sample: Sample, all_: list[DirectoryDamage]) -> None:
     for file in ("log/data.mdb", "tree/data.mdb"):
         turned = [damage for damage in all_ if (damage.file, damage.kind) == (file, "meta bit")]
         assert len({damage.changes for damage in turned}) == 2 * (168 * 8 + 4096 - 168)
@@ -49,13 +49,13 @@ def test_every_damage_changes_something(sample: Sample, all_: list[DirectoryDama
             assert content != was, damage
 
 
-def test_a_snapshot_is_spoilt_where_it_is_needed(all_: list[DirectoryDamage]) -> None:
+def test_a_corrupt_snapshot_comes_with_a_missing_checkpoint_so_that_it_is_read(all_: list[DirectoryDamage]) -> None:
     spoilt = [damage for damage in all_ if damage.is_read]
     assert {damage.file.partition("/")[0] for damage in spoilt} == {"snapshots"}
     assert all(damage.changes[-1] == ("tree/data.mdb", None, None) for damage in spoilt)
 
 
-def test_every_part_is_brought_back_or_lost_in_every_combination(sample: Sample, all_: list[DirectoryDamage]) -> None:
+def test_every_part_is_restored_or_lost_in_every_combination(sample: Sample, all_: list[DirectoryDamage]) -> None:
     told = {damage.file for damage in all_ if damage.kind == "mixture"}
     assert {"log/ older", "tree/ older", "snapshots/ missing", "log/ older, tree/ older"} <= told
     assert len(told) > 3**3
@@ -64,7 +64,7 @@ def test_every_part_is_brought_back_or_lost_in_every_combination(sample: Sample,
     assert may_be_older
 
 
-def test_no_page_is_left_readable(sample: Sample) -> None:
+def test_every_page_is_made_unreadable_once(sample: Sample) -> None:
     pages = Counter(damage.file for damage in unreadable(sample))
     assert pages["log/data.mdb"] == len(sample.files["log/data.mdb"]) // 4096
     assert set(pages) == {file for file in sample.files if file != "clean"}

@@ -1,4 +1,4 @@
-"""What comes of damage: a start and `verify` find it, the ways back work, and the judge would see if they did not."""
+"""Startup and `verify` detect corruption, the repair commands work, and the trial would notice if they did not."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
 
 NONE = DirectoryDamage("format", "none")
-"""A copy as it was."""
+"""An unchanged copy."""
 
 
 @pytest.fixture(scope="module", params=[True, False], ids=["stopped", "killed"])
@@ -39,8 +39,8 @@ def test_an_undamaged_copy_is_what_was_written(sample: Sample, tmp_path: Path) -
     assert (found.outcome, found.text) == (SAME, "")
 
 
-def test_whatever_is_spoilt_a_start_finds_it_and_names_it(sample: Sample, tmp_path: Path) -> None:
-    """Some of all damages, chosen anew whenever there is another number of them."""
+def test_startup_detects_and_names_every_kind_of_corruption(sample: Sample, tmp_path: Path) -> None:
+    """Tries a sample of all corruptions. The sample changes whenever their number does."""
     every = list(damages(sample, Random(1), flips=100))
     kinds: dict[tuple[str, str], DirectoryDamage] = {}
     for damage in Random(len(every)).sample(every, len(every)):
@@ -53,7 +53,7 @@ def test_whatever_is_spoilt_a_start_finds_it_and_names_it(sample: Sample, tmp_pa
     assert {SAME, HEALED, REFUSED} <= {found.outcome for _, found in tried}
 
 
-def test_some_of_the_pages_that_cannot_be_read_are_a_sentence_and_no_signal(sample: Sample, tmp_path: Path) -> None:
+def test_unreadable_pages_cause_an_error_message_and_no_signal(sample: Sample, tmp_path: Path) -> None:
     if not bad_page.can_be_had(tmp_path / "page"):
         pytest.skip("no file system can be mounted here")
     outcomes: Counter[str] = Counter()
@@ -72,7 +72,7 @@ def test_some_of_the_pages_that_cannot_be_read_are_a_sentence_and_no_signal(samp
         ("format", REFUSED, "there is a log beside it"),
     ],
 )
-def test_a_missing_file_is_told_with_a_way_back_that_works(
+def test_a_missing_file_is_reported_with_a_repair_command_that_works(
     sample: Sample, tmp_path: Path, file: str, outcome: str, text: str
 ) -> None:
     found = attempt(sample, gone(file), tmp_path, zkstore)
@@ -80,24 +80,24 @@ def test_a_missing_file_is_told_with_a_way_back_that_works(
     assert text in found.text
 
 
-def test_old_history_that_is_damaged_is_told_of_when_it_is_read(sample: Sample, tmp_path: Path) -> None:
+def test_corrupt_old_history_is_reported_when_it_is_read(sample: Sample, tmp_path: Path) -> None:
     places = [found.start() for found in re.finditer(b"data 3", sample.files["log/data.mdb"])]
-    spoilt = tuple(FileChange("log/data.mdb", b"D", at) for at in places)  # one of them counts
+    spoilt = tuple(FileChange("log/data.mdb", b"D", at) for at in places)  # One of them is the live copy.
     found = attempt(sample, DirectoryDamage("log/data.mdb", "bit", spoilt), tmp_path)
     assert found.outcome == LATER
     assert "checksum does not fit" in found.text
 
 
-def test_a_whole_backup_that_is_older_is_what_it_is(sample: Sample, tmp_path: Path) -> None:
+def test_a_complete_older_backup_starts_with_the_older_tree(sample: Sample, tmp_path: Path) -> None:
     whole = {damage.file: damage for damage in damages(sample, Random(0), 0) if damage.may_be_older}
     damage = next(damage for text, damage in whole.items() if "missing" not in text and "format" not in text)
     assert attempt(sample, damage, tmp_path).outcome == OLDER
 
 
-def test_a_page_that_would_end_the_process_counts_as_a_crash_and_the_others_are_tried(
+def test_a_page_that_kills_the_process_counts_as_a_crash_and_the_other_trials_go_on(
     sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Without the look at the file LMDB takes the process with it, over a flag in its metadata."""
+    """Without the structure check, one flag in LMDB's meta page crashes the process."""
     monkeypatch.setattr(structure, "check", lambda file: None)
     content = sample.files["log/data.mdb"]
     flags = [
@@ -118,7 +118,7 @@ def test_a_start_that_does_not_end_counts_as_hung(
     assert attempt(sample, NONE, tmp_path).outcome == trial.HUNG
 
 
-def test_another_tree_than_was_written_counts_as_wrong(
+def test_recovering_a_different_tree_counts_as_wrong(
     sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     recover = Store.recover
@@ -132,7 +132,7 @@ def test_another_tree_than_was_written_counts_as_wrong(
     assert attempt(sample, NONE, tmp_path).outcome == trial.WRONG
 
 
-def test_an_exception_without_a_sentence_counts_as_a_traceback(
+def test_an_unexpected_exception_counts_as_a_traceback(
     sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tree_image, "load", lambda *_: 1 / 0)
@@ -141,7 +141,7 @@ def test_an_exception_without_a_sentence_counts_as_a_traceback(
     assert "ZeroDivisionError" in found.text
 
 
-def test_a_refusal_without_a_way_back_and_one_whose_command_fails_are_wrong(
+def test_a_refusal_whose_repair_command_is_missing_or_fails_is_wrong(
     sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert attempt(sample, gone("log/generation"), tmp_path, lambda arguments: 1).outcome == trial.NO_WAY_BACK
@@ -151,7 +151,7 @@ def test_a_refusal_without_a_way_back_and_one_whose_command_fails_are_wrong(
     assert "it names no command" in found.text
 
 
-def test_damage_that_verify_passes_over_is_wrong(
+def test_corruption_that_verify_misses_is_wrong(
     sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     verify = trial.verify

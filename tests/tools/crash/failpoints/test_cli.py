@@ -1,4 +1,4 @@
-"""The sweep's command line, and what it says."""
+"""The failpoint sweep's command line and report."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def _faked(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("_faked")
-def test_what_goes_wrong_is_told_and_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_failed_trial_is_reported_and_its_files_are_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["log.cut", "--output", str(tmp_path)]) == 1
     captured = capsys.readouterr()
     assert "failpoints 3, of which 3 were reached" in captured.out
@@ -40,13 +40,13 @@ def test_what_goes_wrong_is_told_and_kept(tmp_path: Path, capsys: pytest.Capture
 
 
 @pytest.mark.usefixtures("_faked")
-def test_the_report_for_programs_has_every_trial(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_json_report_has_every_trial(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["log.cut", "--action", "delay", "--json", "--output", str(tmp_path)]) == 0
     report = json.loads(capsys.readouterr().out)
     assert [one["name"] for one in report] == ["log.cut.before_write", "log.cut.before_sync", "log.cut.after_sync"]
     assert list(tmp_path.iterdir()) == []
 
 
-def test_what_matches_nothing_is_wrong_usage(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_filter_that_matches_nothing_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["no.such.place"]) == 2
     assert "nothing has that name" in capsys.readouterr().err

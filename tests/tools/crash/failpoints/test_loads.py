@@ -1,4 +1,4 @@
-"""What is done to files between two starts."""
+"""The changes that loads make to a stopped server's files."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from zkstore.storage.log import Log
 from zkstore.storage.store import Store
 
 
-def test_a_spoilt_checkpoint_is_found(tmp_path: Path) -> None:
+def test_a_corrupted_checkpoint_is_detected(tmp_path: Path) -> None:
     history = History()
     store = Store.open(tmp_path)
     store.recover()

@@ -1,4 +1,4 @@
-"""The sweep over failpoints: every one has its trials, and some of them are made here."""
+"""The failpoint sweep: every failpoint has trials, and they pass on real servers."""
 
 from __future__ import annotations
 
@@ -40,28 +40,28 @@ def run(trial: tuple[str, str, Load], root: Path, nursery: Nursery) -> trial_mod
 
 @pytest.mark.parametrize("trial", _SOME, ids=lambda trial: f"{trial[0]}={trial[1]}-{trial[2].__name__}")
 @pytest.mark.heavy
-def test_nothing_is_lost_at_these_places(trial: tuple[str, str, Load], tmp_path: Path, nursery: Nursery) -> None:
+def test_nothing_is_lost_at_selected_failpoints(trial: tuple[str, str, Load], tmp_path: Path, nursery: Nursery) -> None:
     outcome = run(trial, tmp_path, nursery)
     assert outcome.refused == (trial[1] == "fail(EIO)@1-3")
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", FAILPOINTS)
-def test_nothing_is_lost_at_any_place(name: str, tmp_path: Path, nursery: Nursery) -> None:
+def test_nothing_is_lost_at_any_failpoint(name: str, tmp_path: Path, nursery: Nursery) -> None:
     for number, trial in enumerate(trials(name)):
         root = tmp_path / str(number)
         root.mkdir()
         run(trial, root, nursery)
 
 
-def test_every_place_is_tried_with_a_crash_a_delay_and_its_errors() -> None:
+def test_every_failpoint_is_tried_with_a_crash_a_delay_and_its_errors() -> None:
     for name, failpoint in FAILPOINTS.items():
         actions = [action for _, action, _ in trials(name)]
         assert {"crash", "delay(250)@1-4"} <= set(actions)
         assert any(action.startswith("fail") for action in actions) == bool(failpoint.errors)
 
 
-def test_every_load_is_of_some_failpoint() -> None:
+def test_every_load_is_used_by_some_failpoint() -> None:
     used = {load for name in FAILPOINTS for _, _, load in trials(name)}
     assert used == {load for loads in LOADS.values() for load in loads}
     assert {servers_of(load) for load in used} == {1, 3}

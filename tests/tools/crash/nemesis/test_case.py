@@ -1,4 +1,4 @@
-"""Cases that can be written to a file, and what is refused when one is read."""
+"""Saving and loading nemesis cases."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from zkstore.errors import ConfigError
 CASE = NemesisCase(7, 3, 5_000, kinds=("kill", "pause"), timeouts_ms=(700,), pace=FaultPace((1, 2), (3, 4), (5, 6)))
 
 
-def test_a_case_goes_into_a_file_and_comes_back() -> None:
+def test_a_case_survives_a_json_round_trip() -> None:
     planned = CASE.with_plan(("kill",))
     for case in (CASE, planned):
         assert NemesisCase.from_json(json.loads(json.dumps(case.to_json()))) == case
@@ -26,7 +26,7 @@ def test_a_case_with_a_plan_does_what_the_seed_would_have_done() -> None:
     assert len(CASE.faults(("kill",))) > 3
 
 
-def test_where_no_kind_can_be_had_nothing_happens() -> None:
+def test_without_available_kinds_there_are_no_faults() -> None:
     assert CASE.faults(()) == ()
 
 

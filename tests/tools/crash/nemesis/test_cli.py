@@ -1,4 +1,4 @@
-"""The nemesis' command line: exit codes, reports, and data that is kept when something was wrong."""
+"""The nemesis's command line: exit codes, reports, and the data that is kept after a failure."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tools.harness.checkers.verdict import Verdict
 
 @pytest.fixture
 def play(monkeypatch: pytest.MonkeyPatch) -> Callable[[bool], list[NemesisCase]]:
-    """Replace the run itself; the cases that were run."""
+    """Return a function that fakes the run, and returns the list of cases that are run."""
 
     def replace(is_sound: bool) -> list[NemesisCase]:
         cases: list[NemesisCase] = []
@@ -42,7 +42,7 @@ def play(monkeypatch: pytest.MonkeyPatch) -> Callable[[bool], list[NemesisCase]]
     return replace
 
 
-def test_a_sound_run_ends_with_0_and_keeps_nothing(
+def test_a_passing_run_exits_with_0_and_keeps_nothing(
     play: Callable[[bool], list[NemesisCase]], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     cases = play(True)
@@ -52,7 +52,7 @@ def test_a_sound_run_ends_with_0_and_keeps_nothing(
     assert list(tmp_path.iterdir()) == []
 
 
-def test_what_was_wrong_is_told_and_the_data_kept(
+def test_a_failure_is_reported_and_its_data_is_kept(
     play: Callable[[bool], list[NemesisCase]], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     play(False)
@@ -72,7 +72,7 @@ def test_the_case_of_a_failed_run_is_run_again_with_the_same_faults(
     assert cases[1].plan == cases[0].faults(("kill",))
 
 
-def test_a_report_for_programs_has_nothing_else_in_it(
+def test_stdout_holds_nothing_but_the_json_report(
     play: Callable[[bool], list[NemesisCase]], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     play(False)
@@ -88,7 +88,7 @@ def test_at_least_one_seed_is_run_however_short_the_time(play: Callable[[bool], 
     assert [(case.seed, case.kinds) for case in cases] == [(9, ("kill", "pause"))]
 
 
-def test_a_kind_that_nobody_knows_ends_with_2(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unknown_kind_exits_with_2(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["--kinds", "plague"]) == 2
     assert "there is no kind 'plague'" in capsys.readouterr().err
 

@@ -1,4 +1,4 @@
-"""Disks whose power goes, and disks that are slow: on the real system, where this user may have them."""
+"""Power cuts, slow syncs and corruption on real file systems, where this user has the privileges."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def test_a_disk_is_slow_for_a_while(tmp_path: Path) -> None:
 
         sync_s()
         slow = SlowSyncs(process.pid, 300)
-        assert any(sync_s() >= 0.3 for _ in range(100_000))  # It takes a moment to begin.
+        assert any(sync_s() >= 0.3 for _ in range(100_000))  # strace takes a moment to attach.
         slow.close()
         assert any(sync_s() < 0.3 for _ in range(100))
         process.stdin.close()
@@ -87,6 +87,6 @@ def test_damage_is_done_to_one_page_and_never_to_the_first_two(tmp_path: Path) -
         assert min(changed) >= 2
 
 
-def test_where_there_is_nothing_yet_nothing_is_damaged(tmp_path: Path) -> None:
+def test_a_missing_directory_is_left_alone(tmp_path: Path) -> None:
     damage(tmp_path / "nothing", True, 500)
     assert not (tmp_path / "nothing").exists()

@@ -1,4 +1,4 @@
-"""What is struck, and what is not any more: with processes that only note what was done to them."""
+"""Which faults are injected and which are skipped, with fake processes that record what is done to them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ STEP_US = 30_000
 
 
 class Process:
-    """A server whose process does at once what it is told."""
+    """A fake server whose process reacts immediately."""
 
     def __init__(self, server_id: int) -> None:
         self.server_id = server_id
@@ -49,7 +49,7 @@ class Process:
 
 
 class Ensemble:
-    """Three of them; number 2 leads."""
+    """Three fake servers, with server 2 as the leader."""
 
     def __init__(self) -> None:
         self.voters = range(1, 4)
@@ -69,7 +69,7 @@ class Ensemble:
 
 
 class Scene:
-    """A striker on such an ensemble."""
+    """A fault injector on a fake ensemble."""
 
     def __init__(self, admin: Any = None) -> None:
         self.sockets = Sockets({})
@@ -115,12 +115,12 @@ def test_all_are_killed_before_the_first_one_is_started(scene: Scene) -> None:
     assert all(server.done[-1] == "start" for server in scene.ensemble.servers.values())
 
 
-def test_one_that_is_down_already_is_not_killed(scene: Scene) -> None:
+def test_a_server_that_is_already_down_is_not_killed(scene: Scene) -> None:
     scene.strike(Kill(0, 1, 60_000), Kill(0, 1, 60_000))
     assert scene.striker.struck == {"Kill": 1}
 
 
-def test_a_fault_that_comes_when_all_has_been_healed_is_passed_over(scene: Scene) -> None:
+def test_a_fault_that_is_due_after_healing_is_skipped(scene: Scene) -> None:
     scene.striker.schedule(Pause(0, 1, 60_000), 0)
     scene.striker.schedule(Rolling(0, 500), 0)
     scene.striker.heal()
@@ -129,7 +129,7 @@ def test_a_fault_that_comes_when_all_has_been_healed_is_passed_over(scene: Scene
     assert scene.striker.strikes == []
 
 
-def test_what_was_paused_goes_on_when_all_is_healed(scene: Scene) -> None:
+def test_healing_resumes_a_paused_server(scene: Scene) -> None:
     scene.strike(Pause(0, 1, 60_000))
     scene.striker.heal()
     assert scene.ensemble.servers[1].done == ["SIGSTOP", "SIGCONT"]
@@ -148,7 +148,7 @@ def test_no_second_server_is_damaged_while_the_first_one_has_not_come_back(scene
 @pytest.mark.parametrize(
     ("found", "is_content", "damaged"), [((2, 3), True, []), ((1, 2, 3), False, []), ((1, 2, 3), True, [3])]
 )
-def test_a_server_is_damaged_only_where_the_others_can_bring_it_in_step(
+def test_a_server_is_corrupted_only_if_the_others_can_resync_it(
     found: tuple[int, ...], is_content: bool, damaged: list[int]
 ) -> None:
     members = Membership(tuple(parse_member(one, f"10.0.0.{one}:2888:3888", "a test") for one in found))
@@ -159,7 +159,7 @@ def test_a_server_is_damaged_only_where_the_others_can_bring_it_in_step(
     scene.sockets.close()
 
 
-def test_who_ends_by_itself_is_found_and_started_again(scene: Scene) -> None:
+def test_a_server_that_exits_by_itself_is_reported_and_restarted(scene: Scene) -> None:
     scene.ensemble.servers[3].is_running = False
     scene.striker.watch()
     assert scene.stage.findings == ["server 3 ended by itself with 0:\n..."]
@@ -170,7 +170,7 @@ def test_who_ends_by_itself_is_found_and_started_again(scene: Scene) -> None:
     ("is_full", "words", "found"),
     [(True, "no space left on the disk", 0), (True, "x", 1), (False, "no space left on the disk", 1)],
 )
-def test_who_is_started_on_a_full_disk_may_end_while_it_is_full(
+def test_a_server_started_on_a_full_disk_may_exit_while_the_disk_is_full(
     scene: Scene, monkeypatch: pytest.MonkeyPatch, is_full: bool, words: str, found: int
 ) -> None:
     server = scene.ensemble.servers[3]
@@ -182,7 +182,7 @@ def test_who_is_started_on_a_full_disk_may_end_while_it_is_full(
     assert server.done == ["start"]
 
 
-def test_who_kills_itself_at_its_failpoint_was_to_do_so(scene: Scene) -> None:
+def test_a_crash_at_an_armed_failpoint_is_expected(scene: Scene) -> None:
     server = scene.ensemble.servers[3]
     server.is_running, server.is_armed, server.exit_code = False, True, -signal.SIGKILL
     scene.striker.watch()

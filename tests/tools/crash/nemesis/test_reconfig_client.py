@@ -1,4 +1,4 @@
-"""Who changes the members: what it asks for, one thing at a time, and when it is content."""
+"""The reconfig client requests one change at a time, until the membership matches its target."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ REFUSED = -13
 
 
 class World(ClientWorld):
-    """A world in which nobody answers, and time goes when the test says so."""
+    """A world without servers, in which timers fire when the test says so."""
 
     def __init__(self) -> None:
         self.due: list[Callable[[], None]] = []
@@ -36,7 +36,7 @@ class World(ClientWorld):
 
 
 class Played:
-    """An admin whose client is played by the test."""
+    """A reconfig client whose replies come from the test."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.asked: list[tuple[int, RequestRecord | None]] = []
@@ -55,12 +55,12 @@ class Played:
         )
 
     def shows(self, *members: tuple[int, str], version: int = 7) -> None:
-        """The next look finds these members."""
+        """Reply to the client's read with these members."""
         lines = [f"server.{server_id}={SPEC.replace('127', str(server_id))}:{role};2181" for server_id, role in members]
         self._answer(Opcode.GET_DATA, 0, jute.buffer("\n".join([*lines, f"version={version:x}"]).encode()))
 
     def refuses(self) -> None:
-        """What it asked for last is not done."""
+        """Refuse the last reconfig."""
         self._answer(Opcode.RECONFIG, REFUSED, b"")
 
     def _answer(self, opcode: int, code: int, body: bytes) -> None:
@@ -86,7 +86,7 @@ def played(monkeypatch: pytest.MonkeyPatch) -> Played:
     return made
 
 
-def test_who_finds_the_members_as_wanted_looks_again_later_and_changes_nothing(played: Played) -> None:
+def test_it_only_polls_while_the_membership_matches_the_target(played: Played) -> None:
     assert not played.admin.is_content
     played.shows(*ALL)
     assert played.admin.is_content
@@ -94,7 +94,7 @@ def test_who_finds_the_members_as_wanted_looks_again_later_and_changes_nothing(p
     assert [opcode for opcode, _ in played.asked] == [Opcode.GET_DATA]
 
 
-def test_somebody_comes_before_somebody_goes(played: Played) -> None:
+def test_additions_come_before_removals(played: Played) -> None:
     del played.admin.wanted[3]
     played.admin.wanted[4] = OBSERVER
     played.shows(*ALL)
@@ -114,7 +114,7 @@ def test_an_observer_is_made_a_voter(played: Played) -> None:
     assert played.asked == [(Opcode.RECONFIG, ReconfigRequest(f"server.4={SPEC}:{VOTER};2181", None, None, 7))]
 
 
-def test_who_is_refused_looks_and_asks_again(played: Played) -> None:
+def test_after_a_refusal_it_rereads_and_retries(played: Played) -> None:
     del played.admin.wanted[3]
     played.shows(*ALL)
     played.refuses()
@@ -123,7 +123,7 @@ def test_who_is_refused_looks_and_asks_again(played: Played) -> None:
     assert [opcode for opcode, _ in played.asked] == [Opcode.RECONFIG, Opcode.GET_DATA, Opcode.RECONFIG]
 
 
-def test_who_rests_asks_for_nothing(played: Played) -> None:
+def test_it_sends_nothing_after_it_is_stopped(played: Played) -> None:
     played.admin.rest()
     del played.admin.wanted[3]
     played.shows(*ALL)
@@ -131,7 +131,7 @@ def test_who_rests_asks_for_nothing(played: Played) -> None:
     assert played.asked == []
 
 
-def test_a_look_that_was_due_on_a_lost_connection_does_not_come_twice(played: Played) -> None:
+def test_a_poll_scheduled_on_a_lost_connection_is_not_duplicated(played: Played) -> None:
     played.shows(*ALL)
     played.admin.lost()
     played.admin.connected()
@@ -139,7 +139,7 @@ def test_a_look_that_was_due_on_a_lost_connection_does_not_come_twice(played: Pl
     assert [opcode for opcode, _ in played.asked] == [Opcode.GET_DATA]
 
 
-def test_a_session_that_is_over_is_followed_by_another(played: Played, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_expired_session_is_replaced(played: Played, monkeypatch: pytest.MonkeyPatch) -> None:
     started: list[ClientState] = []
     monkeypatch.setattr(CheckedClient, "start", lambda client: started.append(client.state))
     played.admin.expired()

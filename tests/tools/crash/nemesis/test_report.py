@@ -1,4 +1,4 @@
-"""What the crash test says of its runs: figures, sentences, and a picture."""
+"""The crash test's reports: statistics, text and picture."""
 
 from __future__ import annotations
 
@@ -41,19 +41,19 @@ def report(*records: dict[str, Any]) -> str:
     return "\n".join(text(summary(records, ("kill",), 11.0), "nemesis.py"))
 
 
-def test_figures_of_all_runs_are_added_up() -> None:
+def test_the_statistics_of_all_runs_are_summed() -> None:
     found = summary([record(), record(lane=2)], ("kill",), 11.0)
     assert (found["runs"], found["faults"], found["starts"], found["answered"]) == (2, {"Kill": 6}, 8, 1_980)
     assert found["recovery_ms"]["all"] == {"count": 6, "median": 300, "p99": 900, "worst": 900}
     assert (found["unavailable_s"], found["load_s"], found["history_was_dropped_in"]) == (4.0, 20.0, 2)
 
 
-def test_a_busy_machine_is_told_of() -> None:
+def test_a_busy_machine_is_reported() -> None:
     assert "busy" not in report(record())
     assert "clients asked up to 1,500 ms later than they should" in report(record(), {**record(), "late_ms": 1_500})
 
 
-def test_a_sound_test_says_that_nothing_was_lost() -> None:
+def test_a_passing_test_says_that_nothing_was_lost() -> None:
     said = report(record())
     assert "Kill 3" in said
     assert "lost       nothing: 400 answers" in said
@@ -63,7 +63,7 @@ def test_a_sound_test_says_that_nothing_was_lost() -> None:
     assert "| Kill " in said
 
 
-def test_what_was_lost_and_what_else_was_wrong_is_told_with_the_case_to_replay() -> None:
+def test_losses_and_other_problems_are_reported_with_the_case_to_replay() -> None:
     said = report(record("survival at 0x7: gone", "reads at 0x8: odd"))
     assert "lost       1 PROBLEMS" in said
     assert "wrong      2 PROBLEMS" in said
@@ -72,12 +72,12 @@ def test_what_was_lost_and_what_else_was_wrong_is_told_with_the_case_to_replay()
     assert "--replay here/crash-test-1.json" in said
 
 
-def test_runs_that_nobody_could_judge_are_told() -> None:
+def test_runs_that_could_not_be_checked_are_reported() -> None:
     assert "CANNOT" not in report(record())
     assert "1 of the runs CANNOT BE JUDGED" in report(record(), {**record(), "judged": False})
 
 
-def test_only_so_many_problems_are_listed() -> None:
+def test_the_list_of_problems_is_limited() -> None:
     said = report(record(*(f"reads at {number:#x}: odd" for number in range(30))))
     assert "and 20 more" in said
 
@@ -86,7 +86,7 @@ def test_a_test_without_any_recovery_has_no_table() -> None:
     assert "median" not in report(record(took_ms=()))
 
 
-def test_a_picture_is_sound_xml_and_has_a_row_for_each_lane() -> None:
+def test_a_picture_is_valid_xml_and_has_a_row_for_each_lane() -> None:
     drawn = picture([record(), record(lane=2)], "kill & more")
     root = ElementTree.fromstring(drawn)
     said = [element.text for element in root.iter("{http://www.w3.org/2000/svg}text")]

@@ -1,4 +1,4 @@
-"""Recovery, outages and throughput, drawn from a recording that is written by hand."""
+"""Recovery times, outages and throughput, computed from hand-written histories."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def write(history: RunHistory, channel: Channel, called_us: int, returned_us: in
 
 
 def steady(*without: tuple[int, int]) -> RunHistory:
-    """A write every 100 ms for ten seconds but in those times."""
+    """Return a history with a write every 100 ms for ten seconds, except in the given intervals."""
     history = RunHistory(report_us=0)
     channel = channel_of(history)
     for time_us in range(0, 10 * SECOND_US, SECOND_US // 10):
@@ -34,14 +34,14 @@ def strike(at_us: int, until_us: int, *, kind: str = "Kill", hit_all: bool = Fal
     return Strike(kind, at_us, until_us, 1, hit_leader, hit_all)
 
 
-def test_what_goes_on_steadily_has_no_outage() -> None:
+def test_steady_writes_have_no_outage() -> None:
     timeline = drawn_from(steady(), [], 0, 10 * SECOND_US)
     assert timeline.outages == []
     assert sum(timeline.answered) == 100
     assert len(timeline.answered) == 10 * SECOND_US // SLICE_US
 
 
-def test_a_recovery_is_counted_from_the_fault_where_others_go_on() -> None:
+def test_recovery_counts_from_the_fault_if_some_servers_stay_up() -> None:
     history = steady((3 * SECOND_US - 1, 5 * SECOND_US))
     timeline = drawn_from(history, [strike(3 * SECOND_US, 4 * SECOND_US)], 0, 10 * SECOND_US)
     ((kind, at_us, took_us),) = timeline.recoveries
@@ -49,13 +49,13 @@ def test_a_recovery_is_counted_from_the_fault_where_others_go_on() -> None:
     assert timeline.outages == [Outage(3 * SECOND_US - 99_000, 5 * SECOND_US + 1_000)]
 
 
-def test_a_recovery_is_counted_from_the_restart_where_nobody_was_left() -> None:
+def test_recovery_counts_from_the_restart_if_all_servers_were_down() -> None:
     history = steady((3 * SECOND_US - 1, 5 * SECOND_US))
     timeline = drawn_from(history, [strike(3 * SECOND_US, 4 * SECOND_US, hit_all=True)], 0, 10 * SECOND_US)
     assert [one.took_us for one in timeline.recoveries] == [SECOND_US + 1_000]
 
 
-def test_who_is_hit_again_before_it_has_recovered_is_counted_once() -> None:
+def test_a_second_fault_before_recovery_yields_one_recovery() -> None:
     history = steady((3 * SECOND_US - 1, 6 * SECOND_US))
     strikes = [strike(at_us, at_us, hit_all=True) for at_us in (3 * SECOND_US, 4 * SECOND_US)]
     timeline = drawn_from(history, strikes, 0, 10 * SECOND_US)
@@ -63,13 +63,13 @@ def test_who_is_hit_again_before_it_has_recovered_is_counted_once() -> None:
     assert timeline.hit_again == 1
 
 
-def test_what_hits_a_follower_or_stops_nobody_needs_no_recovery() -> None:
+def test_faults_that_hit_a_follower_or_stop_no_server_have_no_recovery() -> None:
     strikes = [strike(SECOND_US, SECOND_US, hit_leader=False), strike(SECOND_US, SECOND_US, kind="ClockStep")]
     timeline = drawn_from(steady(), strikes, 0, 10 * SECOND_US)
     assert (timeline.recoveries, timeline.hit_again) == ([], 0)
 
 
-def test_a_refusal_in_the_sessions_name_is_no_service() -> None:
+def test_a_session_error_does_not_count_as_service() -> None:
     history = RunHistory(report_us=0)
     channel = channel_of(history)
     write(history, channel, 2 * SECOND_US, 2 * SECOND_US, REFUSED)
@@ -78,7 +78,7 @@ def test_a_refusal_in_the_sessions_name_is_no_service() -> None:
     assert [one.took_us for one in timeline.recoveries] == [2 * SECOND_US]
 
 
-def test_times_in_a_report_count_from_when_clients_began() -> None:
+def test_reported_times_count_from_the_start_of_the_clients() -> None:
     timeline = drawn_from(steady(), [strike(3 * SECOND_US, 3 * SECOND_US)], 2 * SECOND_US, 10 * SECOND_US)
     report = timeline.to_json()
     assert (report["seconds"], report["faults"][0]["at_ms"], report["slice_ms"]) == (8.0, 1_000, 250)

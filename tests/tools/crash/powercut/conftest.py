@@ -1,4 +1,4 @@
-"""Images are laid out in memory where that can be: nearly all of the time would be waiting for syncs."""
+"""Keeps disk images in memory where possible. On a disk, nearly all the time would go to syncs."""
 
 from __future__ import annotations
 
@@ -13,6 +13,6 @@ MEMORY = Path("/dev/shm")
 
 @pytest.fixture
 def tmp_path() -> Iterator[Path]:
-    """A directory of the test's own, in memory if there is a place for it."""
+    """A temporary directory, in memory if possible."""
     with tempfile.TemporaryDirectory(prefix="zkstore-power-", dir=MEMORY if MEMORY.is_dir() else None) as path:
         yield Path(path)

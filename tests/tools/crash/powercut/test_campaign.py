@@ -1,4 +1,4 @@
-"""Power cuts of every load: nothing that was promised is lost, and nothing comes back."""
+"""Power cuts during every load: no acknowledged write is lost, and no discarded write comes back."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SEEDS_LONG = 3
 
 
 def wrong(recording: Recording, scratch: Path, images: int, seed: int = 0) -> list[str]:
-    """What is wrong after so many cuts."""
+    """Return the problems found in up to `images` disk images."""
     campaign = Campaign(recording, scratch, seed=seed)
     found = [f"{finding.plan}: {finding.message}" for finding in campaign.run(images)]
     assert campaign.tally.images > 20
@@ -41,7 +41,7 @@ def test_a_start_after_a_power_cut_survives_another_one(load: str, kind: str, tm
 
 
 @pytest.mark.parametrize("seed", [0, 1])
-def test_a_damaged_member_that_begins_anew_knows_that_it_lost_something(seed: int, tmp_path: Path) -> None:
+def test_a_corrupt_member_that_starts_empty_knows_that_it_lost_data(seed: int, tmp_path: Path) -> None:
     recording = loads.record(loads.DAMAGED_MEMBER, seed, tmp_path / "recorded")
     assert wrong(recording, tmp_path / "image", IMAGES, seed) == []
 
@@ -71,13 +71,13 @@ def test_a_plan_makes_the_same_image_again(tmp_path: Path) -> None:
     assert image_of(recording, plan) == image_of(Recording.load(tmp_path / "saved"), plan)
 
 
-def test_checkpoints_are_spoilt_where_there_is_a_second_way_back(tmp_path: Path) -> None:
+def test_checkpoints_are_corrupted_where_there_is_a_fallback(tmp_path: Path) -> None:
     campaign = Campaign(loads.record("checkpoints", 0, tmp_path / "recorded"), tmp_path / "image")
     assert list(campaign.run(250)) == []
     assert campaign.tally.second_ways > 0
 
 
-def test_the_mark_of_an_install_holds_the_znodes_that_arrived(tmp_path: Path) -> None:
+def test_the_marker_of_an_install_holds_the_received_znodes(tmp_path: Path) -> None:
     recording = loads.record("installs", 0, tmp_path / "recorded")
     installs = [event.value for event in recording.events if isinstance(event, Milestone) and event.kind == "install"]
     assert [b"/" in dict(rows) for _zxid, _digest, _crc, rows, _sessions in installs] == [True, True]

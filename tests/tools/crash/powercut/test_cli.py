@@ -1,4 +1,4 @@
-"""The command that cuts the power: what it reports, and how a case can be looked at again."""
+"""The power cut tool's command line: reports and replay."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tools.crash.powercut import cli, run
 from tools.crash.powercut.run import Batch, BatchOutcome
 
 
-def test_a_sound_run_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_passing_run_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     report = tmp_path / "report.json"
     assert cli.main(["--images", "60", "--loads", "first start", "--servers", "1", "--json", str(report)]) == 0
     captured = capsys.readouterr()
@@ -23,7 +23,7 @@ def test_a_sound_run_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[s
     assert found["kinds"]["before"] > 0
 
 
-def test_what_is_wrong_is_told_and_can_be_replayed(
+def test_a_failure_is_reported_and_can_be_replayed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def outcomes(work: Iterator[Batch], jobs: int) -> Generator[BatchOutcome, None, None]:
@@ -62,7 +62,7 @@ def test_a_run_that_makes_no_image_gives_up(
         (["--replay", "/nonexistent"], "/nonexistent cannot be replayed"),
     ],
 )
-def test_what_cannot_be_run_is_refused(arguments: list[str], text: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_are_refused(arguments: list[str], text: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(arguments) == 2
     assert text in capsys.readouterr().err
 

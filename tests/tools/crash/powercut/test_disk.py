@@ -1,4 +1,4 @@
-"""The model of a disk: what is safe is there, and what is not may be there or not, but never anything else."""
+"""The disk model: synced data is always there, unsynced data may or may not be, and nothing else appears."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def drawn(disk: RecordedDisk, count: int = 200) -> list[Image]:
     return [disk.image(make_choice(disk, DRAWN, number)) for number in range(count)]
 
 
-def test_what_was_there_before_is_safe() -> None:
+def test_preexisting_files_are_durable() -> None:
     before = [File(ROOT, "d", 1, None), File(1, "f", 2, b"x")]
     assert left(after(before=before), NOTHING) == {"d": None, "d/f": b"x"}
 
@@ -66,7 +66,7 @@ def test_a_new_file_needs_its_directory_synced_and_its_content() -> None:
     assert left(after(*made, Sync(ROOT), Sync(1)), NOTHING) == {"f": b"x"}
 
 
-def test_a_write_that_waits_for_the_disk_makes_its_own_bytes_safe_and_no_others() -> None:
+def test_a_dsync_write_makes_only_its_own_bytes_durable() -> None:
     before = [File(ROOT, "f", 1, A + A)]
     disk = after(Write(1, 0, B, False), Write(1, SECTOR_BYTES, B, True), before=before)
     assert left(disk, NOTHING) == {"f": A + B}
@@ -80,7 +80,7 @@ def test_a_length_may_be_there_without_the_content_and_the_other_way_round() -> 
     assert {len(content) for content in found if content is not None} == {0, 2 * SECTOR_BYTES}
 
 
-def test_a_file_cut_off_and_written_anew_may_be_anything_between() -> None:
+def test_a_truncated_and_rewritten_file_may_be_in_any_intermediate_state() -> None:
     disk = after(Resize(1, 0), Write(1, 0, b"new", False), before=[File(ROOT, "f", 1, b"old one")])
     assert {b"old one", b"", b"new", b"old"} <= {image["f"] for image in drawn(disk)}
 
@@ -93,7 +93,7 @@ def test_a_rename_is_there_whole_or_not_at_all() -> None:
     }
 
 
-def test_changes_of_other_names_overtake_each_other_and_those_of_one_name_do_not() -> None:
+def test_directory_changes_keep_their_order_only_within_one_name() -> None:
     events = Rename(ROOT, "f", ROOT, "g"), Remove(ROOT, "g"), Create(ROOT, "h", 2, False)
     disk = after(*events, before=[File(ROOT, "f", 1, b"1")])
     assert {frozenset(image) for image in drawn(disk)} == {
@@ -102,13 +102,13 @@ def test_changes_of_other_names_overtake_each_other_and_those_of_one_name_do_not
     assert left(after(*events, Sync(ROOT), before=[File(ROOT, "f", 1, b"1")]), NOTHING) == {"h": b""}
 
 
-def test_names_in_a_directory_are_not_safe_by_a_sync_of_its_parent() -> None:
+def test_syncing_the_parent_does_not_make_the_entries_of_a_directory_durable() -> None:
     events = Create(ROOT, "d", 1, True), Create(1, "f", 2, False), Sync(ROOT)
     assert left(after(*events), NOTHING) == {"d": None}
     assert left(after(*events, Sync(1)), NOTHING) == {"d": None, "d/f": b""}
 
 
-def test_a_rename_between_directories_is_safe_when_both_are_synced() -> None:
+def test_a_rename_between_directories_is_durable_when_both_are_synced() -> None:
     before = [File(ROOT, "d", 1, None), File(ROOT, "f", 2, b"")]
     move = Rename(ROOT, "f", 1, "g")
     for syncs in ((), (Sync(1),), (Sync(ROOT),)):
@@ -121,18 +121,18 @@ def test_a_rename_between_directories_is_safe_when_both_are_synced() -> None:
     assert set(map(len, drawn(late, 20))) == {2, 3}
 
 
-def test_memory_that_was_shared_holds_anything() -> None:
+def test_a_file_mapped_for_shared_writing_may_hold_anything() -> None:
     disk = after(Mapped(1), before=[File(ROOT, "lock.mdb", 1, A)])
     found = {image["lock.mdb"] for image in drawn(disk, 20)}
     assert bytes(SECTOR_BYTES) in found and len(found) > 2
 
 
-def test_a_choice_is_made_again_from_its_name() -> None:
+def test_a_choice_is_reproducible_from_its_kind_and_number() -> None:
     disk = after(Write(1, 0, A * 50, False), Write(1, 300, B * 50, False), before=[File(ROOT, "f", 1, b"")])
     assert drawn(disk, 50) == drawn(disk, 50)
 
 
-def test_some_plain_choice_ends_after_every_event() -> None:
+def test_the_deterministic_choices_include_a_prefix_for_every_event() -> None:
     disk = after(Create(ROOT, "f", 1, False), Write(1, 0, A, False), Write(1, 0, B, False))
     plain = list(plain_choices(disk))
     assert plain[:2] == [(ALL, 0), (NOTHING, 0)]

@@ -1,4 +1,4 @@
-"""A checker that finds nothing proves nothing: bugs put into the real storage, each of which a cut must show."""
+"""Mutation tests of the power cut checker: it must find each bug that is patched into the real storage."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ IMAGES_MAX = 1_500
 
 
 def nothing(*_: object, **__: object) -> None:
-    """In place of a step that was forgotten."""
+    """Replaces a step that the mutant omits."""
 
 
 def _a_direct_write_that_is_taken_for_safe(patch: Patch) -> None:
@@ -181,7 +181,7 @@ MUTANTS: dict[Callable[[Patch], None], str] = {
 }
 
 SLOW = {_a_snapshot_whose_name_is_not_safe_when_its_files_go, _a_log_that_is_dropped_up_to_the_checkpoint}
-"""Found after some hundred images only."""
+"""These are found only after several hundred images."""
 
 
 def _quick_and_slow() -> Iterator[Any]:

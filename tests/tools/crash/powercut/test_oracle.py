@@ -1,4 +1,4 @@
-"""What must be found after a power cut: the oracle's judgement of finds that are right, too old, too new or mixed."""
+"""The oracle's verdict on recovered states that are correct, too old, too new or inconsistent."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from zkstore.protocol.messages import ENROLLED, FRESH
 
 
 class Story:
-    """Marks, and what a disk holds that has everything."""
+    """A sequence of markers, with the state of a disk that has lost nothing after each append."""
 
     def __init__(self) -> None:
         self.writer = HistoryWriter(Random(1))
@@ -35,12 +35,12 @@ class Story:
         return oracle.judge(found, oracle.expectation(len(self.events) if taken is None else taken))
 
 
-def test_an_empty_server_is_right_before_the_first_append() -> None:
+def test_an_empty_store_is_correct_before_the_first_append() -> None:
     story = Story()
     assert story.judge(story.found[0]) is None
 
 
-def test_an_append_may_be_there_from_its_beginning_and_must_be_from_its_end() -> None:
+def test_an_append_may_be_there_once_it_starts_and_must_be_once_it_returns() -> None:
     story = Story()
     story.append(1)
     before, after = story.found
@@ -50,7 +50,7 @@ def test_an_append_may_be_there_from_its_beginning_and_must_be_from_its_end() ->
     assert "where no segment ever ended" in str(story.judge(after, 0))
 
 
-def test_segments_under_way_may_be_there_up_to_any_of_them() -> None:
+def test_any_prefix_of_the_segments_in_flight_may_be_there() -> None:
     story = Story()
     story.append(1)
     first = story.found[1]
@@ -69,7 +69,7 @@ def test_a_refused_append_must_not_be_there() -> None:
     assert story.judge(after, 3) is None
 
 
-def test_what_was_cut_off_must_not_be_there() -> None:
+def test_truncated_segments_must_not_be_there() -> None:
     story = Story()
     story.append(1)
     story.append(1)
@@ -80,7 +80,7 @@ def test_what_was_cut_off_must_not_be_there() -> None:
     assert "where no segment ever ended" in str(story.judge(after))
 
 
-def test_a_promise_is_there_from_its_end() -> None:
+def test_a_promise_must_be_there_once_it_returns() -> None:
     story = Story()
     story.events += [Milestone("promise", (3, 2, ENROLLED)), Milestone("done", "promise")]
     old, new = story.now(), story.now(epochs=(3, 2, ENROLLED))
@@ -90,7 +90,7 @@ def test_a_promise_is_there_from_its_end() -> None:
     assert "they can only be" in str(story.judge(story.now(epochs=(4, 2, FRESH))))
 
 
-def test_what_others_were_told_must_be_there_even_before_the_disk_said_so() -> None:
+def test_what_was_acknowledged_to_others_must_be_there_even_before_the_append_returns() -> None:
     story = Story()
     story.append(1)
     before, after = story.found
@@ -120,7 +120,7 @@ def test_an_installed_tree_is_there_whole_or_the_old_state_is() -> None:
     assert story.judge(new._replace(content=0)) == f"the tree of {tree.zxid:#x} is not what its txns make"
 
 
-def test_snapshots_that_were_taken_are_there_and_sound() -> None:
+def test_finished_snapshots_must_be_there_and_intact() -> None:
     story = Story()
     story.append(2)
     here = story.found[1]
@@ -135,7 +135,7 @@ def test_snapshots_that_were_taken_are_there_and_sound() -> None:
     assert story.judge(here) is None
 
 
-def test_a_hole_in_the_log_and_another_tree_are_seen() -> None:
+def test_a_hole_in_the_log_and_a_wrong_tree_are_detected() -> None:
     story = Story()
     story.append(3)
     here = story.found[1]

@@ -1,4 +1,4 @@
-"""The recorder: whatever a process writes below a directory is seen, by whichever library it does so."""
+"""The recorder sees every write below a directory, whichever library makes it."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def recorder(tmp_path: Path) -> Iterator[Recorder]:
     made.stop()
 
 
-def test_what_python_does_is_seen(recorder: Recorder) -> None:
+def test_pythons_file_operations_are_recorded(recorder: Recorder) -> None:
     root = recorder.root
     (root / "d").mkdir()
     (root / "d" / "f").write_bytes(b"one")
@@ -54,7 +54,7 @@ def test_what_python_does_is_seen(recorder: Recorder) -> None:
     ]
 
 
-def test_copies_and_whole_directories_are_seen(recorder: Recorder, tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_copies_and_whole_directories_are_recorded(recorder: Recorder, tmp_path_factory: pytest.TempPathFactory) -> None:
     root, elsewhere = recorder.root, tmp_path_factory.mktemp("elsewhere")
     (elsewhere / "f").write_bytes(b"content" * 10_000)
     assert recorder.events == []
@@ -68,14 +68,14 @@ def test_copies_and_whole_directories_are_seen(recorder: Recorder, tmp_path_fact
     assert recorder.events[-2:] == [Resize(1, 0), Write(1, 0, b"anew", False)]
 
 
-def test_what_lmdb_does_is_seen(recorder: Recorder) -> None:
+def test_lmdbs_writes_are_recorded(recorder: Recorder) -> None:
     with lmdb.open(str(recorder.root / "env"), map_size=1 << 20) as env:
         for number in range(20):
             with env.begin(write=True) as batch:
                 batch.put(b"%d" % number, bytes(3_000))
         env.copy(str(recorder.root), compact=True)
     events = recorder.events
-    assert any(isinstance(event, Mapped) for event in events)  # its lock
+    assert any(isinstance(event, Mapped) for event in events)  # the lock file
     metas = [event for event in events if isinstance(event, Write) and event.is_durable]
     assert len(metas) == 20 and {event.offset // 4096 for event in metas} == {0, 1}
     for event in metas:
@@ -83,7 +83,7 @@ def test_what_lmdb_does_is_seen(recorder: Recorder) -> None:
     assert recorder.stop().events is events
 
 
-def test_what_was_there_is_known(tmp_path: Path) -> None:
+def test_preexisting_files_are_recorded(tmp_path: Path) -> None:
     (tmp_path / "d").mkdir()
     (tmp_path / "d" / "f").write_bytes(b"old")
     recorder = Recorder(tmp_path, {})
@@ -104,7 +104,7 @@ def test_a_write_that_escaped_is_noticed(tmp_path: Path) -> None:
         recorder.stop()
 
 
-def test_a_full_disk_takes_no_more_bytes_than_it_has(recorder: Recorder) -> None:
+def test_a_full_disk_refuses_writes_that_extend_a_file(recorder: Recorder) -> None:
     descriptor = os.open(recorder.root / "f", os.O_RDWR | os.O_CREAT)
     os.pwrite(descriptor, b"0123", 0)
     recorder.is_full = True
@@ -114,7 +114,7 @@ def test_a_full_disk_takes_no_more_bytes_than_it_has(recorder: Recorder) -> None
     os.close(descriptor)
 
 
-def test_a_failed_call_fails_as_ever_and_leaves_nothing(recorder: Recorder) -> None:
+def test_a_failed_call_raises_as_usual_and_records_nothing(recorder: Recorder) -> None:
     with pytest.raises(FileNotFoundError):
         (recorder.root / "no").rename(recorder.root / "f")
     with pytest.raises(FileNotFoundError):
@@ -124,7 +124,7 @@ def test_a_failed_call_fails_as_ever_and_leaves_nothing(recorder: Recorder) -> N
     assert recorder.events == []
 
 
-def test_what_leaves_by_a_socket_is_marked_before_it_leaves(tmp_path: Path) -> None:
+def test_data_sent_on_a_socket_is_marked_before_it_is_sent(tmp_path: Path) -> None:
     recorder = Recorder(tmp_path, {}, lambda descriptor, data: Milestone("told", len(data)) if data != b"no" else None)
     here, there = socket.socketpair()
     here.send(b"no")
@@ -135,7 +135,7 @@ def test_what_leaves_by_a_socket_is_marked_before_it_leaves(tmp_path: Path) -> N
     assert recorder.stop().events == [Milestone("told", 3)]
 
 
-def test_nothing_is_seen_any_more_after_the_end(tmp_path: Path) -> None:
+def test_nothing_is_recorded_after_stop(tmp_path: Path) -> None:
     recorder = Recorder(tmp_path, {})
     recording = recorder.stop()
     (tmp_path / "f").write_bytes(b"x")

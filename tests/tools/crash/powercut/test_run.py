@@ -1,4 +1,4 @@
-"""Runs of many cuts: batches in processes of their own, real servers asked, and cases that can be looked at again."""
+"""Batches of power cuts: child processes, queries of real servers, and saved cases."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def test_a_batch_cuts_its_load_and_starts_on_its_images(tmp_path: Path) -> None:
     assert outcome.tally.images > 60
 
 
-def test_batches_take_turns_with_loads_and_seeds(tmp_path: Path) -> None:
+def test_batches_cycle_through_loads_and_seeds(tmp_path: Path) -> None:
     work = run.batches(("a", "b"), 5, 10, 1, tmp_path, tmp_path)
     taken = [next(work) for _ in range(4)]
     assert [(one.load, one.seed) for one in taken] == [("a", 5), ("b", 5), ("a", 6), ("b", 6)]
@@ -54,7 +54,7 @@ def test_a_server_that_does_not_start_is_a_finding(tmp_path: Path) -> None:
     assert "did not come to serve" in str(complaint)
 
 
-def test_what_is_wrong_is_kept_and_can_be_looked_at_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_case_is_saved_and_can_be_replayed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(run.Campaign, "run", lambda self, images: iter([run.Defect(PowerCut(9, "all", 0), "made up")]))
     outcome = run.run(batch(tmp_path, "first start"))
     assert all("made up" in finding for finding in outcome.findings)
@@ -79,7 +79,7 @@ def test_a_process_that_dies_leaves_its_case(tmp_path: Path, monkeypatch: pytest
     assert "before the first cut" in run._died(work, 3).findings[0]
 
 
-def test_the_plan_is_on_record_before_an_image_is_started(tmp_path: Path) -> None:
+def test_each_cut_is_announced_before_its_image_is_started(tmp_path: Path) -> None:
     recording = loads.record("first start", 0, tmp_path / "recorded")
     noted: list[PowerCut] = []
     campaign = Campaign(recording, tmp_path / "image", about_to=noted.append)
@@ -90,7 +90,7 @@ def test_the_plan_is_on_record_before_an_image_is_started(tmp_path: Path) -> Non
 # --- real servers that are recorded -------------------------------------------------------------------------------
 
 
-def test_the_newest_zxid_in_the_answers_is_what_clients_were_told() -> None:
+def test_the_highest_zxid_in_the_replies_becomes_the_marker() -> None:
     frames = b"".join(
         length.to_bytes(4, "big")
         + xid.to_bytes(4, "big", signed=True)
@@ -121,7 +121,7 @@ def test_a_learner_survives_power_cuts(tmp_path: Path) -> None:
     assert {"install", "promise", "promised", "told", "begin"} <= kinds
 
 
-def test_a_recording_that_is_none_is_refused(tmp_path: Path) -> None:
+def test_an_invalid_recording_is_refused(tmp_path: Path) -> None:
     (tmp_path / "recording").write_bytes(os.urandom(50))
     with pytest.raises((ValueError, TypeError)):
         Recording.load(tmp_path / "recording")

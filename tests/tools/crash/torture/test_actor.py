@@ -1,4 +1,4 @@
-"""An actor stands still at the very line where a fault wants it to."""
+"""An actor stalls at exactly the line where a fault asks it to."""
 
 from __future__ import annotations
 

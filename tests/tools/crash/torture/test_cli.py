@@ -1,4 +1,4 @@
-"""The torture of recipes, briefly: the client's locks stand it, and kazoo's lock does not."""
+"""Short torture runs: the client's recipes pass, and kazoo's lock does not."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ BRIEF = ["--servers=1", "--copies=1", "--timeout-ms=1000", "--turns-a-round=20"]
 
 
 @pytest.mark.heavy
-def test_the_recipes_keep_their_promises_through_faults(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_recipes_keep_their_guarantees_under_faults(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     faults = "--faults=lost-answers,pause-holder,block,kill"
     code = cli.main([*BRIEF, faults, "--turns=100", "--seed=1", f"--output={tmp_path}"])
     report = capsys.readouterr().out

@@ -8,7 +8,7 @@ from pathlib import Path
 from tools.crash.torture.evidence import NoteFile
 
 
-def test_half_a_line_of_a_killed_worker_spoils_no_other_note(tmp_path: Path) -> None:
+def test_half_a_line_from_a_killed_worker_corrupts_no_other_entry(tmp_path: Path) -> None:
     path = tmp_path / "journal"
     with closing(NoteFile(path)) as writer, closing(NoteFile(path)) as reader:
         writer.write("/lock-0", 1, "a", "entered", {"fence": 3})

@@ -1,4 +1,4 @@
-"""The checks of the locks' promises, on stories that keep or break one each."""
+"""The lock checks, on scenarios that each keep or violate one guarantee."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ OPERATOR = 99
 
 
 class Story:
-    """Each step takes one second and one zxid."""
+    """A scenario in which each step takes one second and one zxid."""
 
     def __init__(self, *asking: str) -> None:
         self.evidence = Evidence(PLACE, notes := [], changes := [])
@@ -54,7 +54,7 @@ class Story:
         return {violation.kind for violation in recipe().check(self.evidence)}
 
 
-def test_holders_that_follow_each_other_break_nothing() -> None:
+def test_consecutive_holders_violate_nothing() -> None:
     story = Story("a", "b").enters("a").writes("a").notes("a", "committed").leaves("a").enters("b").leaves("b")
     assert story.breaks() == set()
     assert LockRecipe().figures(story.evidence) == {
@@ -88,7 +88,7 @@ def test_a_fence_must_grow() -> None:
     assert Story("a", "b").enters("a", fence=7).leaves("a").enters("b", fence=7).breaks() == {"fence did not grow"}
 
 
-def test_nobody_may_pass_one_who_asked_earlier() -> None:
+def test_no_contender_may_overtake_an_earlier_one() -> None:
     assert Story("a", "b").enters("b").leaves("b").breaks() == {"out of turn"}
 
 

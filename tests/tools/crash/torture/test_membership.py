@@ -1,4 +1,4 @@
-"""The checks of the members' promises, on logs that keep or break one each."""
+"""The membership checks, on logs that each keep or violate one guarantee."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ JOINED = [(1, CREATED, "m0", "a 0"), (2, CREATED, "m1", "b 0"), (1, SET, "m0", "
         ([], {"saw": {"members": {"m1": "a 1"}}}, ["member made up"]),
     ],
 )
-def test_each_broken_promise_is_found(
+def test_each_violation_is_found(
     later: list[tuple[int, str, str, str]], notes: dict[str, dict[str, object]], broken: list[str]
 ) -> None:
     changes = [

@@ -1,4 +1,4 @@
-"""The checks of the mirror's torture find each kind of broken promise."""
+"""The mirror checks find each kind of violation."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def ended(*wrong: str) -> tuple[str, dict[str, Any]]:
         ([held(2, b"1"), held(3, b"2", 500)], ["memory not bounded"]),
     ],
 )
-def test_what_copiers_noted_is_judged_by_the_log(noted: list[tuple[str, dict[str, Any]]], kinds: list[str]) -> None:
+def test_the_copiers_journal_entries_are_checked_against_the_log(noted: list[tuple[str, dict[str, Any]]], kinds: list[str]) -> None:
     notes = [ActorNote(0.0, "/m", 1, "turn", what, facts) for what, facts in noted]
     evidence = Evidence("/m", notes, [LoggedChange(zxid, 7, *rest) for zxid, *rest in LOG])
     assert [broken.kind for broken in MirrorRecipe().check(evidence)] == kinds

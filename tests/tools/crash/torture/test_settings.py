@@ -1,4 +1,4 @@
-"""The checks of a setting's promises, on stories that keep or break one each."""
+"""The setting checks, on scenarios that each keep or violate one guarantee."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ A, B = [1, "a"], [2, "b"]
         ([A, B], [("rested", None)], ["not the last value"]),
     ],
 )
-def test_each_broken_promise_is_found(
+def test_each_violation_is_found(
     stored: list[list[object]], noted: list[tuple[str, object]], broken: list[str]
 ) -> None:
     texts = [json.dumps({"count": count, "by": by}).encode() for count, by in stored]
