@@ -30,15 +30,15 @@ from typing import Any
 
 from tools.crash.nemesis import report
 from tools.crash.nemesis.case import NemesisCase, read_case
-from tools.crash.nemesis.parallel_runs import Lanes, LanesError
+from tools.crash.nemesis.parallel_runs import ParallelRuns, ParallelRunsError
 from tools.harness.command_line import clean_up_on_sigterm
 from tools.harness.real_runs.faults import KINDS, OF_A_PROCESS, FaultPace, kinds_in, refuse_unknown
 from zkstore.errors import ConfigError
 
 _INTERRUPTED = 128 + signal.SIGINT
 _ALL = "all"
-_OF_ONE = ("kill",)
-_ALONE = NemesisCase(
+_STANDALONE_KINDS = ("kill",)
+_STANDALONE = NemesisCase(
     0,
     servers=1,
     think_us=10_000,
@@ -50,7 +50,7 @@ _ALONE = NemesisCase(
     in_turn=True,
     forks=True,
 )
-_TOGETHER = NemesisCase(
+_ENSEMBLE = NemesisCase(
     0, think_us=20_000, calm_ms=6_000, checkpoint_txns=300, pace=FaultPace((300, 2_500), (200, 4_000), (0, 2_000))
 )
 
@@ -62,16 +62,18 @@ def main(arguments: Sequence[str]) -> int:
     began_s = time.monotonic()
     try:
         first = _first_case(options)
-        lanes = Lanes(first, options.output, options.parallel, 60 * options.minutes, is_replay=bool(options.replay))
-        records = lanes.run()
+        runs = ParallelRuns(
+            first, options.output, options.parallel, 60 * options.minutes, is_replay=bool(options.replay)
+        )
+        records = runs.run()
     except ConfigError as error:
         print(f"crash_test: {error}", file=sys.stderr)
         return 2
-    except LanesError as error:
+    except ParallelRunsError as error:
         print(f"crash_test: {error}", file=sys.stderr)
         return 1
     if not records:
-        print("crash_test: interrupted before a run came to its end, so nothing can be said", file=sys.stderr)
+        print("crash_test: interrupted before any run finished, so there is no result", file=sys.stderr)
         return _INTERRUPTED
     found = report.summary(records, first.kinds, time.monotonic() - began_s)
     print("\n".join(report.text(found, "crash_test.py")))
@@ -84,26 +86,28 @@ def main(arguments: Sequence[str]) -> int:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        description="Crash real servers under a recorded load, and judge what they kept.",
+        description="Crash real servers under a recorded load, and check that nothing is lost.",
         epilog="example: python tools/crash_test.py --servers 3 --faults kill,pause --minutes 5 --picture timeline.svg",
     )
-    parser.add_argument("--servers", type=int, choices=(1, 3, 5, 7), default=1, help="1 stands alone (default)")
+    parser.add_argument(
+        "--servers", type=int, choices=(1, 3, 5, 7), default=1, help="ensemble size (default 1: standalone)"
+    )
     parser.add_argument(
         "--faults",
         default="",
         metavar="F,...",
-        help=f"of {', '.join(KINDS)}; or {_ALL} (default {','.join(_OF_ONE)}; of several servers"
+        help=f"any of {', '.join(KINDS)}; or {_ALL} (default {','.join(_STANDALONE_KINDS)}; for an ensemble"
         f" {','.join(OF_A_PROCESS)})",
     )
-    parser.add_argument("--minutes", type=float, default=1.0, metavar="M", help="for how long (default 1)")
-    parser.add_argument("--seconds", type=float, default=30.0, metavar="S", help="of faults in each run (default 30)")
-    parser.add_argument("--parallel", type=int, default=1, metavar="N", help="so many runs at a time (default 1)")
-    parser.add_argument("--clients", type=int, default=8, metavar="N", help="of each run (default 8)")
-    parser.add_argument("--seed", type=int, default=0, metavar="S", help="of the first run (default 0)")
-    parser.add_argument("--replay", type=Path, metavar="FILE", help="the case that a run has left behind, once more")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="all figures, for programs")
-    parser.add_argument("--picture", type=Path, metavar="FILE.svg", help="what happened when")
-    parser.add_argument("--output", type=Path, default=Path(), metavar="DIR", help="where data is kept (default here)")
+    parser.add_argument("--minutes", type=float, default=1.0, metavar="M", help="total duration (default 1)")
+    parser.add_argument("--seconds", type=float, default=30.0, metavar="S", help="duration of each run (default 30)")
+    parser.add_argument("--parallel", type=int, default=1, metavar="N", help="parallel runs (default 1)")
+    parser.add_argument("--clients", type=int, default=8, metavar="N", help="clients per run (default 8)")
+    parser.add_argument("--seed", type=int, default=0, metavar="S", help="seed of the first run (default 0)")
+    parser.add_argument("--replay", type=Path, metavar="FILE", help="replay the case that a failed run saved")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="write a JSON report to this file")
+    parser.add_argument("--picture", type=Path, metavar="FILE.svg", help="write an SVG timeline to this file")
+    parser.add_argument("--output", type=Path, default=Path(), metavar="DIR", help="where failed runs go (default .)")
     return parser
 
 
@@ -111,15 +115,15 @@ def _first_case(options: argparse.Namespace) -> NemesisCase:
     """Return the case of the first run. Raise ConfigError for invalid options."""
     if options.replay:
         return read_case(options.replay)
-    usual = _ALONE if options.servers == 1 else _TOGETHER
+    usual = _STANDALONE if options.servers == 1 else _ENSEMBLE
     kinds = kinds_in(options.faults)
     if kinds == (_ALL,):
         kinds = ()
     elif not kinds:
-        kinds = _OF_ONE if options.servers == 1 else OF_A_PROCESS
+        kinds = _STANDALONE_KINDS if options.servers == 1 else OF_A_PROCESS
     refuse_unknown(kinds)
     if options.parallel < 1 or options.seconds <= 0 or options.minutes < 0 or options.clients < 1:
-        raise ConfigError("--parallel, --seconds, --clients and --minutes are numbers above 0")
+        raise ConfigError("--parallel, --seconds, --clients and --minutes must be positive")
     return replace(
         usual,
         seed=options.seed,

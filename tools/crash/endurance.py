@@ -236,7 +236,7 @@ def budget_bytes(options: argparse.Namespace) -> int:
 def main(arguments: Sequence[str]) -> int:
     options = _parser().parse_args(arguments)
     if round(options.minutes * 60 / options.interval) < 2:
-        print("endurance: two minutes are the least: the last one is compared with the second", file=sys.stderr)
+        print("endurance: run at least two minutes: the last one is compared with the second", file=sys.stderr)
         return 2
     minutes = []
     try:
@@ -267,21 +267,27 @@ def main(arguments: Sequence[str]) -> int:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        description="Write for a long time, and see whether the server stays quick and small.",
+        description="Write for a long time, and check that latency, memory and disk use stay flat.",
         epilog="example: python tools/endurance.py --minutes 20 --rate 3000",
     )
-    parser.add_argument("--minutes", type=float, default=20.0, metavar="M", help="for how long (default 20)")
+    parser.add_argument("--minutes", type=float, default=20.0, metavar="M", help="duration (default 20)")
     parser.add_argument(
-        "--rate", type=float, default=0.0, metavar="N", help="requests per second of all (default as fast as can be)"
+        "--rate", type=float, default=0.0, metavar="N", help="total requests per second (default: unlimited)"
     )
-    parser.add_argument("--connections", type=load.positive, default=32, metavar="N", help="(default 32)")
-    parser.add_argument("--depth", type=load.positive, default=4, metavar="N", help="in flight on each (default 4)")
-    parser.add_argument("--nodes", type=load.positive, default=500, metavar="N", help="of each at most (default 500)")
+    parser.add_argument(
+        "--connections", type=load.positive, default=32, metavar="N", help="client connections (default 32)"
+    )
+    parser.add_argument(
+        "--depth", type=load.positive, default=4, metavar="N", help="requests in flight per connection (default 4)"
+    )
+    parser.add_argument(
+        "--nodes", type=load.positive, default=500, metavar="N", help="most znodes per connection (default 500)"
+    )
     parser.add_argument("--size", type=load.positive, default=1_000, metavar="N", help="bytes of data (default 1000)")
     parser.add_argument(
         "--history", type=byte_count, default=1 << 30, metavar="SIZE", help="zkstore.historyBytesMax (default 1G)"
     )
-    parser.add_argument("--interval", type=float, default=60.0, metavar="S", help="of one line (default 60)")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="all figures, for programs")
-    parser.add_argument("--work-dir", type=Path, metavar="DIR", help="where the data goes for the time")
+    parser.add_argument("--interval", type=float, default=60.0, metavar="S", help="seconds per row (default 60)")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="write a JSON report to this file")
+    parser.add_argument("--work-dir", type=Path, metavar="DIR", help="directory for the server's temporary data")
     return parser

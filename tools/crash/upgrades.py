@@ -38,25 +38,25 @@ def main(arguments: Sequence[str]) -> int:
             print(f"upgrades: {error}", file=sys.stderr)
             return 2
         seeds = range(options.first_seed, options.first_seed + options.seeds)
-        failed = [seed for seed in seeds if not _is_sound(seed, options.rounds, code)]
+        failed = [seed for seed in seeds if not _run_seed(seed, options.rounds, code)]
         return 1 if failed else 0
 
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        description="Upgrade real servers and go back, one by one, while clients write.",
+        description="Upgrade and downgrade real servers one by one, while clients write.",
         epilog="example: python tools/upgrades.py --seeds 20",
     )
-    parser.add_argument("--seeds", type=int, default=6, metavar="N", help="how many (default 6)")
-    parser.add_argument("--first-seed", type=int, default=0, metavar="S", help="where to begin (default 0)")
-    parser.add_argument("--rounds", type=int, default=2, metavar="N", help="there, back, there, ... (default 2)")
+    parser.add_argument("--seeds", type=int, default=6, metavar="N", help="number of seeds (default 6)")
+    parser.add_argument("--first-seed", type=int, default=0, metavar="S", help="the first seed (default 0)")
+    parser.add_argument("--rounds", type=int, default=2, metavar="N", help="upgrade, downgrade, ... (default 2)")
     parser.add_argument(
-        "--release", choices=old_releases.RELEASES, default=old_releases.RELEASES[-1], help="the other one"
+        "--release", choices=old_releases.RELEASES, default=old_releases.RELEASES[-1], help="the release to start from"
     )
     return parser
 
 
-def _is_sound(seed: int, rounds: int, code: Path) -> bool:
+def _run_seed(seed: int, rounds: int, code: Path) -> bool:
     """Run one seed, print its result, and return whether it passed. The servers' files are kept if it failed."""
     random = Random(f"upgrades {seed}")
     orders = [random.sample((1, 2, 3), 3) for _ in range(rounds)]
@@ -72,6 +72,6 @@ def _is_sound(seed: int, rounds: int, code: Path) -> bool:
     for problem in outcome.problems[:_SHOWN_MAX]:
         print(f"WRONG {problem}")
     longest = f"{standstill_us // 1000} ms" if standstill_us else f"less than {OUTAGE_US_MIN // 1000} ms"
-    late = f"clients were called at most {outcome.late_us // 1000} ms too late"
-    print(f"seed {seed}: writes stood still for {longest}; {late}; {end}", flush=True)
+    late = f"clients ran at most {outcome.late_us // 1000} ms late"
+    print(f"seed {seed}: writes stalled for {longest}; {late}; {end}", flush=True)
     return not outcome.problems

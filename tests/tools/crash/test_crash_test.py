@@ -13,7 +13,7 @@ import pytest
 from tests.tools.crash.nemesis.test_report import record
 from tools.crash import crash_test
 from tools.crash.nemesis.case import NemesisCase, NemesisOutcome, write_case
-from tools.crash.nemesis.parallel_runs import Lanes, LanesError, LanesScreen
+from tools.crash.nemesis.parallel_runs import ParallelRuns, ParallelRunsError, ProgressDisplay
 from tools.crash.nemesis.run import RunProgress
 from tools.harness.real_runs.faults import Kill
 from zkstore.errors import ConfigError
@@ -26,13 +26,13 @@ def play(monkeypatch: pytest.MonkeyPatch) -> Callable[..., list[NemesisCase]]:
     def replace(*problems: str, error: Exception | None = None, has_ended: bool = True) -> list[NemesisCase]:
         cases: list[NemesisCase] = []
 
-        def run(lanes: Lanes) -> list[dict[str, Any]]:
-            cases.append(lanes.first)
+        def run(runs: ParallelRuns) -> list[dict[str, Any]]:
+            cases.append(runs.first)
             if error is not None:
                 raise error
             return [record(*problems)] if has_ended else []
 
-        monkeypatch.setattr(Lanes, "run", run)
+        monkeypatch.setattr(ParallelRuns, "run", run)
         return cases
 
     return replace
@@ -67,7 +67,7 @@ def test_a_test_in_which_no_run_could_be_checked_fails(
     play: Callable[..., list[NemesisCase]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     play()
-    monkeypatch.setattr(Lanes, "run", lambda lanes: [{**record(), "judged": False}])
+    monkeypatch.setattr(ParallelRuns, "run", lambda runs: [{**record(), "judged": False}])
     assert crash_test.main([]) == 1
 
 
@@ -125,13 +125,13 @@ def test_invalid_options_exit_with_2(
 def test_an_unavailable_kind_exits_with_2(
     play: Callable[..., list[NemesisCase]], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    play(error=ConfigError("power: it cannot be had here"))
+    play(error=ConfigError("power: not available here"))
     assert crash_test.main(["--faults", "power"]) == 2
-    assert "power: it cannot be had here" in capsys.readouterr().err
+    assert "power: not available here" in capsys.readouterr().err
 
 
 def test_a_crashed_worker_does_not_look_like_success(play: Callable[..., list[NemesisCase]]) -> None:
-    play(error=LanesError("a lane ended"))
+    play(error=ParallelRunsError("a lane ended"))
     assert crash_test.main([]) == 1
 
 
@@ -142,7 +142,7 @@ def test_an_interrupt_before_any_run_finishes_does_not_report_success(
     assert crash_test.main([]) == 130
     told, error = capsys.readouterr()
     assert told == ""
-    assert "nothing can be said" in error
+    assert "there is no result" in error
 
 
 # --- the progress display -------------------------------------------------------------------------
@@ -156,7 +156,7 @@ class Terminal(io.StringIO):
 
 
 def drawn(stream: io.StringIO) -> str:
-    screen = LanesScreen(stream, 60)
+    screen = ProgressDisplay(stream, 60)
     screen.note(1, RunProgress(3, 4, 1_000, 0))
     screen.note(2, RunProgress(5, 6, 2_000, 0))
     screen.done(3, record("it was wrong"))

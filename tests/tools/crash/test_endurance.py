@@ -60,4 +60,4 @@ def test_a_server_that_gets_slower_or_larger_fails(number: int, changes: dict[st
 
 def test_a_run_of_one_minute_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
     assert endurance.main(["--minutes", "1"]) == 2
-    assert "two minutes are the least" in capsys.readouterr().err
+    assert "run at least two minutes" in capsys.readouterr().err

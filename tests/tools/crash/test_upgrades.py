@@ -46,7 +46,7 @@ def test_the_longest_stall_of_each_seed_is_reported(
 ) -> None:
     play(outages=[Outage(1_000_000, 1_400_000), Outage(3_000_000, 3_700_000), Outage(9_000_000, 9_300_000)])
     assert upgrades.main(["--seeds", "2", "--first-seed", "5"]) == 0
-    told = "writes stood still for 700 ms; clients were called at most 7 ms too late; nothing was wrong"
+    told = "writes stalled for 700 ms; clients ran at most 7 ms late; nothing was wrong"
     assert capsys.readouterr().out.splitlines() == [f"seed 5: {told}", f"seed 6: {told}"]
     assert list(tmp_path.iterdir()) == []
 
@@ -54,7 +54,7 @@ def test_the_longest_stall_of_each_seed_is_reported(
 def test_a_stall_shorter_than_an_outage_is_not_measured(play: Play, capsys: pytest.CaptureFixture[str]) -> None:
     play()
     upgrades.main(["--seeds", "1"])
-    assert "stood still for less than 250 ms" in capsys.readouterr().out
+    assert "stalled for less than 250 ms" in capsys.readouterr().out
 
 
 def test_each_seed_has_its_own_orders_and_all_servers_are_in_each_round(play: Play) -> None:

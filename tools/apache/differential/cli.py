@@ -26,7 +26,7 @@ from pathlib import Path
 
 from tools.apache.differential.generate import Generator
 from tools.apache.differential.known_differences import DELIBERATE
-from tools.apache.differential.lockstep import SilentError
+from tools.apache.differential.lockstep import NoReplyError
 from tools.apache.differential.replies import describe as describe_seen
 from tools.apache.differential.run import Divergence, Pair, reference, servers, shrink
 from tools.apache.differential.script import Step, describe
@@ -68,8 +68,8 @@ def compare(pair: Pair, seeds: range, count: int, kept: Sequence[int] | None = N
         indexes = list(range(len(script)) if kept is None else kept)
         try:
             found = pair.play([script[index] for index in indexes])
-        except (SilentError, ConnectionError) as error:
-            raise ContestantError(f"the script of seed {seed} ended a server: {error}") from error
+        except (NoReplyError, ConnectionError) as error:
+            raise ContestantError(f"the script of seed {seed} brought a server down: {error}") from error
         if found is not None:
             differing += 1
             print(reduced(pair, seed, count, script, indexes[: found.step + 1]), flush=True)
@@ -89,7 +89,7 @@ def reduced(pair: Pair, seed: int, count: int, script: Sequence[Step], indexes: 
     lines = [f"seed {seed} differs; again: python tools/differential.py {again}"]
     lines += [f"  {describe(script[index])}" for index in kept]
     if difference is None:
-        return "\n".join([*lines, "  and did so once only: this depends on time, or on what happened before"])
+        return "\n".join([*lines, "  the difference did not recur: it depends on timing, or on earlier scripts"])
     for label in sorted({label for _, log in difference.logs for label in log}):
         seen = [log.get(label) for _, log in difference.logs]
         if any(log != seen[0] for log in seen):
@@ -128,9 +128,11 @@ def deliberate_differences() -> str:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--seed", type=int, default=1, help="of the first script")
-    parser.add_argument("--scripts", type=int, default=100, help="how many, each with the next seed")
-    parser.add_argument("--steps", type=int, default=100, help="how many in a script")
-    parser.add_argument("--only", metavar="I,J,...", help="play these steps only, counted from 0")
-    parser.add_argument("--list", action="store_true", help="print the deliberate differences, and why they are")
+    parser.add_argument("--seed", type=int, default=1, help="seed of the first script (default 1)")
+    parser.add_argument(
+        "--scripts", type=int, default=100, help="number of scripts, with consecutive seeds (default 100)"
+    )
+    parser.add_argument("--steps", type=int, default=100, help="steps per script (default 100)")
+    parser.add_argument("--only", metavar="I,J,...", help="run only these steps, counted from 0")
+    parser.add_argument("--list", action="store_true", help="print the deliberate differences and their reasons")
     return parser

@@ -34,7 +34,7 @@ Masking = Callable[[Seen, SendRequest | None], Seen | None]
 """Maps an observation and its request, if any, to the value to compare. None means that it is ignored."""
 
 
-class Deliberate(NamedTuple):
+class DeliberateDifference(NamedTuple):
     """How the tester handles one of the manual's `DIFFERENCES`. `mask` is None if scripts avoid the difference."""
 
     name: str
@@ -128,48 +128,56 @@ def _path_of(request: SendRequest) -> bytes:
     return getattr(request.body, "path", b"") or b""
 
 
-DELIBERATE: tuple[Deliberate, ...] = (
-    Deliberate("event zxid", "not compared", _without_event_zxid),
-    Deliberate(
+DELIBERATE: tuple[DeliberateDifference, ...] = (
+    DeliberateDifference("event zxid", "not compared", _without_event_zxid),
+    DeliberateDifference(
         "exists needs read",
-        "for names that begin with g, the only ones that some may not read: exists may answer 0 or -102, and neither"
-        " events nor whether a watch is there are compared",
+        "for names that begin with g, the only ones with restricted reads: exists may return 0 or -102, and neither"
+        " events nor the existence of watches are compared",
         _without_guarded_watches,
     ),
-    Deliberate("withheld events", "as for exists: events and watches of names that begin with g are not compared"),
-    Deliberate("closed znodes counted", "the number is not compared above the guarded parent", _without_counts),
-    Deliberate(
+    DeliberateDifference(
+        "withheld events", "as for exists: events and watches of names that begin with g are not compared"
+    ),
+    DeliberateDifference(
+        "closed znodes counted", "the number is not compared above the guarded parent", _without_counts
+    ),
+    DeliberateDifference(
         "kinds of watches",
-        "0, -121 and -5 count as equal; removeWatches is not asked for them",
+        "0, -121 and -5 count as equal; removeWatches is not sent with them",
         _without_new_watch_kinds,
     ),
-    Deliberate("stats in a multi", "the Stat is not compared", _with_old_created_results),
-    Deliberate("odd paths", "whatever is not ASCII in such a path is not compared", _with_plain_paths),
-    Deliberate("unknown opcodes", "the tester hangs up after the answer"),
-    Deliberate("watch modes", "each connection uses one mode per path"),
-    Deliberate("closed opcodes", "not asked"),
-    Deliberate("multi flags", "not asked"),
-    Deliberate("pipelined setACL", "nothing is pipelined after a setACL"),
-    Deliberate("wrong passwords", "who has the session hangs up before"),
-    Deliberate("others' watches", "0 and -121 count as equal", _without_others_watches),
-    Deliberate("one-shot watches", "not asked where persistent watches may be"),
-    Deliberate("failed bodies", "not compared", _without_failed_body),
-    Deliberate("ephemeral containers", "not asked"),
-    Deliberate("endless ttl", "not asked"),
-    Deliberate("the empty path counted", "not asked"),
-    Deliberate("paths without a slash", "not asked"),
-    Deliberate("null in a multi", "not asked"),
-    Deliberate("order of ephemerals", "a step that ends a session: its events are compared without their order"),
-    Deliberate("order of identities", "the entries of getACL are compared without their order", _with_sorted_acls),
-    Deliberate("odd quotas", "not asked"),
-    Deliberate("watches at the empty path", "not asked"),
-    Deliberate("odd reconfigs", "not asked"),
-    Deliberate("IPv6 in ACLs", "not asked"),
-    Deliberate("long queues", "no script is that long"),
-    Deliberate("declined sasl", "each connection asks once"),
-    Deliberate(
+    DeliberateDifference("stats in a multi", "the Stat is not compared", _with_old_created_results),
+    DeliberateDifference("odd paths", "non-ASCII characters in such a path are not compared", _with_plain_paths),
+    DeliberateDifference("unknown opcodes", "the tester hangs up after the reply"),
+    DeliberateDifference("watch modes", "each connection uses one mode per path"),
+    DeliberateDifference("closed opcodes", "not sent"),
+    DeliberateDifference("multi flags", "not sent"),
+    DeliberateDifference("pipelined setACL", "nothing is pipelined after a setACL"),
+    DeliberateDifference("wrong passwords", "the connection that has the session is closed first"),
+    DeliberateDifference("others' watches", "0 and -121 count as equal", _without_others_watches),
+    DeliberateDifference("one-shot watches", "not sent where there may be persistent watches"),
+    DeliberateDifference("failed bodies", "not compared", _without_failed_body),
+    DeliberateDifference("ephemeral containers", "not sent"),
+    DeliberateDifference("endless ttl", "not sent"),
+    DeliberateDifference("the empty path counted", "not sent"),
+    DeliberateDifference("paths without a slash", "not sent"),
+    DeliberateDifference("null in a multi", "not sent"),
+    DeliberateDifference(
+        "order of ephemerals", "the order of the events is not compared in a step that closes a session"
+    ),
+    DeliberateDifference(
+        "order of identities", "the entries of getACL are compared without their order", _with_sorted_acls
+    ),
+    DeliberateDifference("odd quotas", "not sent"),
+    DeliberateDifference("watches at the empty path", "not sent"),
+    DeliberateDifference("odd reconfigs", "not sent"),
+    DeliberateDifference("IPv6 in ACLs", "not sent"),
+    DeliberateDifference("long queues", "no script is that long"),
+    DeliberateDifference("declined sasl", "each connection sends at most one SASL request"),
+    DeliberateDifference(
         "early pings",
-        "in a burst, answers to ping, auth and sasl are compared without their place, and pings' without zxid",
+        "in a burst, the position of replies to ping, auth and sasl is not compared, nor is a ping's zxid",
     ),
 )
 

@@ -18,10 +18,10 @@ from tools.apache.differential.replies import (
     NOT_OPEN,
     SILENT,
     ConnectionEnd,
-    Scale,
+    Normaliser,
     Seen,
-    see,
-    see_connected,
+    decode_connect_reply,
+    decode_reply,
 )
 from tools.apache.differential.script import CloseLink, Connect, Frame, SendRequest, Step, encode
 from tools.harness.servers.under_test import SUPER_CREDENTIAL
@@ -42,7 +42,7 @@ from zkstore.protocol.records import (
 )
 from zkstore.protocol.responses import ChildrenResponse
 
-ANSWER_S_MAX = 5.0
+REPLY_S_MAX = 5.0
 """The timeout for a reply. Both servers normally reply within milliseconds."""
 
 ZXID_AHEAD = 1 << 40
@@ -57,23 +57,23 @@ Log = dict[str, list[Seen]]
 """What each connection received during one step."""
 
 
-class SilentError(Exception):
+class NoReplyError(Exception):
     """A server did not send a required reply. The message names the server."""
 
 
-class SessionTicket(NamedTuple):
+class SessionCredentials(NamedTuple):
     """The id and password with which a client resumes its session."""
 
     session_id: int
     password: bytes
 
 
-class BlockingLink:
+class BlockingConnection:
     """A blocking connection to one server."""
 
     def __init__(self, name: str, address: tuple[str, int]) -> None:
         self._name = name
-        self._socket = socket.create_connection(address, timeout=ANSWER_S_MAX)
+        self._socket = socket.create_connection(address, timeout=REPLY_S_MAX)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._received = b""
         self.opcodes: dict[int, int] = {}
@@ -85,8 +85,7 @@ class BlockingLink:
             self._socket.sendall(data)
 
     def read_frame(self) -> bytes | None:
-        """Return the next frame's payload, or None if the server closed the connection. Raise SilentError on timeout.
-        """
+        """Return the next frame's payload, or None if the server closed the connection. Raise SilentError on timeout."""
         while True:
             if len(self._received) >= 4:
                 (length,) = _LENGTH.unpack_from(self._received)
@@ -96,7 +95,7 @@ class BlockingLink:
             try:
                 data = self._socket.recv(1 << 16)
             except TimeoutError:
-                raise SilentError(f"{self._name} did not answer within {ANSWER_S_MAX:.0f} s") from None
+                raise NoReplyError(f"{self._name} did not reply within {REPLY_S_MAX:.0f} s") from None
             except OSError:
                 data = b""
             if not data:
@@ -113,7 +112,7 @@ class BlockingLink:
         self.send(self.request(1, opcode, body))
         payload = self.read_frame()
         if payload is None:
-            raise SilentError(f"{self._name} closed a connection instead of answering {Opcode(opcode).name}")
+            raise NoReplyError(f"{self._name} closed a connection instead of replying to {Opcode(opcode).name}")
         reader = Reader(payload)
         return ReplyHeader.decode(reader), reader
 
@@ -121,26 +120,26 @@ class BlockingLink:
         self._socket.close()
 
 
-class Side:
+class ServerDriver:
     """The connections and sessions that one script has on one server."""
 
     def __init__(self, name: str, address: tuple[str, int], root: bytes) -> None:
         self.name = name
-        self.links: dict[str, BlockingLink] = {}
+        self.links: dict[str, BlockingConnection] = {}
         self._address = address
         self._root = root
-        self._sessions: dict[str, SessionTicket] = {}
-        self._control = BlockingLink(name, address)
+        self._sessions: dict[str, SessionCredentials] = {}
+        self._control = BlockingConnection(name, address)
         _join(self._control, 0, bytes(PASSWORD_BYTES))
         self._control.call(Opcode.AUTH, AuthPacket(0, "digest", SUPER_CREDENTIAL).encode())
         header, _ = self._control.call(Opcode.CREATE, CreateRequest(root, b"", OPEN_ACL, 0).encode())
         self._base_zxid = header.zxid
 
     @property
-    def scale(self) -> Scale:
+    def normaliser(self) -> Normaliser:
         """The normaliser for this server's zxids and session ids."""
         names = {session.session_id: label for label, session in self._sessions.items()}
-        return Scale(self._base_zxid, lambda session_id: names.get(session_id, hex(session_id)))
+        return Normaliser(self._base_zxid, lambda session_id: names.get(session_id, hex(session_id)))
 
     # --- steps ------------------------------------------------------------------------------------
 
@@ -150,7 +149,7 @@ class Side:
         if isinstance(first, Connect | CloseLink):
             self.hang_up(first.link)
         if isinstance(first, Connect):
-            self.links[first.link] = BlockingLink(self.name, self._address)
+            self.links[first.link] = BlockingConnection(self.name, self._address)
         link = self.links.get(first.link)
         if link is not None:
             link.send(b"".join([self._bytes(link, step) for step in steps]))
@@ -164,7 +163,7 @@ class Side:
         welcome = self._connected(first, link) if isinstance(first, Connect) else []
         if first.link not in self.links:
             return welcome
-        return welcome + self._answers(first.link, link, sum(isinstance(step, SendRequest) for step in steps))
+        return welcome + self._replies(first.link, link, sum(isinstance(step, SendRequest) for step in steps))
 
     def send_fences(self) -> None:
         """Send a fence on every open connection."""
@@ -182,26 +181,26 @@ class Side:
             link.close()
 
     def _connect_bytes(self, step: Connect) -> bytes:
-        session = self._sessions.get(step.session, SessionTicket(SESSION_UNKNOWN, b"?" * PASSWORD_BYTES))
+        session = self._sessions.get(step.session, SessionCredentials(SESSION_UNKNOWN, b"?" * PASSWORD_BYTES))
         if step.is_new:
-            session = SessionTicket(0, bytes(PASSWORD_BYTES))
+            session = SessionCredentials(0, bytes(PASSWORD_BYTES))
         password = session.password if step.password_is_right else b"wrong".ljust(PASSWORD_BYTES)
         request = ConnectRequest(
             0, ZXID_AHEAD if step.is_ahead else 0, step.timeout_ms, session.session_id, password, step.read_only
         )
         return jute.buffer(request.encode())
 
-    def _connected(self, step: Connect, link: BlockingLink) -> list[Seen]:
+    def _connected(self, step: Connect, link: BlockingConnection) -> list[Seen]:
         payload = link.read_frame()
         if payload is None:
             self.hang_up(step.link)
             return [CLOSED]
         if step.is_new:
             response = ConnectResponse.decode(Reader(payload))
-            self._sessions[step.session] = SessionTicket(response.session_id, response.password or b"")
-        return [see_connected(payload, self.scale)]
+            self._sessions[step.session] = SessionCredentials(response.session_id, response.password or b"")
+        return [decode_connect_reply(payload, self.normaliser)]
 
-    def _bytes(self, link: BlockingLink, step: Step) -> bytes:
+    def _bytes(self, link: BlockingConnection, step: Step) -> bytes:
         if isinstance(step, Connect):
             return self._connect_bytes(step)
         if isinstance(step, SendRequest):
@@ -209,30 +208,30 @@ class Side:
         assert isinstance(step, Frame), f"{step} is not sent on an open connection"
         return _LENGTH.pack(step.length) + step.payload
 
-    def _answers(self, label: str, link: BlockingLink, count: int) -> list[Seen]:
+    def _replies(self, label: str, link: BlockingConnection, count: int) -> list[Seen]:
         seen: list[Seen] = []
         while count:
             payload = self._next(label, link)
             if not isinstance(payload, bytes):
                 return [*seen, payload]
-            seen.append(see(payload, link.opcodes, self.scale))
+            seen.append(decode_reply(payload, link.opcodes, self.normaliser))
             count -= _xid_of(payload) != XID_NOTIFICATION
         return seen
 
-    def _until_fence(self, label: str, link: BlockingLink) -> list[Seen]:
+    def _until_fence(self, label: str, link: BlockingConnection) -> list[Seen]:
         seen: list[Seen] = []
         while True:
             payload = self._next(label, link)
             if not isinstance(payload, bytes):
                 return [*seen, payload]
-            seen.append(see(payload, link.opcodes, self.scale))
+            seen.append(decode_reply(payload, link.opcodes, self.normaliser))
             if _xid_of(payload) == FENCE_XID:
                 return seen
 
-    def _next(self, label: str, link: BlockingLink) -> bytes | ConnectionEnd:
+    def _next(self, label: str, link: BlockingConnection) -> bytes | ConnectionEnd:
         try:
             payload = link.read_frame()
-        except SilentError:
+        except NoReplyError:
             self.hang_up(label)
             return SILENT
         if payload is None:
@@ -247,7 +246,7 @@ class Side:
         for label in list(self.links):
             self.hang_up(label)
         for session in self._sessions.values():
-            link = BlockingLink(self.name, self._address)
+            link = BlockingConnection(self.name, self._address)
             if _join(link, session.session_id, session.password):
                 link.call(Opcode.CLOSE_SESSION, b"")
             link.close()
@@ -267,7 +266,7 @@ class Side:
                     self._control.call(Opcode.DELETE, DeleteRequest(path, -1).encode())
 
 
-def _join(link: BlockingLink, session_id: int, password: bytes) -> bool:
+def _join(link: BlockingConnection, session_id: int, password: bytes) -> bool:
     """Open or resume a session on a new connection. Return False if the session has ended."""
     link.send(jute.buffer(ConnectRequest(0, 0, _CONTROL_TIMEOUT_MS, session_id, password, False).encode()))
     payload = link.read_frame()

@@ -111,7 +111,7 @@ FENCE_XID = 0x7FFF0001
 """The xid of fences. The xids of scripts count from 1."""
 
 
-class Scale(NamedTuple):
+class Normaliser(NamedTuple):
     """Normalises one server's zxids and session ids."""
 
     base_zxid: int
@@ -124,7 +124,7 @@ class Scale(NamedTuple):
         return f"{zxid - self.base_zxid:+d}" if zxid >= self.base_zxid else "before"
 
 
-def see_connected(payload: bytes, scale: Scale) -> Seen:
+def decode_connect_reply(payload: bytes, normaliser: Normaliser) -> Seen:
     """Decode and normalise the reply to a connect request."""
     reader = Reader(payload)
     try:
@@ -133,51 +133,51 @@ def see_connected(payload: bytes, scale: Scale) -> Seen:
         return Bytes(payload.hex())
     if reader.remaining:
         return Bytes(payload.hex())
-    session = scale.session_name(response.session_id)
+    session = normaliser.session_name(response.session_id)
     password_bytes = None if response.password is None else len(response.password)
     return Connected(response.timeout_ms, session, password_bytes, response.read_only)
 
 
-def see(payload: bytes, opcodes: dict[int, int], scale: Scale) -> Seen:
+def decode_reply(payload: bytes, opcodes: dict[int, int], normaliser: Normaliser) -> Seen:
     """Decode and normalise a reply or a watch event. `opcodes` maps xids to the requests' opcodes."""
     reader = Reader(payload)
     try:
         header = ReplyHeader.decode(reader)
         if header.xid == XID_NOTIFICATION:
             event = WatcherEvent.decode(reader)
-            seen: Seen = SeenEvent(event.type, event.state, event.path, scale.zxid(header.zxid))
+            seen: Seen = SeenEvent(event.type, event.state, event.path, normaliser.zxid(header.zxid))
         elif header.xid == FENCE_XID:
-            return Fence(scale.zxid(header.zxid))
+            return Fence(normaliser.zxid(header.zxid))
         else:
             opcode = opcodes[header.xid]
             response = RESPONSES.get(opcode)
             body = None
             if response is not None and (header.code == 0 or reader.remaining):
-                body = _masked(response.decode(reader), scale)
-            seen = SeenReply(opcode, header.xid, scale.zxid(header.zxid), header.code, body)
+                body = _masked(response.decode(reader), normaliser)
+            seen = SeenReply(opcode, header.xid, normaliser.zxid(header.zxid), header.code, body)
     except (ZkStoreError, KeyError):
         return Bytes(payload.hex())
     return Bytes(payload.hex()) if reader.remaining else seen
 
 
-def _masked(value: Any, scale: Scale) -> Any:
+def _masked(value: Any, normaliser: Normaliser) -> Any:
     if isinstance(value, Stat):
-        return _masked_stat(value, scale)
+        return _masked_stat(value, normaliser)
     if isinstance(value, tuple):
-        items = [_masked(item, scale) for item in value]
+        items = [_masked(item, normaliser) for item in value]
         if isinstance(value, _UNORDERED):
             items[0] = tuple(sorted(items[0]))
         return type(value)(*items) if hasattr(value, "_fields") else tuple(items)
     return value
 
 
-def _masked_stat(stat: Stat, scale: Scale) -> tuple[str, ...]:
+def _masked_stat(stat: Stat, normaliser: Normaliser) -> tuple[str, ...]:
     values: dict[str, Any] = stat._asdict()
     for name in ("czxid", "mzxid", "pzxid"):
-        values[name] = scale.zxid(values[name])
+        values[name] = normaliser.zxid(values[name])
     values["mtime_ms"] = "later" if stat.mtime_ms >= stat.ctime_ms else "earlier than its creation"
     values["ctime_ms"] = "set" if stat.ctime_ms else 0
-    values["ephemeral_owner"] = scale.session_name(stat.ephemeral_owner)
+    values["ephemeral_owner"] = normaliser.session_name(stat.ephemeral_owner)
     return tuple(f"{name.removesuffix('_ms')}={value}" for name, value in values.items())
 
 
@@ -189,7 +189,7 @@ def results_of(reply: SeenReply) -> tuple[Result, ...]:
 def describe(seen: Seen) -> str:
     """Describe an observation in one line."""
     if isinstance(seen, SeenReply):
-        head = f"answer to xid {seen.xid}, zxid {seen.zxid}, code {seen.code}"
+        head = f"reply to xid {seen.xid}, zxid {seen.zxid}, code {seen.code}"
         return head if seen.body is None else f"{head}: {_plain(seen.body)}"
     if isinstance(seen, SeenEvent):
         return f"event {seen.type} of {_plain(seen.path)}, state {seen.state}, zxid {seen.zxid}"

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple, TypeVar
 
 from tools.apache.differential.known_differences import masked
-from tools.apache.differential.lockstep import Log, Side
+from tools.apache.differential.lockstep import Log, ServerDriver
 from tools.apache.differential.replies import SeenEvent, SeenReply, results_of
 from tools.apache.differential.script import Connect, Frame, SendRequest, Step, name_of
 from tools.harness.servers import under_test
@@ -58,7 +58,7 @@ class Pair:
     def play(self, script: Sequence[Step]) -> Divergence | None:
         """Run a script below a new znode. Return the first difference, if any."""
         root = b"/d%d" % next(_RUN_NUMBERS)
-        sides = [Side(name, address, root) for name, address in self._addresses.items()]
+        sides = [ServerDriver(name, address, root) for name, address in self._addresses.items()]
         try:
             for last, steps in bursts(script):
                 for side in sides:
@@ -83,9 +83,8 @@ class Pair:
                 self.answers["event", seen.type] += 1
 
 
-def _merge(sides: Sequence[Side], steps: Sequence[Step]) -> list[Log]:
-    """Collect what each server sent for these steps: first the replies on their connection, then all up to the fences.
-    """
+def _merge(sides: Sequence[ServerDriver], steps: Sequence[Step]) -> list[Log]:
+    """Collect what each server sent for these steps: first the replies on their connection, then all up to the fences."""
     replies = [side.end(steps) for side in sides]
     for side in sides:
         if any(isinstance(step, SendRequest) and step.hangs_up for step in steps):
@@ -138,11 +137,11 @@ def reference() -> Contestant | None:
 
 
 @contextmanager
-def servers(rivals: Sequence[Contestant], home: Path) -> Iterator[dict[str, Address]]:
+def servers(programs: Sequence[Contestant], home: Path) -> Iterator[dict[str, Address]]:
     """Start the servers below `home`, and yield their addresses by name."""
     with ExitStack() as stack:
         started = {}
-        for contestant in rivals:
+        for contestant in programs:
             place = home / contestant.name
             place.mkdir(parents=True)
             told = replace(contestant, settings={**SETTINGS, **contestant.settings})

@@ -48,13 +48,13 @@ def main(arguments: Sequence[str]) -> int:
 def report(outcome: ObservationOutcome) -> str:
     """Return a short report of the run."""
     lines = [f"WRONG     {problem}" for problem in outcome.problems]
-    lines.append(f"faults    {_counted(outcome.struck)}")
+    lines.append(f"faults    {_counted(outcome.injected)}")
     lines.append(f"requests  {_counted(outcome.answered)}")
-    lines.append(f"compared  {sum(outcome.compared)} znodes at {len(outcome.compared)} quiet moments")
-    if outcome.apart:
-        lines.append(f"apart     {outcome.apart} times one of Apache's servers was not as its leader, and was renewed")
+    lines.append(f"compared  {sum(outcome.compared)} znodes in {len(outcome.compared)} comparisons")
+    if outcome.diverged:
+        lines.append(f"diverged  {outcome.diverged} times an Apache server differed from its leader, and was resynced")
     lines.append(f"digests   {outcome.digests} agreed since the observer's last start")
-    lines.append(f"history   {outcome.kept} of {outcome.txns} txns, the others came in by snapshots")
+    lines.append(f"history   {outcome.kept} of {outcome.txns} txns, the others arrived in snapshots")
     return "\n".join(lines)
 
 
@@ -64,11 +64,11 @@ def _counted(counts: dict[str, int]) -> str:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        description="Observe an ensemble of Apache ZooKeeper's under load and faults, and compare.",
+        description="Observe an Apache ZooKeeper ensemble under load and faults, and compare.",
         epilog="example: python tools/observing.py --seconds 60",
     )
-    parser.add_argument("--seconds", type=float, default=60, metavar="S", help="of load and faults (default 60)")
-    parser.add_argument("--seed", type=int, default=0, metavar="S", help="chooses the faults and the load (default 0)")
+    parser.add_argument("--seconds", type=float, default=60, metavar="S", help="duration of the faults (default 60)")
+    parser.add_argument("--seed", type=int, default=0, metavar="S", help="seed of the faults and the load (default 0)")
     add_version_command(parser)
-    parser.add_argument("--output", type=Path, metavar="DIR", help="where data is kept (default: for temporary files)")
+    parser.add_argument("--output", type=Path, metavar="DIR", help="data directory (default: a temporary one)")
     return parser

@@ -42,7 +42,7 @@ class CommittedHistory(NamedTuple):
     """
 
     txns: list[Txn]
-    turns: set[tuple[int, int]]
+    epoch_changes: set[tuple[int, int]]
 
 
 class ObservedHistory(NamedTuple):
@@ -66,13 +66,13 @@ class ObservedHistory(NamedTuple):
 def committed(data_dirs: Sequence[Path]) -> CommittedHistory:
     """Read the history of the servers with these data directories."""
     held: Counter[Txn] = Counter()
-    turns: set[tuple[int, int]] = set()
+    epoch_changes: set[tuple[int, int]] = set()
     for directory in data_dirs:
         logs = [log for each in (directory, *directory.glob(f"{_ASIDE}*")) for log in layout.find(each).logs]
         txns = {_txn(entry.header) for log in logs for entry in LogReader(log).entries()}
         held.update(txns)
-        turns.update(_turns(txns))
-    return CommittedHistory(sorted(txn for txn, servers in held.items() if servers >= _MAJORITY), turns)
+        epoch_changes.update(_epoch_changes(txns))
+    return CommittedHistory(sorted(txn for txn, servers in held.items() if servers >= _MAJORITY), epoch_changes)
 
 
 def set_aside(data_dir: Path) -> None:
@@ -82,7 +82,7 @@ def set_aside(data_dir: Path) -> None:
     (data_dir / layout.VERSION_DIRECTORY).rename(aside / layout.VERSION_DIRECTORY)
 
 
-def _turns(txns: Iterable[Txn]) -> Iterator[tuple[int, int]]:
+def _epoch_changes(txns: Iterable[Txn]) -> Iterator[tuple[int, int]]:
     """Yield the zxids on both sides of each epoch change."""
     for before, after in pairwise(sorted(txn.zxid for txn in txns)):
         if epoch_of(before) != epoch_of(after):
@@ -128,10 +128,10 @@ def _inspected(data_dir: Path, *arguments: str) -> Iterator[dict[str, Any]]:
 def differences(theirs: CommittedHistory, ours: ObservedHistory) -> Iterator[str]:
     """Describe each txn that differs, except those that a snapshot replaced or that the ensemble discarded."""
     known, held = {txn.zxid: txn for txn in theirs.txns}, {txn.zxid: txn for txn in ours.txns}
-    given_up = theirs.turns.intersection(_turns(ours.txns))
+    given_up = theirs.epoch_changes.intersection(_epoch_changes(ours.txns))
     for zxid in sorted(known.keys() | held.keys()):
         if zxid not in known:
-            yield f"the observer has a txn {zxid:#x} that the ensemble has not: {held[zxid]}"
+            yield f"the observer has a txn {zxid:#x} that the ensemble lacks: {held[zxid]}"
         elif zxid not in held:
             if ours.should_have(zxid) and not any(before < zxid < after for before, after in given_up):
                 yield f"the observer lacks the txn {zxid:#x}: {known[zxid]}"

@@ -31,7 +31,7 @@ from zkstore.testing.ports import free_ports
 _RECEIVE_BYTES: Final = 1 << 18
 
 
-class Gates:
+class QuorumProxy:
     """A TCP proxy between the observer and each server. It can cut the observer off without root privileges.
 
     If a server is not listening, the proxy accepts the connection and closes it at once, as a load balancer does.
@@ -111,7 +111,7 @@ class ObservingServer(ServerProcess):
         give_up_s = time.monotonic() + START_S_MAX
         while not (figures := self.figures()):
             if not self.is_running or time.monotonic() > give_up_s:
-                raise ContestantError(f"the observer does not serve; it said:\n{self.last_words()}")
+                raise ContestantError(f"the observer does not serve; its log ends with:\n{self.last_words()}")
             time.sleep(ASK_AGAIN_S)
         return figures
 
@@ -173,22 +173,22 @@ class ObservationOutcome:
     """
 
     problems: list[str] = field(default_factory=list)
-    struck: Counter[str] = field(default_factory=Counter)
+    injected: Counter[str] = field(default_factory=Counter)
     answered: Counter[str] = field(default_factory=Counter)
     compared: list[int] = field(default_factory=list)
     txns: int = 0
     kept: int = 0
     digests: int = 0
-    apart: int = 0
+    diverged: int = 0
 
 
 @dataclass(frozen=True, slots=True)
-class ObservationTarget:
+class RunContext:
     """The servers and the proxy of a run, and its result so far."""
 
     ensemble: ContestingEnsemble
     observer: ObservingServer
-    gates: Gates
+    proxy: QuorumProxy
     outcome: ObservationOutcome
 
 
@@ -200,89 +200,89 @@ async def run(home: Path, seed: int, seconds: float, command: str | None, tell: 
         leader = await trio.to_thread.run_sync(ensemble.wait_until_serving)
         await prepare([ensemble.addresses[leader]])
         async with trio.open_nursery() as nursery:
-            gates = Gates()
-            await nursery.start(gates.run, ensemble.quorum_addresses)
-            with ObservingServer(home, gates.addresses) as observer:
+            proxy = QuorumProxy()
+            await nursery.start(proxy.run, ensemble.quorum_addresses)
+            with ObservingServer(home, proxy.addresses) as observer:
                 load = ClientLoad([*ensemble.addresses, observer.address], outcomes=outcome.answered)
                 await load.start(nursery, random, mixed=_WRITERS)
-                await _rounds(ObservationTarget(ensemble, observer, gates, outcome), load, random, seconds, tell)
+                await _rounds(RunContext(ensemble, observer, proxy, outcome), load, random, seconds, tell)
                 nursery.cancel_scope.cancel()
     return outcome
 
 
-async def _rounds(stage: ObservationTarget, load: ClientLoad, random: Random, seconds: float, tell: Tell) -> None:
+async def _rounds(context: RunContext, load: ClientLoad, random: Random, seconds: float, tell: Tell) -> None:
     """Alternate faults and comparisons until the time is up or a problem is found."""
-    outcome, until_s = stage.outcome, trio.current_time() + seconds
+    outcome, until_s = context.outcome, trio.current_time() + seconds
 
-    async def keep_striking(once: _Strike, dice: Random, end_s: float) -> None:
+    async def keep_injecting(once: _InjectFault, rng: Random, end_s: float) -> None:
         while True:
-            await trio.sleep(dice.uniform(0.5, 6))
+            await trio.sleep(rng.uniform(0.5, 6))
             if trio.current_time() > end_s:
                 return
-            what = await once(stage, dice, dice.choice(_LASTS) * _SYNC_S)
-            outcome.struck[what] += 1
+            what = await once(context, rng, rng.choice(_LASTS) * _SYNC_S)
+            outcome.injected[what] += 1
 
     while trio.current_time() < until_s and not outcome.problems:
         end_s = min(trio.current_time() + ROUND_S, until_s)
         async with trio.open_nursery() as nursery:  # concurrently, so that both can be down at once
-            for once in (_strike_ensemble, _strike_observer):
-                nursery.start_soon(keep_striking, once, Random(random.random()), end_s)
+            for once in (_inject_into_ensemble, _inject_into_observer):
+                nursery.start_soon(keep_injecting, once, Random(random.random()), end_s)
         with load.paused():
-            await _compare(stage)
-        tell(f"{outcome.struck.total()} faults, {outcome.txns} txns, {outcome.compared[-1:]} znodes compared")
+            await _compare(context)
+        tell(f"{outcome.injected.total()} faults, {outcome.txns} txns, {outcome.compared[-1:]} znodes compared")
 
 
-_Strike = Callable[[ObservationTarget, Random, float], Awaitable[str]]
+_InjectFault = Callable[[RunContext, Random, float], Awaitable[str]]
 
 
-async def _strike_ensemble(stage: ObservationTarget, dice: Random, for_s: float) -> str:
+async def _inject_into_ensemble(context: RunContext, rng: Random, for_s: float) -> str:
     """Inject a fault into one Apache server, usually the leader, so that a quorum remains. Return its description."""
-    leader = await trio.to_thread.run_sync(stage.ensemble.wait_until_serving)
-    number = leader if dice.random() < 0.75 else (leader + 1) % SERVERS
-    kind = dice.choice(OF_A_PROCESS)
-    await strike(ContestingServer(stage.ensemble, number), kind, for_s)
+    leader = await trio.to_thread.run_sync(context.ensemble.wait_until_serving)
+    number = leader if rng.random() < 0.75 else (leader + 1) % SERVERS
+    kind = rng.choice(OF_A_PROCESS)
+    await strike(ContestingServer(context.ensemble, number), kind, for_s)
     return f"{'leader' if number == leader else 'follower'} {KINDS[kind].word}"
 
 
-async def _strike_observer(stage: ObservationTarget, dice: Random, for_s: float) -> str:
+async def _inject_into_observer(context: RunContext, rng: Random, for_s: float) -> str:
     """Inject a fault into the observer or its connections. Return its description."""
-    if dice.random() < _SERVING_FIRST:
+    if rng.random() < _SERVING_FIRST:
         with trio.move_on_after(_SERVING_S_MAX):
-            while not await trio.to_thread.run_sync(stage.observer.figures):
+            while not await trio.to_thread.run_sync(context.observer.figures):
                 await trio.sleep(ASK_AGAIN_S)
-    kind = dice.choice((*OF_A_PROCESS, "cut off", "reset"))
+    kind = rng.choice((*OF_A_PROCESS, "cut off", "reset"))
     if kind in KINDS:
-        await strike(stage.observer, kind, for_s)
+        await strike(context.observer, kind, for_s)
         return f"observer {KINDS[kind].word}"
     if kind == "reset":
-        stage.gates.hang_up()
+        context.proxy.hang_up()
     else:
-        stage.gates.hold()
+        context.proxy.hold()
         await trio.sleep(for_s)
-        stage.gates.open()
+        context.proxy.open()
     return f"observer {kind}"
 
 
-async def _compare(stage: ObservationTarget) -> None:
+async def _compare(context: RunContext) -> None:
     """Compare the trees and the histories of the ensemble and the observer."""
-    outcome, observer = stage.outcome, stage.observer
-    servers = [*stage.ensemble.addresses, observer.address]
+    outcome, observer = context.outcome, context.observer
+    servers = [*context.ensemble.addresses, observer.address]
     with trio.move_on_after(AT_REST_S_MAX) as waiting:
         *theirs, ours = await tree_comparison.seen_at_rest(servers)
     if observer.exit_code is not None:
-        outcome.problems.append(f"the observer has ended by itself, with code {observer.exit_code}")
+        outcome.problems.append(f"the observer exited unexpectedly with code {observer.exit_code}")
     if waiting.cancelled_caught:
         at = ", ".join(map(str, await tree_comparison.zxids(servers)))
-        outcome.problems.append(f"not in step after {AT_REST_S_MAX:.0f} s; the zxids, the observer's last: {at}")
+        outcome.problems.append(f"not in sync after {AT_REST_S_MAX:.0f} s; zxids (the observer's is last): {at}")
         outcome.problems += observer.complaints()[:_SHOWN_MAX]
         return
-    odd = await trio.to_thread.run_sync(_apart, stage.ensemble, theirs)
+    odd = await trio.to_thread.run_sync(_diverged, context.ensemble, theirs)
     if ours not in theirs or not odd:
         for number in sorted(set(range(SERVERS)) - odd):
             found = islice(tree_comparison.differences(theirs[number], ours), _SHOWN_MAX)
-            outcome.problems += [f"beside server {number + 1}: {difference}" for difference in found]
+            outcome.problems += [f"compared with server {number + 1}: {difference}" for difference in found]
     outcome.compared.append(len(ours))
-    directories = [stage.ensemble.data_dir(number) for number in range(SERVERS)]
+    directories = [context.ensemble.data_dir(number) for number in range(SERVERS)]
     committed, kept = await trio.to_thread.run_sync(history.both, directories, observer.data_dir)
     outcome.problems += [*kept.troubles, *islice(history.differences(committed, kept), _SHOWN_MAX)]
     if not odd:  # Otherwise the observer correctly logs that its leader's tree has changed.
@@ -293,24 +293,24 @@ async def _compare(stage: ObservationTarget) -> None:
     if figures["zk_digests_differing"] != "0" and not odd:
         outcome.problems.append(f"{figures['zk_digests_differing']} digests differ")
     if odd and not outcome.problems:
-        outcome.apart += len(odd)
-        await _bring_together(stage, odd)
+        outcome.diverged += len(odd)
+        await _resync(context, odd)
 
 
-def _apart(ensemble: ContestingEnsemble, trees: Sequence[Mapping[str, SeenZnode]]) -> set[int]:
+def _diverged(ensemble: ContestingEnsemble, trees: Sequence[Mapping[str, SeenZnode]]) -> set[int]:
     """Return the servers whose tree differs from their leader's."""
     leader = ensemble.wait_until_serving()
     return {number for number, tree in enumerate(trees) if tree != trees[leader]}
 
 
-async def _bring_together(stage: ObservationTarget, odd: Iterable[int]) -> None:
+async def _resync(context: RunContext, odd: Iterable[int]) -> None:
     """Make these servers resync from their leader, as an operator would, and restart the observer."""
     for number in odd:
-        stage.ensemble.kill(number, signal.SIGTERM)
-        await trio.to_thread.run_sync(stage.ensemble.wait_for_end, number)
-        history.set_aside(stage.ensemble.data_dir(number))
-        stage.ensemble.start(number)  # Not in a worker thread: the server would die when that thread exits.
-    await trio.to_thread.run_sync(stage.ensemble.wait_until_serving)
-    await trio.to_thread.run_sync(stage.observer.stop)
-    stage.observer.forget_complaints()
-    stage.observer.start()
+        context.ensemble.kill(number, signal.SIGTERM)
+        await trio.to_thread.run_sync(context.ensemble.wait_for_end, number)
+        history.set_aside(context.ensemble.data_dir(number))
+        context.ensemble.start(number)  # Not in a worker thread: the server would die when that thread exits.
+    await trio.to_thread.run_sync(context.ensemble.wait_until_serving)
+    await trio.to_thread.run_sync(context.observer.stop)
+    context.observer.forget_complaints()
+    context.observer.start()

@@ -25,7 +25,7 @@ from typing import Final
 
 import trio
 
-from tools.apache.takeover.run import Attempt, TakeoverRound, play
+from tools.apache.takeover.run import Attempt, TakeoverRound, run_round
 from tools.harness.command_line import in_new_directory
 from tools.harness.servers.apache_ensemble import add_version_command
 from tools.harness.servers.fork_server import Nursery
@@ -67,7 +67,9 @@ def _round(
     usual_s = _usual_s(before) if number % 2 else None
     random = Random(f"takeover {options.seed} {number}")
     outcome, home = in_new_directory(
-        "takeover", options.output, lambda home: trio.run(play, home, random, options.version_command, usual_s, nursery)
+        "takeover",
+        options.output,
+        lambda home: trio.run(run_round, home, random, options.version_command, usual_s, nursery),
     )
     print(f"round {number}: {line(outcome)}", flush=True)
     for problem in outcome.problems:
@@ -90,7 +92,7 @@ def line(outcome: TakeoverRound) -> str:
     """Describe one round in one line."""
     said = [
         f"{attempt.fault + ', ' if attempt.fault else ''}{'taken over' if attempt.has_taken_over else 'Apache goes on'}"
-        f" in {attempt.took_s:.1f} s, writes stood still for {attempt.standstill_s:.2f} s,"
+        f" in {attempt.took_s:.1f} s, writes stalled for {attempt.standstill_s:.2f} s,"
         f" {max(attempt.reconnections, default=0)} reconnections at most"
         for attempt in outcome.attempts
     ]
@@ -101,20 +103,18 @@ def summary(rounds: Sequence[TakeoverRound]) -> str:
     """Summarise all rounds."""
     attempts = [attempt for each in rounds for attempt in each.attempts]
     clean = _clean(rounds)
-    struck = [attempt for attempt in attempts if attempt.fault]
+    faulty = [attempt for attempt in attempts if attempt.fault]
     lines = [
         f"takeovers  {sum(attempt.has_taken_over for attempt in attempts)} in {len(rounds)} rounds,"
         f" {sum(each.answers for each in rounds)} acknowledged writes, {sum(bool(each.problems) for each in rounds)}"
         " rounds with problems",
-        f"faults     {len(struck)}; after {sum(attempt.has_taken_over for attempt in struck)} of them zkstore had taken"
+        f"faults     {len(faulty)}; after {sum(attempt.has_taken_over for attempt in faulty)} of them zkstore had taken"
         " over, after the others Apache went on",
     ]
     if clean:
         stood = sorted(attempt.standstill_s for attempt in clean)
         most = [max(attempt.reconnections, default=0) for attempt in clean]
-        lines.append(
-            f"standstill {median(stood):.2f} s in the median where there was no fault, {stood[-1]:.2f} s at most"
-        )
+        lines.append(f"stall      {median(stood):.2f} s median without a fault, {stood[-1]:.2f} s at most")
         lines.append(
             f"clients    reconnected once in {most.count(1)} of {len(clean)} such takeovers, {max(most)} times at most"
         )
@@ -123,14 +123,14 @@ def summary(rounds: Sequence[TakeoverRound]) -> str:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        description="Take over from an ensemble of Apache ZooKeeper's under load and faults, and look for any loss.",
+        description="Take over from an Apache ZooKeeper ensemble under load and faults, and check for losses.",
         epilog="example: python tools/takeovers.py --rounds 10",
     )
     parser.add_argument(
-        "--rounds", type=int, default=4, metavar="N", help="how many (default 4); odd ones have a fault"
+        "--rounds", type=int, default=4, metavar="N", help="number of rounds; odd ones inject a fault (default 4)"
     )
-    parser.add_argument("--first-round", type=int, default=0, metavar="N", help="where to begin (default 0)")
-    parser.add_argument("--seed", type=int, default=0, metavar="S", help="chooses the faults and the load (default 0)")
+    parser.add_argument("--first-round", type=int, default=0, metavar="N", help="number of the first round (default 0)")
+    parser.add_argument("--seed", type=int, default=0, metavar="S", help="seed of the faults and the load (default 0)")
     add_version_command(parser)
-    parser.add_argument("--output", type=Path, metavar="DIR", help="where data is kept (default: for temporary files)")
+    parser.add_argument("--output", type=Path, metavar="DIR", help="data directory (default: a temporary one)")
     return parser

@@ -55,12 +55,12 @@ _CALLED_OFF: Final = Step.CALLED_OFF.value
 _FOLLOW_S_MAX: Final = 120.0
 _SERVE: Final = [sys.executable, "-m", "zkstore", "serve"]
 
-DARK_S_MAX: Final = 10.0
+OUTAGE_S_MAX: Final = 10.0
 """The longest acceptable time without service, whatever the fault."""
 
 _BEFORE_S: Final = 1.0
 _AFTER_S: Final = 1.0
-_PATIENCE_S: Final = 60.0
+_TIMEOUT_S: Final = 60.0
 _ATTEMPTS_MAX: Final = 4
 _TRY_AGAIN: Final = ("too long", "under way")
 """Phrases that the command prints when it timed out, or when the new servers still wait for a killed command."""
@@ -81,7 +81,7 @@ _FAULTS: Final = {
 """Each fault's target, and its kind from `faults.KINDS`. With None, an old server is killed and stays down."""
 
 
-def newcomers(home: Path, old: ContestingEnsemble) -> ContestingEnsemble:
+def new_ensemble(home: Path, old: ContestingEnsemble) -> ContestingEnsemble:
     """Return an ensemble of three zkstore servers that follow the `old` ones, with their data below `home`."""
     settings = {
         **_TIMES,
@@ -129,7 +129,7 @@ class TakeoverCommand(ServerProcess):
         return self.exit_code == 1 and (_CALLED_OFF in said or _BEGINS not in said)
 
 
-class TakeoverStriker:
+class TakeoverFault:
     """Injects one seeded fault at a seeded time during a takeover. All new servers are running again afterwards.
 
     Attributes:
@@ -146,7 +146,7 @@ class TakeoverStriker:
         self.ended: ContestingServer | None = None
         self._leader = old.leader() or 0
 
-    async def strike(self, command: TakeoverCommand) -> None:
+    async def inject(self, command: TakeoverCommand) -> None:
         """Wait until the chosen time, and inject the fault."""
         await trio.sleep(self._after_s)
         (target, kind), for_s = _FAULTS[self._name], self._random.choice(_PAUSES_S)
@@ -199,7 +199,7 @@ class TakeoverRound:
 
 
 @dataclass
-class _Stage:
+class _RoundContext:
     """The servers and clients of a round."""
 
     home: Path
@@ -213,7 +213,7 @@ class _Stage:
         return [client.client.connections if client.client else 0 for client in self.load.clients]
 
 
-async def play(
+async def run_round(
     home: Path, random: Random, command: str | None, usual_s: float | None, nursery: Nursery
 ) -> TakeoverRound:
     """Run one round with all files below `home`. If `usual_s`, a takeover's usual duration, is given, inject a fault.
@@ -225,91 +225,91 @@ async def play(
         old = stack.enter_context(apache_ensemble.ensemble(home / "old", command, _TIMES))
         await trio.to_thread.run_sync(old.wait_until_serving)
         await prepare(old.addresses)
-        new = stack.enter_context(newcomers(home / "new", old))
+        new = stack.enter_context(new_ensemble(home / "new", old))
         await wait_until_serving(new)
-        scene = _Stage(home, old, new, nursery, ClientLoad([*old.addresses, *new.addresses]))
+        context = _RoundContext(home, old, new, nursery, ClientLoad([*old.addresses, *new.addresses]))
         async with trio.open_nursery() as tasks:
-            await scene.load.start(tasks, random, writes=3, counter=2, lock=3, watch=1)
+            await context.load.start(tasks, random, writes=3, counter=2, lock=3, watch=1)
             await trio.sleep(_BEFORE_S)
-            striker = None if usual_s is None else TakeoverStriker(random, old, new, usual_s)
-            outcome.attempts.append(await _attempt(scene, striker))
-            if striker is None or striker.ended is None:
-                outcome.problems += await _insist(scene, outcome.attempts)
+            fault = None if usual_s is None else TakeoverFault(random, old, new, usual_s)
+            outcome.attempts.append(await _attempt(context, fault))
+            if fault is None or fault.ended is None:
+                outcome.problems += await _retry(context, outcome.attempts)
             for attempt in outcome.attempts:
-                if attempt.standstill_s > DARK_S_MAX:
-                    outcome.problems.append(f"nobody answered a write for {attempt.standstill_s:.1f} s")
-            outcome.problems += await _judge(scene, outcome.attempts[-1])
-            outcome.answers = len(scene.load.record.answered_s)
+                if attempt.standstill_s > OUTAGE_S_MAX:
+                    outcome.problems.append(f"no write was acknowledged for {attempt.standstill_s:.1f} s")
+            outcome.problems += await _check(context, outcome.attempts[-1])
+            outcome.answers = len(context.load.record.answered_s)
             tasks.cancel_scope.cancel()
     return outcome
 
 
-async def _insist(stage: _Stage, attempts: list[Attempt]) -> list[str]:
+async def _retry(context: _RoundContext, attempts: list[Attempt]) -> list[str]:
     """Retry until zkstore has taken over, and return any problems. A busy machine can make an attempt time out."""
     while not attempts[-1].has_taken_over:
-        said = (stage.home / "takeover.log").read_text()[-500:].strip()
+        said = (context.home / "takeover.log").read_text()[-500:].strip()
         if not attempts[-1].fault and (
             not any(words in said for words in _TRY_AGAIN) or len(attempts) == _ATTEMPTS_MAX
         ):
-            return [f"nothing went wrong, and Apache goes on; the command said: {said}"]
-        await trio.to_thread.run_sync(stage.old.wait_until_serving)
-        await wait_until_serving(stage.new)
-        attempts.append(await _attempt(stage, None))
+            return [f"the takeover failed without a fault; the command printed: {said}"]
+        await trio.to_thread.run_sync(context.old.wait_until_serving)
+        await wait_until_serving(context.new)
+        attempts.append(await _attempt(context, None))
     return []
 
 
-async def _attempt(stage: _Stage, striker: TakeoverStriker | None) -> Attempt:
+async def _attempt(context: _RoundContext, fault: TakeoverFault | None) -> Attempt:
     """Run the takeover command, and wait until writes are acknowledged again."""
-    before, began_s = stage.connections(), trio.current_time()
-    attempt = Attempt("" if striker is None else striker.what)
-    command = TakeoverCommand(stage.home, stage.old, stage.new, stage.nursery)
+    before, began_s = context.connections(), trio.current_time()
+    attempt = Attempt("" if fault is None else fault.what)
+    command = TakeoverCommand(context.home, context.old, context.new, context.nursery)
     command.start()
-    with trio.move_on_after(_PATIENCE_S):
+    with trio.move_on_after(_TIMEOUT_S):
         async with trio.open_nursery() as both:
-            if striker is not None:
-                both.start_soon(striker.strike, command)
+            if fault is not None:
+                both.start_soon(fault.inject, command)
             while command.is_running:
                 await trio.sleep(ASK_AGAIN_S)
             attempt.took_s = trio.current_time() - began_s
-        if striker is not None and command.is_called_off:
-            await striker.revive()
+        if fault is not None and command.is_called_off:
+            await fault.revive()
         since_s = trio.current_time()
-        while not stage.load.record.answered_s or stage.load.record.answered_s[-1] < since_s + _AFTER_S:
+        while not context.load.record.answered_s or context.load.record.answered_s[-1] < since_s + _AFTER_S:
             await trio.sleep(0.01)
-    attempt.has_taken_over = "leader" in await trio.to_thread.run_sync(modes, stage.new)
-    attempt.standstill_s = stage.load.record.standstill_s(began_s, trio.current_time())
-    attempt.reconnections = [after - earlier for after, earlier in zip(stage.connections(), before, strict=True)]
+    attempt.has_taken_over = "leader" in await trio.to_thread.run_sync(modes, context.new)
+    attempt.standstill_s = context.load.record.standstill_s(began_s, trio.current_time())
+    attempt.reconnections = [after - earlier for after, earlier in zip(context.connections(), before, strict=True)]
     return attempt
 
 
-async def _judge(stage: _Stage, last: Attempt) -> list[str]:
+async def _check(context: _RoundContext, last: Attempt) -> list[str]:
     """Run the final checks, and return the problems."""
     problems = []
-    with trio.move_on_after(_PATIENCE_S) as resting:
+    with trio.move_on_after(_TIMEOUT_S) as resting:
         async with trio.open_nursery() as tasks:
-            for client in stage.load.clients:
+            for client in context.load.clients:
                 tasks.start_soon(client.rest)
     if resting.cancelled_caught:
-        problems.append(f"some clients got no answer for {_PATIENCE_S:.0f} s")
+        problems.append(f"some clients got no reply for {_TIMEOUT_S:.0f} s")
     if last.has_taken_over:
-        problems += await _old_truths(stage.old)
-    serving = [stage.new] if last.has_taken_over else [stage.old, stage.new]
-    with trio.move_on_after(_PATIENCE_S) as reading:
-        seen = await tree_comparison.seen_at_rest(await _that_serve(serving))
-        problems += broken_promises(stage.load.record, seen)
-        problems += await _unseen(stage.load.clients, seen[0][COUNTER].stat.version)
+        problems += await _check_old_servers(context.old)
+    serving = [context.new] if last.has_taken_over else [context.old, context.new]
+    with trio.move_on_after(_TIMEOUT_S) as reading:
+        seen = await tree_comparison.seen_at_rest(await _serving_addresses(serving))
+        problems += violations(context.load.record, seen)
+        problems += await _check_watchers(context.load.clients, seen[0][COUNTER].stat.version)
     if reading.cancelled_caught:
-        problems.append(f"the servers that serve are not in step after {_PATIENCE_S:.0f} s")
+        problems.append(f"the serving servers are not in sync after {_TIMEOUT_S:.0f} s")
     return problems
 
 
-async def _old_truths(old: ContestingEnsemble) -> list[str]:
+async def _check_old_servers(old: ContestingEnsemble) -> list[str]:
     """Check that Apache's servers accept no writes after zkstore has taken over."""
     takes = [await trio.to_thread.run_sync(takes_a_write, address) for address in old.addresses]
-    return ["zkstore has taken over, and Apache's servers take writes, too"] if any(takes) else []
+    return ["zkstore has taken over, but Apache's servers still accept writes"] if any(takes) else []
 
 
-async def _that_serve(ensembles: Sequence[ContestingEnsemble]) -> list[Address]:
+async def _serving_addresses(ensembles: Sequence[ContestingEnsemble]) -> list[Address]:
     """Return the addresses of the servers that serve, after waiting for the new servers to come back."""
     await wait_until_serving(ensembles[-1])
     found: list[Address] = []
@@ -322,16 +322,16 @@ async def _that_serve(ensembles: Sequence[ContestingEnsemble]) -> list[Address]:
     return found
 
 
-async def _unseen(clients: Sequence[LoadClient], version: int) -> list[str]:
+async def _check_watchers(clients: Sequence[LoadClient], version: int) -> list[str]:
     """Check that every watching client is notified of the last change."""
     watching = [client for client in clients if isinstance(client, WatchingClient)]
-    give_up_s = time.monotonic() + DARK_S_MAX
+    give_up_s = time.monotonic() + OUTAGE_S_MAX
     while any(client.seen != version for client in watching) and time.monotonic() < give_up_s:
         await trio.sleep(0.01)
     return [f"{each.name} has seen change {each.seen} of {version}" for each in watching if each.seen != version]
 
 
-def broken_promises(record: AcknowledgedWrites, seen: Sequence[Mapping[str, SeenZnode]]) -> list[str]:
+def violations(record: AcknowledgedWrites, seen: Sequence[Mapping[str, SeenZnode]]) -> list[str]:
     """Return one message per violated guarantee. `seen` holds the tree of each serving server."""
     first, *others = seen
     found = [*islice(record.problems, _SHOWN_MAX), *record.contested()]
@@ -346,8 +346,10 @@ def _written(record: AcknowledgedWrites, tree: Mapping[str, SeenZnode]) -> Itera
     for path, values in record.may_hold.items():
         found = tree[path].data if path in tree else None
         if found not in values:
-            yield f"{path} is {_shown(found)}, and its writer was told that it is {' or '.join(map(_shown, values))}"
-    yield from (f"{path} was written by nobody" for path in _below(WRITTEN, tree) if path not in record.may_hold)
+            yield f"{path} is {_shown(found)}, but its acknowledged value is {' or '.join(map(_shown, values))}"
+    yield from (
+        f"{path} was not written by any client" for path in _below(WRITTEN, tree) if path not in record.may_hold
+    )
 
 
 def _shown(value: bytes | None) -> str:
@@ -357,10 +359,14 @@ def _shown(value: bytes | None) -> str:
 def _ephemerals(record: AcknowledgedWrites, tree: Mapping[str, SeenZnode]) -> Iterator[str]:
     for path, session_id in record.ephemerals.items():
         if path not in tree:
-            yield f"the ephemeral {path} is lost, and its session {session_id:#x} lives"
+            yield f"the ephemeral {path} is lost, but its session {session_id:#x} is alive"
         elif tree[path].stat.ephemeral_owner != session_id:
             yield f"the ephemeral {path} belongs to session {tree[path].stat.ephemeral_owner:#x}, not {session_id:#x}"
-    yield from (f"{path} is an ephemeral of nobody" for path in _below(PRESENT, tree) if path not in record.ephemerals)
+    yield from (
+        f"{path} is an ephemeral that no client created"
+        for path in _below(PRESENT, tree)
+        if path not in record.ephemerals
+    )
 
 
 def _counted(record: AcknowledgedWrites, tree: Mapping[str, SeenZnode]) -> Iterator[str]:

@@ -23,7 +23,7 @@ from typing import Final, NoReturn, Self
 PAGE_BYTES: Final = 4096
 
 _FORGET, _GETATTR, _SETATTR, _OPEN, _READ, _WRITE, _INIT, _INTERRUPT = 2, 3, 4, 14, 15, 16, 26, 36
-_NOTHING_TO_SAY: Final = (18, 20, 25)  # release, fsync, flush
+_EMPTY_REPLIES: Final = (18, 20, 25)  # release, fsync, flush
 _VERSION: Final = (7, 31)
 _IN: Final = Struct("<IIQQIIIHH")
 _OUT: Final = Struct("<IiQ")
@@ -61,10 +61,10 @@ class BadPage:
         file = os.open(self._path, os.O_RDWR)
         device = os.open("/dev/fuse", os.O_RDWR)
         try:
-            _refuse(_libc.unshare(_NEW_NAMESPACE))
-            _refuse(_libc.mount(b"none", b"/", None, _PRIVATE, None))
+            _check_errno(_libc.unshare(_NEW_NAMESPACE))
+            _check_errno(_libc.mount(b"none", b"/", None, _PRIVATE, None))
             options = f"fd={device},rootmode={stat.S_IFREG | 0o600:o},user_id={os.getuid()},group_id={os.getgid()}"
-            _refuse(_libc.mount(b"bad-page", bytes(self._path), b"fuse", _SAFE, options.encode()))
+            _check_errno(_libc.mount(b"bad-page", bytes(self._path), b"fuse", _SAFE, options.encode()))
             self._server = os.fork()
             if self._server == 0:
                 _serve(device, file, self._page)
@@ -81,9 +81,8 @@ class BadPage:
         os.waitpid(self._server, 0)
 
 
-def can_be_had(scratch: Path) -> bool:
-    """Return whether this user can mount a `BadPage`. The attempt runs in a child, as it changes the mount namespace.
-    """
+def is_available(scratch: Path) -> bool:
+    """Return whether this user can mount a `BadPage`. The attempt runs in a child, as it changes the mount namespace."""
     scratch.write_bytes(bytes(PAGE_BYTES))
     child = os.fork()
     if child == 0:
@@ -97,7 +96,7 @@ def can_be_had(scratch: Path) -> bool:
     return os.waitpid(child, 0)[1] == 0
 
 
-def _refuse(result: int) -> None:
+def _check_errno(result: int) -> None:
     if result:
         code = ctypes.get_errno()
         raise OSError(code, os.strerror(code))
@@ -111,13 +110,13 @@ def _serve(device: int, file: int, page: int) -> NoReturn:
             request = os.read(device, _DATA_BYTES_MAX + PAGE_BYTES)
             _, opcode, unique, _, _, _, _, _, _ = _IN.unpack_from(request)
             if opcode not in (_FORGET, _INTERRUPT):
-                code, reply = _answer(opcode, request[_IN.size :], file, page)
+                code, reply = _handle(opcode, request[_IN.size :], file, page)
                 os.write(device, _OUT.pack(_OUT.size + len(reply), -code, unique) + reply)
     finally:
         os._exit(0)
 
 
-def _answer(opcode: int, asked: bytes, file: int, page: int) -> tuple[int, bytes]:
+def _handle(opcode: int, asked: bytes, file: int, page: int) -> tuple[int, bytes]:
     """Return the errno, or 0, and the reply's body for one FUSE request."""
     if opcode == _INIT:
         return 0, _INIT_OUT.pack(*_VERSION, 0, 0, 0, 0, _DATA_BYTES_MAX, 1, _DATA_BYTES_MAX // PAGE_BYTES, 0)
@@ -138,7 +137,7 @@ def _answer(opcode: int, asked: bytes, file: int, page: int) -> tuple[int, bytes
         _, offset, length = _RANGE.unpack_from(asked)
         data = asked[_WRITE_IN_BYTES : _WRITE_IN_BYTES + length]
         return 0, _WRITTEN.pack(os.pwrite(file, data, offset), 0)
-    return (0 if opcode in _NOTHING_TO_SAY else errno.ENOSYS), b""
+    return (0 if opcode in _EMPTY_REPLIES else errno.ENOSYS), b""
 
 
 def _attributes(found: os.stat_result) -> bytes:

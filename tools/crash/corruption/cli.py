@@ -62,22 +62,22 @@ def main(arguments: Sequence[str]) -> int:
                         print(_line(damage, found, is_clean), file=sys.stderr, flush=True)
                 if time.monotonic() > told_s + _PROGRESS_S:
                     told_s = time.monotonic()
-                    print(f"{told_s - began_s:.0f} s: {counts.total()} damages", file=sys.stderr, flush=True)
+                    print(f"{told_s - began_s:.0f} s: {counts.total()} corruptions", file=sys.stderr, flush=True)
     if options.json:
         rows = [[*key, count] for key, count in sorted(counts.items())]
         print(json.dumps({"counts": rows, "wrong": [_line(*one) for one in wrong]}, indent=1))
     else:
         print("\n".join(_table(counts)))
-        print(f"{counts.total()} damages in {time.monotonic() - began_s:.0f} s; {len(wrong)} of them went wrong")
+        print(f"{counts.total()} corruptions in {time.monotonic() - began_s:.0f} s; {len(wrong)} of them failed")
     return 1 if wrong else 0
 
 
 def _chosen(sample: Sample, scratch: Path, options: argparse.Namespace) -> Iterator[DirectoryDamage]:
     every = damages(sample, Random(options.seed), options.flips)
-    if bad_page.can_be_had(scratch / "page"):
+    if bad_page.is_available(scratch / "page"):
         every = chain(unreadable(sample), every)
     else:
-        print("no file system can be mounted here: no page is unreadable", file=sys.stderr)
+        print("no file system can be mounted here: skipping unreadable pages", file=sys.stderr)
     for number, damage in enumerate(every):
         if options.only in damage.file and options.kind in damage.kind and number % options.every == 0:
             yield damage
@@ -111,15 +111,15 @@ def _table(counts: Counter[tuple[str, str, str]]) -> list[str]:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        description="Spoil a small store in every way in turn.",
+        description="Corrupt a small store in every way in turn, and check startup and verify.",
         epilog="example: python tools/damage_sweep.py --every 50",
     )
-    parser.add_argument("--flips", type=int, default=2_000, metavar="N", help="single bits anywhere (default 2000)")
-    parser.add_argument("--seed", type=int, default=0, help="of what is left to chance (default 0)")
+    parser.add_argument("--flips", type=int, default=2_000, metavar="N", help="random bit flips (default 2000)")
+    parser.add_argument("--seed", type=int, default=0, help="seed of the random choices (default 0)")
     parser.add_argument("--only", default="", metavar="WORD", help="only files with this in their names")
-    parser.add_argument("--kind", default="", metavar="WORD", help="only damages with this in their names")
-    parser.add_argument("--parallel", type=int, default=2, metavar="N", help="so many at a time (default 2)")
-    parser.add_argument("--every", type=int, default=1, metavar="N", help="only each N-th damage (default 1)")
-    parser.add_argument("--directory", type=Path, metavar="DIR", help="where the store is made (default in memory)")
+    parser.add_argument("--kind", default="", metavar="WORD", help="only corruptions with this in their kind")
+    parser.add_argument("--parallel", type=int, default=2, metavar="N", help="parallel processes (default 2)")
+    parser.add_argument("--every", type=int, default=1, metavar="N", help="only every N-th corruption (default 1)")
+    parser.add_argument("--directory", type=Path, metavar="DIR", help="work directory (default: in memory)")
     parser.add_argument("--json", action="store_true", help="report as JSON")
     return parser

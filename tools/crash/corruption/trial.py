@@ -35,7 +35,7 @@ from zkstore.storage.store import Store
 
 SAME, HEALED, LATER, OLDER, REFUSED = "same", "healed", "later", "older", "refused"
 CRASHED, HUNG, TRACEBACK, WRONG = "crashed", "hung", "traceback", "wrong"
-UNNAMED, UNFOUND, NO_WAY_BACK = "unnamed", "unfound", "no way back"
+UNNAMED, UNFOUND, NO_REPAIR = "unnamed", "unfound", "no way back"
 RIGHT: Final = (SAME, HEALED, LATER, OLDER, REFUSED)
 
 Run = Callable[[list[str]], int]
@@ -45,7 +45,7 @@ Content = dict[str, bytes | None]
 """The content of each file in a directory. None means that the file is missing."""
 
 _BATCH: Final = 100
-_PATIENCE_S: Final = 120.0
+_TIMEOUT_S: Final = 120.0
 _STDERR: Final = 2
 _COMMAND: Final = re.compile("`zkstore ([^`]* NEWDIR)`")
 _ADDED: Final = range(100, 104)
@@ -58,7 +58,7 @@ class TrialResult(NamedTuple):
     text: str
 
 
-class _Lane:
+class _Child:
     """A child process that runs a batch of trials, and how many results it has reported."""
 
     def __init__(self, damages: list[DirectoryDamage], child: int, reading: int) -> None:
@@ -77,34 +77,34 @@ def attempts(
     If `run` is given, it is used to test the repair commands that refusals name.
     """
     left = iter(damages)
-    lanes: dict[int, _Lane] = {}
+    children: dict[int, _Child] = {}
     places = list(range(parallel))
     again: list[list[DirectoryDamage]] = []
     while True:
         while places and (batch := again.pop() if again else list(islice(left, _BATCH))):
             place = places.pop()
-            lanes[place] = _begun(sample, batch, scratch / str(place), run)
-        if not lanes:
+            children[place] = _start_child(sample, batch, scratch / str(place), run)
+        if not children:
             return
-        by_reading = {lane.reading: place for place, lane in lanes.items()}
-        ready, _, _ = select.select(list(by_reading), [], [], _PATIENCE_S)
+        by_reading = {worker.reading: place for place, worker in children.items()}
+        ready, _, _ = select.select(list(by_reading), [], [], _TIMEOUT_S)
         if not ready:
-            for lane in lanes.values():
-                os.kill(lane.child, signal.SIGALRM)
+            for worker in children.values():
+                os.kill(worker.child, signal.SIGALRM)
             continue
         for reading in ready:
             place = by_reading[reading]
-            lane = lanes[place]
+            worker = children[place]
             received = os.read(reading, 1 << 16)
-            *lines, lane.unread = (lane.unread + received).split(b"\n")
+            *lines, worker.unread = (worker.unread + received).split(b"\n")
             for line in lines:
-                yield lane.damages[lane.count], TrialResult(*json.loads(line))
-                lane.count += 1
+                yield worker.damages[worker.count], TrialResult(*json.loads(line))
+                worker.count += 1
             if not received:
-                del lanes[place]
+                del children[place]
                 places.append(place)
-                yield from _ended(lane)
-                again += [lane.damages[lane.count :]] if lane.count < len(lane.damages) else []
+                yield from _reap(worker)
+                again += [worker.damages[worker.count :]] if worker.count < len(worker.damages) else []
 
 
 def attempt(sample: Sample, damage: DirectoryDamage, scratch: Path, run: Run | None = None) -> TrialResult:
@@ -113,18 +113,18 @@ def attempt(sample: Sample, damage: DirectoryDamage, scratch: Path, run: Run | N
     return found
 
 
-def _ended(lane: _Lane) -> Iterator[tuple[DirectoryDamage, TrialResult]]:
+def _reap(worker: _Child) -> Iterator[tuple[DirectoryDamage, TrialResult]]:
     """Reap a child. If it has not reported all its trials, the next one killed it."""
-    os.close(lane.reading)
-    _, status = os.waitpid(lane.child, 0)
-    if lane.count < len(lane.damages):
+    os.close(worker.reading)
+    _, status = os.waitpid(worker.child, 0)
+    if worker.count < len(worker.damages):
         code = os.waitstatus_to_exitcode(status)
         name = signal.Signals(-code).name if code < 0 else f"exit code {code}"
-        yield lane.damages[lane.count], TrialResult(HUNG if code == -signal.SIGALRM else CRASHED, name)
-        lane.count += 1
+        yield worker.damages[worker.count], TrialResult(HUNG if code == -signal.SIGALRM else CRASHED, name)
+        worker.count += 1
 
 
-def _begun(sample: Sample, damages: list[DirectoryDamage], scratch: Path, run: Run | None) -> _Lane:
+def _start_child(sample: Sample, damages: list[DirectoryDamage], scratch: Path, run: Run | None) -> _Child:
     reading, writing = os.pipe()
     child = os.fork()
     if child == 0:
@@ -132,7 +132,7 @@ def _begun(sample: Sample, damages: list[DirectoryDamage], scratch: Path, run: R
         os.close(reading)
         _report(writing, sample, damages, scratch, run)
     os.close(writing)
-    return _Lane(damages, child, reading)
+    return _Child(damages, child, reading)
 
 
 def _report(writing: int, sample: Sample, damages: list[DirectoryDamage], scratch: Path, run: Run | None) -> NoReturn:
@@ -144,7 +144,7 @@ def _report(writing: int, sample: Sample, damages: list[DirectoryDamage], scratc
         )  # The probe is slow, and would hide corruption that must be caught before it reaches LMDB.
         for damage in damages:
             try:
-                found = _tried(sample, damage, scratch, run)
+                found = _run_trial(sample, damage, scratch, run)
             except BaseException:  # noqa: BLE001
                 found = TrialResult(TRACEBACK, traceback.format_exc()[-1_500:])
             os.write(writing, json.dumps(found).encode() + b"\n")
@@ -152,7 +152,7 @@ def _report(writing: int, sample: Sample, damages: list[DirectoryDamage], scratc
         os._exit(0)
 
 
-def _tried(sample: Sample, damage: DirectoryDamage, scratch: Path, run: Run | None) -> TrialResult:
+def _run_trial(sample: Sample, damage: DirectoryDamage, scratch: Path, run: Run | None) -> TrialResult:
     content = _lay_out(sample, damage, scratch)
     with ExitStack() as stack:
         if damage.unreadable is not None:
@@ -163,16 +163,18 @@ def _tried(sample: Sample, damage: DirectoryDamage, scratch: Path, run: Run | No
             writer, found = _start(sample, damage, scratch)
         except StorageError as error:
             failpoints.arm("")
-            lack = "" if run is None else _lack(str(error), sample, _has_snapshot(sample, content), scratch, run)
-            writer, found = None, _refused(error, lack, scratch)
-    if writer is not None and not _is_there(writer, scratch):
-        found = TrialResult(WRONG, "what was written afterwards is not there")
+            problem = (
+                "" if run is None else _check_repair(str(error), sample, _has_snapshot(sample, content), scratch, run)
+            )
+            writer, found = None, _refused(error, problem, scratch)
+    if writer is not None and not _survives_restart(writer, scratch):
+        found = TrialResult(WRONG, "writes after the recovery were lost")
     if (found.outcome in (HEALED, LATER, REFUSED) or damage.is_read) and not damage.armed:
         return _verified(sample, damage, found, scratch)
     return found
 
 
-def _is_there(writer: SampleWriter, scratch: Path) -> bool:
+def _survives_restart(writer: SampleWriter, scratch: Path) -> bool:
     """Return whether the next start recovers what was written after this one."""
     store = Store.open(scratch, map_bytes=MAP_BYTES)
     try:
@@ -191,7 +193,7 @@ def _verified(sample: Sample, damage: DirectoryDamage, found: TrialResult, scrat
     # `verify` does not count a salvage as a finding, but reports it separately.
     if verified.findings or (verified.awaiting and found.outcome == HEALED):
         return found
-    return TrialResult(UNFOUND, f"`verify` says nothing; {found.outcome}: {found.text}")
+    return TrialResult(UNFOUND, f"`verify` reports nothing; {found.outcome}: {found.text}")
 
 
 def _start(sample: Sample, damage: DirectoryDamage, scratch: Path) -> tuple[SampleWriter | None, TrialResult]:
@@ -203,7 +205,9 @@ def _start(sample: Sample, damage: DirectoryDamage, scratch: Path) -> tuple[Samp
         end = sample.ends.get(tree.zxid)
         is_older = damage.may_be_older and end is not None and end.digest == tree.digest
         if end is None or not (is_older or _is_same(tree, sample.tree)):
-            return None, TrialResult(WRONG, f"it arrives at zxid {tree.zxid:#x} of {sample.tree.zxid:#x}: {warnings}")
+            return None, TrialResult(
+                WRONG, f"recovered zxid {tree.zxid:#x} instead of {sample.tree.zxid:#x}: {warnings}"
+            )
         found = TrialResult(HEALED, warnings[0]) if warnings else TrialResult(SAME, "")
         if tree.zxid != sample.tree.zxid:
             found = TrialResult(OLDER, f"zxid {tree.zxid:#x}")
@@ -229,14 +233,14 @@ def _read_history(store: Store, scratch: Path) -> TrialResult:
     return TrialResult(SAME, "")
 
 
-def _refused(error: StorageError, lack: str, scratch: Path) -> TrialResult:
+def _refused(error: StorageError, problem: str, scratch: Path) -> TrialResult:
     text = str(error)
     if str(scratch) not in text:
         return TrialResult(UNNAMED, text)
-    return TrialResult(NO_WAY_BACK, f"{lack}: {text}") if lack else TrialResult(REFUSED, text)
+    return TrialResult(NO_REPAIR, f"{problem}: {text}") if problem else TrialResult(REFUSED, text)
 
 
-def _lack(text: str, sample: Sample, can_be_saved: bool, scratch: Path, run: Run) -> str:
+def _check_repair(text: str, sample: Sample, can_be_saved: bool, scratch: Path, run: Run) -> str:
     """Run the repair commands that a refusal names. Return what is wrong with them, or "" if they work."""
     commands = _COMMAND.findall(text)
     if not commands:
@@ -249,13 +253,13 @@ def _lack(text: str, sample: Sample, can_be_saved: bool, scratch: Path, run: Run
         if code == 1 and not can_be_saved:
             continue  # The command reports that nothing can be saved.
         if code:
-            return f"`{command}` ends with {code}"
+            return f"`{command}` exited with {code}"
         store = Store.open(new, map_bytes=MAP_BYTES)
         tree = store.recover().tree
         store.close()
         end = sample.ends.get(tree.zxid)
         if end is None or end.digest != tree.digest:
-            return f"`{command}` makes a tree that there never was"
+            return f"`{command}` produced a tree that never existed"
     return ""
 
 

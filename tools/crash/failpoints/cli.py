@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from tools.crash.failpoints.loads import Load
-from tools.crash.failpoints.trial import Play, PlayOutcome, trials
+from tools.crash.failpoints.trial import Trial, TrialOutcome, trials
 from tools.harness.servers.fork_server import Nursery
 from zkstore.common.failpoints import FAILPOINTS
 
@@ -38,7 +38,7 @@ def main(arguments: Sequence[str]) -> int:
     if options.load:
         chosen = [trial for trial in chosen if trial[2].__name__ == options.load]
     if not chosen:
-        print("failpoint_sweep: nothing has that name, action and load", file=sys.stderr)
+        print("failpoint_sweep: no trial matches that name, action and load", file=sys.stderr)
         return 2
     outcomes = sweep(chosen, options.output, options.parallel, lambda line: print(line, file=sys.stderr, flush=True))
     if options.json:
@@ -50,12 +50,12 @@ def main(arguments: Sequence[str]) -> int:
 
 def sweep(
     chosen: Sequence[tuple[str, str, Load]], output: Path, parallel: int, tell: Callable[[str], None]
-) -> list[PlayOutcome]:
+) -> list[TrialOutcome]:
     """Run these trials. The files of failed trials are kept below `output`."""
     nurseries = [Nursery() for _ in range(parallel)]
     idle = nurseries.copy()
 
-    def run(trial: tuple[str, str, Load]) -> PlayOutcome:
+    def run(trial: tuple[str, str, Load]) -> TrialOutcome:
         nursery = idle.pop()
         try:
             return _one(trial, output, tell, nursery)
@@ -70,26 +70,26 @@ def sweep(
             nursery.close()
 
 
-def summary(outcomes: Sequence[PlayOutcome]) -> list[str]:
+def summary(outcomes: Sequence[TrialOutcome]) -> list[str]:
     """Return the lines of the report."""
     failed = [outcome for outcome in outcomes if outcome.problems]
     names = {outcome.name for outcome in outcomes}
-    struck = {outcome.name for outcome in outcomes if outcome.has_struck}
+    fired = {outcome.name for outcome in outcomes if outcome.has_struck}
     lines = [
-        f"failpoints {len(names)}, of which {len(struck)} were reached",
+        f"failpoints {len(names)}, of which {len(fired)} were reached",
         f"trials     {len(outcomes)}, of which {len(failed)} failed",
         f"requests   {sum(outcome.answered for outcome in outcomes)} answered",
-        f"refusals   {sum(outcome.refused for outcome in outcomes)} servers ended for an error, with a sentence",
+        f"refusals   {sum(outcome.refused for outcome in outcomes)} servers exited with an error message",
     ]
     return lines + [f"FAILED     {one.name}={one.action} in {one.load}: {one.problems[0]}" for one in failed]
 
 
-def _one(trial: tuple[str, str, Load], output: Path, tell: Callable[[str], None], nursery: Nursery) -> PlayOutcome:
+def _one(trial: tuple[str, str, Load], output: Path, tell: Callable[[str], None], nursery: Nursery) -> TrialOutcome:
     name, action, load = trial
     with tempfile.TemporaryDirectory(prefix="zkstore-sweep-") as root:
-        outcome = Play(name, action, load, Path(root), nursery).run()
+        outcome = Trial(name, action, load, Path(root), nursery).run()
         verdict = "WRONG" if outcome.problems else "ok"
-        tell(f"{verdict:<5} {name}={action} in {load.__name__}: {outcome.answered} answers, {outcome.took_s} s")
+        tell(f"{verdict:<5} {name}={action} in {load.__name__}: {outcome.answered} replies, {outcome.took_s} s")
         for problem in outcome.problems[:5]:
             tell(f"      {problem}")
         if outcome.problems:
@@ -99,15 +99,13 @@ def _one(trial: tuple[str, str, Load], output: Path, tell: Callable[[str], None]
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        description="Let real servers meet every failpoint, and judge what is left.",
+        description="Trigger every failpoint in real servers, and check that nothing is lost.",
         epilog="example: python tools/failpoint_sweep.py log.append --action crash",
     )
     parser.add_argument("words", nargs="*", metavar="WORD", help="only failpoints with one of these in their names")
-    parser.add_argument("--action", default="", help="only actions that begin so: crash, delay, fail")
-    parser.add_argument("--load", default="", help="only in this life")
-    parser.add_argument("--parallel", type=int, default=_PARALLEL, metavar="N", help="so many at a time (default 2)")
+    parser.add_argument("--action", default="", help="only actions with this prefix: crash, delay, fail")
+    parser.add_argument("--load", default="", help="only the load with this name")
+    parser.add_argument("--parallel", type=int, default=_PARALLEL, metavar="N", help="parallel trials (default 2)")
     parser.add_argument("--json", action="store_true", help="report as JSON; progress goes to stderr")
-    parser.add_argument(
-        "--output", type=Path, default=Path(), metavar="DIR", help="where files are kept (default here)"
-    )
+    parser.add_argument("--output", type=Path, default=Path(), metavar="DIR", help="where failed trials go (default .)")
     return parser

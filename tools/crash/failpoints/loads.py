@@ -19,11 +19,11 @@ from zkstore.storage.log import Log
 SMALL_MAP: Final = "tools.crash.failpoints.small_map"
 
 
-class StruckError(Exception):
+class FailpointFiredError(Exception):
     """The failpoint has fired, so the load has served its purpose."""
 
 
-class Scene(Protocol):
+class LoadDriver(Protocol):
     """The steps that a load can use. A step that waits ends the load once the failpoint has fired."""
 
     servers: dict[int, EnsembleServer]
@@ -47,139 +47,139 @@ class Scene(Protocol):
         """Return the leader's id."""
 
 
-Load = Callable[[Scene], None]
+Load = Callable[[LoadDriver], None]
 
 
-def life(scene: Scene) -> None:
+def life(driver: LoadDriver) -> None:
     """Run a standalone server from an empty directory through a clean restart and a crash."""
-    scene.start(1)
-    scene.serve()
-    scene.work(1.2, answers=80)
-    scene.stop(1)
-    scene.start(1)
-    scene.serve()
-    scene.work(0.8, answers=50)
-    scene.kill(1)
-    scene.start(1)
-    scene.serve()
-    scene.work(1.0, answers=50)
-    scene.stop(1)
+    driver.start(1)
+    driver.serve()
+    driver.work(1.2, answers=80)
+    driver.stop(1)
+    driver.start(1)
+    driver.serve()
+    driver.work(0.8, answers=50)
+    driver.kill(1)
+    driver.start(1)
+    driver.serve()
+    driver.work(1.0, answers=50)
+    driver.stop(1)
 
 
-def later_life(scene: Scene) -> None:
+def later_life(driver: LoadDriver) -> None:
     """Run a standalone server that already has data when the failpoint is armed."""
-    scene.start(1, armed=False)
-    scene.serve()
-    scene.work(0.8, answers=50)
-    scene.kill(1)
-    scene.start(1)
-    scene.serve()
-    scene.work(1.0, answers=80)
-    scene.stop(1)
+    driver.start(1, armed=False)
+    driver.serve()
+    driver.work(0.8, answers=50)
+    driver.kill(1)
+    driver.start(1)
+    driver.serve()
+    driver.work(1.0, answers=80)
+    driver.stop(1)
 
 
-def history(scene: Scene) -> None:
+def history(driver: LoadDriver) -> None:
     """Run a standalone server until it purges history.
 
     It restarts often, because its log is read at each stop, and the checker needs all that is purged.
     """
-    scene.start(1, armed=False)
-    scene.serve()
+    driver.start(1, armed=False)
+    driver.serve()
     for _ in range(16):
-        scene.work(0.5, answers=100)
-        scene.stop(1)
-        scene.start(1)
-        scene.serve()
-    scene.work(1.0)
+        driver.work(0.5, answers=100)
+        driver.stop(1)
+        driver.start(1)
+        driver.serve()
+    driver.work(1.0)
 
 
-def small_map(scene: Scene) -> None:
+def small_map(driver: LoadDriver) -> None:
     """Run a standalone server until its LMDB maps have to grow."""
-    scene.servers[1].program = SMALL_MAP
-    scene.start(1)
-    scene.serve()
-    scene.work(1.2, answers=1_500)
-    scene.stop(1)
-    scene.start(1)
-    scene.serve()
-    scene.work(0.8, answers=50)
+    driver.servers[1].program = SMALL_MAP
+    driver.start(1)
+    driver.serve()
+    driver.work(1.2, answers=1_500)
+    driver.stop(1)
+    driver.start(1)
+    driver.serve()
+    driver.work(0.8, answers=50)
 
 
-def spoilt_checkpoint(scene: Scene) -> None:
+def spoilt_checkpoint(driver: LoadDriver) -> None:
     """Restart a standalone server that has a corrupt checkpoint and a snapshot."""
-    scene.start(1, armed=False)
-    scene.serve()
-    scene.work(1.2, answers=200)
-    scene.stop(1)
-    spoil_checkpoint(scene.servers[1].directory)
-    scene.start(1)
-    scene.serve()
-    scene.work(0.6)
+    driver.start(1, armed=False)
+    driver.serve()
+    driver.work(1.2, answers=200)
+    driver.stop(1)
+    corrupt_checkpoint(driver.servers[1].directory)
+    driver.start(1)
+    driver.serve()
+    driver.work(0.6)
 
 
-def ensemble(scene: Scene) -> None:
+def ensemble(driver: LoadDriver) -> None:
     """Run three servers that elect a leader, serve, and lose the leader."""
-    scene.start(1, 2, 3)
-    scene.serve()
-    scene.work(1.5, answers=50)
-    leader = scene.leader()
-    scene.kill(leader)
-    scene.work(2.0, answers=50)
-    scene.start(leader)
-    scene.serve(leader)
-    scene.work(1.5)
+    driver.start(1, 2, 3)
+    driver.serve()
+    driver.work(1.5, answers=50)
+    leader = driver.leader()
+    driver.kill(leader)
+    driver.work(2.0, answers=50)
+    driver.start(leader)
+    driver.serve(leader)
+    driver.work(1.5)
 
 
-def later_ensemble(scene: Scene) -> None:
+def later_ensemble(driver: LoadDriver) -> None:
     """Run three servers unarmed, and then restart them one by one with the failpoint armed."""
-    scene.start(1, 2, 3, armed=False)
-    scene.serve(1, 2, 3)
-    scene.work(1.0, answers=50)
+    driver.start(1, 2, 3, armed=False)
+    driver.serve(1, 2, 3)
+    driver.work(1.0, answers=50)
     for server_id in (3, 2, 1):
-        scene.kill(server_id)
-        scene.work(0.5, answers=20)
-        scene.start(server_id)
-        scene.serve(server_id)
-        scene.work(1.0, answers=20)
+        driver.kill(server_id)
+        driver.work(0.5, answers=20)
+        driver.start(server_id)
+        driver.serve(server_id)
+        driver.work(1.0, answers=20)
 
 
-def far_behind(scene: Scene) -> None:
+def far_behind(driver: LoadDriver) -> None:
     """Run three servers, one of which is down until the next leader has purged the txns that it needs."""
-    scene.start(1, 2, 3, armed=False)
-    scene.serve(1, 2, 3)
-    scene.work(0.5, answers=50)
-    scene.stop(3)
-    last_zxid = log_ends(scene.servers[3].directory)[1]
+    driver.start(1, 2, 3, armed=False)
+    driver.serve(1, 2, 3)
+    driver.work(0.5, answers=50)
+    driver.stop(3)
+    last_zxid = log_ends(driver.servers[3].directory)[1]
     while True:  # The load needed depends on how many writes share a segment, which varies between machines.
-        scene.work(2.0, answers=1_000)
-        scene.stop(1, 2)
-        if log_ends(scene.servers[2].directory)[0] > last_zxid:
+        driver.work(2.0, answers=1_000)
+        driver.stop(1, 2)
+        if log_ends(driver.servers[2].directory)[0] > last_zxid:
             break
-        scene.start(1, 2, armed=False)
-        scene.serve(1, 2)
-    scene.start(2, 3)  # Server 2, which keeps little history, is the only possible leader.
-    scene.serve(2, 3)
-    scene.work(1.0)
-    scene.start(1)
-    scene.serve(1)
+        driver.start(1, 2, armed=False)
+        driver.serve(1, 2)
+    driver.start(2, 3)  # Server 2, which keeps little history, is the only possible leader.
+    driver.serve(2, 3)
+    driver.work(1.0)
+    driver.start(1)
+    driver.serve(1)
 
 
-def tail(scene: Scene) -> None:
+def tail(driver: LoadDriver) -> None:
     """Run three servers, one of which has logged a txn that was never committed."""
-    scene.start(1, 2, 3, armed=False)
-    scene.serve(1, 2, 3)
-    scene.work(0.5, answers=50)
-    scene.stop(1, 2, 3)
+    driver.start(1, 2, 3, armed=False)
+    driver.serve(1, 2, 3)
+    driver.work(0.5, answers=50)
+    driver.stop(1, 2, 3)
     # Extend the longest log, so that no other server has a different txn with the same zxid.
-    odd = max(scene.servers, key=lambda server_id: log_ends(scene.servers[server_id].directory)[1])
-    others = [server_id for server_id in scene.servers if server_id != odd]
-    add_tail(scene.servers[odd].directory)
-    scene.start(*others, armed=False)
-    scene.serve(*others)
-    scene.work(0.5, answers=20)
-    scene.start(odd)
-    scene.serve(odd)
-    scene.work(2.0)
+    odd = max(driver.servers, key=lambda server_id: log_ends(driver.servers[server_id].directory)[1])
+    others = [server_id for server_id in driver.servers if server_id != odd]
+    add_tail(driver.servers[odd].directory)
+    driver.start(*others, armed=False)
+    driver.serve(*others)
+    driver.work(0.5, answers=20)
+    driver.start(odd)
+    driver.serve(odd)
+    driver.work(2.0)
 
 
 LOADS: Final[dict[str, tuple[Load, ...]]] = {
@@ -229,7 +229,7 @@ def servers_of(load: Load) -> int:
 # --- changes to a stopped server's files, which its next start must handle ------------------------
 
 
-def spoil_checkpoint(directory: Path) -> None:
+def corrupt_checkpoint(directory: Path) -> None:
     """Corrupt the checkpoint by overwriting it with the log's file."""
     shutil.copyfile(locate(directory).log / "data.mdb", locate(directory).tree / "data.mdb")
 

@@ -11,7 +11,7 @@ from random import Random
 from signal import SIGKILL, SIGTERM
 from typing import Any, Final
 
-from tools.crash.failpoints.loads import Load, StruckError, loads_of, servers_of
+from tools.crash.failpoints.loads import FailpointFiredError, Load, loads_of, servers_of
 from tools.harness.checkers.check import Allowances
 from tools.harness.clients.workloads import Workload
 from tools.harness.real_runs.run import RecordedRun
@@ -39,7 +39,7 @@ ACTIONS: Final = ("crash", "delay(250)@1-4")
 
 
 @dataclass(slots=True)
-class PlayOutcome:
+class TrialOutcome:
     """The result of a trial.
 
     Attributes:
@@ -72,11 +72,11 @@ def trials(name: str) -> list[tuple[str, str, Load]]:
     return found
 
 
-class Play(RecordedRun):
+class Trial(RecordedRun):
     """One trial, with its files below an empty directory. The fork server starts its servers."""
 
     def __init__(self, name: str, action: str, load: Load, root: Path, nursery: Nursery) -> None:
-        self.outcome = PlayOutcome(name, action, load.__name__)
+        self.outcome = TrialOutcome(name, action, load.__name__)
         self._name = name
         self._armed = f"{name}={action}"
         if name in ("log.append.after_failure", "write.failed"):  # These are reached only after another failure.
@@ -104,24 +104,24 @@ class Play(RecordedRun):
         kept = _KEPT_OF_HISTORY.get(self._load.__name__) if count == 1 or server_id > 1 else None
         return (*_CHECKPOINTS, *(("--history-bytes-max", kept) if kept else _KEEPS_ALL))
 
-    def run(self) -> PlayOutcome:
+    def run(self) -> TrialOutcome:
         """Run the load until the failpoint fires, recover, let the clients finish, and check the history."""
         began_s = time.monotonic()
         outcome = self.outcome
         try:
             self._workload.start()
-            with suppress(StruckError):
+            with suppress(FailpointFiredError):
                 self._load(self)
-            outcome.has_struck = self._has_struck()
+            outcome.has_struck = self._has_fired()
             if not outcome.has_struck:
-                outcome.problems.append("the load never comes there")
+                outcome.problems.append("the load never reaches the failpoint")
             self._recover()
             self._rest()
         finally:
             self._close()
         for server in self.servers.values():
             outcome.problems += [f"server {server.server_id} had a traceback:\n{each}" for each in server.tracebacks()]
-        self._judge()
+        self._check()
         outcome.took_s = round(time.monotonic() - began_s, 1)
         return outcome
 
@@ -141,7 +141,7 @@ class Play(RecordedRun):
         self._load_until(_SERVE_US_MAX, is_served)
         if not is_served():
             self.outcome.problems.append(f"no clients are served within {_SERVE_US_MAX // 1_000_000} s")
-            raise StruckError
+            raise FailpointFiredError
 
     def work(self, for_s: float, answers: int = 0) -> None:
         """Return silently if the replies do not arrive in time."""
@@ -190,9 +190,9 @@ class Play(RecordedRun):
         self._go_on_until(_SERVE_US_MAX, lambda: self._answers() > before)
         self._go_on(_AGAIN_US)
         if not self._is_served():
-            self.outcome.problems.append("nobody is served when all is well again")
+            self.outcome.problems.append("no quorum serves after the recovery")
         elif self._answers() == before:
-            self.outcome.problems.append("nobody is answered when all is well again")
+            self.outcome.problems.append("no client gets a reply after the recovery")
 
     def _are_ready(self) -> bool:
         """Return whether all servers serve. On a busy machine, one may exit only now because of an earlier fault."""
@@ -202,7 +202,7 @@ class Play(RecordedRun):
     def _is_harmless(self, server: EnsembleServer) -> bool:
         if self._load.__name__ == "history":
             return False  # It would purge history that the checker needs.
-        return not server.is_armed or ("@" in self._armed and self._has_struck(server))
+        return not server.is_armed or ("@" in self._armed and self._has_fired(server))
 
     def _restart_ended(self) -> None:
         for server in self.servers.values():
@@ -225,11 +225,9 @@ class Play(RecordedRun):
         self._go_on_until(_STOP_US_MAX, lambda: self._have_ended(*self.servers))
         for server in self.servers.values():
             if server.exit_code != 0:
-                self.outcome.problems.append(
-                    f"server {server.server_id} ended with {server.exit_code} when it was told to"
-                )
+                self.outcome.problems.append(f"server {server.server_id} ended with {server.exit_code} after SIGTERM")
 
-    def _judge(self) -> None:
+    def _check(self) -> None:
         self._read_disks()
         self._history.led(max(self._history.calm_us, self._served_us))
         allowances = Allowances(
@@ -261,16 +259,16 @@ class Play(RecordedRun):
         ready = sum(server.is_ready for server in self.servers.values())
         return ready > len(self.servers) // 2
 
-    def _has_struck(self, *servers: EnsembleServer) -> bool:
+    def _has_fired(self, *servers: EnsembleServer) -> bool:
         """Return whether the failpoint has fired in one of these servers, or in any if none are given."""
         return any(f"failpoint {self._name}: ".encode() in server.log() for server in servers or self.servers.values())
 
     def _load_until(self, at_most_us: int, holds: Callable[[], bool]) -> None:
         """Run until `holds` is true or no server runs. Raise FailpointFiredError as soon as the failpoint has fired."""
-        self._go_on_until(at_most_us, lambda: holds() or self._has_struck() or self._have_ended(*self.servers))
-        if self._has_struck():
+        self._go_on_until(at_most_us, lambda: holds() or self._has_fired() or self._have_ended(*self.servers))
+        if self._has_fired():
             self._disturbed()
-            raise StruckError
+            raise FailpointFiredError
 
     def _have_ended(self, *ids: int) -> bool:
         return not any(self.servers[server_id].is_running for server_id in ids)

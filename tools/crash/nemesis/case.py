@@ -73,7 +73,7 @@ class NemesisCase:
         """Parse the output of `to_json`. Raise ConfigError if it is invalid."""
         known = {each.name for each in fields(cls)}
         if set(given) - known or "seed" not in given:
-            raise ConfigError(f"a case has a seed, and of {', '.join(sorted(known))} what differs from the usual")
+            raise ConfigError(f"a case needs a seed, and may only have these fields: {', '.join(sorted(known))}")
         values = dict(given)
         try:
             if values.get("plan") is not None:
@@ -84,7 +84,7 @@ class NemesisCase:
                 if name in values:
                     values[name] = tuple(values[name])
         except (ValueError, TypeError, AttributeError) as error:
-            raise ConfigError(f"no case: {error}") from None
+            raise ConfigError(f"invalid case: {error}") from None
         return cls(**values)
 
 
@@ -163,5 +163,5 @@ def read_case(path: Path) -> NemesisCase:
     except (OSError, ValueError) as error:
         raise ConfigError(f"{path}: {error}") from None
     if not isinstance(found, dict) or not isinstance(found.get("case"), dict):
-        raise ConfigError(f"{path}: this is no case that a run has left behind; those have a 'case'")
+        raise ConfigError(f"{path}: not a saved case: it has no 'case' object")
     return NemesisCase.from_json(found["case"])

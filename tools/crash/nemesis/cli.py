@@ -30,7 +30,7 @@ from typing import Final
 
 from tools.crash.nemesis import report
 from tools.crash.nemesis.case import NemesisCase, NemesisOutcome, read_case
-from tools.crash.nemesis.run import Kept, run_and_keep
+from tools.crash.nemesis.run import RunResult, run_and_keep
 from tools.harness.command_line import clean_up_on_sigterm, seeds
 from tools.harness.real_runs.faults import KINDS, kinds_in
 from zkstore.errors import ConfigError
@@ -46,7 +46,7 @@ def main(arguments: Sequence[str]) -> int:
     # Progress must not mix with a JSON report.
     tell = partial(print, file=sys.stderr if options.json else sys.stdout, flush=True)
     began_s = time.monotonic()
-    runs: list[Kept] = []
+    runs: list[RunResult] = []
     try:
         for case in _cases(options):
             tell(f"seed {case.seed}")
@@ -65,20 +65,20 @@ def main(arguments: Sequence[str]) -> int:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        description="Run real servers, under recorded clients, through faults.",
+        description="Inject faults into real servers, and check the clients' history.",
         epilog="example: python tools/nemesis.py --minutes 5",
     )
     amount = parser.add_mutually_exclusive_group()
-    amount.add_argument("--minutes", type=float, metavar="M", help="run seeds for so long, one at least (default 1)")
+    amount.add_argument("--minutes", type=float, metavar="M", help="run seeds for this long, at least one (default 1)")
     amount.add_argument("--seed", type=int, metavar="S", help="run this seed only")
-    amount.add_argument("--replay", type=Path, metavar="FILE", help="run the case that a failed run has left behind")
-    parser.add_argument("--first-seed", type=int, default=0, metavar="S", help="where to begin (default 0)")
-    parser.add_argument("--seconds", type=float, default=30, metavar="S", help="of faults for each seed (default 30)")
-    parser.add_argument("--servers", type=int, choices=(3, 5, 7), default=3, help="how many (default 3)")
-    parser.add_argument("--clients", type=int, default=8, metavar="N", help="how many (default 8)")
+    amount.add_argument("--replay", type=Path, metavar="FILE", help="replay the case that a failed run saved")
+    parser.add_argument("--first-seed", type=int, default=0, metavar="S", help="the first seed (default 0)")
+    parser.add_argument("--seconds", type=float, default=30, metavar="S", help="duration of each run (default 30)")
+    parser.add_argument("--servers", type=int, choices=(3, 5, 7), default=3, help="ensemble size (default 3)")
+    parser.add_argument("--clients", type=int, default=8, metavar="N", help="number of clients (default 8)")
     parser.add_argument("--kinds", default="", metavar="K,...", help=f"faults: {', '.join(KINDS)} (default all)")
     parser.add_argument("--json", action="store_true", help="report as JSON; progress goes to stderr")
-    parser.add_argument("--output", type=Path, default=Path(), metavar="DIR", help="where data is kept (default here)")
+    parser.add_argument("--output", type=Path, default=Path(), metavar="DIR", help="where failed runs go (default .)")
     return parser
 
 
@@ -103,7 +103,7 @@ def _with_sessions(case: NemesisCase) -> NemesisCase:
     return replace(case, local_sessions=are_local, upgrades_sessions=are_local and random.random() < _UPGRADING)
 
 
-def _run(case: NemesisCase, output: Path, tell: partial[None]) -> Kept:
+def _run(case: NemesisCase, output: Path, tell: partial[None]) -> RunResult:
     """Run one case and print its result."""
     kept = run_and_keep(case, output, "nemesis", tell)
     for problem in kept.outcome.problems[:_SHOWN_MAX]:

@@ -23,7 +23,7 @@ _SPARE_BYTES: Final = 16 << 10
 _IMAGE_BYTES: Final = 4 << 30
 _SHUTDOWN: Final = 0x8004587D  # FS_IOC_SHUTDOWN, which ext4, XFS and F2FS provide for testing
 _WITHOUT_FLUSH: Final = Struct("I").pack(2)
-_WAITS: Final = "fdatasync,fsync,msync"
+_SYNC_CALLS: Final = "fdatasync,fsync,msync"
 _PAGE_BYTES: Final = 4096
 _META_PAGES: Final = 2
 _END_S: Final = 5.0
@@ -109,8 +109,8 @@ class SlowSyncs:
     """
 
     def __init__(self, pid: int, sync_ms: int) -> None:
-        command = ["strace", "-f", "-qqq", "-p", str(pid), "-o", "/dev/null", "-e", f"trace={_WAITS}"]
-        command += ["-e", f"inject={_WAITS}:delay_enter={sync_ms * 1000}"]
+        command = ["strace", "-f", "-qqq", "-p", str(pid), "-o", "/dev/null", "-e", f"trace={_SYNC_CALLS}"]
+        command += ["-e", f"inject={_SYNC_CALLS}:delay_enter={sync_ms * 1000}"]
         self._process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
     def stop(self) -> None:
@@ -147,7 +147,7 @@ def damage(directory: Path, of_log: bool, place_permille: int) -> None:
             os.fsync(file.fileno())
 
 
-def refuse_tracing() -> None:
+def require_tracing() -> None:
     """Raise OSError if this user cannot attach strace to a child process."""
     if shutil.which("strace") is None:
         raise OSError("strace is not installed")

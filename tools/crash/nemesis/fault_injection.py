@@ -11,9 +11,9 @@ from typing import Final
 
 from tools.crash.nemesis.disk import SlowSyncs
 from tools.crash.nemesis.network import CLIENTS, Namespaces
-from tools.crash.nemesis.reconfig_client import OBSERVER, VOTER, Admin
-from tools.crash.nemesis.sandbox import Places
-from tools.crash.nemesis.timeline import Strike
+from tools.crash.nemesis.reconfig_client import OBSERVER, VOTER, ReconfigClient
+from tools.crash.nemesis.sandbox import Sandbox
+from tools.crash.nemesis.timeline import InjectedFault
 from tools.harness.command_line import Tell
 from tools.harness.plans.faults import LEADER, Flap, Pause
 from tools.harness.real_runs.faults import (
@@ -41,18 +41,20 @@ from tools.harness.real_runs.faults import (
 from tools.harness.real_runs.sockets import Sockets
 from tools.harness.servers.ensemble import EnsembleServer, RealEnsemble
 
-_LOOK_MS: Final = 50
+_POLL_MS: Final = 50
 _STOP_MS_MAX: Final = 20_000
 _IMPATIENT_ONE_IN: Final = 5
-_SERVICE_LOOK_MS: Final = 10
-_PATIENCE_US: Final = 15_000_000
+_SERVICE_POLL_MS: Final = 10
+_SERVICE_TIMEOUT_US: Final = 15_000_000
 
 _NO_SPACE: Final = "no space left on the disk"
-_OfOne = Kill | Power | CrashPoint | Damage | Pause | Restart | Isolate | Flap | Slow | SlowDisk | ClockStep | Leave
+_SingleServerFault = (
+    Kill | Power | CrashPoint | Damage | Pause | Restart | Isolate | Flap | Slow | SlowDisk | ClockStep | Leave
+)
 
 
 @dataclass
-class Stage:
+class FaultContext:
     """The targets of a run's faults, and the callbacks through which faults report to the run.
 
     Attributes:
@@ -66,7 +68,7 @@ class Stage:
 
     sockets: Sockets
     ensemble: RealEnsemble
-    places: Places
+    sandbox: Sandbox
     disturbed: Callable[[], None]
     is_served: Callable[[int], bool]
     ended: Callable[[EnsembleServer], None]
@@ -96,17 +98,17 @@ class Stage:
         self.later(for_ms, act)
 
 
-class Processes:
+class ProcessControl:
     """Kills, pauses, stops and starts server processes."""
 
-    def __init__(self, stage: Stage) -> None:
-        self._stage = stage
+    def __init__(self, context: FaultContext) -> None:
+        self._context = context
         self._tracers: list[SlowSyncs] = []
         self._damaged: EnsembleServer | None = None
 
     def start(self, server: EnsembleServer, crash_at: str = "") -> None:
         """Start a server whose process has ended."""
-        self._stage.ended(server)
+        self._context.ended(server)
         server.start(crash_at)
 
     def kill(self, servers: Sequence[EnsembleServer], down_ms: int, *, with_power: bool = False) -> None:
@@ -116,8 +118,8 @@ class Processes:
             server.send(signal.SIGKILL)
         for server in servers:
             server.kill()
-            if with_power and server.server_id in self._stage.places.powered:
-                self._stage.places.powered[server.server_id].cut()
+            if with_power and server.server_id in self._context.sandbox.powered:
+                self._context.sandbox.powered[server.server_id].cut()
 
         def start() -> None:
             """Start the servers, except those that already run again or are no longer meant to run."""
@@ -126,7 +128,7 @@ class Processes:
                     self.start(server)
 
         if down_ms:
-            self._stage.until(down_ms, start)
+            self._context.until(down_ms, start)
         else:
             start()
 
@@ -142,14 +144,14 @@ class Processes:
         self._damaged = server
         server.kill()
         damage()
-        self._stage.until(down_ms, lambda: None if server.is_wanted else self.start(server))
+        self._context.until(down_ms, lambda: None if server.is_wanted else self.start(server))
         return True
 
     def pause(self, server: EnsembleServer, for_ms: int) -> None:
         """Send SIGSTOP, and SIGCONT after `for_ms`."""
         pid = server.pid
         server.send(signal.SIGSTOP)
-        self._stage.until(for_ms, lambda: server.send(signal.SIGCONT) if server.pid == pid else None)
+        self._context.until(for_ms, lambda: server.send(signal.SIGCONT) if server.pid == pid else None)
 
     def restart(self, server: EnsembleServer) -> None:
         """Send SIGTERM, and start the server again after it exits."""
@@ -158,28 +160,28 @@ class Processes:
 
     def stop(self, server: EnsembleServer) -> None:
         """Send SIGTERM, also to a server that is paused."""
-        server.terminate(self._stage.sockets.now_us)
+        server.terminate(self._context.sockets.now_us)
         server.send(signal.SIGCONT)  # A paused process cannot handle SIGTERM.
 
     def start_again(self, server: EnsembleServer, since_us: int = -1) -> None:
         """Start a server that was stopped or killed, as soon as its process has ended."""
-        stage = self._stage
-        since_us = stage.sockets.now_us if since_us < 0 else since_us
+        context = self._context
+        since_us = context.sockets.now_us if since_us < 0 else since_us
         if server.is_wanted:
             return
         if not server.is_running:
             allowed = (0, -signal.SIGKILL, None, *((-signal.SIGTERM,) if server.may_break_off else ()))
             if server.exit_code not in allowed:
                 text = f"{server.exit_code} when it was told to stop:\n{server.last_words()}"
-                stage.find(f"server {server.server_id} ended with {text}")
-            stage.disturbed()
+                context.find(f"server {server.server_id} ended with {text}")
+            context.disturbed()
             if server.is_meant:
                 self.start(server)
             return
-        if stage.sockets.now_us > since_us + _STOP_MS_MAX * 1000:
-            stage.find(f"server {server.server_id} does not stop within {_STOP_MS_MAX} ms:\n{server.last_words()}")
+        if context.sockets.now_us > since_us + _STOP_MS_MAX * 1000:
+            context.find(f"server {server.server_id} does not stop within {_STOP_MS_MAX} ms:\n{server.last_words()}")
             server.kill()
-        stage.later(_LOOK_MS, lambda: self.start_again(server, since_us))
+        context.later(_POLL_MS, lambda: self.start_again(server, since_us))
 
     def roll(self, servers: list[EnsembleServer], gap_ms: int) -> None:
         """Restart the servers one after another."""
@@ -187,26 +189,26 @@ class Processes:
         if server.is_running and server.is_wanted:
             self.restart(server)
         if servers:
-            self._stage.until(gap_ms, lambda: self.roll(servers, gap_ms))
+            self._context.until(gap_ms, lambda: self.roll(servers, gap_ms))
 
     def slow_disk(self, server: EnsembleServer, for_ms: int, sync_ms: int) -> None:
         """Delay the server's syncs for `for_ms`."""
         tracer = SlowSyncs(server.pid, sync_ms)
         self._tracers.append(tracer)
 
-        self._stage.until(for_ms, tracer.stop)
+        self._context.until(for_ms, tracer.stop)
 
     def heal(self) -> None:
         """Start or resume every server that is meant to run."""
         while self._tracers:
             self._tracers.pop().close()
-        for server in self._stage.ensemble.servers.values():
+        for server in self._context.ensemble.servers.values():
             server.send(signal.SIGCONT)
             if not server.is_wanted and server.is_meant:
                 self.start_again(server)
 
 
-class Striker:
+class FaultInjector:
     """Injects faults at their planned times.
 
     Attributes:
@@ -214,46 +216,46 @@ class Striker:
         injected: the faults that took effect, oldest first.
     """
 
-    def __init__(self, stage: Stage, admin: Admin | None) -> None:
-        self._stage = stage
-        self._ensemble = stage.ensemble
-        self._processes = Processes(stage)
-        self._admin = admin
-        self._is_visited = False
-        self.struck: Counter[str] = Counter()
-        self.strikes: list[Strike] = []
+    def __init__(self, context: FaultContext, reconfig_client: ReconfigClient | None) -> None:
+        self._context = context
+        self._ensemble = context.ensemble
+        self._processes = ProcessControl(context)
+        self._reconfig_client = reconfig_client
+        self._has_spare = False
+        self.counts: Counter[str] = Counter()
+        self.injected: list[InjectedFault] = []
 
     def schedule(self, fault: Fault, began_us: int) -> None:
         """Schedule a fault at its planned time, counted from `began_us`."""
-        now_us = self._stage.sockets.now_us
-        self._stage.later(fault.at_ms - (now_us - began_us) // 1000, lambda: self._strike(fault))
+        now_us = self._context.sockets.now_us
+        self._context.later(fault.at_ms - (now_us - began_us) // 1000, lambda: self._inject(fault))
 
     def schedule_in_turn(self, faults: Sequence[Fault]) -> None:
         """Inject the faults with their planned gaps, counting each gap from when clients get replies again.
 
         For about one fault in five, the gap counts from the previous fault instead, so that it hits a starting server.
         """
-        if self._stage.is_over or not faults:
+        if self._context.is_over or not faults:
             return
         first, following = faults[0], faults[1:]
-        self._strike(first)
+        self._inject(first)
         if following:
-            since_us, delay_ms = self._stage.sockets.now_us, following[0].at_ms - first.at_ms
+            since_us, delay_ms = self._context.sockets.now_us, following[0].at_ms - first.at_ms
             if following[0].at_ms % _IMPATIENT_ONE_IN == 0:
-                self._stage.later(delay_ms, lambda: self.schedule_in_turn(following))
+                self._context.later(delay_ms, lambda: self.schedule_in_turn(following))
             else:
                 go_on = partial(self.schedule_in_turn, following)
-                self._await_service(since_us, lambda: self._stage.later(delay_ms, go_on))
+                self._await_service(since_us, lambda: self._context.later(delay_ms, go_on))
 
     def _await_service(self, since_us: int, action: Callable[[], None]) -> None:
-        if self._stage.is_served(since_us) or self._stage.sockets.now_us > since_us + _PATIENCE_US:
+        if self._context.is_served(since_us) or self._context.sockets.now_us > since_us + _SERVICE_TIMEOUT_US:
             action()
         else:
-            self._stage.later(_SERVICE_LOOK_MS, lambda: self._await_service(since_us, action))
+            self._context.later(_SERVICE_POLL_MS, lambda: self._await_service(since_us, action))
 
     def watch(self) -> None:
         """Keep following the servers' logs, and restart any server that exits by itself."""
-        self._ensemble.follow_logs(self._stage.sockets.now_us)
+        self._ensemble.follow_logs(self._context.sockets.now_us)
         for server in self._ensemble.unexpected_ends():
             if server.is_armed and server.exit_code == -signal.SIGKILL:
                 self._crashed(server)
@@ -262,50 +264,49 @@ class Striker:
                 self._processes.start(server)
                 continue
             text = f"ended by itself with {server.exit_code}:\n{server.last_words()}"
-            self._stage.find(f"server {server.server_id} {text}")
+            self._context.find(f"server {server.server_id} {text}")
             self._processes.start(server)
-        self._stage.later(_LOOK_MS, self.watch)
+        self._context.later(_POLL_MS, self.watch)
 
     def _finds_no_space(self, server: EnsembleServer) -> bool:
-        """Return whether the server exited because it was started on the full disk. That is allowed, and it is retried.
-        """
-        disk = self._stage.places.small_disk
+        """Return whether the server exited because it was started on the full disk. That is allowed, and it is retried."""
+        disk = self._context.sandbox.small_disk
         return disk is not None and disk.is_full and server.exit_code == 1 and _NO_SPACE in server.last_words()
 
     def _crashed(self, server: EnsembleServer) -> None:
         """Record that a server crashed at its failpoint, and restart it."""
-        now_us = self._stage.sockets.now_us
-        self._stage.disturbed()
-        self._stage.tell(f"{now_us / 1e6:8.3f} s  server {server.server_id} has killed itself at its failpoint")
+        now_us = self._context.sockets.now_us
+        self._context.disturbed()
+        self._context.tell(f"{now_us / 1e6:8.3f} s  server {server.server_id} has killed itself at its failpoint")
         self._processes.start(server)
         is_alone = len(self._ensemble.voters) == 1
-        self.struck["CrashedAtPoint"] += 1
-        self.strikes.append(Strike("CrashPoint", now_us, now_us, server.server_id, is_alone, is_alone))
+        self.counts["CrashedAtPoint"] += 1
+        self.injected.append(InjectedFault("CrashPoint", now_us, now_us, server.server_id, is_alone, is_alone))
 
     def heal(self) -> None:
         """End all faults, and bring all servers back."""
-        self._stage.is_over = True
-        self._stage.disturbed()
-        if self._stage.places.namespaces is not None:
+        self._context.is_over = True
+        self._context.disturbed()
+        if self._context.sandbox.namespaces is not None:
             self._network.heal()
-        if self._stage.places.small_disk is not None:
-            self._stage.places.small_disk.free()
-        if self._admin is not None:
-            self._admin.wanted = dict.fromkeys(self._ensemble.voters, VOTER)
+        if self._context.sandbox.small_disk is not None:
+            self._context.sandbox.small_disk.free()
+        if self._reconfig_client is not None:
+            self._reconfig_client.wanted = dict.fromkeys(self._ensemble.voters, VOTER)
         self._processes.heal()
 
     # --- one fault --------------------------------------------------------------------------------
 
-    def _strike(self, fault: Fault) -> None:
-        stage = self._stage
-        if stage.is_over:
+    def _inject(self, fault: Fault) -> None:
+        context = self._context
+        if context.is_over:
             return  # A busy machine delayed this fault until after the healing, so nothing would undo it.
-        stage.disturbed()
-        began_us = stage.sockets.now_us
+        context.disturbed()
+        began_us = context.sockets.now_us
         leader = self._ensemble.leader()
         hit = self._hit(fault, leader)
         named = f" (server {hit[0].server_id})" if hit and getattr(fault, "server", 1) == LEADER else ""
-        stage.tell(f"{began_us / 1e6:8.3f} s  {fault}{': nothing to do' if hit is None else named}")
+        context.tell(f"{began_us / 1e6:8.3f} s  {fault}{': nothing to do' if hit is None else named}")
         if hit is None:
             return
         kind = type(fault).__name__
@@ -313,9 +314,9 @@ class Striker:
         hit_all = len(hit) >= len(self._ensemble.voters)
         server_id = hit[0].server_id if len(hit) == 1 else 0
         # A fault that hits all servers lasts at least until now, because killing and starting them takes time.
-        until_us = max(stage.sockets.now_us, began_us + lasts_ms * 1000)
-        self.struck[kind] += 1
-        self.strikes.append(Strike(kind, began_us, until_us, server_id, hit_all or leader in hit, hit_all))
+        until_us = max(context.sockets.now_us, began_us + lasts_ms * 1000)
+        self.counts[kind] += 1
+        self.injected.append(InjectedFault(kind, began_us, until_us, server_id, hit_all or leader in hit, hit_all))
 
     def _hit(self, fault: Fault, leader: EnsembleServer | None) -> list[EnsembleServer] | None:
         """Apply a fault. Return the servers that it targeted, which may be none, or None if it had no effect."""
@@ -327,22 +328,22 @@ class Striker:
             self._processes.roll(list(self._ensemble.servers.values()), fault.gap_ms)
             return []
         if isinstance(fault, Full):
-            disk = self._stage.places.small_disk
-            assert disk is not None, "no plan has this without a small disk"
+            disk = self._context.sandbox.small_disk
+            assert disk is not None, "this fault needs a small disk"
             disk.fill()
-            self._stage.until(fault.for_ms, disk.free)
+            self._context.until(fault.for_ms, disk.free)
             return []
         if isinstance(fault, Split):
-            self._lose(fault.one, {fault.other}, fault.way, fault.for_ms)
+            self._drop_packets(fault.one, {fault.other}, fault.way, fault.for_ms)
             return []
         if isinstance(fault, Visit):
-            return self._invite(fault.for_ms)
+            return self._add_spare(fault.for_ms)
         server = leader if fault.server == LEADER else self._ensemble.servers[fault.server]
         if server is None or not server.is_wanted or not server.is_running:
             return None
         return [server] if self._hit_one(fault, server) else None
 
-    def _hit_one(self, fault: _OfOne, server: EnsembleServer) -> bool:
+    def _hit_one(self, fault: _SingleServerFault, server: EnsembleServer) -> bool:
         server_id = server.server_id
         if isinstance(fault, Kill | Power):
             self._processes.kill([server], fault.down_ms, with_power=isinstance(fault, Power))
@@ -351,7 +352,7 @@ class Striker:
         elif isinstance(fault, Damage):
             if server_id not in self._ensemble.voters or not self._can_be_spared(server_id):
                 return False
-            damage = partial(self._stage.damage, server, fault.of_log, fault.place_permille)
+            damage = partial(self._context.damage, server, fault.of_log, fault.place_permille)
             return self._processes.damage(server, fault.down_ms, damage)
         elif isinstance(fault, Pause):
             self._processes.pause(server, fault.for_ms)
@@ -360,17 +361,17 @@ class Striker:
         elif isinstance(fault, SlowDisk):
             self._processes.slow_disk(server, fault.for_ms, fault.sync_ms)
         elif isinstance(fault, ClockStep):
-            server.step_clock(fault.by_ms, self._stage.sockets.now_us)
+            server.step_clock(fault.by_ms, self._context.sockets.now_us)
         elif isinstance(fault, Isolate):
             others = set(self._ensemble.servers) - {server_id}
-            self._lose(server_id, others | {CLIENTS} if fault.clients else others, fault.way, fault.for_ms)
+            self._drop_packets(server_id, others | {CLIENTS} if fault.clients else others, fault.way, fault.for_ms)
         elif isinstance(fault, Flap):
             self._flap(server_id, fault.for_ms, fault.period_ms)
         elif isinstance(fault, Slow):
             self._network.slow(server_id, fault.kbit_s)
-            self._stage.until(fault.for_ms, lambda: self._network.slow(server_id, 0))
+            self._context.until(fault.for_ms, lambda: self._network.slow(server_id, 0))
         else:
-            return self._send_away(server_id, fault.for_ms)
+            return self._remove_voter(server_id, fault.for_ms)
         return True
 
     # --- membership -------------------------------------------------------------------------------
@@ -380,64 +381,63 @@ class Striker:
 
         Such a server cannot vote, so with two voters the answer is always no.
         """
-        admin = self._admin
-        if admin is None:
+        reconfig_client = self._reconfig_client
+        if reconfig_client is None:
             return True
-        members = admin.found
-        return admin.is_content and members is not None and members.has_quorum(members.voters - {server_id})
+        members = reconfig_client.found
+        return reconfig_client.is_at_target and members is not None and members.has_quorum(members.voters - {server_id})
 
-    def _send_away(self, server_id: int, for_ms: int) -> bool:
+    def _remove_voter(self, server_id: int, for_ms: int) -> bool:
         """Remove a voter from the ensemble for `for_ms`. Only one is removed at a time."""
-        admin = self._admin
-        assert admin is not None, "no plan has this without somebody who changes the members"
-        if not set(self._ensemble.voters) <= set(admin.wanted) or server_id not in self._ensemble.voters:
+        reconfig_client = self._reconfig_client
+        assert reconfig_client is not None, "membership faults need a reconfig client"
+        if not set(self._ensemble.voters) <= set(reconfig_client.wanted) or server_id not in self._ensemble.voters:
             return False
-        del admin.wanted[server_id]
-        self._stage.until(for_ms, lambda: admin.wanted.update({server_id: VOTER}))
+        del reconfig_client.wanted[server_id]
+        self._context.until(for_ms, lambda: reconfig_client.wanted.update({server_id: VOTER}))
         return True
 
-    def _invite(self, for_ms: int) -> list[EnsembleServer] | None:
-        """Add the spare server for `for_ms`, first as an observer and then as a voter, unless it is a member already.
-        """
-        admin = self._admin
-        assert admin is not None, "no plan has this without somebody who changes the members"
-        (visitor,) = self._ensemble.visitors()
-        if self._is_visited or visitor.is_running:
+    def _add_spare(self, for_ms: int) -> list[EnsembleServer] | None:
+        """Add the spare server for `for_ms`, first as an observer and then as a voter, unless it is a member already."""
+        reconfig_client = self._reconfig_client
+        assert reconfig_client is not None, "membership faults need a reconfig client"
+        (spare,) = self._ensemble.visitors()
+        if self._has_spare or spare.is_running:
             return None
-        self._is_visited = True
-        self._processes.start(visitor)
-        admin.wanted[visitor.server_id] = OBSERVER
-        self._stage.until(for_ms // 2, lambda: admin.wanted.update({visitor.server_id: VOTER}))
-        self._stage.until(for_ms, lambda: self._see_off(visitor))
-        return [visitor]
+        self._has_spare = True
+        self._processes.start(spare)
+        reconfig_client.wanted[spare.server_id] = OBSERVER
+        self._context.until(for_ms // 2, lambda: reconfig_client.wanted.update({spare.server_id: VOTER}))
+        self._context.until(for_ms, lambda: self._remove_spare(spare))
+        return [spare]
 
-    def see_off(self) -> None:
+    def stop_spare(self) -> None:
         """Stop the spare server permanently."""
-        for visitor in self._ensemble.visitors():
-            visitor.is_meant = False
-            self._processes.stop(visitor)
+        for spare in self._ensemble.visitors():
+            spare.is_meant = False
+            self._processes.stop(spare)
 
-    def _see_off(self, visitor: EnsembleServer) -> None:
+    def _remove_spare(self, spare: EnsembleServer) -> None:
         """Remove the spare server from the ensemble, and stop it once the removal has taken effect."""
-        admin = self._admin
-        assert admin is not None, "it was invited"
-        admin.wanted.pop(visitor.server_id, None)
-        if admin.is_member(visitor.server_id) or not admin.is_content:
-            self._stage.until(_LOOK_MS, lambda: self._see_off(visitor))
+        reconfig_client = self._reconfig_client
+        assert reconfig_client is not None, "the reconfig client added this server"
+        reconfig_client.wanted.pop(spare.server_id, None)
+        if reconfig_client.is_member(spare.server_id) or not reconfig_client.is_at_target:
+            self._context.until(_POLL_MS, lambda: self._remove_spare(spare))
             return
-        self._is_visited = visitor.is_meant = False
-        self._processes.stop(visitor)
-        self._processes.start_again(visitor)
+        self._has_spare = spare.is_meant = False
+        self._processes.stop(spare)
+        self._processes.start_again(spare)
 
     # --- the network ------------------------------------------------------------------------------
 
     @property
     def _network(self) -> Namespaces:
-        network = self._stage.places.namespaces
-        assert network is not None, "no plan has a fault of the network without namespaces"
+        network = self._context.sandbox.namespaces
+        assert network is not None, "network faults need namespaces"
         return network
 
-    def _lose(self, server_id: int, others: set[int], way: str, for_ms: int) -> None:
+    def _drop_packets(self, server_id: int, others: set[int], way: str, for_ms: int) -> None:
         pairs = [(server_id, other) for other in others if way in (OUT, BOTH)]
         pairs += [(other, server_id) for other in others if way in (IN, BOTH)]
         for pair in pairs:
@@ -447,10 +447,10 @@ class Striker:
             for pair in pairs:
                 self._network.unblock(*pair)
 
-        self._stage.until(for_ms, undo)
+        self._context.until(for_ms, undo)
 
     def _flap(self, server_id: int, for_ms: int, period_ms: int) -> None:
         if for_ms <= 0:
             return
-        self._lose(server_id, set(self._ensemble.servers) - {server_id}, BOTH, period_ms)
-        self._stage.until(2 * period_ms, lambda: self._flap(server_id, for_ms - 2 * period_ms, period_ms))
+        self._drop_packets(server_id, set(self._ensemble.servers) - {server_id}, BOTH, period_ms)
+        self._context.until(2 * period_ms, lambda: self._flap(server_id, for_ms - 2 * period_ms, period_ms))

@@ -23,11 +23,11 @@ _END_S: Final = 60.0
 _NAME: Final = "crash-test"
 
 
-class LanesError(Exception):
+class ParallelRunsError(Exception):
     """A worker process of the test itself has failed."""
 
 
-class Lanes:
+class ParallelRuns:
     """Runs `count` workers, which reports call lanes. Each runs at least one seed, and more until the time is up.
 
     With `is_replay`, only the case `first` is run.
@@ -38,55 +38,55 @@ class Lanes:
         self._output = output
         self._count = 1 if is_replay else count
         self._for_s = 0.0 if is_replay else for_s
-        self._screen = LanesScreen(sys.stderr, self._for_s or first.for_ms / 1000)
+        self._display = ProgressDisplay(sys.stderr, self._for_s or first.for_ms / 1000)
         self._records: list[dict[str, Any]] = []
         self._ended: set[int] = set()
 
     def run(self) -> list[dict[str, Any]]:
         """Return the records of all runs. Ctrl-C stops early. Raise ConfigError or ParallelRunsError on failure."""
         context = multiprocessing.get_context("spawn")
-        news: Any = context.Queue()
+        messages: Any = context.Queue()
         until_s = time.time() + self._for_s
         processes = [
             context.Process(
-                target=_lane,
+                target=_worker_main,
                 args=(replace(self.first, seed=self.first.seed + lane), self._count, lane + 1, self._output),
-                kwargs={"until_s": until_s, "news": news},
+                kwargs={"until_s": until_s, "messages": messages},
             )
             for lane in range(self._count)
         ]
         for process in processes:
             process.start()
         try:
-            self._listen(news, processes)
+            self._listen(messages, processes)
         except KeyboardInterrupt:
-            self._screen.say("interrupted: what has come to its end is reported")
+            self._display.say("interrupted: reporting the finished runs")
         finally:
             self._end(processes)
-        self._screen.clear()
+        self._display.clear()
         return self._records
 
-    def _listen(self, news: Any, processes: list[Any]) -> None:
+    def _listen(self, messages: Any, processes: list[Any]) -> None:
         while len(self._ended) < self._count:
             try:
-                kind, lane, what = news.get(timeout=_POLL_S)
+                kind, lane, what = messages.get(timeout=_POLL_S)
             except queue.Empty:
                 dead = [one for one in processes if one.exitcode]
-                if dead and news.empty():
-                    raise LanesError(f"a lane ended with {dead[0].exitcode}; what it said stands above") from None
+                if dead and messages.empty():
+                    raise ParallelRunsError(f"a worker exited with {dead[0].exitcode}; see its output above") from None
             else:
                 if kind == "progress":
-                    self._screen.note(lane, what)
+                    self._display.note(lane, what)
                 elif kind == "text":
-                    self._screen.say(f"lane {lane}: {what}")
+                    self._display.say(f"lane {lane}: {what}")
                 elif kind == "record":
                     self._records.append(what)
-                    self._screen.done(lane, what)
+                    self._display.done(lane, what)
                 else:
                     self._ended.add(lane)
                     if what:
                         raise ConfigError(what)
-            self._screen.draw()
+            self._display.draw()
 
     def _end(self, processes: list[Any]) -> None:
         """Terminate the remaining workers, which stop their own servers."""
@@ -99,37 +99,37 @@ class Lanes:
                 process.kill()
 
 
-def _lane(first: NemesisCase, stride: int, lane: int, output: Path, *, until_s: float, news: Any) -> None:
+def _worker_main(first: NemesisCase, stride: int, lane: int, output: Path, *, until_s: float, messages: Any) -> None:
     """Run one case after another. This is a worker's main function."""
     clean_up_on_sigterm()
     parent = multiprocessing.parent_process()
     test_began_s = time.time()
     try:
         for seed in seeds(first.seed, until_s, stride):
-            record = _play(replace(first, seed=seed), lane, output, news, parent)
+            record = _run_case(replace(first, seed=seed), lane, output, messages, parent)
             record["began_s"] -= test_began_s
-            news.put(("record", lane, record))
-        news.put(("end", lane, ""))
+            messages.put(("record", lane, record))
+        messages.put(("end", lane, ""))
     except ConfigError as error:
-        news.put(("end", lane, str(error)))
+        messages.put(("end", lane, str(error)))
     except KeyboardInterrupt:
         os._exit(0)
 
 
-def _play(case: NemesisCase, lane: int, output: Path, news: Any, parent: BaseProcess | None) -> dict[str, Any]:
+def _run_case(case: NemesisCase, lane: int, output: Path, messages: Any, parent: BaseProcess | None) -> dict[str, Any]:
     began_s = time.time()
 
-    def look(progress: RunProgress) -> None:
+    def on_progress(progress: RunProgress) -> None:
         """Report progress, or exit if the parent has died."""
         if parent is not None and not parent.is_alive():
             raise SystemExit(1)  # Nobody would receive the results.
-        news.put(("progress", lane, progress))
+        messages.put(("progress", lane, progress))
 
     def tell(text: str) -> None:
         if text.startswith("FOUND"):
-            news.put(("text", lane, text))
+            messages.put(("text", lane, text))
 
-    kept = run_and_keep(case, output, _NAME, tell, look)
+    kept = run_and_keep(case, output, _NAME, tell, on_progress)
     return {
         **kept.to_json(),
         "lane": lane,
@@ -137,7 +137,7 @@ def _play(case: NemesisCase, lane: int, output: Path, news: Any, parent: BasePro
     }
 
 
-class LanesScreen:
+class ProgressDisplay:
     """Shows progress: on a terminal as one updating line, and elsewhere as a new line at intervals."""
 
     def __init__(self, stream: TextIO, for_s: float) -> None:
@@ -172,7 +172,7 @@ class LanesScreen:
         wrong = f"{self._problems} PROBLEMS" if self._problems else "nothing wrong"
         line = (
             f"{now_s - self._began_s:5.0f} s of {self._for_s:.0f}: {struck:,} faults, {starts:,} starts,"
-            f" {calls:,} requests, {wrong}{'; the last runs are judged' if now_s > self._began_s + self._for_s else ''}"
+            f" {calls:,} requests, {wrong}{'; checking the last runs' if now_s > self._began_s + self._for_s else ''}"
         )
         if self._is_terminal:
             self._stream.write("\r" + line.ljust(self._drawn))

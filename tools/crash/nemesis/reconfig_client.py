@@ -19,10 +19,10 @@ from zkstore.protocol.records import PathWatchRequest, ReconfigRequest
 VOTER: Final = "participant"
 OBSERVER: Final = "observer"
 
-_LOOK_US: Final = 250_000
+_POLL_US: Final = 250_000
 
 
-class Admin:
+class ReconfigClient:
     """A `clients.User` that compares the membership with `wanted`, and requests one change at a time.
 
     Attributes:
@@ -72,7 +72,7 @@ class Admin:
         self._is_resting = True
 
     @property
-    def is_content(self) -> bool:
+    def is_at_target(self) -> bool:
         """Whether the membership, as last read, matches the target."""
         return self.found is not None and self._roles(self.found) == self.wanted
 
@@ -89,7 +89,7 @@ class Admin:
     def connected(self) -> None:
         """Read the membership at once."""
         self._turn += 1
-        self._look(self._turn)
+        self._poll(self._turn)
 
     def answered(self, call: Call) -> None:
         """Request the next change, or schedule the next poll."""
@@ -103,7 +103,7 @@ class Admin:
                 return
         self._turn += 1
         turn = self._turn
-        self._world.call_at(self._world.now_us + _LOOK_US, lambda: self._look(turn))
+        self._world.call_at(self._world.now_us + _POLL_US, lambda: self._poll(turn))
 
     def told(self, event_type: int, path: bytes) -> None:
         """Do nothing, as this client sets no watches."""
@@ -116,13 +116,13 @@ class Admin:
         """Continue with a new session."""
         self._turn += 1
         if not self._is_resting:
-            self._world.call_at(self._world.now_us + _LOOK_US, self._renew)
+            self._world.call_at(self._world.now_us + _POLL_US, self._renew)
 
     def _renew(self) -> None:
         self._client = self._make_client()
         self._client.start()
 
-    def _look(self, turn: int) -> None:
+    def _poll(self, turn: int) -> None:
         if turn == self._turn and self._client.is_at_work and not self._is_resting:
             self._client.request(Opcode.GET_DATA, PathWatchRequest(CONFIG, False))
 

@@ -78,33 +78,33 @@ def text(found: dict[str, Any], program: str, shown_max: int = 10) -> Iterator[s
     )
     yield (
         f"load       {found['requests']:,} requests, {found['answered']:,} answered; {found['txns']:,} txns;"
-        f" {found['starts']:,} starts of servers"
+        f" {found['starts']:,} server starts"
     )
     if found["late_ms"] >= _LATE_MS:
-        yield f"           the machine was busy: clients asked up to {found['late_ms']:,} ms later than they should"
+        yield f"           the machine was busy: clients sent requests up to {found['late_ms']:,} ms late"
     if found["history_was_dropped_in"]:
-        yield f"           old history was dropped meanwhile in {found['history_was_dropped_in']} of the runs"
+        yield f"           old history was purged in {found['history_was_dropped_in']} of the runs"
     if found["not_judged"]:
-        yield f"           {found['not_judged']} of the runs CANNOT BE JUDGED: history was dropped before it was read"
+        yield f"           {found['not_judged']} of the runs CANNOT BE CHECKED: history was purged before it was read"
     lost, looked_for = [one for one in problems if one.startswith(_LOST_RULES)], found["checks"].get("survival", 0)
     yield (
         f"lost       {f'{len(lost)} PROBLEMS' if lost else 'nothing'}:"
-        f" {looked_for:,} answers to writes were looked for in the history"
+        f" {looked_for:,} replies to writes were checked against the log"
     )
-    yield f"wrong      {f'{len(problems)} PROBLEMS' if problems else 'nothing'}, in {checks:,} checks of what was told"
+    yield f"wrong      {f'{len(problems)} PROBLEMS' if problems else 'nothing'}, in {checks:,} checks"
     for problem in problems[:shown_max]:
         yield f"  {problem}"
     if len(problems) > shown_max:
         yield f"  and {len(problems) - shown_max} more"
     share = found["unavailable_s"] / found["load_s"] if found["load_s"] else 0
-    yield f"outages    no write was answered in {share:.0%} of the time that clients asked for one"
+    yield f"outages    pending writes got no reply in {share:.0%} of the time"
     rows = [
         [kind, f"{one['count']:,}", f"{one['median']:,.0f}", f"{one['p99']:,}", f"{one['worst']:,}"]
         for kind, one in found["recovery_ms"].items()
         if one["count"]
     ]
     if rows:
-        yield "recovery   until a write is answered again, from the fault, or from the restart where nobody was left:"
+        yield "recovery   time to the next write, from the fault, or from the restart if all servers were down:"
         yield ""
         yield table(["after", "times", "median ms", "p99 ms", "worst ms"], rows)
         if found["hit_again_before_recovery"]:

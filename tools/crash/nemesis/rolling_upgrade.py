@@ -13,7 +13,7 @@ from typing import ClassVar, Final, NamedTuple
 
 from tools.crash.nemesis.case import NemesisCase, NemesisOutcome
 from tools.crash.nemesis.run import Run, ensemble_of
-from tools.crash.nemesis.sandbox import Places
+from tools.crash.nemesis.sandbox import Sandbox
 from tools.harness import old_releases
 from tools.harness.command_line import Tell
 from tools.harness.real_runs.faults import Restart
@@ -21,7 +21,7 @@ from tools.harness.servers.ensemble import EnsembleServer
 
 _VOTERS: Final = range(1, 4)
 _WORK_US: Final = 300_000
-_PATIENCE_US: Final = 60_000_000
+_TIMEOUT_US: Final = 60_000_000
 
 
 class TwoReleaseServer(EnsembleServer):
@@ -72,23 +72,23 @@ def upgrade(root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]], 
 
     case = NemesisCase(seed, clients=4, kinds=("restart",), timeouts_ms=(4_000,), calm_ms=1_000)
     with ExitStack() as stack:
-        places = Places(case, _VOTERS, root, stack)
-        ensemble = ensemble_of(case, places, root, stack, OfRelease, "zkstore.upgradeHold=true\n")
-        run = _Upgrades(case, ensemble, places, tell)
+        sandbox = Sandbox(case, _VOTERS, root, stack)
+        ensemble = ensemble_of(case, sandbox, root, stack, OfRelease, "zkstore.upgradeHold=true\n")
+        run = _UpgradeRun(case, ensemble, sandbox, tell)
         run.order = [server_id for each in rounds for server_id in each]
         outcome = run.play()
     return Upgraded(outcome, [server for server in ensemble.servers.values() if isinstance(server, TwoReleaseServer)])
 
 
-class _Upgrades(Run):
+class _UpgradeRun(Run):
     """A run that replaces the servers one by one, and waits each time until all serve again."""
 
     order: Sequence[int] = ()
 
-    def _let_strike(self, began_us: int) -> None:
+    def _inject_faults(self, began_us: int) -> None:
         for done, server_id in enumerate(self.order):
             self._await_starts(len(_VOTERS) + done)
-            self._striker.schedule(Restart((self._sockets.now_us - began_us) // 1000, server_id), began_us)
+            self._injector.schedule(Restart((self._sockets.now_us - began_us) // 1000, server_id), began_us)
         self._await_starts(len(_VOTERS) + len(self.order))
 
     def _await_starts(self, starts: int) -> None:
@@ -98,7 +98,7 @@ class _Upgrades(Run):
         def all_serve() -> bool:
             return sum(server.starts for server in servers) == starts and all(server.serves for server in servers)
 
-        self._go_on_until(_PATIENCE_US, all_serve)
+        self._go_on_until(_TIMEOUT_US, all_serve)
         if not all_serve():
-            self._stage.find(f"not all servers serve after {starts} starts")
+            self._context.find(f"not all servers serve after {starts} starts")
         self._go_on(_WORK_US)

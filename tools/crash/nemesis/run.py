@@ -13,9 +13,9 @@ from typing import Any, Final, NamedTuple
 
 from tools.crash.nemesis import disk, timeline
 from tools.crash.nemesis.case import NemesisCase, NemesisOutcome, write_case
-from tools.crash.nemesis.fault_injection import Stage, Striker
-from tools.crash.nemesis.reconfig_client import Admin
-from tools.crash.nemesis.sandbox import Places
+from tools.crash.nemesis.fault_injection import FaultContext, FaultInjector
+from tools.crash.nemesis.reconfig_client import ReconfigClient
+from tools.crash.nemesis.sandbox import Sandbox
 from tools.harness.checkers.check import Allowances
 from tools.harness.checkers.history import Call
 from tools.harness.clients import reconfig
@@ -35,10 +35,10 @@ _SERVED_US_MAX: Final = 60_000_000
 _SLACK: Final = 20
 """Deadlines are extended by this multiple of the clients' worst scheduling delay, as a busy machine slows servers too.
 """
-_ALIKE_US_MAX: Final = 60_000_000
+_CONVERGE_US_MAX: Final = 60_000_000
 _PROGRESS_US: Final = 500_000
-_TOLD_EVERY: Final = 10
-_ASK_S: Final = 1.0
+_PRINT_EVERY: Final = 10
+_QUERY_TIMEOUT_S: Final = 1.0
 
 
 class RunProgress(NamedTuple):
@@ -50,10 +50,10 @@ class RunProgress(NamedTuple):
     at_us: int
 
 
-Look = Callable[[RunProgress], None]
+ProgressCallback = Callable[[RunProgress], None]
 
 
-class Kept(NamedTuple):
+class RunResult(NamedTuple):
     """A run's outcome, and where its files were kept.
 
     Attributes:
@@ -71,22 +71,24 @@ class Kept(NamedTuple):
         return {**self.outcome.to_json(), **where}
 
 
-def run_and_keep(case: NemesisCase, output: Path, name: str, tell: Tell, look: Look | None = None) -> Kept:
+def run_and_keep(
+    case: NemesisCase, output: Path, name: str, tell: Tell, on_progress: ProgressCallback | None = None
+) -> RunResult:
     """Run a case, and keep its files in `output` if it fails. Raise ConfigError for unavailable kinds of faults."""
     directory, case_file = output / f"{name}-{case.seed}", output / f"{name}-{case.seed}.json"
     with tempfile.TemporaryDirectory(prefix="zkstore-nemesis-") as root:
         # Skip the sparse disk images. Their content is copied from the mount points.
         ignored = shutil.ignore_patterns("*.image")
         keep = partial(shutil.copytree, root, directory, dirs_exist_ok=True, ignore=ignored)
-        outcome = run(case, Path(root), tell, keep, look)
+        outcome = run(case, Path(root), tell, keep, on_progress)
     if not outcome.problems:
-        return Kept(outcome, None, None)
+        return RunResult(outcome, None, None)
     write_case(case_file, outcome)
-    return Kept(outcome, directory, case_file)
+    return RunResult(outcome, directory, case_file)
 
 
 def run(
-    case: NemesisCase, root: Path, tell: Tell, keep: Callable[[], object], look: Look | None = None
+    case: NemesisCase, root: Path, tell: Tell, keep: Callable[[], object], on_progress: ProgressCallback | None = None
 ) -> NemesisOutcome:
     """Run a case in the empty directory `root`. Raise ConfigError for unavailable kinds of faults.
 
@@ -94,8 +96,8 @@ def run(
     """
     with ExitStack() as stack:
         # An ensemble gets one spare server, for membership changes.
-        places = Places(case, range(1, case.servers + (2 if case.servers > 1 else 1)), root, stack)
-        outcome = Run(case, ensemble_of(case, places, root, stack), places, tell, look).play()
+        sandbox = Sandbox(case, range(1, case.servers + (2 if case.servers > 1 else 1)), root, stack)
+        outcome = Run(case, ensemble_of(case, sandbox, root, stack), sandbox, tell, on_progress).play()
         if outcome.problems:
             keep()
         return outcome
@@ -103,7 +105,7 @@ def run(
 
 def ensemble_of(
     case: NemesisCase,
-    places: Places,
+    sandbox: Sandbox,
     root: Path,
     stack: ExitStack,
     kind: type[EnsembleServer] = EnsembleServer,
@@ -117,11 +119,11 @@ def ensemble_of(
     ensemble = RealEnsemble(
         root,
         case.servers,
-        dict.fromkeys(places.directories, flags),
+        dict.fromkeys(sandbox.directories, flags),
         tick_ms=_TICK_MS,
         settings=_SETTINGS + settings,
-        network=places.namespaces,
-        directories=places.directories,
+        network=sandbox.namespaces,
+        directories=sandbox.directories,
         nursery=stack.enter_context(closing(Nursery())) if case.forks else None,
         kind=kind,
     )
@@ -133,26 +135,31 @@ class Run(RecordedRun):
     """A recorded run under the faults of a case."""
 
     def __init__(
-        self, case: NemesisCase, ensemble: RealEnsemble, places: Places, tell: Tell, look: Look | None = None
+        self,
+        case: NemesisCase,
+        ensemble: RealEnsemble,
+        sandbox: Sandbox,
+        tell: Tell,
+        on_progress: ProgressCallback | None = None,
     ) -> None:
         super().__init__(ensemble, local_sessions=case.local_sessions, upgrades=case.upgrades_sessions)
         self._case = case
-        self._look = look
+        self._on_progress = on_progress
         self._reports = 0
         self._tell = tell
-        self._outcome = NemesisOutcome(case, places.kinds)
-        changes_members = "members" in places.kinds
+        self._outcome = NemesisOutcome(case, sandbox.kinds)
+        changes_members = "members" in sandbox.kinds
         found = tuple(ensemble.servers if changes_members else ensemble.voters)
-        self._admin: Admin | None = None
+        self._reconfig_client: ReconfigClient | None = None
         if changes_members:
             random, voters = Random(f"admin {case.seed}"), tuple(ensemble.voters)
-            self._admin = Admin(
+            self._reconfig_client = ReconfigClient(
                 self._sockets, self._history, random, voters, ensemble.line, timeout_ms=case.timeouts_ms[-1]
             )
-        self._stage = Stage(
-            self._sockets, ensemble, places, self._disturbed, self._is_served, self._ended, self._damage, tell
+        self._context = FaultContext(
+            self._sockets, ensemble, sandbox, self._disturbed, self._is_served, self._ended, self._damage, tell
         )
-        self._striker = Striker(self._stage, self._admin)
+        self._injector = FaultInjector(self._context, self._reconfig_client)
         self._workload = Workload(
             self._sockets,
             self._history,
@@ -183,68 +190,72 @@ class Run(RecordedRun):
 
     def play(self) -> NemesisOutcome:
         """Start the servers, inject faults under load, let everything settle, and check the history."""
-        outcome, stage = self._outcome, self._stage
+        outcome, context = self._outcome, self._context
         try:
             for voter in self._ensemble.voters:
                 self.servers[voter].start()
             self._go_on_until(_START_US_MAX, lambda: self._is_led() or bool(self._ensemble.unexpected_ends()))
             for server in self._ensemble.unexpected_ends():
-                stage.findings.append(f"server {server.server_id} does not start:\n{server.last_words()}")
-            if not stage.findings and not self._is_led():
-                stage.findings.append(f"nobody leads within {_START_US_MAX // 1_000_000} s of the start")
-            if stage.findings:
-                outcome.findings += stage.findings
+                context.findings.append(f"server {server.server_id} does not start:\n{server.last_words()}")
+            if not context.findings and not self._is_led():
+                context.findings.append(f"no leader within {_START_US_MAX // 1_000_000} s of the start")
+            if context.findings:
+                outcome.findings += context.findings
                 return outcome
             began_us = self._sockets.now_us
             self._work(began_us)
             self._rest()
         finally:
             self._close()
-        outcome.timeline = timeline.drawn_from(self._history, self._striker.strikes, began_us, self._history.rested_us)
-        self._judge()
+        outcome.timeline = timeline.from_history(
+            self._history, self._injector.injected, began_us, self._history.rested_us
+        )
+        self._check()
         return outcome
 
     def _work(self, began_us: int) -> None:
         self._workload.start()
-        if self._admin is not None:
-            self._admin.start()
-        self._striker.watch()
+        if self._reconfig_client is not None:
+            self._reconfig_client.start()
+        self._injector.watch()
         self._report()
-        self._let_strike(began_us)
-        self._striker.heal()
-        self._tell(f"{self._sockets.now_us / 1e6:8.3f} s  all is well again")
+        self._inject_faults(began_us)
+        self._injector.heal()
+        self._tell(f"{self._sockets.now_us / 1e6:8.3f} s  all faults healed")
         self._go_on(self._case.calm_ms * 1000)
         self._go_on_until(_SERVED_US_MAX, self._workload.is_everybody_served)
-        admin = self._admin
-        if admin is not None:
-            self._go_on_until(_MEMBERS_US_MAX, lambda: admin.is_content)
-            if not admin.is_content:
-                self._stage.find(f"the members do not become {admin.wanted}; they are {admin.found}")
-            self._striker.see_off()
+        reconfig_client = self._reconfig_client
+        if reconfig_client is not None:
+            self._go_on_until(_MEMBERS_US_MAX, lambda: reconfig_client.is_at_target)
+            if not reconfig_client.is_at_target:
+                self._context.find(
+                    f"the members do not become {reconfig_client.wanted}; they are {reconfig_client.found}"
+                )
+            self._injector.stop_spare()
 
-    def _let_strike(self, began_us: int) -> None:
+    def _inject_faults(self, began_us: int) -> None:
         """Schedule the faults, and run the clients for the case's duration."""
         faults = self._case.faults(self._outcome.kinds)
         if self._case.in_turn and faults:
-            self._stage.later(faults[0].at_ms, lambda: self._striker.schedule_in_turn(faults))
+            self._context.later(faults[0].at_ms, lambda: self._injector.schedule_in_turn(faults))
         else:
             for fault in faults:
-                self._striker.schedule(fault, began_us)
+                self._injector.schedule(fault, began_us)
         self._sockets.run(began_us + self._case.for_ms * 1000)
 
     def _rest(self) -> None:
-        if self._admin is not None:
-            self._admin.rest()
+        if self._reconfig_client is not None:
+            self._reconfig_client.rest()
         self._let_clients_rest(max(self._case.timeouts_ms), _SERVED_US_MAX)
-        self._go_on_until(_ALIKE_US_MAX, lambda: _are_alike(self._zxids()))
+        self._go_on_until(_CONVERGE_US_MAX, lambda: _have_converged(self._zxids()))
         zxids = self._zxids()
-        if not _are_alike(zxids):
-            self._stage.findings.append(f"servers are not alike at the end: {zxids}")
+        if not _have_converged(zxids):
+            self._context.findings.append(f"the servers' final zxids differ: {zxids}")
 
-    def _judge(self) -> None:
+    def _check(self) -> None:
         history, outcome, servers = self._history, self._outcome, self.servers
-        outcome.struck = dict(self._striker.struck)
-        outcome.findings += self._stage.findings
+        outcome.struck = dict(self._injector.counts)
+        outcome.findings += self._context.findings
         outcome.late_us = self._sockets.late_us
         outcome.calls = history.calls_count
         outcome.answers = self._answers()
@@ -284,14 +295,14 @@ class Run(RecordedRun):
         return self._ensemble.leader() is not None
 
     def _zxids(self) -> list[str | None]:
-        return [srvr_line(self.servers[voter].address, "Zxid", _ASK_S) for voter in self._ensemble.voters]
+        return [srvr_line(self.servers[voter].address, "Zxid", _QUERY_TIMEOUT_S) for voter in self._ensemble.voters]
 
     def _report(self) -> None:
-        if self._look is not None:
+        if self._on_progress is not None:
             starts = sum(server.starts for server in self.servers.values())
-            struck = sum(self._striker.struck.values())
-            self._look(RunProgress(struck, starts, self._history.calls_count, self._sockets.now_us))
-        if self._reports % _TOLD_EVERY == 0:
+            struck = sum(self._injector.counts.values())
+            self._on_progress(RunProgress(struck, starts, self._history.calls_count, self._sockets.now_us))
+        if self._reports % _PRINT_EVERY == 0:
             self._tell_progress()
         self._reports += 1
         self._sockets.call_at(self._sockets.now_us + _PROGRESS_US, self._report)
@@ -307,5 +318,5 @@ class Run(RecordedRun):
         )
 
 
-def _are_alike(zxids: list[str | None]) -> bool:
+def _have_converged(zxids: list[str | None]) -> bool:
     return None not in zxids and len(set(zxids)) == 1

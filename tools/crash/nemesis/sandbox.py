@@ -12,15 +12,15 @@ from pathlib import Path
 from typing import Final
 
 from tools.crash.nemesis.case import NemesisCase
-from tools.crash.nemesis.disk import PoweredDisk, SmallFileSystem, refuse_tracing
+from tools.crash.nemesis.disk import PoweredDisk, SmallFileSystem, require_tracing
 from tools.crash.nemesis.network import Namespaces
 from tools.harness.real_runs.faults import KINDS, OF_SEVERAL, OF_THE_NETWORK, refuse_unknown
 from zkstore.errors import ConfigError
 
-_ONLY_AS_ROOT: Final = "run as root, or leave this kind away"
+_ONLY_AS_ROOT: Final = "run as root, or omit this kind"
 
 
-class Places:
+class Sandbox:
     """The network and disks of a run. `stack` tears them down.
 
     Attributes:
@@ -44,13 +44,13 @@ class Places:
         self.directories = {server_id: root / str(server_id) for server_id in ids}
         if case.servers == 1:
             for kind in sorted(OF_SEVERAL):
-                self._lacking[kind] = "this takes several servers"
+                self._lacking[kind] = "this needs several servers"
                 if kind in case.kinds:
-                    raise ConfigError(f"{kind}: {self._lacking[kind]}; leave this kind away")
+                    raise ConfigError(f"{kind}: {self._lacking[kind]}; omit this kind")
         self._try(OF_THE_NETWORK, self._make_network)
         self._try({"full-disk"}, self._make_small_disk)
         self._try({"power"}, self._make_powered_disks)
-        self._try({"slow-disk"}, refuse_tracing)
+        self._try({"slow-disk"}, require_tracing)
         self.kinds = tuple(kind for kind in case.kinds or KINDS if kind not in self._lacking)
 
     def _try(self, kinds: set[str] | frozenset[str], make: Callable[[], None]) -> None:
@@ -62,7 +62,7 @@ class Places:
             make()
         except OSError as error:
             if self._case.kinds:
-                raise ConfigError(f"{min(wanted)}: it cannot be had here ({error}); {_ONLY_AS_ROOT}") from None
+                raise ConfigError(f"{min(wanted)}: not available here ({error}); {_ONLY_AS_ROOT}") from None
             self._lacking.update(dict.fromkeys(kinds, str(error)))
 
     def _make_network(self) -> None:

@@ -24,7 +24,7 @@ _ENDS_PROCESSES: Final = frozenset({"Kill", "KillAll", "Power", "PowerAll", "Cra
 _STOPS_SERVICE: Final = _ENDS_PROCESSES | {"Pause", "Isolate", "Flap"}
 
 
-class Strike(NamedTuple):
+class InjectedFault(NamedTuple):
     """A fault that took effect.
 
     Attributes:
@@ -43,8 +43,7 @@ class Strike(NamedTuple):
 
 
 class RecoveryTime(NamedTuple):
-    """The time until a new write got a reply. It counts from the fault's start, or from its end if it hit all servers.
-    """
+    """The time until a new write got a reply. It counts from the fault's start, or from its end if it hit all servers."""
 
     kind: str
     at_us: int
@@ -64,7 +63,7 @@ class Timeline:
 
     began_us: int = 0
     ended_us: int = 0
-    strikes: list[Strike] = field(default_factory=list)
+    injected: list[InjectedFault] = field(default_factory=list)
     recoveries: list[RecoveryTime] = field(default_factory=list)
     hit_again: int = 0
     outages: list[Outage] = field(default_factory=list)
@@ -80,7 +79,7 @@ class Timeline:
             "seconds": round((self.ended_us - self.began_us) / 1e6, 3),
             "faults": [
                 {"kind": one.kind, "at_ms": ms(one.at_us), "until_ms": ms(one.until_us), "server": one.server_id}
-                for one in self.strikes
+                for one in self.injected
             ],
             "recoveries": [
                 {"kind": one.kind, "at_ms": ms(one.at_us), "took_ms": one.took_us // 1000} for one in self.recoveries
@@ -92,7 +91,7 @@ class Timeline:
         }
 
 
-def drawn_from(history: RunHistory, strikes: Sequence[Strike], began_us: int, ended_us: int) -> Timeline:
+def from_history(history: RunHistory, injected: Sequence[InjectedFault], began_us: int, ended_us: int) -> Timeline:
     """Compute the timeline of a run whose clients were active from `began_us` to `ended_us`."""
     calls = [
         call
@@ -101,7 +100,7 @@ def drawn_from(history: RunHistory, strikes: Sequence[Strike], began_us: int, en
         if call.returned_us >= 0 and began_us <= call.called_us < ended_us
     ]
     slices = Counter((call.returned_us - began_us) // SLICE_US for call in calls)
-    timeline = Timeline(began_us, ended_us, list(strikes))
+    timeline = Timeline(began_us, ended_us, list(injected))
     timeline.answered = [slices[number] for number in range((ended_us - began_us) // SLICE_US)]
     writes = sorted((call for call in calls if is_served(call)), key=lambda call: call.returned_us)
     _note_recoveries(timeline, writes, [call.returned_us for call in writes])
@@ -110,13 +109,13 @@ def drawn_from(history: RunHistory, strikes: Sequence[Strike], began_us: int, en
 
 
 def _note_recoveries(timeline: Timeline, writes: Sequence[Call], returned_us: Sequence[int]) -> None:
-    hits = [one for one in timeline.strikes if one.hit_leader and one.kind in _STOPS_SERVICE]
-    for index, strike in enumerate(hits):
-        since_us = strike.until_us if strike.hit_all else strike.at_us
+    hits = [one for one in timeline.injected if one.hit_leader and one.kind in _STOPS_SERVICE]
+    for index, fault in enumerate(hits):
+        since_us = fault.until_us if fault.hit_all else fault.at_us
         first = bisect_left(returned_us, since_us)
         answered_us = next((call.returned_us for call in writes[first:] if call.called_us >= since_us), -1)
         following = hits[index + 1 : index + 2]
         if answered_us < 0 or (following and following[0].at_us < answered_us):
             timeline.hit_again += 1
         else:
-            timeline.recoveries.append(RecoveryTime(strike.kind, strike.at_us, answered_us - since_us))
+            timeline.recoveries.append(RecoveryTime(fault.kind, fault.at_us, answered_us - since_us))

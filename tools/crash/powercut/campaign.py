@@ -15,12 +15,12 @@ from typing import NamedTuple
 
 from tools.crash.powercut import startup
 from tools.crash.powercut.disk import DRAWN, Image, RecordedDisk, make_choice, plain_choices
-from tools.crash.powercut.events import Event, Milestone, Recording, Sync, Write
-from tools.crash.powercut.oracle import Expectation, FoundState, Oracle
+from tools.crash.powercut.events import Event, Marker, Recording, Sync, Write
+from tools.crash.powercut.oracle import Expectation, Oracle, RecoveredState
 
 _ROUNDS_MAX = 10_000
 _FRESH_MIN = 3
-_SECOND_WAY_EVERY = 16
+_FALLBACK_EVERY = 16
 
 
 class PowerCut(NamedTuple):
@@ -43,7 +43,7 @@ class Defect(NamedTuple):
 
 
 @dataclass(slots=True)
-class CutTally:
+class CutStats:
     """Counts of what was tested.
 
     Attributes:
@@ -60,7 +60,7 @@ class CutTally:
     second_ways: int = 0
     kinds: Counter[str] = field(default_factory=Counter)
 
-    def add(self, other: CutTally) -> None:
+    def add(self, other: CutStats) -> None:
         """Add another recording's counts."""
         self.moments += other.moments
         self.images += other.images
@@ -84,18 +84,18 @@ class Campaign:
         about_to: Callable[[PowerCut], None] = lambda plan: None,
     ) -> None:
         self.recording = recording
-        self.tally = CutTally()
+        self.tally = CutStats()
         self._oracle = Oracle(recording)
         self._scratch = scratch
         self._random = Random(seed)
         self._about_to = about_to
-        self._seen: dict[frozenset[tuple[str, int]], FoundState] = {}
-        self._moments = frozenset(moments(recording.events))
-        self.tally.moments = len(self._moments)
+        self._seen: dict[frozenset[tuple[str, int]], RecoveredState] = {}
+        self._cut_points = frozenset(cut_points(recording.events))
+        self.tally.moments = len(self._cut_points)
 
     def run(self, images_max: int) -> Iterator[Defect]:
         """Yield defects until `images_max` distinct images were tried, or a round finds almost no new ones."""
-        with startup.unprobed():
+        with startup.without_probe():
             for round_number in range(_ROUNDS_MAX):
                 before = self.tally.images
                 yield from self._round(round_number, images_max)
@@ -105,7 +105,7 @@ class Campaign:
     def _round(self, round_number: int, images_max: int) -> Iterator[Defect]:
         disk = RecordedDisk(self.recording)
         for number, event in enumerate(self.recording.events):
-            if number in self._moments:
+            if number in self._cut_points:
                 drawn = [(DRAWN, self._random.getrandbits(48)) for _ in range(3)]
                 for kind, choice in drawn if round_number else plain_choices(disk):
                     if self.tally.images >= images_max:
@@ -123,41 +123,41 @@ class Campaign:
         if found is None:
             self.tally.images += 1
             found = self._seen[key] = self._start(image, plan)
-            if self.tally.images % _SECOND_WAY_EVERY == 0:
-                yield from self._second_way(image, plan, expected)
-        complaint = self._oracle.judge(found, expected, is_spoilt=is_spoilt(self.recording, plan))
+            if self.tally.images % _FALLBACK_EVERY == 0:
+                yield from self._try_fallback(image, plan, expected)
+        complaint = self._oracle.judge(found, expected, is_corrupted=is_corrupted(self.recording, plan))
         if complaint is not None:
             yield Defect(plan, complaint)
 
-    def _second_way(self, image: Image, plan: PowerCut, expected: Expectation) -> Iterator[Defect]:
+    def _try_fallback(self, image: Image, plan: PowerCut, expected: Expectation) -> Iterator[Defect]:
         """Start the image with a corrupt checkpoint, if a snapshot or the complete log must allow recovery."""
-        spoilt = without_checkpoint(image)
+        corrupted = without_checkpoint(image)
         starts = [chain.ends[0] == (0, 0) and chain.image is None for chain, _, _ in expected.chains]
-        if spoilt is None or not (expected.snapshots or all(starts)):
+        if corrupted is None or not (expected.snapshots or all(starts)):
             return
         self.tally.second_ways += 1
         plan = plan._replace(is_second_way=True)
-        complaint = self._oracle.judge(self._start(spoilt, plan), expected, is_spoilt=True)
+        complaint = self._oracle.judge(self._start(corrupted, plan), expected, is_corrupted=True)
         if complaint is not None:
             yield Defect(plan, f"without its checkpoint, {complaint}")
 
-    def _start(self, image: Image, plan: PowerCut) -> FoundState:
+    def _start(self, image: Image, plan: PowerCut) -> RecoveredState:
         self._about_to(plan)
-        startup.lay_out(image, self._scratch)
+        startup.write_image(image, self._scratch)
         return startup.start(self._scratch, self.recording.about)
 
 
-def is_spoilt(recording: Recording, plan: PowerCut) -> bool:
+def is_corrupted(recording: Recording, plan: PowerCut) -> bool:
     """Return whether the image has corruption beyond what the power cut caused."""
     return plan.is_second_way or bool(recording.about.get("sets_aside"))
 
 
-def moments(events: list[Event]) -> Iterator[int]:
+def cut_points(events: list[Event]) -> Iterator[int]:
     """Yield the cut points: before each sync, when most is unsynced, and after each marker, when most is required."""
     for number, event in enumerate(events):
         if isinstance(event, Sync) or (isinstance(event, Write) and event.is_durable):
             yield number
-        elif isinstance(event, Milestone):
+        elif isinstance(event, Marker):
             yield number + 1
     yield len(events) - 1
 

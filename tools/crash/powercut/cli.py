@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tools.crash.powercut import run
-from tools.crash.powercut.campaign import CutTally
+from tools.crash.powercut.campaign import CutStats
 from tools.crash.powercut.run import BatchOutcome
 
 _MEMORY: Final = Path("/dev/shm")
@@ -53,17 +53,19 @@ def main(arguments: Sequence[str]) -> int:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        description="Cut the power under a store, and see whether it starts with all that it promised.",
+        description="Simulate power cuts, and check that the store recovers all acknowledged writes.",
         epilog="example: python tools/power_cuts.py --images 20000 --jobs 2",
     )
-    parser.add_argument("--images", type=_positive, default=10_000, metavar="N", help="at least (default 10000)")
-    parser.add_argument("--seed", type=int, default=0, metavar="S", help="where the loads' seeds begin (default 0)")
+    parser.add_argument(
+        "--images", type=_positive, default=10_000, metavar="N", help="minimum number of disk images (default 10000)"
+    )
+    parser.add_argument("--seed", type=int, default=0, metavar="S", help="the first seed (default 0)")
     parser.add_argument("--loads", type=_names, default=run.NAMES, metavar="L,...", help=f"{', '.join(run.NAMES)}")
     parser.add_argument("--jobs", type=_jobs, default=1, metavar="N", help="processes at a time (default 1)")
     parser.add_argument("--servers", type=int, default=2, metavar="N", help="real servers per recording (default 2)")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write a report there, too")
-    parser.add_argument("--output", type=Path, default=Path(), metavar="DIR", help="where cases go (default here)")
-    parser.add_argument("--replay", type=Path, metavar="CASE", help="do this kept case again, and nothing else")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="write a JSON report to this file")
+    parser.add_argument("--output", type=Path, default=Path(), metavar="DIR", help="where failed cases go (default .)")
+    parser.add_argument("--replay", type=Path, metavar="CASE", help="only replay this saved case")
     return parser
 
 
@@ -102,11 +104,11 @@ def _run(options: argparse.Namespace, scratch: Path) -> int:
             fruitless = 0 if outcome.tally.images else fruitless + 1
             gave_up = fruitless >= max(_FRUITLESS_MAX, len(options.loads))
             if gave_up:
-                print(f"power_cuts: given up: {fruitless} recordings in a row came to no image", file=sys.stderr)
+                print(f"power_cuts: giving up: {fruitless} recordings in a row produced no image", file=sys.stderr)
             if gave_up or images >= options.images:
                 break
     except KeyboardInterrupt:
-        print("interrupted; this is what was done", file=sys.stderr)
+        print("interrupted; results so far:", file=sys.stderr)
     finally:
         results.close()
     report = _report(done, time.monotonic() - started_s)
@@ -128,7 +130,7 @@ def _line(outcome: BatchOutcome) -> str:
 
 
 def _report(done: list[BatchOutcome], took_s: float) -> dict[str, Any]:
-    tally = CutTally()
+    tally = CutStats()
     by_load: dict[str, int] = {}
     for outcome in done:
         tally.add(outcome.tally)
@@ -150,9 +152,9 @@ def _report(done: list[BatchOutcome], took_s: float) -> dict[str, Any]:
 
 def _summary(report: dict[str, Any]) -> Iterator[str]:
     yield f"images      {report['images']} different ones, {report['images'] / max(report['took_s'], 0.1):.0f}/s"
-    yield f"judged      {report['judged']}, at {report['moments']} moments of {report['recordings']} recordings"
-    yield f"second way  {report['second_ways']} were started without their checkpoint, too"
-    yield f"servers     {report['servers']} were started as processes, and asked"
+    yield f"checks      {report['judged']}, at {report['moments']} cut points of {report['recordings']} recordings"
+    yield f"fallbacks   {report['second_ways']} were started without their checkpoint, too"
+    yield f"servers     {report['servers']} were started as processes and queried"
     yield f"loads       {', '.join(f'{name} {count}' for name, count in report['loads'].items())}"
     yield f"wrong       {len(report['findings'])}"
 
@@ -161,7 +163,7 @@ def _replay(case: Path, scratch: Path) -> int:
     try:
         complaint = run.replay(case, scratch / "image", print)
     except (OSError, ValueError, TypeError) as error:
-        print(f"{case} cannot be replayed: {error}; give a directory that --output has got", file=sys.stderr)
+        print(f"{case} cannot be replayed: {error}; give a case directory from --output", file=sys.stderr)
         return 2
     print("nothing is wrong" if complaint is None else f"WRONG {complaint}")
     return 0 if complaint is None else 1

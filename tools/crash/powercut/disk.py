@@ -25,7 +25,7 @@ from tools.crash.powercut.events import ROOT, Create, Event, Mapped, Recording, 
 
 SECTOR_BYTES: Final = 512
 
-Naming: TypeAlias = Create | Rename | Remove
+DirectoryChange: TypeAlias = Create | Rename | Remove
 Image: TypeAlias = dict[str, bytes | None]
 """The content at each path. None stands for a directory."""
 
@@ -103,7 +103,7 @@ class RecordedDisk:
 
     def __init__(self, recording: Recording) -> None:
         self.taken = 0
-        self.naming: list[tuple[int, Naming]] = []
+        self.naming: list[tuple[int, DirectoryChange]] = []
         self.files: dict[int, FileState] = {}
         self._durable: dict[int, dict[str, int]] = {ROOT: {}}
         self._latest: dict[int, dict[str, int]] = {ROOT: {}}
@@ -189,7 +189,7 @@ class RecordedDisk:
         if node in self.files:
             self.files[node].sync()
             return
-        left: list[tuple[int, Naming]] = []
+        left: list[tuple[int, DirectoryChange]] = []
         waiting: set[tuple[int, str]] = set()
         for number, event in self.naming:
             self._unsynced[number].discard(node)
@@ -230,7 +230,7 @@ class RecordedDisk:
         return bytes(content[:size])
 
 
-def keys(event: Naming) -> list[tuple[int, str]]:
+def keys(event: DirectoryChange) -> list[tuple[int, str]]:
     """Return the directory entries that a change affects."""
     found = [(event.parent, event.name)]
     if isinstance(event, Rename):
@@ -238,12 +238,12 @@ def keys(event: Naming) -> list[tuple[int, str]]:
     return found
 
 
-def parents(event: Naming) -> set[int]:
+def parents(event: DirectoryChange) -> set[int]:
     """Return the directories that must all be synced to make a change durable."""
     return {parent for parent, _ in keys(event)}
 
 
-def _apply(entries: dict[int, dict[str, int]], event: Naming) -> None:
+def _apply(entries: dict[int, dict[str, int]], event: DirectoryChange) -> None:
     names = entries[event.parent]
     if isinstance(event, Create):
         names[event.name] = event.node
@@ -343,8 +343,7 @@ def _names(disk: RecordedDisk, random: Random) -> frozenset[int]:
 
 
 def _until(disk: RecordedDisk, node: int, random: Random) -> Callable[[int], int]:
-    """Choose which sectors or pages of a file reach the disk: all, none, some, all but one, one, or a prefix of events.
-    """
+    """Choose which sectors or pages of a file reach the disk: all, none, some, all but one, one, or a prefix of events."""
     last, versions = disk.taken, disk.files[node].versions
     how = random.choice(("all", "none", "half", "half", "but one", "one", "up to"))
     grain = random.choice((1, _PAGE_SECTORS))

@@ -67,16 +67,16 @@ class Mapped(NamedTuple):
     node: int
 
 
-class Milestone(NamedTuple):
+class Marker(NamedTuple):
     """A point that changes what recovery must find. `markers` lists the kinds."""
 
     kind: str
     value: Any
 
 
-Event: TypeAlias = Write | Resize | Sync | Create | Rename | Remove | Mapped | Milestone
+Event: TypeAlias = Write | Resize | Sync | Create | Rename | Remove | Mapped | Marker
 
-_KINDS: Final[tuple[type[Any], ...]] = (Write, Resize, Sync, Create, Rename, Remove, Mapped, Milestone)
+_KINDS: Final[tuple[type[Any], ...]] = (Write, Resize, Sync, Create, Rename, Remove, Mapped, Marker)
 
 
 class File(NamedTuple):

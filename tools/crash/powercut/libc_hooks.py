@@ -64,7 +64,7 @@ slot, and the hook would call itself.
 """
 
 
-class Interposed:
+class LibcHooks:
     """Hooks C library functions, from construction until `restore`.
 
     `replacements` maps a name to the function's C type and its replacement, which gets the real function as its first

@@ -17,7 +17,7 @@ from unittest import mock
 from tools.crash.powercut import startup
 from tools.crash.powercut.campaign import PowerCut, image_of
 from tools.crash.powercut.events import Recording
-from tools.crash.powercut.markers import witnessed
+from tools.crash.powercut.markers import marking_operations
 from tools.crash.powercut.oracle import BEGINNING
 from tools.crash.powercut.recorder import Recorder
 from tools.crash.powercut.writer import HistoryWriter
@@ -44,7 +44,7 @@ _PROMISED: Final = 4
 _ENSEMBLE: Final = bytes(range(16))
 
 
-class Desk:
+class RecordedStore:
     """A store that is being recorded, and the writer that generates its segments."""
 
     def __init__(self, recorder: Recorder, random: Random, writer: HistoryWriter) -> None:
@@ -59,11 +59,11 @@ class Desk:
         self.is_open = True
         return self.store
 
-    def stop(self, *, with_note: bool = True) -> None:
+    def stop(self, *, with_marker: bool = True) -> None:
         """Close the store, with a shutdown marker unless `with_marker` is False."""
         tree = self.writer.tree
         self.is_open = False
-        self.store.close(ShutdownMarker(tree.zxid, tree.digest, 1) if with_note else None)
+        self.store.close(ShutdownMarker(tree.zxid, tree.digest, 1) if with_marker else None)
 
     def append(self, times: int) -> None:
         """Append `times` times: usually one segment, sometimes several in one commit, and rarely a big one."""
@@ -97,93 +97,93 @@ class Desk:
         self.writer = writer
 
 
-def _first_start(desk: Desk) -> None:
-    desk.append(3)
-    desk.stop()
-    desk.open()
-    desk.append(2)
-    desk.stop(with_note=False)
-    desk.open()
-    desk.append(2)
+def _first_start(recorded: RecordedStore) -> None:
+    recorded.append(3)
+    recorded.stop()
+    recorded.open()
+    recorded.append(2)
+    recorded.stop(with_marker=False)
+    recorded.open()
+    recorded.append(2)
 
 
-def _appends(desk: Desk) -> None:
-    desk.append(30)
-    desk.stop()
+def _appends(recorded: RecordedStore) -> None:
+    recorded.append(30)
+    recorded.stop()
 
 
-def _checkpoints(desk: Desk) -> None:
+def _checkpoints(recorded: RecordedStore) -> None:
     for turn in range(5):
-        desk.append(7)
-        desk.checkpoint()
+        recorded.append(7)
+        recorded.checkpoint()
         if turn % 2 == 0:
-            desk.store.take_snapshot()
-        desk.append(2)
-        desk.store.purge()
-    desk.stop()
-    desk.open()
-    desk.append(2)
+            recorded.store.take_snapshot()
+        recorded.append(2)
+        recorded.store.purge()
+    recorded.stop()
+    recorded.open()
+    recorded.append(2)
 
 
-def _agreement(desk: Desk) -> None:
-    store = desk.store
+def _agreement(recorded: RecordedStore) -> None:
+    store = recorded.store
     store.log.set_ensemble_id(bytes(range(16)))
     for _ in range(3):
-        epoch = desk.writer.next_epoch()
+        epoch = recorded.writer.next_epoch()
         store.log.set_epochs(store.log.epochs._replace(accepted=epoch))
-        desk.append(2)
+        recorded.append(2)
         store.log.set_epochs(Epochs(epoch, epoch))
-        desk.append(3)
-        committed, uncommitted = desk.writer, desk.writer.uncommitted()
-        desk.writer = uncommitted
-        desk.append(desk.random.randrange(1, 4))
-        desk.writer = committed
+        recorded.append(3)
+        committed, uncommitted = recorded.writer, recorded.writer.uncommitted()
+        recorded.writer = uncommitted
+        recorded.append(recorded.random.randrange(1, 4))
+        recorded.writer = committed
         store.log.truncate_after(committed.tree.zxid)
-    desk.append(2)
+    recorded.append(2)
 
 
-def _installs(desk: Desk) -> None:
-    desk.append(6)
-    desk.checkpoint()
-    desk.store.take_snapshot()
+def _installs(recorded: RecordedStore) -> None:
+    recorded.append(6)
+    recorded.checkpoint()
+    recorded.store.take_snapshot()
     for _ in range(2):
-        other = desk.writer.fork()
+        other = recorded.writer.fork()
         other.group(3)
-        desk.store.begin_incoming().put_incoming(list(other.tree.records.items()))
-        desk.store.begin_incoming().abandon()
+        recorded.store.begin_incoming().put_incoming(list(other.tree.records.items()))
+        recorded.store.begin_incoming().abandon()
         other.group(3)
-        desk.install(other.arrived())
-        desk.append(3)
-        desk.checkpoint()
-        desk.store.take_snapshot()
-        desk.append(2)
+        recorded.install(other.arrived())
+        recorded.append(3)
+        recorded.checkpoint()
+        recorded.store.take_snapshot()
+        recorded.append(2)
 
 
-def _refusals(desk: Desk) -> None:
+def _refusals(recorded: RecordedStore) -> None:
     for _ in range(4):
-        desk.append(4)
-        desk.recorder.is_full = True
-        _append_until_full(desk)
+        recorded.append(4)
+        recorded.recorder.is_full = True
+        _append_until_full(recorded)
         with suppress(DiskFullError):
-            desk.checkpoint()
-        desk.recorder.is_full = False
-        desk.append(2)
-        desk.checkpoint()
+            recorded.checkpoint()
+        recorded.recorder.is_full = False
+        recorded.append(2)
+        recorded.checkpoint()
 
 
-def _append_until_full(desk: Desk) -> None:
+def _append_until_full(recorded: RecordedStore) -> None:
     """Alternate small appends, which fit in the journal, and large ones, which go to LMDB, until the disk is full."""
     while True:
         for big in (False, True):
-            before = desk.writer.fork()
+            before = recorded.writer.fork()
             try:
-                desk.store.append(desk.writer.group(3, big=big))
+                recorded.store.append(recorded.writer.group(3, big=big))
             except DiskFullError:
-                desk.writer = before
+                recorded.writer = before
                 return
 
 
-LOADS: Final[dict[str, tuple[Callable[[Desk], None], dict[str, Any]]]] = {
+LOADS: Final[dict[str, tuple[Callable[[RecordedStore], None], dict[str, Any]]]] = {
     "first start": (_first_start, {}),
     "appends": (_appends, {"map_bytes": _SMALL_MAP_BYTES}),
     "cached appends": (_appends, {"has_direct_writes": False}),
@@ -212,38 +212,40 @@ def record(name: str, seed: int, root: Path) -> Recording:
 def record_recovery(recording: Recording, plan: PowerCut, root: Path) -> Recording:
     """Record a recovery from the image of a power cut, followed by some appends."""
     image = image_of(recording, plan)
-    startup.lay_out(image, root)
+    startup.write_image(image, root)
     writer, begun = survey(root, recording.about)
-    startup.lay_out(image, root)
+    startup.write_image(image, root)
     about = {**recording.about, "load": f"recovery after {recording.about['load']}", "after": list(plan)}
 
-    def work(desk: Desk) -> None:
-        desk.recorder.mark("recovered", None)
-        desk.append(2)
+    def work(recorded: RecordedStore) -> None:
+        recorded.recorder.mark("recovered", None)
+        recorded.append(2)
 
-    def run(recorder: Recorder) -> Desk:
+    def run(recorder: Recorder) -> RecordedStore:
         recorder.mark("begin", begun)
         return _run(recorder, plan.number, writer, work)
 
     return _recorded(root, about, run)
 
 
-def _run(recorder: Recorder, seed: int, writer: HistoryWriter | None, work: Callable[[Desk], None]) -> Desk:
+def _run(
+    recorder: Recorder, seed: int, writer: HistoryWriter | None, work: Callable[[RecordedStore], None]
+) -> RecordedStore:
     random = Random(seed)
-    desk = Desk(recorder, random, writer or HistoryWriter(random))
-    work(desk)
-    return desk
+    recorded = RecordedStore(recorder, random, writer or HistoryWriter(random))
+    work(recorded)
+    return recorded
 
 
-def _recorded(root: Path, about: dict[str, Any], run: Callable[[Recorder], Desk]) -> Recording:
+def _recorded(root: Path, about: dict[str, Any], run: Callable[[Recorder], RecordedStore]) -> Recording:
     recorder = Recorder(root, about)
     try:
-        with witnessed(recorder), _journal_as(about):
-            desk = run(recorder)
+        with marking_operations(recorder), _journal_as(about):
+            recorded = run(recorder)
     finally:
         recording = recorder.stop()
-    if desk.is_open:
-        desk.store.close()
+    if recorded.is_open:
+        recorded.store.close()
     return recording
 
 
@@ -300,9 +302,9 @@ def _record_damaged_member(seed: int, root: Path) -> Recording:
     _damage(root, random, has_snapshot=bool(seed % 2))
     recorder = Recorder(root, about)
     try:
-        recorder.mark("begin", _begun())
+        recorder.mark("begin", _lost_data_marker())
         store, _ = startup.open_recovered(root, about)
-        with witnessed(recorder):
+        with marking_operations(recorder):
             writer = HistoryWriter(random)
             for _ in range(3):
                 store.append(writer.group(1))
@@ -335,7 +337,7 @@ def _damage(root: Path, random: Random, *, has_snapshot: bool) -> None:
     file.write_bytes(content.replace(beginning, beginning[:-1] + bytes([beginning[-1] ^ 1])))
 
 
-def _begun() -> Any:
+def _lost_data_marker() -> Any:
     """Return the "begin" marker of a member that lost its data: an empty tree, its promised epoch and its ensemble."""
     tree = Tree.new()
     return [BEGINNING], list(tree.records.items()), [], tree.digest, [], (_PROMISED, 0, LOST), _ENSEMBLE, []

@@ -38,17 +38,17 @@ def _promises(log: Log, epochs: Epochs, *, enrols: bool = False) -> tuple[int, i
 
 
 @contextmanager
-def witnessed(recorder: Recorder) -> Iterator[None]:
+def marking_operations(recorder: Recorder) -> Iterator[None]:
     """Within this block, mark the operations of every store in this process in the recording."""
-    witness = _Witness(recorder)
-    witness.take_place()
+    patches = _StoragePatches(recorder)
+    patches.install()
     try:
         yield
     finally:
-        witness.leave()
+        patches.restore()
 
 
-class _Witness:
+class _StoragePatches:
     """Patches the storage's methods to add markers."""
 
     def __init__(self, recorder: Recorder) -> None:
@@ -57,7 +57,7 @@ class _Witness:
         # The incoming trees received so far: the znodes of each, and its image mark with its sessions.
         self._arrivals: dict[Checkpoint, tuple[list[Any], Any]] = {}
 
-    def take_place(self) -> None:
+    def install(self) -> None:
         """Patch the methods."""
         marked, replace = self._marked, self._replace
         replace(Log, "append", marked("append", lambda _, segments: [segment.data for segment in segments]))
@@ -72,7 +72,7 @@ class _Witness:
         replace(Checkpoint, "put_for_good", self._collecting)
         replace(Checkpoint, "finish", self._finishing)
 
-    def leave(self) -> None:
+    def restore(self) -> None:
         """Restore the original methods."""
         for owner, name, original in self._originals:
             setattr(owner, name, original)

@@ -11,7 +11,7 @@ from bisect import bisect_right
 from dataclasses import dataclass, replace
 from typing import Any, Final, NamedTuple
 
-from tools.crash.powercut.events import Milestone, Recording
+from tools.crash.powercut.events import Marker, Recording
 from zkstore.errors import InvariantError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import SessionRecord, Tree
@@ -81,7 +81,7 @@ class Expectation(NamedTuple):
     told_epoch: int = 0
 
 
-class FoundState(NamedTuple):
+class RecoveredState(NamedTuple):
     """The state that recovery found, or the `error` that stopped it.
 
     Attributes:
@@ -110,7 +110,7 @@ class Oracle:
         self._at = [0]
         self._expectations = [Expectation()]
         for number, event in enumerate(recording.events, start=1):
-            if isinstance(event, Milestone):
+            if isinstance(event, Marker):
                 self._at.append(number)
                 self._expectations.append(self._after(self._expectations[-1], event))
 
@@ -126,11 +126,11 @@ class Oracle:
             for end in chain.ends[least : most + 1]
         }
 
-    def judge(self, found: FoundState, expected: Expectation, *, is_spoilt: bool = False) -> str | None:
+    def judge(self, found: RecoveredState, expected: Expectation, *, is_corrupted: bool = False) -> str | None:
         """Return what is wrong, or None. A power cut must cause no warnings, unless the image was also corrupted."""
         if found.error:
             return f"the server does not start: {found.error}"
-        if found.complaints and not is_spoilt:
+        if found.complaints and not is_corrupted:
             return f"something was damaged: {'. '.join(found.complaints)}"
         if found.epochs not in expected.epochs:
             return f"the epochs are {found.epochs}; they can only be {_either(expected.epochs)}"
@@ -148,10 +148,10 @@ class Oracle:
 
     # --- comparing --------------------------------------------------------------------------------
 
-    def _compare(self, found: FoundState, chain: Chain, least: int, most: int, told_zxid: int) -> str | None:
+    def _compare(self, found: RecoveredState, chain: Chain, least: int, most: int, told_zxid: int) -> str | None:
         end = found.ends[-1] if found.ends else found.start
         if end not in chain.ends:
-            return f"the log ends at {_text(end)}, where no segment ever ended that was appended"
+            return f"the log ends at {_text(end)}, where no segment ever ended"
         index = chain.ends.index(end)
         if index < least:
             return f"the log ends at {_text(end)}, and was on disk up to {_text(chain.ends[least])}"
@@ -168,22 +168,22 @@ class Oracle:
         if not ends:
             return f"the tree is of {found.tree_zxid:#x}, where no segment ends"
         if ends[0] >= chain.base and found.content != self._content(chain, chain.ends[ends[0]]):
-            return f"the tree of {found.tree_zxid:#x} is not what its txns make"
+            return f"the tree of {found.tree_zxid:#x} does not match its txns"
         return None
 
-    def _snapshots(self, found: FoundState, chain: Chain, expected: frozenset[int]) -> str | None:
+    def _snapshots(self, found: RecoveredState, chain: Chain, expected: frozenset[int]) -> str | None:
         there = dict(found.snapshots)
         missing = expected - there.keys()
         if missing:
             return f"the snapshot of {min(missing):#x} is gone"
         for zxid, content in there.items():
             if content is None:
-                return f"the snapshot of {zxid:#x} is not sound"
+                return f"the snapshot of {zxid:#x} is corrupt"
             ends = [index for index, end in enumerate(chain.ends) if end[0] == zxid]
             if not ends:
-                return f"the snapshot of {zxid:#x} is of no end of a segment"
+                return f"the snapshot of {zxid:#x} is not at the end of a segment"
             if ends[0] >= chain.base and content != self._content(chain, chain.ends[ends[0]]):
-                return f"the snapshot of {zxid:#x} is not what its txns make"
+                return f"the snapshot of {zxid:#x} does not match its txns"
         return None
 
     def _content(self, chain: Chain, end: End) -> int:
@@ -199,7 +199,7 @@ class Oracle:
 
     # --- interpreting markers ---------------------------------------------------------------------
 
-    def _after(self, before: Expectation, mark: Milestone) -> Expectation:
+    def _after(self, before: Expectation, mark: Marker) -> Expectation:
         chain, least, most = before.chains[0]
         value = mark.value
         if mark.kind == "begin":
@@ -249,7 +249,7 @@ def _begun(value: Any) -> Expectation:
     return Expectation(((chain, end, end),), (tuple(epochs),), (ensemble,), frozenset(snapshots))
 
 
-def _ended(before: Expectation, mark: Milestone) -> Expectation:
+def _ended(before: Expectation, mark: Marker) -> Expectation:
     """Return the expectation after a "done", "refused" or "failed" marker."""
     chain, least, most = before.chains[0]
     if mark.kind == "done":

@@ -23,8 +23,8 @@ from typing import Any, Final
 import trio
 
 from tools.crash.powercut import loads, startup
-from tools.crash.powercut.events import Milestone, Recording
-from tools.crash.powercut.markers import witnessed
+from tools.crash.powercut.events import Marker, Recording
+from tools.crash.powercut.markers import marking_operations
 from tools.crash.powercut.recorder import Recorder
 from tools.harness.real_runs.loads import ClientLoad
 from tools.harness.servers.ensemble import ServerNetwork
@@ -39,8 +39,8 @@ from zkstore.server.config import config as configuration
 from zkstore.server.process import serve
 from zkstore.server.runtime import logs
 
-_ANSWER: Final = Struct(">iiqi")
-_ASKS_S_MAX: Final = 60.0
+_REPLY_HEADER: Final = Struct(">iiqi")
+_QUERY_S_MAX: Final = 60.0
 _SETTINGS: Final = "tickTime=300\ninitLimit=60\nsyncLimit=20\nautopurge.snapRetainCount=3\n"
 _MANY: Final = 400
 _SOME: Final = 60
@@ -60,13 +60,13 @@ def main(arguments: list[str]) -> None:
     config, _ = configuration.load(Path(arguments[4]) if arguments[4:] else None, flags, {})
     logs.configure(sys.stderr, "info", {})
     begun = _begun(root, about)
-    recorder = Recorder(root, about, None if about["is_member"] else _told)
+    recorder = Recorder(root, about, None if about["is_member"] else _reply_marker)
     if begun is not None:
         recorder.mark("begin", begun)
     original = PeerLinks.send
-    PeerLinks.send = _telling(recorder, original)  # type: ignore[method-assign]
+    PeerLinks.send = _marking_acks(recorder, original)  # type: ignore[method-assign]
     try:
-        with witnessed(recorder):
+        with marking_operations(recorder):
             trio.run(serve, config, lambda view: {}, lambda line: print(line, flush=True))
     finally:
         PeerLinks.send = original  # type: ignore[method-assign]
@@ -85,18 +85,18 @@ def _begun(root: Path, about: Mapping[str, Any]) -> Any:
         shutil.rmtree(copy)
 
 
-def _told(_: int, data: bytes) -> Milestone | None:
+def _reply_marker(_: int, data: bytes) -> Marker | None:
     """Return a marker with the highest zxid of the replies in `data`. Events and handshakes have no positive xid."""
     told, at = 0, 0
-    while at + _ANSWER.size <= len(data):
-        length, xid, zxid, _code = _ANSWER.unpack_from(data, at)
-        if xid > 0 and length >= _ANSWER.size - 4:
+    while at + _REPLY_HEADER.size <= len(data):
+        length, xid, zxid, _code = _REPLY_HEADER.unpack_from(data, at)
+        if xid > 0 and length >= _REPLY_HEADER.size - 4:
             told = max(told, zxid)
         at += 4 + max(length, 0)
-    return Milestone("told", told) if told else None
+    return Marker("told", told) if told else None
 
 
-def _telling(recorder: Recorder, send: Callable[..., None]) -> Callable[..., None]:
+def _marking_acks(recorder: Recorder, send: Callable[..., None]) -> Callable[..., None]:
     def tell(self: PeerLinks, link: int, message: LinkMessage) -> None:
         """Add the marker before sending, because the peer may know from then on."""
         if isinstance(message, Ack):
@@ -124,7 +124,7 @@ def _port(server: ServerProcess) -> int:
     return port
 
 
-def _alone(seed: int, root: Path) -> Iterator[Recording]:
+def _record_standalone(seed: int, root: Path) -> Iterator[Recording]:
     """Record a standalone server while clients write, checkpoints are taken and history is purged."""
     about = {"load": "server", "seed": seed, "is_member": False}
     flags = {
@@ -140,9 +140,8 @@ def _alone(seed: int, root: Path) -> Iterator[Recording]:
     yield Recording.load(root.with_name("served"))
 
 
-def _member(seed: int, root: Path) -> Iterator[Recording]:
-    """Record a server that joins an ensemble twice: first through a snapshot, as history was purged, then by segments.
-    """
+def _record_learner(seed: int, root: Path) -> Iterator[Recording]:
+    """Record a server that joins an ensemble twice: first through a snapshot, as history was purged, then by segments."""
     about = {"load": "learner", "seed": seed, "is_member": True}
     random = Random(seed)
     others = root.with_name("others")
@@ -178,7 +177,10 @@ async def _write(port: int, random: Random, times: int, clients: int) -> None:
         await ClientLoad([("127.0.0.1", port)], values=times).start(tasks, random, values=clients)
 
 
-LOADS: Final[dict[str, Callable[[int, Path], Iterator[Recording]]]] = {"server": _alone, "learner": _member}
+LOADS: Final[dict[str, Callable[[int, Path], Iterator[Recording]]]] = {
+    "server": _record_standalone,
+    "learner": _record_learner,
+}
 
 
 def record(name: str, seed: int, root: Path) -> Iterator[Recording]:
@@ -191,7 +193,7 @@ def record(name: str, seed: int, root: Path) -> Iterator[Recording]:
 # --- a real server on an image --------------------------------------------------------------------
 
 
-def ask(root: Path, about: Mapping[str, Any], expected: Tree) -> str | None:
+def query(root: Path, about: Mapping[str, Any], expected: Tree) -> str | None:
     """Start a server on the image in `root`, which changes it. Return how its tree differs from `expected`, or None."""
     arguments = ["serve", "--data-dir", str(root / startup.DATA), "--host", "127.0.0.1", "--client-port", "0"]
     if about.get("has_own_log_directory"):
@@ -199,29 +201,29 @@ def ask(root: Path, about: Mapping[str, Any], expected: Tree) -> str | None:
     with tempfile.NamedTemporaryFile() as log, ServerProcess(arguments, Path(log.name)) as server:
         port = server.wait_for_port()
         if port is None:
-            return f"the server did not come to serve: {server.last_words()}"
+            return f"the server did not start serving: {server.last_words()}"
         return trio.run(_compare, port, expected)
 
 
 async def _compare(port: int, expected: Tree) -> str | None:
     try:
-        with trio.fail_after(_ASKS_S_MAX):
-            async with client.connect(f"127.0.0.1:{port}") as asking:
-                return await _differs(asking, expected)
+        with trio.fail_after(_QUERY_S_MAX):
+            async with client.connect(f"127.0.0.1:{port}") as connected:
+                return await _differs(connected, expected)
     except (ZkStoreError, trio.TooSlowError) as error:
-        return f"a client is not answered: {error!r}"
+        return f"a client got no reply: {error!r}"
 
 
-async def _differs(asking: client.Client, expected: Tree) -> str | None:
+async def _differs(connected: client.Client, expected: Tree) -> str | None:
     for path, record in expected.records.items():
         if path.startswith(b"/zookeeper") or path == b"/":
             continue
-        data, stat = await asking.get(path.decode())
+        data, stat = await connected.get(path.decode())
         if (data or b"") != (records.data_of(record) or b"") or stat.mzxid != expected.stat(path).mzxid:
             return f"{path.decode()} is not as it was written"
-    names = {f"/{name}" for name in await asking.children("/")}
+    names = {f"/{name}" for name in await connected.children("/")}
     written = {path.decode() for path in expected.records if path.count(b"/") == 1 and path != b"/"}
-    return None if names == written else f"these are too many or missing: {sorted(names ^ written)[:3]}"
+    return None if names == written else f"unexpected or missing znodes: {sorted(names ^ written)[:3]}"
 
 
 if __name__ == "__main__":

@@ -24,7 +24,7 @@ from tools.crash.powercut.events import (
     Event,
     File,
     Mapped,
-    Milestone,
+    Marker,
     Recording,
     Remove,
     Rename,
@@ -32,7 +32,7 @@ from tools.crash.powercut.events import (
     Sync,
     Write,
 )
-from tools.crash.powercut.libc_hooks import Interposed
+from tools.crash.powercut.libc_hooks import LibcHooks
 from zkstore.errors import InvariantError
 
 _HERE: Final = -100  # AT_FDCWD
@@ -61,7 +61,7 @@ class Recorder:
     """
 
     def __init__(
-        self, root: Path, about: dict[str, Any], told: Callable[[int, bytes], Milestone | None] | None = None
+        self, root: Path, about: dict[str, Any], told: Callable[[int, bytes], Marker | None] | None = None
     ) -> None:
         self.root = root.resolve()
         self.about = about
@@ -71,8 +71,8 @@ class Recorder:
         self._nodes: dict[tuple[int, int], int] = {}
         self._made = ROOT
         self._recording = Recording(about, [], [])
-        self._look(self.root, ROOT, "", ROOT)
-        self._interposed = Interposed(self._replacements())
+        self._scan(self.root, ROOT, "", ROOT)
+        self._hooks = LibcHooks(self._replacements())
 
     @property
     def events(self) -> list[Event]:
@@ -82,11 +82,11 @@ class Recorder:
     def mark(self, kind: str, value: Any) -> None:
         """Add a marker."""
         with self._lock:
-            self.events.append(Milestone(kind, value))
+            self.events.append(Marker(kind, value))
 
     def stop(self) -> Recording:
         """Stop and return the recording. Raise InvariantError if it missed a write."""
-        self._interposed.restore()
+        self._hooks.restore()
         disk = RecordedDisk(self._recording)
         for event in self.events:
             disk.take(event)
@@ -96,12 +96,12 @@ class Recorder:
                 continue
             found = file.read_bytes() if content is not None and file.is_file() else None
             if found != content or not file.exists():
-                raise InvariantError("recording", 0, f"{path} was written by a way that was not recorded")
+                raise InvariantError("recording", 0, f"{path} was written by a call that was not recorded")
         return self._recording
 
     # --- mapping files to nodes -------------------------------------------------------------------
 
-    def _look(self, path: Path, parent: int, name: str, node: int) -> None:
+    def _scan(self, path: Path, parent: int, name: str, node: int) -> None:
         status = path.lstat()
         self._nodes[status.st_dev, status.st_ino] = node
         is_directory = stat.S_ISDIR(status.st_mode)
@@ -110,7 +110,7 @@ class Recorder:
         if is_directory:
             for entry in sorted(path.iterdir()):
                 self._made += 1
-                self._look(entry, node, entry.name, self._made)
+                self._scan(entry, node, entry.name, self._made)
 
     def _node(self, descriptor: int) -> int | None:
         try:

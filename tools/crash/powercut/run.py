@@ -22,9 +22,9 @@ from random import Random
 from typing import Final, NamedTuple
 
 from tools.crash.powercut import loads, real_servers, startup
-from tools.crash.powercut.campaign import Campaign, CutTally, Defect, PowerCut, image_of, is_spoilt, moments
+from tools.crash.powercut.campaign import Campaign, CutStats, Defect, PowerCut, cut_points, image_of, is_corrupted
 from tools.crash.powercut.disk import Image
-from tools.crash.powercut.events import Milestone, Recording
+from tools.crash.powercut.events import Marker, Recording
 from tools.crash.powercut.oracle import Oracle, content_of
 from tools.crash.powercut.real_servers import RecordingError
 from zkstore.errors import ZkStoreError
@@ -67,7 +67,7 @@ class BatchOutcome:
     batch: Batch
     recordings: int = 0
     servers: int = 0
-    tally: CutTally = field(default_factory=CutTally)
+    tally: CutStats = field(default_factory=CutStats)
     findings: list[str] = field(default_factory=list)
     cases: list[str] = field(default_factory=list)
 
@@ -167,7 +167,7 @@ def _cut_all(outcome: BatchOutcome, scratch: Path) -> None:
                 _keep(outcome, recording, Defect(plan, f"a recorded start fails: {error}"))
             else:
                 _cut(outcome, recovery, batch.images_max // 10, scratch)
-        _ask(outcome, recording, random, scratch)
+        _query_servers(outcome, recording, random, scratch)
 
 
 def _recordings(batch: Batch, scratch: Path) -> Iterator[Recording]:
@@ -179,10 +179,10 @@ def _recordings(batch: Batch, scratch: Path) -> Iterator[Recording]:
 
 def _plan(recording: Recording, random: Random) -> PowerCut:
     """Choose a cut to recover from. Half of them lose all unsynced writes, which gives recovery the most work."""
-    marks = [number for number, event in enumerate(recording.events, start=1) if isinstance(event, Milestone)]
+    marks = [number for number, event in enumerate(recording.events, start=1) if isinstance(event, Marker)]
     if random.random() < 0.5 and marks:
         return PowerCut(random.choice(marks), "nothing", random.getrandbits(40))
-    return PowerCut(random.choice(sorted(moments(recording.events))), "drawn", random.getrandbits(40))
+    return PowerCut(random.choice(sorted(cut_points(recording.events))), "drawn", random.getrandbits(40))
 
 
 def _cut(outcome: BatchOutcome, recording: Recording, images_max: int, scratch: Path) -> None:
@@ -202,22 +202,22 @@ def _cut(outcome: BatchOutcome, recording: Recording, images_max: int, scratch: 
         outcome.tally.add(campaign.tally)
 
 
-def _ask(outcome: BatchOutcome, recording: Recording, random: Random, scratch: Path) -> None:
+def _query_servers(outcome: BatchOutcome, recording: Recording, random: Random, scratch: Path) -> None:
     """Start and query real servers on some images. They run standalone, so that they serve all that they have."""
     about = {**recording.about, "is_member": False}
     oracle = Oracle(recording)
     for _ in range(outcome.batch.servers):
         plan = _plan(recording, random)
         image = image_of(recording, plan)
-        startup.lay_out(image, scratch / "asked")
+        startup.write_image(image, scratch / "asked")
         store = startup.open_store(scratch / "asked", about)
         tree = store.recover().tree
         store.close()
         complaint = None
         if content_of(tree) not in oracle.contents(plan.taken):
-            complaint = "the tree is none that may be there"
-        startup.lay_out(image, scratch / "asked")
-        complaint = complaint or real_servers.ask(scratch / "asked", about, tree)
+            complaint = "the recovered tree is not one of the expected trees"
+        startup.write_image(image, scratch / "asked")
+        complaint = complaint or real_servers.query(scratch / "asked", about, tree)
         outcome.servers += 1
         if complaint is not None:
             _keep(outcome, recording, Defect(plan, f"a real server: {complaint}"))
@@ -235,14 +235,13 @@ def _keep(outcome: BatchOutcome, recording: Recording, finding: Defect) -> None:
     recording.save(where / _RECORDING)
     (where / _PLAN).write_text(json.dumps(finding.plan) + "\n")
     (where / "finding.txt").write_text(f"{recording.about}\n{finding.message}\n")
-    startup.lay_out(image_of(recording, finding.plan), where / "image")
+    startup.write_image(image_of(recording, finding.plan), where / "image")
     outcome.findings.append(f"{recording.about['load']}, seed {batch.seed}: {finding.message}")
     outcome.cases.append(str(where))
 
 
 def replay(case: Path, scratch: Path, tell: Callable[[str], None]) -> str | None:
-    """Replay a saved case, and return its problem or None. Raise OSError, ValueError or TypeError if it is not a case.
-    """
+    """Replay a saved case, and return its problem or None. Raise OSError, ValueError or TypeError if it is not a case."""
     recording = Recording.load(case / _RECORDING)
     plan = PowerCut(*json.loads((case / _PLAN).read_text()))
     image: Image = image_of(recording, plan)
@@ -250,7 +249,7 @@ def replay(case: Path, scratch: Path, tell: Callable[[str], None]) -> str | None
     for number, event in enumerate(recording.events[: plan.taken + 1]):
         if number >= plan.taken - 10:
             tell(f"{number:6} {'the cut is before ' if number == plan.taken else ''}{str(event)[:120]}")
-    startup.lay_out(image, scratch)
+    startup.write_image(image, scratch)
     found = startup.start(scratch, recording.about)
     oracle = Oracle(recording)
-    return oracle.judge(found, oracle.expectation(plan.taken), is_spoilt=is_spoilt(recording, plan))
+    return oracle.judge(found, oracle.expectation(plan.taken), is_corrupted=is_corrupted(recording, plan))

@@ -16,7 +16,7 @@ from typing import Any, Final
 import lmdb
 
 from tools.crash.powercut.disk import Image
-from tools.crash.powercut.oracle import FoundState, content_of
+from tools.crash.powercut.oracle import RecoveredState, content_of
 from zkstore.errors import DamageError, StorageError, ZkStoreError
 from zkstore.server.config import config as configuration
 from zkstore.server.config.config import Config
@@ -32,7 +32,7 @@ LOG: Final = "log-elsewhere"
 """The log's directory, if it has a separate one."""
 
 
-def lay_out(image: Image, root: Path) -> None:
+def write_image(image: Image, root: Path) -> None:
     """Write an image to `root`, replacing its content."""
     shutil.rmtree(root, ignore_errors=True)
     root.mkdir(parents=True)
@@ -70,12 +70,12 @@ def open_recovered(root: Path, about: Mapping[str, Any]) -> tuple[Store, Recover
         raise
 
 
-def start(root: Path, about: Mapping[str, Any]) -> FoundState:
+def start(root: Path, about: Mapping[str, Any]) -> RecoveredState:
     """Open and recover the store, return its state, and close it."""
     try:
         store, recovered = open_recovered(root, about)
         try:
-            return _look(store, recovered)
+            return _capture(store, recovered)
         finally:
             store.close()
     except (
@@ -88,12 +88,12 @@ def start(root: Path, about: Mapping[str, Any]) -> FoundState:
         AssertionError,
         StructError,
     ) as error:
-        return FoundState(f"{type(error).__name__}: {error}")
+        return RecoveredState(f"{type(error).__name__}: {error}")
 
 
-def _look(store: Store, recovered: Recovered) -> FoundState:
+def _capture(store: Store, recovered: Recovered) -> RecoveredState:
     log = store.log
-    return FoundState(
+    return RecoveredState(
         start=(log.start.zxid, log.start.crc),
         ends=tuple((segment.last_zxid, segment.crc) for segment in log.read(log.start.zxid)),
         epochs=(*log.epochs, log.enrolment),
@@ -106,7 +106,7 @@ def _look(store: Store, recovered: Recovered) -> FoundState:
 
 
 @contextmanager
-def unprobed() -> Iterator[None]:
+def without_probe() -> Iterator[None]:
     """Skip the LMDB probe, whose subprocess takes longer than the rest of a start. Batches have their own processes."""
     original = lmdb_probe.check_in_subprocess
     lmdb_probe.check_in_subprocess = lambda path: None

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 import anyio
 
-from tools.crash.torture.evidence import BrokenPromise, Evidence, NoteFile
+from tools.crash.torture.evidence import Evidence, Journal, Violation
 
 STOP: Final = "stop"
 """A stall request that makes the process pause itself. Any other request is a number of seconds to block."""
@@ -43,7 +43,7 @@ class RecipeActor:
     worker: int
     is_thread: bool
     random: Random
-    journal: NoteFile
+    journal: Journal
     home: Path
     name: str = ""
 
@@ -54,7 +54,7 @@ class RecipeActor:
     @property
     def is_ending(self) -> bool:
         """Whether the run has asked all actors to stop. A turn that waits for other turns must check this."""
-        return rest_order(self.home).exists()
+        return stop_file(self.home).exists()
 
     async def sleep(self, for_s: float) -> None:
         """Sleep without blocking the worker's other actors."""
@@ -67,9 +67,9 @@ class RecipeActor:
         """Cancel the block after `for_s`. In a thread, which cannot be cancelled, do nothing."""
         return nullcontext() if self.is_thread else anyio.move_on_after(for_s)
 
-    def stumble(self) -> None:
+    def stall(self) -> None:
         """Block or pause here if a fault has requested it. Call this where a stall does the most harm."""
-        path = stumble_order(self.home, self.worker)
+        path = stall_file(self.home, self.worker)
         try:
             order = path.read_text()
             path.unlink()
@@ -82,12 +82,12 @@ class RecipeActor:
             time.sleep(float(order))
 
 
-def stumble_order(home: Path, worker: int) -> Path:
+def stall_file(home: Path, worker: int) -> Path:
     """Return the file that asks a worker to stall."""
-    return home / f"worker-{worker}.stumble"
+    return home / f"worker-{worker}.stall"
 
 
-def rest_order(home: Path) -> Path:
+def stop_file(home: Path) -> Path:
     """Return the file that asks all actors to start no more turns."""
     return home / "rest"
 
@@ -112,10 +112,10 @@ class Recipe(ABC):
         """
 
     @abstractmethod
-    def check(self, evidence: Evidence) -> Iterator[BrokenPromise]:
+    def check(self, evidence: Evidence) -> Iterator[Violation]:
         """Yield the violations at one place."""
 
-    def figures(self, evidence: Evidence) -> dict[str, int]:
+    def stats(self, evidence: Evidence) -> dict[str, int]:
         """Return counts for the report, which sums them over all places."""
         return {}
 

@@ -55,24 +55,24 @@ def main(arguments: Sequence[str]) -> int:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        description="Use the client's recipes on real servers through faults, and check what they promise.",
+        description="Check the guarantees of the client's recipes on real servers under faults.",
         epilog="example: python tools/torture.py --turns 10000",
     )
     add = parser.add_argument
-    add("--turns", type=_positive, default=1000, metavar="N", help="end when so many are completed (default 1000)")
-    add("--minutes", type=float, default=60, metavar="M", help="or after so long (default 60)")
-    add("--seed", type=int, default=0, metavar="S", help="chooses the faults (default 0)")
-    add("--servers", type=int, choices=(1, 3), default=3, help="how many (default 3)")
+    add("--turns", type=_positive, default=1000, metavar="N", help="stop after this many turns (default 1000)")
+    add("--minutes", type=float, default=60, metavar="M", help="or after this long (default 60)")
+    add("--seed", type=int, default=0, metavar="S", help="seed of the faults (default 0)")
+    add("--servers", type=int, choices=(1, 3), default=3, help="ensemble size (default 3)")
     add("--apache", action="store_true", help="use Apache's servers")
     apache_ensemble.add_version_command(parser)
     add("--kazoo", action="store_true", help="use kazoo's lock, and no other recipe")
     for flag, names in (("--recipes", RECIPES), ("--faults", FAULTS), ("--styles", STYLES)):
         add(flag, type=_some_of(names), default=tuple(names), metavar="A,...", help=f"{', '.join(names)} (default all)")
-    add("--workers", type=_positive, default=6, metavar="N", help="processes (default 6)")
-    add("--copies", type=_positive, default=2, metavar="N", help="of each recipe at once (default 2)")
-    add("--turns-a-round", type=_positive, default=200, metavar="N", help="between rounds of faults (default 200)")
-    add("--timeout-ms", type=_positive, default=1500, metavar="MS", help="of sessions (default 1500)")
-    add("--output", type=Path, metavar="DIR", help="where the run's files lie (default: a temporary directory)")
+    add("--workers", type=_positive, default=6, metavar="N", help="worker processes (default 6)")
+    add("--copies", type=_positive, default=2, metavar="N", help="instances of each recipe (default 2)")
+    add("--turns-a-round", type=_positive, default=200, metavar="N", help="turns between fault rounds (default 200)")
+    add("--timeout-ms", type=_positive, default=1500, metavar="MS", help="session timeout (default 1500)")
+    add("--output", type=Path, metavar="DIR", help="directory for the run's files (default: a temporary one)")
     return parser
 
 
@@ -117,8 +117,8 @@ def _report(outcome: TortureOutcome) -> Iterator[str]:
     def listed(counts: Mapping[str, int]) -> str:
         return ", ".join(f"{name} {count}" for name, count in sorted(counts.items())) or "none"
 
-    yield from (f"{name}: {count}" for name, count in outcome.figures.items())
-    yield f"faults, {outcome.struck.total()} in all: {listed(outcome.struck)}"
+    yield from (f"{name}: {count}" for name, count in outcome.stats.items())
+    yield f"faults, {outcome.injected.total()} in all: {listed(outcome.injected)}"
     if outcome.left_out:
         yield f"left out, since they need three servers in network namespaces: {', '.join(outcome.left_out)}"
     yield f"turns that ended with an error: {listed(outcome.failures)}"

@@ -28,7 +28,7 @@ SET: Final = "set"
 DELETED: Final = "deleted"
 
 
-class ActorNote(NamedTuple):
+class JournalEntry(NamedTuple):
     """One line of the journal. `turn` is a unique name that starts with the worker's number."""
 
     time_s: float
@@ -50,7 +50,7 @@ class LoggedChange(NamedTuple):
     is_ephemeral: bool = False
 
 
-class BrokenPromise(NamedTuple):
+class Violation(NamedTuple):
     """A violated guarantee. Reports count violations by `kind`, and show the first few texts."""
 
     kind: str
@@ -61,15 +61,15 @@ class Evidence(NamedTuple):
     """All journal entries and changes at and below one place, oldest first."""
 
     place: str
-    notes: Sequence[ActorNote]
+    notes: Sequence[JournalEntry]
     changes: Sequence[LoggedChange]
 
-    def noted(self, what: str) -> list[ActorNote]:
+    def noted(self, what: str) -> list[JournalEntry]:
         """Return the journal entries of one kind."""
         return [note for note in self.notes if note.what == what]
 
 
-class NoteFile:
+class Journal:
     """One process's handle on the shared journal file.
 
     Attributes:
@@ -79,7 +79,7 @@ class NoteFile:
     def __init__(self, path: Path) -> None:
         self._descriptor = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o644)
         self._read_bytes = 0
-        self.notes: list[ActorNote] = []
+        self.notes: list[JournalEntry] = []
 
     def write(self, place: str, worker: int, turn: str, what: str, facts: dict[str, Any]) -> None:
         """Append an entry. This takes no lock, because a paused process would keep it."""
@@ -87,12 +87,12 @@ class NoteFile:
         line = json.dumps([time.monotonic(), place, worker, turn, what, facts])
         os.write(self._descriptor, f"\n{line}\n".encode())
 
-    def follow(self) -> list[ActorNote]:
+    def follow(self) -> list[JournalEntry]:
         """Read and return the new entries."""
         unread = os.pread(self._descriptor, os.fstat(self._descriptor).st_size - self._read_bytes, self._read_bytes)
         whole = unread[: unread.rfind(b"\n") + 1]
         self._read_bytes += len(whole)
-        new = [ActorNote(*json.loads(line)) for line in whole.splitlines() if line.endswith(b"}]")]
+        new = [JournalEntry(*json.loads(line)) for line in whole.splitlines() if line.endswith(b"}]")]
         self.notes += new
         return new
 

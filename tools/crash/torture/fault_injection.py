@@ -12,9 +12,9 @@ from typing import Final, NamedTuple
 
 import trio
 
-from tools.crash.torture.actor import STOP, stumble_order
-from tools.crash.torture.proxy import ANSWERS, REQUESTS, Proxy
-from tools.crash.torture.servers import TortureStage
+from tools.crash.torture.actor import STOP, stall_file
+from tools.crash.torture.proxy import REPLIES, REQUESTS, Proxy
+from tools.crash.torture.servers import TortureServers
 from tools.crash.torture.worker import clock_file
 from tools.harness.real_runs.faults import strike
 from tools.harness.servers import clock
@@ -34,7 +34,7 @@ class Worker(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Blow:
+class FaultContext:
     """The arguments of one fault.
 
     Attributes:
@@ -43,7 +43,7 @@ class Blow:
         breakable: the places at which an operator may delete a znode.
     """
 
-    stage: TortureStage
+    cluster: TortureServers
     worker: Worker
     for_s: float
     random: Random
@@ -51,9 +51,9 @@ class Blow:
     breakable: Sequence[str]
 
 
-def operator(stage: TortureStage) -> Client:
+def operator(cluster: TortureServers) -> Client:
     """Return a client that connects directly, without a proxy."""
-    servers = ",".join(f"{host}:{port}" for host, port in (server.address for server in stage.servers.values()))
+    servers = ",".join(f"{host}:{port}" for host, port in (server.address for server in cluster.servers.values()))
     return connect(servers, connect_timeout_ms=30_000)
 
 
@@ -68,90 +68,90 @@ async def ephemerals_below(client: Client, path: str) -> list[str]:
     return [found for name in sorted(names) for found in await ephemerals_below(client, f"{path}/{name}")]
 
 
-async def _cut(blow: Blow) -> bool:
-    blow.worker.proxy.cut()
+async def _cut(context: FaultContext) -> bool:
+    context.worker.proxy.cut()
     return True
 
 
-def _spoil(attribute: str, draw: Callable[[Blow], object]) -> Callable[[Blow], Awaitable[bool]]:
-    async def spoil(blow: Blow) -> bool:
-        sound = getattr(blow.worker.proxy, attribute)
-        setattr(blow.worker.proxy, attribute, draw(blow))
-        await trio.sleep(blow.for_s)
-        setattr(blow.worker.proxy, attribute, sound)
+def _disrupt(attribute: str, draw: Callable[[FaultContext], object]) -> Callable[[FaultContext], Awaitable[bool]]:
+    async def disrupt(context: FaultContext) -> bool:
+        normal = getattr(context.worker.proxy, attribute)
+        setattr(context.worker.proxy, attribute, draw(context))
+        await trio.sleep(context.for_s)
+        setattr(context.worker.proxy, attribute, normal)
         return True
 
-    return spoil
+    return disrupt
 
 
-async def _pause(blow: Blow) -> bool:
-    await strike(blow.worker.process, "pause", blow.for_s)
+async def _pause(context: FaultContext) -> bool:
+    await strike(context.worker.process, "pause", context.for_s)
     return True
 
 
-async def _stumble(blow: Blow, order: str) -> bool:
+async def _stall(context: FaultContext, order: str) -> bool:
     """Stall the worker between its check and its write. Return False if it does not reach that point soon."""
-    path = stumble_order(blow.home, blow.worker.number)
-    draft = path.with_suffix(".draft")
-    draft.write_text(order)
-    draft.rename(path)
+    path = stall_file(context.home, context.worker.number)
+    temporary = path.with_suffix(".tmp")
+    temporary.write_text(order)
+    temporary.rename(path)
     with trio.move_on_after(5):
         while path.exists():
             await trio.sleep(0.02)
     with suppress(FileNotFoundError):
         path.unlink()
         return False
-    await trio.sleep(blow.for_s)
-    blow.worker.process.send(signal.SIGCONT)
+    await trio.sleep(context.for_s)
+    context.worker.process.send(signal.SIGCONT)
     return True
 
 
-async def _kill(blow: Blow) -> bool:
-    blow.worker.process.kill()
-    await trio.sleep(blow.for_s / 4)
-    blow.worker.process.start()
+async def _kill(context: FaultContext) -> bool:
+    context.worker.process.kill()
+    await trio.sleep(context.for_s / 4)
+    context.worker.process.start()
     return True
 
 
-async def _set_clock(blow: Blow) -> bool:
-    offset_ms = blow.random.choice((-1, 1)) * blow.random.choice(_JUMPS_MS)
-    clock.write(clock_file(blow.home, blow.worker.number), offset_ms)
+async def _set_clock(context: FaultContext) -> bool:
+    offset_ms = context.random.choice((-1, 1)) * context.random.choice(_JUMPS_MS)
+    clock.write(clock_file(context.home, context.worker.number), offset_ms)
     return True
 
 
-async def _delete(blow: Blow) -> bool:
-    if not blow.breakable:
+async def _delete(context: FaultContext) -> bool:
+    if not context.breakable:
         return False
     with trio.move_on_after(2), suppress(ClientError):
-        async with operator(blow.stage) as client:
+        async with operator(context.cluster) as client:
             for _ in range(10):
                 with suppress(NoNodeError, IndexError):
-                    found = await ephemerals_below(client, blow.random.choice(blow.breakable))
-                    await client.delete(blow.random.choice(found))
+                    found = await ephemerals_below(client, context.random.choice(context.breakable))
+                    await client.delete(context.random.choice(found))
                     return True
     return False
 
 
-def _hit_server(kind: str) -> Callable[[Blow], Awaitable[bool]]:
-    async def hit(blow: Blow) -> bool:
-        server = blow.random.choice(list(blow.stage.servers.values()))
-        await strike(server, kind, blow.for_s if kind == "pause" else blow.for_s / 4)
+def _hit_server(kind: str) -> Callable[[FaultContext], Awaitable[bool]]:
+    async def hit(context: FaultContext) -> bool:
+        server = context.random.choice(list(context.cluster.servers.values()))
+        await strike(server, kind, context.for_s if kind == "pause" else context.for_s / 4)
         return True
 
     return hit
 
 
-def _cut_off(mode: str) -> Callable[[Blow], Awaitable[bool]]:
-    async def cut_off(blow: Blow) -> bool:
-        network = blow.stage.namespaces
-        fitting = [one for one, found in (await blow.stage.modes()).items() if found == mode]
+def _cut_off(mode: str) -> Callable[[FaultContext], Awaitable[bool]]:
+    async def cut_off(context: FaultContext) -> bool:
+        network = context.cluster.namespaces
+        fitting = [one for one, found in (await context.cluster.modes()).items() if found == mode]
         if network is None or not fitting:
             return False
-        lonely = blow.random.choice(fitting)
-        for other in blow.stage.servers.keys() - {lonely}:
-            network.block(lonely, other)
-            network.block(other, lonely)
-        await trio.sleep(blow.for_s)
+        isolated = context.random.choice(fitting)
+        for other in context.cluster.servers.keys() - {isolated}:
+            network.block(isolated, other)
+            network.block(other, isolated)
+        await trio.sleep(context.for_s)
         network.heal()
         return True
 
@@ -161,21 +161,21 @@ def _cut_off(mode: str) -> Callable[[Blow], Awaitable[bool]]:
 class TortureFault(NamedTuple):
     """A row of FAULTS. `do` returns whether the fault took effect. Faults that hit servers run one at a time."""
 
-    do: Callable[[Blow], Awaitable[bool]]
+    do: Callable[[FaultContext], Awaitable[bool]]
     hits_servers: bool = False
     needs_namespaces: bool = False
 
 
 FAULTS: Final = {
     "cut": TortureFault(_cut),
-    "delay": TortureFault(_spoil("delay_s", lambda blow: blow.for_s / blow.random.choice((3, 10, 50)))),
-    "silence": TortureFault(_spoil("held", lambda _: (REQUESTS, ANSWERS))),
-    "one-way": TortureFault(_spoil("held", lambda blow: (blow.random.choice((REQUESTS, ANSWERS)),))),
-    "lost-answers": TortureFault(_spoil("loses_answers", lambda _: True)),
-    "late-requests": TortureFault(_spoil("is_late", lambda _: True)),
+    "delay": TortureFault(_disrupt("delay_s", lambda context: context.for_s / context.random.choice((3, 10, 50)))),
+    "silence": TortureFault(_disrupt("held", lambda _: (REQUESTS, REPLIES))),
+    "one-way": TortureFault(_disrupt("held", lambda context: (context.random.choice((REQUESTS, REPLIES)),))),
+    "lost-answers": TortureFault(_disrupt("drops_replies", lambda _: True)),
+    "late-requests": TortureFault(_disrupt("is_late", lambda _: True)),
     "pause": TortureFault(_pause),
-    "pause-holder": TortureFault(lambda blow: _stumble(blow, STOP)),
-    "block": TortureFault(lambda blow: _stumble(blow, str(blow.for_s))),
+    "pause-holder": TortureFault(lambda context: _stall(context, STOP)),
+    "block": TortureFault(lambda context: _stall(context, str(context.for_s))),
     "kill": TortureFault(_kill),
     "clock": TortureFault(_set_clock),
     "delete": TortureFault(_delete),

@@ -17,7 +17,7 @@ from itertools import islice, pairwise
 from typing import Any, Final
 
 from tools.crash.torture.actor import Recipe, RecipeActor, done, entered
-from tools.crash.torture.evidence import CREATED, DELETED, SET, BrokenPromise, Evidence, LoggedChange
+from tools.crash.torture.evidence import CREATED, DELETED, SET, Evidence, LoggedChange, Violation
 
 _SHARED: Final = "-reads"
 _IMPATIENT: Final = 0.08
@@ -76,22 +76,22 @@ class LockRecipe(Recipe):
         _make_sure(actor, held)
         await actor.sleep(actor.random.choice(_WORK_S))
         _make_sure(actor, held)
-        actor.stumble()
+        actor.stall()
         actor.note("stored", fence=held.fence)
         await done(held.transaction().set(actor.place, actor.name.encode()).commit())
         actor.note("committed")
         _make_sure(actor, held)
 
-    def check(self, evidence: Evidence) -> Iterator[BrokenPromise]:
+    def check(self, evidence: Evidence) -> Iterator[Violation]:
         turns: dict[str, _Turn] = {}
         yield from self._replay(evidence, turns)
         _add_beliefs(evidence, turns)
         for note in evidence.noted("entered"):
             if not turns[note.turn].asked_zxid:
-                yield BrokenPromise("out of turn", f"{note.turn} entered, but by the log it was never its turn")
+                yield Violation("out of turn", f"{note.turn} entered, but by the log it was never its turn")
         for note in evidence.noted("committed"):
             if not turns[note.turn].has_written:
-                yield BrokenPromise(
+                yield Violation(
                     "write lost", f"{note.turn} was told that it had written, but the log has no such write"
                 )
         sure = [turn for turn in turns.values() if turn.from_s < turn.until_s and not turn.was_broken]
@@ -101,11 +101,9 @@ class LockRecipe(Recipe):
             yield from _shrinking_fences(sure)
             for name, later, is_accepted in _late_stores(evidence, turns):
                 if is_accepted:
-                    yield BrokenPromise(
-                        "former holder's write stored", f"the storage took {name}'s write after {later}'s"
-                    )
+                    yield Violation("former holder's write stored", f"the storage took {name}'s write after {later}'s")
 
-    def figures(self, evidence: Evidence) -> dict[str, int]:
+    def stats(self, evidence: Evidence) -> dict[str, int]:
         turns: dict[str, _Turn] = {}
         list(self._replay(evidence, turns))
         holders = [note.worker for note in evidence.noted("entered")]
@@ -120,7 +118,7 @@ class LockRecipe(Recipe):
     def _fit_together(self, turns: Sequence[_Turn]) -> bool:
         return len(turns) <= self.leases or all(turn.is_shared for turn in turns)
 
-    def _replay(self, evidence: Evidence, turns: dict[str, _Turn]) -> Iterator[BrokenPromise]:
+    def _replay(self, evidence: Evidence, turns: dict[str, _Turn]) -> Iterator[Violation]:
         """Replay the lock's queue from the log, fill in `turns`, and report guarded writes by non-holders."""
         line: dict[str, tuple[_Turn, LoggedChange]] = {}
         holders: list[_Turn] = []
@@ -136,21 +134,19 @@ class LockRecipe(Recipe):
                 turn.has_written = True
                 if turn not in holders:
                     held_by = ", ".join(holder.name for holder in holders) or "nobody"
-                    yield BrokenPromise(
-                        "former holder's write logged", f"{name} wrote at {change.zxid:#x}; {held_by} held"
-                    )
+                    yield Violation("former holder's write logged", f"{name} wrote at {change.zxid:#x}; {held_by} held")
             waiting = [turn for turn, _ in line.values()]
             holders = [turn for count, turn in enumerate(waiting, 1) if self._fit_together(waiting[:count])]
             for turn, creation in islice(line.values(), len(holders)):
                 turn.asked_zxid = creation.zxid
 
-    def _overlaps(self, sure: Sequence[_Turn]) -> Iterator[BrokenPromise]:
+    def _overlaps(self, sure: Sequence[_Turn]) -> Iterator[Violation]:
         inside: list[_Turn] = []
         for turn in sure:
             inside = [other for other in inside if other.until_s > turn.from_s]
             if not self._fit_together([*inside, turn]):
                 others = ", ".join(f"{other.name} for {other.until_s - turn.from_s:.3f} s more" for other in inside)
-                yield BrokenPromise("too many holders", f"{turn.name} held at {turn.from_s:.3f} s, and so did {others}")
+                yield Violation("too many holders", f"{turn.name} held at {turn.from_s:.3f} s, and so did {others}")
             inside.append(turn)
 
 
@@ -191,11 +187,11 @@ class ElectionRecipe(LockRecipe):
         actor.note("saw", leader=leader and leader.name)
         await super().body(actor, held)
 
-    def check(self, evidence: Evidence) -> Iterator[BrokenPromise]:
+    def check(self, evidence: Evidence) -> Iterator[Violation]:
         yield from super().check(evidence)
         for note in evidence.noted("saw"):
             if note.facts["leader"] != note.turn:
-                yield BrokenPromise("wrong leader", f"{note.turn} led, and was told that {note.facts['leader']} does")
+                yield Violation("wrong leader", f"{note.turn} led, and was told that {note.facts['leader']} does")
 
 
 def _make_sure(actor: RecipeActor, held: Any) -> None:
@@ -217,14 +213,14 @@ def _add_beliefs(evidence: Evidence, turns: dict[str, _Turn]) -> None:
             turn.until_s = min(turn.until_s, note.time_s)
 
 
-def _shrinking_fences(sure: Sequence[_Turn]) -> Iterator[BrokenPromise]:
+def _shrinking_fences(sure: Sequence[_Turn]) -> Iterator[Violation]:
     """Check that a writer's fence exceeds all earlier ones, and that a reader's exceeds those of earlier writers."""
     of_all = of_writers = -1
     for turn in sure:
         if turn.fence is None:
             continue
         if turn.fence <= (before := of_writers if turn.is_shared else of_all):
-            yield BrokenPromise("fence did not grow", f"{turn.name} was given {turn.fence} after another had {before}")
+            yield Violation("fence did not grow", f"{turn.name} was given {turn.fence} after another had {before}")
         of_all = max(of_all, turn.fence)
         of_writers = of_writers if turn.is_shared else max(of_writers, turn.fence)
 

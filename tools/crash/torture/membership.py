@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from tools.crash.torture.actor import Recipe, RecipeActor, done, entered
-from tools.crash.torture.evidence import CREATED, DELETED, BrokenPromise, Evidence
+from tools.crash.torture.evidence import CREATED, DELETED, Evidence, Violation
 from zkstore.client.recipes.service_formats import read_instance
 from zkstore.errors import NodeExistsError
 
@@ -51,7 +51,7 @@ class GroupRecipe(Recipe):
                 ):
                     for number in range(1, random.randint(2, 4)):
                         await actor.sleep(random.choice(_WORK_S))
-                        actor.stumble()
+                        actor.stall()
                         await done(self.update(member, f"{actor.name} {number}"))
                         actor.note("updated", text=f"{actor.name} {number}")
                         await done(view.sync())
@@ -59,7 +59,7 @@ class GroupRecipe(Recipe):
             return True
         return False  # type: ignore[unreachable]  # It was cancelled.
 
-    def check(self, evidence: Evidence) -> Iterator[BrokenPromise]:
+    def check(self, evidence: Evidence) -> Iterator[Violation]:
         present: dict[str, tuple[str, int]] = {}  # the turn and session of each znode, by name
         latest: dict[str, int] = {}  # the latest update's number, by turn
         versions: set[tuple[str, str]] = set()
@@ -74,31 +74,31 @@ class GroupRecipe(Recipe):
                 if change.session_id not in members:
                     broken.add(owner)
                 elif owner != change.session_id and change.session_id not in broken:
-                    yield BrokenPromise("name stolen", f"another member deleted {turn}'s {name} at {change.zxid:#x}")
+                    yield Violation("name stolen", f"another member deleted {turn}'s {name} at {change.zxid:#x}")
                 continue
             text = self.text_of(change.data)
             turn, _, number = text.rpartition(" ")
             versions.add((name, text))
             if change.what == CREATED:
                 if any(each == turn for each, _ in present.values()):
-                    yield BrokenPromise("registered twice", f"{turn} has a second znode, {name}, at {change.zxid:#x}")
+                    yield Violation("registered twice", f"{turn} has a second znode, {name}, at {change.zxid:#x}")
                 present[name] = turn, change.session_id
                 broken.discard(change.session_id)
             elif present.get(name) != (turn, change.session_id) and change.session_id not in broken:
-                yield BrokenPromise("another's znode written", f"{turn} wrote to {name} at {change.zxid:#x}")
+                yield Violation("another's znode written", f"{turn} wrote to {name} at {change.zxid:#x}")
             if int(number) < latest.get(turn, 0):
-                yield BrokenPromise("data went back", f"{text} was written after {latest[turn]}")
+                yield Violation("data went back", f"{text} was written after {latest[turn]}")
             latest[turn] = int(number)
         texts = {text for _, text in versions}
         for note in evidence.noted("updated"):
             if note.facts["text"] not in texts:
-                yield BrokenPromise("update lost", f"the log lacks {note.facts['text']}")
+                yield Violation("update lost", f"the log lacks {note.facts['text']}")
         for note in evidence.noted("saw"):
             for name, text in note.facts["members"].items():
                 if (name, text) not in versions:
-                    yield BrokenPromise("member made up", f"{note.turn} saw {text} in {name}, which the log lacks")
+                    yield Violation("member made up", f"{note.turn} saw {text} in {name}, which the log lacks")
 
-    def figures(self, evidence: Evidence) -> dict[str, int]:
+    def stats(self, evidence: Evidence) -> dict[str, int]:
         sessions: dict[str, set[int]] = {}
         for change in evidence.changes:
             if change.what == CREATED and change.is_ephemeral:

@@ -19,7 +19,7 @@ from zlib import crc32
 import anyio
 
 from tools.crash.torture.actor import Recipe, RecipeActor, done, each, entered
-from tools.crash.torture.evidence import CREATED, DELETED, SET, BrokenPromise, Evidence
+from tools.crash.torture.evidence import CREATED, DELETED, SET, Evidence, Violation
 from tools.harness.servers.under_test import parse_memory
 from zkstore.errors import ClientError, NodeExistsError, RequestError
 
@@ -36,8 +36,7 @@ _LAST_LAP: Final = b"last"
 
 
 def digest_of_changes(changes: Iterable[tuple[int, str, str, bytes]]) -> int:
-    """Return a digest that depends on the order, except among adjacent deletions: ephemerals are deleted in any order.
-    """
+    """Return a digest that depends on the order, except among adjacent deletions: ephemerals are deleted in any order."""
     digest = position = 0
     for zxid, what, path, data in changes:
         position += what != DELETED
@@ -155,7 +154,7 @@ class MirrorRecipe(Recipe):
                 if tree[actor.place] == _LAST_LAP:
                     break
                 actor.note("completed")
-                actor.stumble()
+                actor.stall()
             await done(mirror.sync())
             served = await _subtree(actor.client, actor.place)
             copied = {path: tuple(znode) for path, znode in mirror.items()}
@@ -164,16 +163,16 @@ class MirrorRecipe(Recipe):
 
     # --- the checks -------------------------------------------------------------------------------
 
-    def check(self, evidence: Evidence) -> Iterator[BrokenPromise]:
+    def check(self, evidence: Evidence) -> Iterator[Violation]:
         for note in evidence.noted("unfitting"):
-            yield BrokenPromise("change out of order", f"{note.turn}: {note.facts['text']}")
+            yield Violation("change out of order", f"{note.turn}: {note.facts['text']}")
         yield from _check_stretches(evidence)
         yield from _check_compared(evidence)
         yield from _check_moments(evidence)
         if (growth_mib := _growth_mib(evidence)) > GROWTH_MIB_MAX:
-            yield BrokenPromise("memory not bounded", f"a copier has grown by {growth_mib} MiB")
+            yield Violation("memory not bounded", f"a copier has grown by {growth_mib} MiB")
 
-    def figures(self, evidence: Evidence) -> dict[str, int]:
+    def stats(self, evidence: Evidence) -> dict[str, int]:
         return {
             "changes to mirror": len(evidence.changes),
             "changes read exactly": sum(note.facts["count"] for note in evidence.noted("read")),
@@ -202,7 +201,7 @@ async def _subtree(client: Any, top: str) -> dict[str, tuple[Any, ...]]:
     return found
 
 
-def _check_stretches(evidence: Evidence) -> Iterator[BrokenPromise]:
+def _check_stretches(evidence: Evidence) -> Iterator[Violation]:
     zxids = [change.zxid for change in evidence.changes]
     for note in evidence.noted("read"):
         after, zxid, count = note.facts["after"], note.facts["zxid"], note.facts["count"]
@@ -212,10 +211,10 @@ def _check_stretches(evidence: Evidence) -> Iterator[BrokenPromise]:
             text = (
                 f"{note.turn} read {count} changes after {after:#x} up to {zxid:#x}; the log has {len(logged)} others"
             )
-            yield BrokenPromise("changes differ from the log", text)
+            yield Violation("changes differ from the log", text)
 
 
-def _check_compared(evidence: Evidence) -> Iterator[BrokenPromise]:
+def _check_compared(evidence: Evidence) -> Iterator[Violation]:
     """Check that each version was really written, and came once and in order. Versions may be skipped."""
     if not (notes := evidence.noted("compared")):
         return
@@ -224,20 +223,20 @@ def _check_compared(evidence: Evidence) -> Iterator[BrokenPromise]:
     for note in notes:
         for path, mzxid, crc in note.facts["versions"]:
             if (path, mzxid, crc) not in written:
-                yield BrokenPromise("version never written", f"{note.turn}: {path} as of {mzxid:#x}")
+                yield Violation("version never written", f"{note.turn}: {path} as of {mzxid:#x}")
             if mzxid <= newest.get((note.turn, path), 0):
-                yield BrokenPromise("change out of order", f"{note.turn}: {path} as of {mzxid:#x} came late or twice")
+                yield Violation("change out of order", f"{note.turn}: {path} as of {mzxid:#x} came late or twice")
             newest[note.turn, path] = mzxid
 
 
-def _check_moments(evidence: Evidence) -> Iterator[BrokenPromise]:
+def _check_moments(evidence: Evidence) -> Iterator[Violation]:
     tree: dict[str, bytes] = {}
     changes, at = evidence.changes, 0
     moments = [(note.facts["zxid"], note.turn, note.facts["digest"]) for note in evidence.noted("held")]
     for note in evidence.noted("ended"):
         moments.append((changes[-1].zxid, note.turn, note.facts["digest"]))
         if note.facts["wrong"]:
-            yield BrokenPromise("copy differs from the server", f"{note.turn}: at {note.facts['wrong'][:5]}")
+            yield Violation("copy differs from the server", f"{note.turn}: at {note.facts['wrong'][:5]}")
     for zxid, turn, digest in sorted(moment for moment in moments if moment[0] >= 0):
         while at < len(changes) and (change := changes[at]).zxid <= zxid:
             at += 1
@@ -246,7 +245,7 @@ def _check_moments(evidence: Evidence) -> Iterator[BrokenPromise]:
             else:
                 tree[change.path] = change.data
         if digest != digest_of_tree(tree):
-            yield BrokenPromise("copy of no moment", f"{turn}: its copy is not the tree as of {zxid:#x}")
+            yield Violation("copy of no moment", f"{turn}: its copy is not the tree as of {zxid:#x}")
 
 
 def _growth_mib(evidence: Evidence) -> int:

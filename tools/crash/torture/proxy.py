@@ -14,7 +14,7 @@ import trio
 from zkstore.testing.ports import free_ports
 
 REQUESTS: Final = "requests"
-ANSWERS: Final = "answers"
+REPLIES: Final = "replies"
 
 _BROKEN: Final = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
 _ONE_IN: Final = 6
@@ -40,8 +40,8 @@ class Proxy:
         self.servers = ",".join(f"127.0.0.1:{port}" for port in self._routes)
         self.held: tuple[str, ...] = ()
         self.delay_s = 0.0
-        self.loses_answers = self.is_late = False
-        self.spoiled = {ANSWERS: 0, REQUESTS: 0}
+        self.drops_replies = self.is_late = False
+        self.disrupted = {REPLIES: 0, REQUESTS: 0}
 
     async def start(self, nursery: trio.Nursery) -> None:
         """Start listening, and serve in `nursery`."""
@@ -59,7 +59,7 @@ class Proxy:
             server = trio.SocketStream(outgoing)
             async with trio.open_nursery() as pumps:
                 self._connections.add(pumps.cancel_scope)
-                pumps.start_soon(self._pump, ANSWERS, server, client, pumps.cancel_scope)
+                pumps.start_soon(self._pump, REPLIES, server, client, pumps.cancel_scope)
                 await self._pump(REQUESTS, client, server, pumps.cancel_scope)
             self._connections.discard(pumps.cancel_scope)
 
@@ -73,8 +73,8 @@ class Proxy:
                     break
                 if self.delay_s:
                     await trio.sleep(self._random.uniform(0, self.delay_s))
-                if (self.is_late if way == REQUESTS else self.loses_answers) and not self._random.randrange(_ONE_IN):
-                    self.spoiled[way] += 1
+                if (self.is_late if way == REQUESTS else self.drops_replies) and not self._random.randrange(_ONE_IN):
+                    self.disrupted[way] += 1
                     if way == REQUESTS:
                         with trio.CancelScope(shield=True):
                             await source.aclose()

@@ -17,13 +17,13 @@ from typing import Final
 import trio
 
 from tools.crash.torture import worker
-from tools.crash.torture.actor import rest_order
-from tools.crash.torture.evidence import ActorNote, BrokenPromise, Evidence, LoggedChange, NoteFile
-from tools.crash.torture.fault_injection import FAULTS, Blow, Worker, ephemerals_below, operator
-from tools.crash.torture.proxy import ANSWERS, REQUESTS, Proxy
+from tools.crash.torture.actor import stop_file
+from tools.crash.torture.evidence import Evidence, Journal, JournalEntry, LoggedChange, Violation
+from tools.crash.torture.fault_injection import FAULTS, FaultContext, Worker, ephemerals_below, operator
+from tools.crash.torture.proxy import REPLIES, REQUESTS, Proxy
 from tools.crash.torture.registry import RECIPES, recipe_at
-from tools.crash.torture.servers import TortureStage
-from tools.crash.torture.worker import STYLES, WorkerOrders, clock_file
+from tools.crash.torture.servers import TortureServers
+from tools.crash.torture.worker import STYLES, WorkerConfig, clock_file
 from tools.harness.command_line import Tell
 from tools.harness.servers import clock
 from tools.harness.servers.fork_server import Nursery
@@ -31,13 +31,13 @@ from tools.harness.servers.process import ServerProcess
 from tools.harness.servers.under_test import Contestant
 
 _PRELOADED: Final = ("tools.crash.torture.registry", "zkstore.client.client", "asyncio", "trio")
-_PATIENCE_S: Final = 30
+_SILENCE_S_MAX: Final = 30
 """How long an actor may write no journal entry after all faults have ended."""
 
 _TRYING_S_MAX: Final = 150
 """How long an actor's turns may keep failing. On a very busy machine, short sessions expire without any fault."""
 
-_LOOK_AGAIN_S: Final = 0.1
+_POLL_S: Final = 0.1
 _FAULTS_A_ROUND: Final = 4
 _LASTS_TIMEOUTS: Final = (0.2, 0.6, 0.9, 1.1, 1.4, 1.7, 2.0)
 
@@ -81,10 +81,10 @@ class TortureOutcome:
         left_out: the kinds of faults that are unavailable here.
     """
 
-    struck: Counter[str] = field(default_factory=Counter)
-    figures: Counter[str] = field(default_factory=Counter)
+    injected: Counter[str] = field(default_factory=Counter)
+    stats: Counter[str] = field(default_factory=Counter)
     failures: Counter[str] = field(default_factory=Counter)
-    violations: list[BrokenPromise] = field(default_factory=list)
+    violations: list[Violation] = field(default_factory=list)
     left_out: list[str] = field(default_factory=list)
 
     @property
@@ -96,41 +96,43 @@ class TortureOutcome:
 def run(case: TortureCase, home: Path, tell: Tell) -> TortureOutcome:
     """Run a case with all its files in `home`. Raise an error if the servers do not serve."""
     with ExitStack() as stack:
-        stage = TortureStage(case.program, case.servers, case.timeout_ms, home, stack)
+        cluster = TortureServers(case.program, case.servers, case.timeout_ms, home, stack)
         nursery = stack.enter_context(closing(Nursery(preloaded=_PRELOADED)))
-        journal = stack.enter_context(closing(NoteFile(home / "journal")))
-        torture = _Torture(case, home, stage, nursery, journal, tell)
+        journal = stack.enter_context(closing(Journal(home / "journal")))
+        torture = _Torture(case, home, cluster, nursery, journal, tell)
         try:
             trio.run(torture.play)
         except BaseExceptionGroup as group:
             raise group.exceptions[0] from None
-    _judge(case.places, journal.notes, stage.changes(), torture.outcome)
+    _check(case.places, journal.notes, cluster.changes(), torture.outcome)
     return torture.outcome
 
 
-def _judge(
-    places: Sequence[str], notes: Sequence[ActorNote], changes: Sequence[LoggedChange], outcome: TortureOutcome
+def _check(
+    places: Sequence[str], notes: Sequence[JournalEntry], changes: Sequence[LoggedChange], outcome: TortureOutcome
 ) -> None:
     for place in places:
         below = [change for change in changes if f"{change.path}/".startswith(f"{place}/")]
         evidence = Evidence(place, [note for note in notes if note.place == place], below)
         recipe = recipe_at(place)
-        crashes = [BrokenPromise("unexpected error", note.facts["traceback"]) for note in evidence.noted("crashed")]
+        crashes = [Violation("unexpected error", note.facts["traceback"]) for note in evidence.noted("crashed")]
         outcome.violations += [
-            BrokenPromise(kind, f"{place}: {text}") for kind, text in (*recipe.check(evidence), *crashes)
+            Violation(kind, f"{place}: {text}") for kind, text in (*recipe.check(evidence), *crashes)
         ]
-        outcome.figures.update(recipe.figures(evidence))
+        outcome.stats.update(recipe.stats(evidence))
         outcome.failures.update(note.facts["error"] for note in evidence.noted("failed"))
 
 
 class _Torture:
     def __init__(
-        self, case: TortureCase, home: Path, stage: TortureStage, nursery: Nursery, journal: NoteFile, tell: Tell
+        self, case: TortureCase, home: Path, cluster: TortureServers, nursery: Nursery, journal: Journal, tell: Tell
     ) -> None:
-        self._case, self._home, self._stage, self._journal, self._tell = case, home, stage, journal, tell
+        self._case, self._home, self._cluster, self._journal, self._tell = case, home, cluster, journal, tell
         self._random = Random(f"torture {case.seed}")
         self.outcome = TortureOutcome()
-        self.outcome.left_out = [kind for kind in case.faults if FAULTS[kind].needs_namespaces and not stage.namespaces]
+        self.outcome.left_out = [
+            kind for kind in case.faults if FAULTS[kind].needs_namespaces and not cluster.namespaces
+        ]
         self._kinds = self._shuffled([kind for kind in case.faults if kind not in self.outcome.left_out])
         seats: dict[int, dict[str, int]] = defaultdict(dict)
         numbers = cycle(range(case.workers))
@@ -138,18 +140,18 @@ class _Torture:
             for seat in range(min(recipe_at(place).seats, case.workers)):
                 seats[next(numbers)][place] = seat
         self._actors = {(place, number) for number, places in seats.items() for place in places}
-        self._workers = [self._hire(number, places, nursery) for number, places in seats.items()]
+        self._workers = [self._make_worker(number, places, nursery) for number, places in seats.items()]
         self._last_s: dict[tuple[str, str, int], float] = {}
         self._heard_s: dict[tuple[str, int], float] = {}
 
-    def _hire(self, number: int, seats: dict[str, int], nursery: Nursery) -> Worker:
+    def _make_worker(self, number: int, seats: dict[str, int], nursery: Nursery) -> Worker:
         case = self._case
-        proxy = Proxy([server.address for server in self._stage.servers.values()], Random(f"{case.seed} {number}"))
+        proxy = Proxy([server.address for server in self._cluster.servers.values()], Random(f"{case.seed} {number}"))
         style = case.styles[number % len(case.styles)]
-        orders = WorkerOrders(number, style, proxy.servers, case.timeout_ms, seats, str(self._home), case.seed)
+        config = WorkerConfig(number, style, proxy.servers, case.timeout_ms, seats, str(self._home), case.seed)
         clock.write(clock_file(self._home, number), 0)
         log_path = self._home / f"worker-{number}.log"
-        process = ServerProcess([json.dumps(orders)], log_path, program=worker.__name__, nursery=nursery)
+        process = ServerProcess([json.dumps(config)], log_path, program=worker.__name__, nursery=nursery)
         return Worker(number, process, proxy)
 
     def _shuffled(self, kinds: list[str]) -> Iterator[str]:
@@ -158,37 +160,37 @@ class _Torture:
             yield from self._random.sample(kinds, len(kinds))
 
     async def play(self) -> None:
-        figures = self.outcome.figures
+        stats = self.outcome.stats
         async with trio.open_nursery() as proxies:
             for one in self._workers:
                 await one.proxy.start(proxies)
-            await self._stage.wait_until_serving()
-            async with operator(self._stage) as client:
+            await self._cluster.wait_until_serving()
+            async with operator(self._cluster) as client:
                 for place in self._case.places:
                     await client.create(place)
             for one in self._workers:
                 one.process.start()
             end_s = time.monotonic() + self._case.for_s
-            is_sound = await self._calm(0)
-            while is_sound:
-                goal = figures["turns completed"] + self._case.turns_a_round
-                await self._strike()
-                is_sound = await self._calm(goal)
-                figures["rounds"] += 1
-                self._tell(f"round {figures['rounds']}: {figures['turns completed']} turns completed")
-                if figures["turns completed"] >= self._case.turns or time.monotonic() > end_s:
+            is_healthy = await self._calm(0)
+            while is_healthy:
+                goal = stats["turns completed"] + self._case.turns_a_round
+                await self._inject_faults()
+                is_healthy = await self._calm(goal)
+                stats["rounds"] += 1
+                self._tell(f"round {stats['rounds']}: {stats['turns completed']} turns completed")
+                if stats["turns completed"] >= self._case.turns or time.monotonic() > end_s:
                     break
-            if is_sound:
+            if is_healthy:
                 await self._rest()
             proxies.cancel_scope.cancel()
         for one in self._workers:
-            figures["answers lost"] += one.proxy.spoiled[ANSWERS]
-            figures["requests passed on late"] += one.proxy.spoiled[REQUESTS]
+            stats["replies dropped"] += one.proxy.disrupted[REPLIES]
+            stats["requests forwarded late"] += one.proxy.disrupted[REQUESTS]
             if one.process.tracebacks() or not one.process.is_running:
                 said = "".join(one.process.tracebacks()) or one.process.last_words()
-                self.outcome.violations.append(BrokenPromise("worker failed", f"worker {one.number}: {said}"))
+                self.outcome.violations.append(Violation("worker failed", f"worker {one.number}: {said}"))
 
-    async def _strike(self) -> None:
+    async def _inject_faults(self) -> None:
         """Inject a few overlapping faults, each into a different worker. Some workers are spared, so that they can take
         over.
         """
@@ -196,24 +198,23 @@ class _Torture:
         breakable = [place for place in self._case.places if recipe_at(place).may_be_broken]
         at_servers = trio.Lock()
 
-        async def deal(kind: str, after_s: float, blow: Blow) -> None:
+        async def inject(kind: str, after_s: float, context: FaultContext) -> None:
             await trio.sleep(after_s)
             async with at_servers if FAULTS[kind].hits_servers else trio.Lock():
-                self._journal.write("", blow.worker.number, "", "fault", {"kind": kind, "for_s": blow.for_s})
-                has_struck = await FAULTS[kind].do(blow)
-            self.outcome.struck[kind] += has_struck
+                self._journal.write("", context.worker.number, "", "fault", {"kind": kind, "for_s": context.for_s})
+                took_effect = await FAULTS[kind].do(context)
+            self.outcome.injected[kind] += took_effect
 
         victims = random.sample(self._workers, min(_FAULTS_A_ROUND, max(1, 2 * len(self._workers) // 3)))
         async with trio.open_nursery() as faults:
             for victim, kind in zip(victims, self._kinds, strict=False):
                 for_s = timeout_s * random.choice(_LASTS_TIMEOUTS)
-                blow = Blow(self._stage, victim, for_s, Random(random.random()), self._home, breakable)
-                faults.start_soon(deal, kind, random.uniform(0, timeout_s / 3), blow)
+                context = FaultContext(self._cluster, victim, for_s, Random(random.random()), self._home, breakable)
+                faults.start_soon(inject, kind, random.uniform(0, timeout_s / 3), context)
 
     async def _calm(self, turns: int) -> bool:
-        """Wait until every actor has completed a turn and the total reaches `turns`. Return False if an actor is stuck.
-        """
-        await self._stage.wait_until_serving()
+        """Wait until every actor has completed a turn and the total reaches `turns`. Return False if an actor is stuck."""
+        await self._cluster.wait_until_serving()
         return await self._wait_for_all("completed", time.monotonic(), turns)
 
     async def _wait_for_all(self, what: str, since_s: float, turns: int = 0) -> bool:
@@ -222,38 +223,38 @@ class _Torture:
                 one.process.send(signal.SIGCONT)  # It may have paused itself just after its fault ended.
             for note in self._journal.follow():
                 self._last_s[note.what, note.place, note.worker] = self._heard_s[note.place, note.worker] = note.time_s
-                self.outcome.figures["turns completed"] += note.what == "completed"
+                self.outcome.stats["turns completed"] += note.what == "completed"
             behind = sorted(actor for actor in self._actors if self._last_s.get((what, *actor), 0) < since_s)
-            if not behind and self.outcome.figures["turns completed"] >= turns:
+            if not behind and self.outcome.stats["turns completed"] >= turns:
                 return True
             now_s = time.monotonic()
-            silent = [actor for actor in behind if now_s > max(since_s, self._heard_s.get(actor, 0)) + _PATIENCE_S]
+            silent = [actor for actor in behind if now_s > max(since_s, self._heard_s.get(actor, 0)) + _SILENCE_S_MAX]
             if silent or (behind and now_s > since_s + _TRYING_S_MAX):
                 await self._report("stuck" if silent else "no turn succeeds", silent or behind, now_s - since_s)
                 return False
-            if not behind and now_s > since_s + _PATIENCE_S:
+            if not behind and now_s > since_s + _SILENCE_S_MAX:
                 since_s = now_s  # Every actor must keep making progress until there are enough turns.
-            await trio.sleep(_LOOK_AGAIN_S)
+            await trio.sleep(_POLL_S)
 
     async def _report(self, kind: str, actors: Sequence[tuple[str, int]], for_s: float) -> None:
-        async with operator(self._stage) as client:
+        async with operator(self._cluster) as client:
             for place in sorted({place for place, _ in actors}):
                 workers = [number for at, number in actors if at == place]
                 standing = await ephemerals_below(client, place)
-                text = f"{place}: workers {workers} did not get on in {for_s:.0f} s without faults, with {standing}"
-                self.outcome.violations.append(BrokenPromise(kind, text))
+                text = f"{place}: workers {workers} made no progress in {for_s:.0f} s without faults; ephemerals: {standing}"
+                self.outcome.violations.append(Violation(kind, text))
 
     async def _rest(self) -> None:
         """Stop the actors but keep their sessions, and report leftover ephemerals, which would block other clients."""
         since_s = time.monotonic()
-        rest_order(self._home).touch()
+        stop_file(self._home).touch()
         if not await self._wait_for_all("rested", since_s):
             return
-        give_up_s = time.monotonic() + _PATIENCE_S
-        async with operator(self._stage) as client:
+        give_up_s = time.monotonic() + _SILENCE_S_MAX
+        async with operator(self._cluster) as client:
             while left := [path for place in self._case.places for path in await ephemerals_below(client, place)]:
                 if time.monotonic() > give_up_s:
-                    self.outcome.violations += [BrokenPromise("znode left behind", path) for path in left]
+                    self.outcome.violations += [Violation("znode left behind", path) for path in left]
                     break
-                await trio.sleep(_LOOK_AGAIN_S)
+                await trio.sleep(_POLL_S)
         self._journal.follow()

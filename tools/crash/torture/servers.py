@@ -29,7 +29,7 @@ _WHOLE_LOG: Final = {"snapshotSizeFactor": "1000000", "commitLogCount": "20000"}
 """With these settings, Apache's leader sends a follower the txns that it missed instead of a snapshot."""
 
 
-class StagedServer:
+class TortureServer:
     """One server, with the methods that fault injection needs."""
 
     def __init__(self, program: Contestant, home: Path, address: tuple[str, int], settings: dict[str, str]) -> None:
@@ -58,7 +58,7 @@ class StagedServer:
         self.wait()
 
 
-class TortureStage:
+class TortureServers:
     """The running servers. `stack` kills them on exit.
 
     Attributes:
@@ -80,11 +80,11 @@ class TortureStage:
             settings |= _WHOLE_LOG
         if count > 1:
             settings |= dict(network.line(one).split("=") for one in ids)
-        self.servers: dict[int, StagedServer] = {}
+        self.servers: dict[int, TortureServer] = {}
         for one in ids:
             placed = replace(program, command=[*network.prefix(one), *ENDS_WITH_PARENT, *program.command])
             address = network.hosts[one], network.ports[one].client
-            server = self.servers[one] = StagedServer(placed, home / f"server-{one}", address, settings)
+            server = self.servers[one] = TortureServer(placed, home / f"server-{one}", address, settings)
             if count > 1:
                 (server.directory / "myid").write_text(f"{one}\n")
             server.start()
@@ -106,8 +106,7 @@ class TortureStage:
             await trio.sleep(0.1)
 
     def changes(self) -> list[LoggedChange]:
-        """Return the changes in the longest complete log of the stopped servers. Raise an error if all logs have gaps.
-        """
+        """Return the changes in the longest complete log of the stopped servers. Raise an error if all logs have gaps."""
         logs = [ServerLog() for _ in self.servers]
         for log, server in zip(logs, self.servers.values(), strict=True):
             (log.read_apache if self._is_apache else log.read_zkstore)(server.directory)

@@ -11,12 +11,12 @@ from itertools import pairwise
 from typing import Any, Final
 
 from tools.crash.torture.actor import Recipe, RecipeActor, done, each, entered
-from tools.crash.torture.evidence import BrokenPromise, Evidence
+from tools.crash.torture.evidence import Evidence, Violation
 from zkstore.errors import ConnectionLossError
 
 _PAUSES_S: Final = (0, 0.002, 0.01, 0.03)
 _SETTLING_S: Final = 15
-_LOOK_AGAIN_S: Final = 0.05
+_POLL_S: Final = 0.05
 
 
 @dataclass(frozen=True)
@@ -51,13 +51,13 @@ class SettingRecipe(Recipe):
                     actor.note("told", value=astuple(change))
             writing.unlink()
             while any(actor.home.glob(f"{actor.place[1:]}.*.writing")):
-                await actor.sleep(_LOOK_AGAIN_S)
+                await actor.sleep(_POLL_S)
             await self._settle(actor, setting)
         return False
 
     async def _update(self, actor: RecipeActor, setting: Any, name: str) -> None:
         def count_up(old: SharedValue) -> SharedValue:
-            actor.stumble()
+            actor.stall()
             return SharedValue(old.count + 1, name)
 
         try:
@@ -76,39 +76,39 @@ class SettingRecipe(Recipe):
             counts = [int(path.suffixes[-2][1:]) for path in actor.home.glob(f"{actor.place[1:]}.*.last")]
             if len(counts) >= self.seats and setting.value.count >= max(counts):
                 break
-            await actor.sleep(_LOOK_AGAIN_S)
+            await actor.sleep(_POLL_S)
         actor.note("ended", value=astuple(setting.value))
 
-    def check(self, evidence: Evidence) -> Iterator[BrokenPromise]:
+    def check(self, evidence: Evidence) -> Iterator[Violation]:
         stored = [json.loads(change.data) for change in evidence.changes if change.path.endswith("/value")]
         values = [[0, ""], *([value["count"], value["by"]] for value in stored)]
         for before, after in pairwise(values):
             if after[0] != before[0] + 1:
-                yield BrokenPromise("update lost", f"{after} was stored after {before}")
+                yield Violation("update lost", f"{after} was stored after {before}")
         for name, times in Counter(name for _, name in values).items():
             if times > 1:
-                yield BrokenPromise("updated twice", f"{name} was stored {times} times")
+                yield Violation("updated twice", f"{name} was stored {times} times")
         counts: dict[tuple[str, object], list[int]] = defaultdict(list)
         for note in evidence.notes:
             if (value := note.facts.get("value")) is None:
                 continue
             if values[value[0] : value[0] + 1] != [value]:
-                yield BrokenPromise("value never stored", f"{note.turn} {note.what} {value}")
+                yield Violation("value never stored", f"{note.turn} {note.what} {value}")
             if note.what == "updated" and note.facts["then"] < value[0]:
-                yield BrokenPromise("own update not shown", f"{note.turn} stored {value}, and saw {note.facts['then']}")
+                yield Violation("own update not shown", f"{note.turn} stored {value}, and saw {note.facts['then']}")
             if note.what == "ended" and value != values[-1]:
-                yield BrokenPromise("not the last value", f"{note.turn} ended on {value}, not on {values[-1]}")
+                yield Violation("not the last value", f"{note.turn} ended on {value}, not on {values[-1]}")
             counts[("told", note.turn) if note.what == "told" else ("saw", note.worker)].append(value[0])
         for (what, who), seen in counts.items():
             for first, second in pairwise(seen):
                 if second < first + (what == "told"):
-                    yield BrokenPromise("value out of order", f"{who} {what} {second} after {first}")
+                    yield Violation("value out of order", f"{who} {what} {second} after {first}")
         ended = {note.worker for note in evidence.noted("ended")}
         for note in evidence.noted("rested"):
             if note.worker not in ended:
-                yield BrokenPromise("not the last value", f"the setting of worker {note.worker} ended early")
+                yield Violation("not the last value", f"the setting of worker {note.worker} ended early")
 
-    def figures(self, evidence: Evidence) -> dict[str, int]:
+    def stats(self, evidence: Evidence) -> dict[str, int]:
         told = evidence.noted("told")
         turns: dict[str, list[int]] = defaultdict(list)
         for note in told:

@@ -13,7 +13,7 @@ from itertools import groupby, pairwise
 from typing import Any, Final
 
 from tools.crash.torture.actor import Recipe, RecipeActor, done, entered
-from tools.crash.torture.evidence import CREATED, DELETED, SET, ActorNote, BrokenPromise, Evidence
+from tools.crash.torture.evidence import CREATED, DELETED, SET, Evidence, JournalEntry, Violation
 from zkstore.errors import NoNodeError
 
 _TRIES_MAX: Final = 2
@@ -39,7 +39,7 @@ class QueueRecipe(Recipe):
                 async with entered(queue.take(timeout_ms=random.choice((0, 200)))) as item:
                     actor.note("took", id=item.id, tries=item.tries)
                     item.transaction().set(actor.place, item.data)
-                    actor.stumble()
+                    actor.stall()
                     if random.random() < 0.2:
                         raise _GivingUpError
                 actor.note("finished", data=item.data.decode())
@@ -48,7 +48,7 @@ class QueueRecipe(Recipe):
                 await done(queue.put_back(dead))
         return True
 
-    def check(self, evidence: Evidence) -> Iterator[BrokenPromise]:
+    def check(self, evidence: Evidence) -> Iterator[Violation]:
         puts: Counter[bytes] = Counter()
         results: Counter[bytes] = Counter()
         items: dict[str, bytes] = {}
@@ -70,29 +70,29 @@ class QueueRecipe(Recipe):
                     finished.append(items[item])
                 elif (folder, change.what) == ("claims", CREATED):
                     if item in claims:
-                        yield BrokenPromise("claimed twice", f"{item} at {zxid:#x}")
+                        yield Violation("claimed twice", f"{item} at {zxid:#x}")
                     claims[item] = zxid
                     if item in untaken[1:]:
-                        yield BrokenPromise("out of order", f"{item} was taken before {untaken[0]}")
+                        yield Violation("out of order", f"{item} was taken before {untaken[0]}")
                     untaken = [each for each in untaken if each != item]
                 elif (folder, change.what) == ("claims", DELETED):
                     claims.pop(item, None)
             if finished != written:
-                yield BrokenPromise("finish and write apart", f"{zxid:#x} finished {finished} and wrote {written}")
+                yield Violation("finish and write apart", f"{zxid:#x} finished {finished} and wrote {written}")
             results.update(written)
         for data, count in (puts | results).items():
             if count > 1:
-                yield BrokenPromise("item doubled", f"{data!r}: put {puts[data]} times, finished {results[data]} times")
+                yield Violation("item doubled", f"{data!r}: put {puts[data]} times, finished {results[data]} times")
         for note in evidence.notes:
             if note.what == "put" and not puts[note.turn.encode()]:
-                yield BrokenPromise("item lost", f"{note.turn} was put, but not by the log")
+                yield Violation("item lost", f"{note.turn} was put, but not by the log")
             elif note.what == "finished" and not results[note.facts["data"].encode()]:
-                yield BrokenPromise("finish lost", f"{note.turn} finished {note.facts['data']}, but not by the log")
+                yield Violation("finish lost", f"{note.turn} finished {note.facts['data']}, but not by the log")
         for item, count in Counter(note.facts["id"] for note in evidence.noted("took")).items():
             if count > _TRIES_MAX:
-                yield BrokenPromise("too many tries", f"{item} was taken {count} times")
+                yield Violation("too many tries", f"{item} was taken {count} times")
 
-    def figures(self, evidence: Evidence) -> dict[str, int]:
+    def stats(self, evidence: Evidence) -> dict[str, int]:
         again = sum(note.facts["tries"] > 1 for note in evidence.noted("took"))
         return {"items finished": len(evidence.noted("finished")), "items taken again": again}
 
@@ -107,17 +107,17 @@ class CounterRecipe(Recipe):
         await actor.sleep(0.01)
         return True
 
-    def check(self, evidence: Evidence) -> Iterator[BrokenPromise]:
+    def check(self, evidence: Evidence) -> Iterator[Violation]:
         values = [int(each.data) for each in evidence.changes if each.what == SET and each.path.endswith("/count")]
         steps = {after: after - before for before, after in pairwise([0, *values])}
         asked = Counter(note.facts["amount"] for note in evidence.noted("adding"))
         for amount in Counter(steps.values()) - asked:
-            yield BrokenPromise("added twice", f"{amount} was added more often than it was asked for")
+            yield Violation("added twice", f"{amount} was added more often than it was asked for")
         for note in evidence.noted("added"):
             if steps.get(note.facts["value"]) != note.facts["amount"]:
-                yield BrokenPromise("wrong value", f"{note.turn} was told {note.facts}, which the log does not show")
+                yield Violation("wrong value", f"{note.turn} was told {note.facts}, which the log does not show")
 
-    def figures(self, evidence: Evidence) -> dict[str, int]:
+    def stats(self, evidence: Evidence) -> dict[str, int]:
         return {"additions": len(evidence.noted("added"))}
 
 
@@ -148,7 +148,7 @@ class BarrierRecipe(Recipe):
         self.is_sure = True
         return True
 
-    def check(self, evidence: Evidence) -> Iterator[BrokenPromise]:
+    def check(self, evidence: Evidence) -> Iterator[Violation]:
         stopped: set[str] | None = None
         for note in evidence.notes:
             if note.what in ("set", "lifting"):
@@ -156,11 +156,11 @@ class BarrierRecipe(Recipe):
             elif note.what == "waiting" and stopped is not None:
                 stopped.add(note.turn)
             elif note.what == "passed" and note.turn in (stopped or ()):
-                yield BrokenPromise("passed a barrier", f"{note.turn} came and passed while it was set")
+                yield Violation("passed a barrier", f"{note.turn} came and passed while it was set")
             elif note.what == "not set":
-                yield BrokenPromise("lifted twice", f"{note.turn} had set it, and found it lifted")
+                yield Violation("lifted twice", f"{note.turn} had set it, and found it lifted")
 
-    def figures(self, evidence: Evidence) -> dict[str, int]:
+    def stats(self, evidence: Evidence) -> dict[str, int]:
         return {"barriers passed": len(evidence.noted("passed"))}
 
 
@@ -176,14 +176,14 @@ class DoubleBarrierRecipe(Recipe):
                 znode = max(await done(actor.client.ephemerals(f"{path}/")), key=lambda each: each[-10:], default=None)
                 if znode is None or actor.random.random() < 0.05:
                     raise _GivingUpError
-                actor.stumble()
+                actor.stall()
                 await actor.sleep(actor.random.uniform(0, 0.03))
                 actor.note("finished", znode=znode)
             actor.note("left", znode=znode)
             return True
         return False
 
-    def check(self, evidence: Evidence) -> Iterator[BrokenPromise]:
+    def check(self, evidence: Evidence) -> Iterator[Violation]:
         rounds: dict[str, set[str]] = {}
         for _, together in groupby(evidence.changes, lambda change: change.zxid):
             new = {each.path for each in together if each.what == SET and each.path not in rounds}
@@ -194,15 +194,14 @@ class DoubleBarrierRecipe(Recipe):
             if note.what == "finished":
                 finished.add(note.facts["znode"])
             elif note.what == "left" and (len(members) != _ROUND or not members <= finished):
-                yield BrokenPromise("left early", f"{note.turn} left, and of {members} only {members & finished} ended")
+                yield Violation("left early", f"{note.turn} left, and of {members} only {members & finished} ended")
 
-    def figures(self, evidence: Evidence) -> dict[str, int]:
+    def stats(self, evidence: Evidence) -> dict[str, int]:
         return {"double barriers left": len(evidence.noted("left"))}
 
 
 class PartitionerRecipe(Recipe):
-    """No partition has two holders, fences grow, and plans are balanced. A turn ends only once all partitions are held.
-    """
+    """No partition has two holders, fences grow, and plans are balanced. A turn ends only once all partitions are held."""
 
     async def turn(self, actor: RecipeActor) -> bool:
         work = partial(self._work, actor, time.monotonic() + actor.random.uniform(0.1, 1))
@@ -231,8 +230,8 @@ class PartitionerRecipe(Recipe):
         finally:
             actor.note("gave up", partition=partition, fence=held.fence, until_s=time.monotonic())
 
-    def check(self, evidence: Evidence) -> Iterator[BrokenPromise]:
-        holdings: dict[tuple[int, int], list[ActorNote]] = defaultdict(list)
+    def check(self, evidence: Evidence) -> Iterator[Violation]:
+        holdings: dict[tuple[int, int], list[JournalEntry]] = defaultdict(list)
         for note in evidence.notes:
             if note.what in ("sure", "gave up"):
                 holdings[note.facts["partition"], note.facts["fence"]].append(note)
@@ -244,14 +243,14 @@ class PartitionerRecipe(Recipe):
                 spans.append((partition, fence, notes[0].time_s, until_s))
         for (partition, fence, _, until_s), (other, later, from_s, _) in pairwise(spans):
             if partition == other and from_s < until_s:
-                yield BrokenPromise("two holders", f"partition {partition}: fence {later} began before {fence} ended")
+                yield Violation("two holders", f"partition {partition}: fence {later} began before {fence} ended")
         plans = [json.loads(each.data) for each in evidence.changes if each.what == SET and each.path.endswith("/plan")]
         for before, after in pairwise(plans):
             old, new = Counter(before), Counter(after)
             if max(new.values()) - min(new.values()) > 1:
-                yield BrokenPromise("uneven", f"the plan {after}")
+                yield Violation("uneven", f"the plan {after}")
             if sum(one != two for one, two in zip(before, after, strict=True)) > (new - old).total():
-                yield BrokenPromise("needless move", f"from {before} to {after}")
+                yield Violation("needless move", f"from {before} to {after}")
 
-    def figures(self, evidence: Evidence) -> dict[str, int]:
+    def stats(self, evidence: Evidence) -> dict[str, int]:
         return {"partitions handed on": len(evidence.noted("gave up"))}

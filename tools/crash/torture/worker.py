@@ -23,7 +23,7 @@ import anyio
 
 import zkstore.client
 from tools.crash.torture.actor import RecipeActor
-from tools.crash.torture.evidence import NoteFile
+from tools.crash.torture.evidence import Journal
 from tools.crash.torture.registry import recipe_at
 from tools.harness.servers import clock
 from zkstore.errors import ClientError
@@ -36,7 +36,7 @@ _CONNECT_MS: Final = 600_000
 _AFTER_FAILURE_S: Final = 0.02
 
 
-class WorkerOrders(NamedTuple):
+class WorkerConfig(NamedTuple):
     """A worker's parameters. `style` is one of STYLES, or KAZOO. `seats` maps each of its places to its seat there."""
 
     number: int
@@ -71,57 +71,57 @@ async def _act(actor: RecipeActor) -> None:
     actor.note("rested")
 
 
-def _actors(orders: WorkerOrders, client: Any) -> list[RecipeActor]:
-    home = Path(orders.home)
-    journal, is_thread = NoteFile(home / "journal"), orders.style in (THREADS, KAZOO)
+def _actors(config: WorkerConfig, client: Any) -> list[RecipeActor]:
+    home = Path(config.home)
+    journal, is_thread = Journal(home / "journal"), config.style in (THREADS, KAZOO)
     return [
         RecipeActor(
-            client, place, seat, orders.number, is_thread, Random(f"{orders.seed} {place} {seat}"), journal, home
+            client, place, seat, config.number, is_thread, Random(f"{config.seed} {place} {seat}"), journal, home
         )
-        for place, seat in orders.seats.items()
+        for place, seat in config.seats.items()
     ]
 
 
-async def _in_tasks(orders: WorkerOrders) -> None:
+async def _in_tasks(config: WorkerConfig) -> None:
     connecting = zkstore.client.connect(
-        orders.servers, timeout_ms=orders.timeout_ms, connect_timeout_ms=_CONNECT_MS, renew_session=True
+        config.servers, timeout_ms=config.timeout_ms, connect_timeout_ms=_CONNECT_MS, renew_session=True
     )
     async with connecting as client, anyio.create_task_group() as tasks:
-        for actor in _actors(orders, client):
+        for actor in _actors(config, client):
             tasks.start_soon(_act, actor)
         await anyio.sleep_forever()
 
 
-def _in_threads(orders: WorkerOrders) -> None:
+def _in_threads(config: WorkerConfig) -> None:
     def drive(actor: RecipeActor) -> None:
         with suppress(StopIteration):
             _act(actor).send(None)
             raise AssertionError(f"the recipe at {actor.place} awaited something that a thread cannot wait for")
 
     connecting: Any
-    if orders.style == KAZOO:
+    if config.style == KAZOO:
         from tools.crash.torture.kazoo_lock import KazooLocks
 
-        connecting = KazooLocks(orders.servers, orders.timeout_ms)
+        connecting = KazooLocks(config.servers, config.timeout_ms)
     else:
         connecting = zkstore.client.connect_blocking(
-            orders.servers, timeout_ms=orders.timeout_ms, connect_timeout_ms=_CONNECT_MS
+            config.servers, timeout_ms=config.timeout_ms, connect_timeout_ms=_CONNECT_MS
         )
     with connecting as client:
-        for actor in _actors(orders, client):
+        for actor in _actors(config, client):
             threading.Thread(target=drive, args=(actor,), daemon=True).start()
         threading.Event().wait()
 
 
-def main(orders: WorkerOrders) -> None:
+def main(config: WorkerConfig) -> None:
     """Run the actors until the process is killed."""
-    clock.wear(clock_file(Path(orders.home), orders.number))
+    clock.wear(clock_file(Path(config.home), config.number))
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(name)s %(message)s")
-    if orders.style in (THREADS, KAZOO):
-        _in_threads(orders)
+    if config.style in (THREADS, KAZOO):
+        _in_threads(config)
     else:
-        anyio.run(_in_tasks, orders, backend=orders.style)
+        anyio.run(_in_tasks, config, backend=config.style)
 
 
 if __name__ == "__main__":
-    main(WorkerOrders(*json.loads(sys.argv[1])))
+    main(WorkerConfig(*json.loads(sys.argv[1])))

@@ -14,12 +14,12 @@ from tools.apache.differential.replies import (
     Bytes,
     Connected,
     Fence,
-    Scale,
+    Normaliser,
     Seen,
     SeenEvent,
     SeenReply,
-    see,
-    see_connected,
+    decode_connect_reply,
+    decode_reply,
 )
 from tools.apache.differential.run import bursts, shrink
 from tools.apache.differential.script import CloseLink, Connect, SendRequest, describe, encode
@@ -36,7 +36,7 @@ from zkstore.protocol.records import (
 )
 from zkstore.protocol.responses import ChildrenResponse, CreatedResponse, DataResponse, PathResponse, WatcherEvent
 
-SCALE = Scale(100, {0: "0x0", 7: "s1"}.__getitem__)
+NORMALISER = Normaliser(100, {0: "0x0", 7: "s1"}.__getitem__)
 SERVERS_OWN = {Opcode.NOTIFICATION, Opcode.CHECK, Opcode.DELETE_CONTAINER, Opcode.ERROR, Opcode.CREATE_SESSION}
 DELETE = SendRequest("a", 3, Opcode.DELETE, DeleteRequest(b"~/a", -1))
 
@@ -107,7 +107,7 @@ def test_only_requests_of_one_connection_are_sent_together() -> None:
 def test_zxids_times_and_session_ids_are_normalised() -> None:
     stat = Stat(105, 0, 12, 11, 1, 0, 0, 7, 1, 0, 99)
     payload = ReplyHeader(3, 106, 0).encode() + DataResponse(b"x", stat).encode()
-    seen = see(payload, {3: Opcode.GET_DATA}, SCALE)
+    seen = decode_reply(payload, {3: Opcode.GET_DATA}, NORMALISER)
     assert isinstance(seen, SeenReply)
     assert (seen.opcode, seen.zxid, seen.body.data) == (Opcode.GET_DATA, "+6", b"x")
     assert {"czxid=+5", "mzxid=0", "pzxid=before", "ephemeral_owner=s1", "ctime=set"} < set(seen.body.stat)
@@ -116,27 +116,29 @@ def test_zxids_times_and_session_ids_are_normalised() -> None:
 
 def test_unordered_names_are_compared_sorted() -> None:
     payload = ReplyHeader(3, 106, 0).encode() + ChildrenResponse((b"b", b"a")).encode()
-    assert see(payload, {3: Opcode.GET_CHILDREN}, SCALE) == SeenReply(8, 3, "+6", 0, ChildrenResponse((b"a", b"b")))
+    assert decode_reply(payload, {3: Opcode.GET_CHILDREN}, NORMALISER) == SeenReply(
+        8, 3, "+6", 0, ChildrenResponse((b"a", b"b"))
+    )
 
 
 def test_events_and_connect_replies_are_normalised_too() -> None:
     event = ReplyHeader(XID_NOTIFICATION, -1, 0).encode() + WatcherEvent(1, 3, b"/a").encode()
-    assert see(event, {}, SCALE) == SeenEvent(1, 3, b"/a", "-1")
+    assert decode_reply(event, {}, NORMALISER) == SeenEvent(1, 3, b"/a", "-1")
     welcome = ConnectResponse(0, 4000, 7, bytes(16), None).encode()
-    assert see_connected(welcome, SCALE) == Connected(4000, "s1", 16, None)
+    assert decode_connect_reply(welcome, NORMALISER) == Connected(4000, "s1", 16, None)
 
 
 @pytest.mark.parametrize("noise", [b"", b"\0\0", b"too much"])
 def test_a_frame_that_does_not_decode_is_compared_as_bytes(noise: bytes) -> None:
     payload = ReplyHeader(3, 106, 0).encode() + noise
     expected = SeenReply(Opcode.DELETE, 3, "+6", 0, None) if noise == b"" else Bytes(payload.hex())
-    assert see(payload, {3: Opcode.DELETE}, SCALE) == expected
-    assert see_connected(payload, SCALE) == Bytes(payload.hex())
+    assert decode_reply(payload, {3: Opcode.DELETE}, NORMALISER) == expected
+    assert decode_connect_reply(payload, NORMALISER) == Bytes(payload.hex())
 
 
 def test_a_reply_to_an_unknown_xid_is_shown_as_bytes() -> None:
     payload = ReplyHeader(9, 106, 0).encode()
-    assert see(payload, {3: Opcode.DELETE}, SCALE) == Bytes(payload.hex())
+    assert decode_reply(payload, {3: Opcode.DELETE}, NORMALISER) == Bytes(payload.hex())
 
 
 # --- masking --------------------------------------------------------------------------------------
@@ -210,9 +212,7 @@ def test_every_deliberate_difference_is_listed_with_its_reason() -> None:
 
 
 @given(items=st.lists(st.integers(), unique=True, min_size=1, max_size=40), data=st.data())
-def test_shrinking_keeps_exactly_the_necessary_steps_in_order(
-    items: list[int], data: st.DataObject
-) -> None:
+def test_shrinking_keeps_exactly_the_necessary_steps_in_order(items: list[int], data: st.DataObject) -> None:
     needed = set(data.draw(st.lists(st.sampled_from(items), min_size=1, max_size=4)))
     kept = shrink(items, lambda candidate: needed <= set(candidate))
     assert kept == [item for item in items if item in needed]

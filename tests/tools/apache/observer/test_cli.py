@@ -12,7 +12,7 @@ import trio
 from tests.storage.backup.apache_server import require_apache
 from tools.apache.observer import cli, history
 from tools.apache.observer.history import CommittedHistory, ObservedHistory, Txn
-from tools.apache.observer.run import Gates
+from tools.apache.observer.run import QuorumProxy
 from tools.harness.real_runs import tree_comparison
 from tools.harness.real_runs.tree_comparison import SeenZnode
 from zkstore.client import OPEN_ACL, Stat
@@ -88,19 +88,19 @@ async def test_the_proxy_holds_traffic_back_and_closes_connections_on_request() 
 
     async with trio.open_nursery() as nursery:
         listener, *_ = await nursery.start(partial(trio.serve_tcp, echo, 0, host="127.0.0.1"))
-        gates = Gates()
-        await nursery.start(gates.run, [("127.0.0.1", listener.socket.getsockname()[1])])
-        async with await trio.open_tcp_stream(*gates.addresses[0]) as stream:
+        proxy = QuorumProxy()
+        await nursery.start(proxy.run, [("127.0.0.1", listener.socket.getsockname()[1])])
+        async with await trio.open_tcp_stream(*proxy.addresses[0]) as stream:
             await stream.send_all(b"through")
             assert await stream.receive_some() == b"through"
-            gates.hold()
+            proxy.hold()
             await stream.send_all(b"held")
             with trio.move_on_after(0.05) as waiting:
                 await stream.receive_some()
             assert waiting.cancelled_caught
-            gates.open()
+            proxy.open()
             assert await stream.receive_some() == b"held"
-            gates.hang_up()
+            proxy.hang_up()
             assert await stream.receive_some() == b""
         nursery.cancel_scope.cancel()
 

@@ -7,7 +7,7 @@ import trio
 
 from tests.storage.backup.apache_server import require_apache
 from tools.apache.takeover import cli
-from tools.apache.takeover.run import Attempt, TakeoverRound, broken_promises
+from tools.apache.takeover.run import Attempt, TakeoverRound, violations
 from tools.harness.real_runs.loads import COUNTER, PRESENT, WRITTEN, AcknowledgedWrites, LockHold
 from tools.harness.real_runs.tree_comparison import SeenZnode
 from zkstore.client import OPEN_ACL, Stat
@@ -36,10 +36,10 @@ async def test_an_unacknowledged_write_may_or_may_not_be_applied(autojump_clock:
         await record.write(path, b"new", answer(lost=True))
     rest = {COUNTER: znode(b"0")}
     for data in (b"old", b"new"):
-        assert broken_promises(record, [rest | {path: znode(data)}]) == []
-    [missing] = broken_promises(record, [rest])
+        assert violations(record, [rest | {path: znode(data)}]) == []
+    [missing] = violations(record, [rest])
     assert missing.startswith(f"{path} is missing")
-    [other] = broken_promises(record, [rest | {path: znode(b"other")}])
+    [other] = violations(record, [rest | {path: znode(b"other")}])
     assert b"other".hex() in other
 
 
@@ -51,7 +51,7 @@ def test_lost_duplicated_and_unexpected_znodes_are_found() -> None:
         f"{PRESENT}/c": znode(b"", owner=OWNER),
         f"{WRITTEN}/d": znode(b""),
     }
-    found = broken_promises(record, [tree, tree])
+    found = violations(record, [tree, tree])
     assert [next(word for word in ("/a", "/b", "/c", "/d", "at 4", "after 4") if word in each) for each in found] == [
         "/d",
         "/a",
@@ -64,7 +64,7 @@ def test_lost_duplicated_and_unexpected_znodes_are_found() -> None:
 
 def test_servers_with_different_trees_are_found() -> None:
     tree = {COUNTER: znode(b"0")}
-    [difference] = broken_promises(AcknowledgedWrites(), [tree, tree | {"/more": znode(b"")}])
+    [difference] = violations(AcknowledgedWrites(), [tree, tree | {"/more": znode(b"")}])
     assert difference.startswith("/more")
 
 
@@ -94,16 +94,16 @@ def test_a_stall_is_measured_between_replies_and_up_to_the_end_of_the_interval()
 
 def test_one_round_and_all_rounds_are_summarised_in_a_few_lines() -> None:
     clean = Attempt("", True, 0.25, [1, 0, 1], 1.5)
-    struck = Attempt("the command is killed after 0.20 s", False, 0.5, [0, 0, 0], 0.2)
-    rounds = [TakeoverRound([clean], [], 700), TakeoverRound([struck, clean], ["lost"], 800)]
+    faulty = Attempt("the command is killed after 0.20 s", False, 0.5, [0, 0, 0], 0.2)
+    rounds = [TakeoverRound([clean], [], 700), TakeoverRound([faulty, clean], ["lost"], 800)]
     assert cli.line(rounds[1]) == (
-        "the command is killed after 0.20 s, Apache goes on in 0.2 s, writes stood still for 0.50 s,"
-        " 0 reconnections at most; then taken over in 1.5 s, writes stood still for 0.25 s, 1 reconnections at most;"
+        "the command is killed after 0.20 s, Apache goes on in 0.2 s, writes stalled for 0.50 s,"
+        " 0 reconnections at most; then taken over in 1.5 s, writes stalled for 0.25 s, 1 reconnections at most;"
         " 800 writes, 1 problems"
     )
     told = cli.summary(rounds)
     assert "2 in 2 rounds, 1500 acknowledged writes, 1 rounds with problems" in told
-    assert "0.25 s in the median" in told and "reconnected once in 2 of 2" in told
+    assert "0.25 s median" in told and "reconnected once in 2 of 2" in told
 
 
 @pytest.mark.first

@@ -34,7 +34,7 @@ def in_child(act: Callable[[], object]) -> int:
 
 @pytest.fixture
 def file(tmp_path: Path) -> Path:
-    if not bad_page.can_be_had(tmp_path / "page"):
+    if not bad_page.is_available(tmp_path / "page"):
         pytest.skip("no file system can be mounted here")
     path = tmp_path / "file"
     path.write_bytes(b"".join(bytes([number]) * PAGE_BYTES for number in range(PAGES)))

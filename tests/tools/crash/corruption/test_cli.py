@@ -19,7 +19,7 @@ def test_a_passing_sweep_prints_a_table_of_outcomes(tmp_path: Path, capsys: pyte
     assert cli.main(arguments) == 0
     lines = capsys.readouterr().out.splitlines()
     assert lines[0].split() == ["file", "damage", *RIGHT, "wrong"]
-    assert lines[-1].endswith("; 0 of them went wrong")
+    assert lines[-1].endswith("; 0 of them failed")
     assert list(tmp_path.iterdir()) == []
 
 

@@ -50,9 +50,9 @@ def test_every_damage_changes_something(sample: Sample, all_: list[DirectoryDama
 
 
 def test_a_corrupt_snapshot_comes_with_a_missing_checkpoint_so_that_it_is_read(all_: list[DirectoryDamage]) -> None:
-    spoilt = [damage for damage in all_ if damage.is_read]
-    assert {damage.file.partition("/")[0] for damage in spoilt} == {"snapshots"}
-    assert all(damage.changes[-1] == ("tree/data.mdb", None, None) for damage in spoilt)
+    corrupted = [damage for damage in all_ if damage.is_read]
+    assert {damage.file.partition("/")[0] for damage in corrupted} == {"snapshots"}
+    assert all(damage.changes[-1] == ("tree/data.mdb", None, None) for damage in corrupted)
 
 
 def test_every_part_is_restored_or_lost_in_every_combination(sample: Sample, all_: list[DirectoryDamage]) -> None:

@@ -54,7 +54,7 @@ def test_startup_detects_and_names_every_kind_of_corruption(sample: Sample, tmp_
 
 
 def test_unreadable_pages_cause_an_error_message_and_no_signal(sample: Sample, tmp_path: Path) -> None:
-    if not bad_page.can_be_had(tmp_path / "page"):
+    if not bad_page.is_available(tmp_path / "page"):
         pytest.skip("no file system can be mounted here")
     outcomes: Counter[str] = Counter()
     for damage, found in attempts(sample, list(unreadable(sample))[:: 9 * PART], tmp_path, run=zkstore):
@@ -82,8 +82,8 @@ def test_a_missing_file_is_reported_with_a_repair_command_that_works(
 
 def test_corrupt_old_history_is_reported_when_it_is_read(sample: Sample, tmp_path: Path) -> None:
     places = [found.start() for found in re.finditer(b"data 3", sample.files["log/data.mdb"])]
-    spoilt = tuple(FileChange("log/data.mdb", b"D", at) for at in places)  # One of them is the live copy.
-    found = attempt(sample, DirectoryDamage("log/data.mdb", "bit", spoilt), tmp_path)
+    corrupted = tuple(FileChange("log/data.mdb", b"D", at) for at in places)  # One of them is the live copy.
+    found = attempt(sample, DirectoryDamage("log/data.mdb", "bit", corrupted), tmp_path)
     assert found.outcome == LATER
     assert "checksum does not fit" in found.text
 
@@ -113,7 +113,7 @@ def test_a_page_that_kills_the_process_counts_as_a_crash_and_the_other_trials_go
 def test_a_start_that_does_not_end_counts_as_hung(
     sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(trial, "_PATIENCE_S", 0.2)
+    monkeypatch.setattr(trial, "_TIMEOUT_S", 0.2)
     monkeypatch.setattr(tree_image, "load", lambda *_: time.sleep(60))
     assert attempt(sample, NONE, tmp_path).outcome == trial.HUNG
 
@@ -144,10 +144,10 @@ def test_an_unexpected_exception_counts_as_a_traceback(
 def test_a_refusal_whose_repair_command_is_missing_or_fails_is_wrong(
     sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert attempt(sample, gone("log/generation"), tmp_path, lambda arguments: 1).outcome == trial.NO_WAY_BACK
+    assert attempt(sample, gone("log/generation"), tmp_path, lambda arguments: 1).outcome == trial.NO_REPAIR
     monkeypatch.setattr(recovery, "add_repair_advice", lambda error, directory: None)
     found = attempt(sample, gone("log/generation"), tmp_path, zkstore)
-    assert found.outcome == trial.NO_WAY_BACK
+    assert found.outcome == trial.NO_REPAIR
     assert "it names no command" in found.text
 
 

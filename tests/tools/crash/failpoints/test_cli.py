@@ -8,25 +8,25 @@ from pathlib import Path
 import pytest
 
 from tools.crash.failpoints import cli
-from tools.crash.failpoints.trial import PlayOutcome
+from tools.crash.failpoints.trial import TrialOutcome
 
 
-def fake(name: str, action: str, load: str, problems: list[str]) -> PlayOutcome:
-    return PlayOutcome(name, action, load, has_struck=not problems, answered=10, problems=problems)
+def fake(name: str, action: str, load: str, problems: list[str]) -> TrialOutcome:
+    return TrialOutcome(name, action, load, has_struck=not problems, answered=10, problems=problems)
 
 
 @pytest.fixture
 def _faked(monkeypatch: pytest.MonkeyPatch) -> None:
-    class Play:
+    class FakeTrial:
         def __init__(self, name: str, action: str, load: object, root: Path, nursery: object) -> None:
             (root / "kept").write_text("a log")
             problems = ["it is lost"] if (name, action) == ("log.cut.after_sync", "crash") else []
             self._outcome = fake(name, action, getattr(load, "__name__", ""), problems)
 
-        def run(self) -> PlayOutcome:
+        def run(self) -> TrialOutcome:
             return self._outcome
 
-    monkeypatch.setattr(cli, "Play", Play)
+    monkeypatch.setattr(cli, "Trial", FakeTrial)
 
 
 @pytest.mark.usefixtures("_faked")
@@ -49,4 +49,4 @@ def test_the_json_report_has_every_trial(tmp_path: Path, capsys: pytest.CaptureF
 
 def test_a_filter_that_matches_nothing_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["no.such.place"]) == 2
-    assert "nothing has that name" in capsys.readouterr().err
+    assert "no trial matches" in capsys.readouterr().err

@@ -22,7 +22,7 @@ def test_a_corrupted_checkpoint_is_detected(tmp_path: Path) -> None:
     store.append(history.fill(20))
     history.checkpoint(store)
     store.close()
-    loads.spoil_checkpoint(tmp_path)
+    loads.corrupt_checkpoint(tmp_path)
     with pytest.raises(DamageError):
         Checkpoint(locate(tmp_path).tree).load()
 

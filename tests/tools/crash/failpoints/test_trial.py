@@ -9,7 +9,7 @@ import pytest
 
 from tools.crash.failpoints import trial as trial_module
 from tools.crash.failpoints.loads import LOADS, Load, ensemble, later_life, life, servers_of
-from tools.crash.failpoints.trial import Play, trials
+from tools.crash.failpoints.trial import Trial, trials
 from tools.harness.servers.fork_server import Nursery
 from zkstore.common.failpoints import FAILPOINTS
 
@@ -30,8 +30,8 @@ def nursery() -> Iterator[Nursery]:
     made.close()
 
 
-def run(trial: tuple[str, str, Load], root: Path, nursery: Nursery) -> trial_module.PlayOutcome:
-    outcome = Play(*trial, root, nursery).run()
+def run(trial: tuple[str, str, Load], root: Path, nursery: Nursery) -> trial_module.TrialOutcome:
+    outcome = Trial(*trial, root, nursery).run()
     assert outcome.problems == []
     assert outcome.has_struck
     assert outcome.answered > 0
@@ -68,5 +68,5 @@ def test_every_load_is_used_by_some_failpoint() -> None:
 
 
 def test_a_failpoint_that_is_never_reached_is_a_problem(tmp_path: Path, nursery: Nursery) -> None:
-    outcome = Play("election.lead", "crash", life, tmp_path, nursery).run()
-    assert outcome.problems == ["the load never comes there"]
+    outcome = Trial("election.lead", "crash", life, tmp_path, nursery).run()
+    assert outcome.problems == ["the load never reaches the failpoint"]

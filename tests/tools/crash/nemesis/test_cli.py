@@ -10,7 +10,7 @@ import pytest
 
 from tools.crash.nemesis import cli
 from tools.crash.nemesis.case import NemesisCase, NemesisOutcome
-from tools.crash.nemesis.run import Look
+from tools.crash.nemesis.run import ProgressCallback
 from tools.harness.checkers.verdict import Verdict
 
 
@@ -18,7 +18,7 @@ from tools.harness.checkers.verdict import Verdict
 def play(monkeypatch: pytest.MonkeyPatch) -> Callable[[bool], list[NemesisCase]]:
     """Return a function that fakes the run, and returns the list of cases that are run."""
 
-    def replace(is_sound: bool) -> list[NemesisCase]:
+    def replace(passes: bool) -> list[NemesisCase]:
         cases: list[NemesisCase] = []
 
         def run(
@@ -26,12 +26,12 @@ def play(monkeypatch: pytest.MonkeyPatch) -> Callable[[bool], list[NemesisCase]]
             root: Path,
             tell: Callable[[str], None],
             keep: Callable[[], object],
-            look: Look | None,
+            on_progress: ProgressCallback | None,
         ) -> NemesisOutcome:
             cases.append(case)
             (root / "1.log").write_text("said")
             outcome = NemesisOutcome(case, ("kill",), verdict=Verdict(), struck={"Kill": 2}, calls=10, answers=9)
-            if not is_sound:
+            if not passes:
                 outcome.findings.append("server 1 ended by itself")
                 keep()
             return outcome

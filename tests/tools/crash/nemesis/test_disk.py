@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.tools.harness.real_runs.test_log_check import leader
-from tools.crash.nemesis.disk import PoweredDisk, SlowSyncs, damage, refuse_tracing
+from tools.crash.nemesis.disk import PoweredDisk, SlowSyncs, damage, require_tracing
 from zkstore.storage.store import Store
 
 SYNCS = """
@@ -48,7 +48,7 @@ def test_what_was_synced_survives_a_power_cut_and_the_rest_is_gone(powered: Powe
 
 def test_a_disk_is_slow_for_a_while(tmp_path: Path) -> None:
     try:
-        refuse_tracing()
+        require_tracing()
     except OSError as error:
         pytest.skip(f"no process may be traced here: {error}")
     command = [sys.executable, "-c", SYNCS, str(tmp_path / "file")]

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tools.crash.nemesis.fault_injection import Stage, Striker
+from tools.crash.nemesis.fault_injection import FaultContext, FaultInjector
 from tools.harness.plans.faults import Pause
 from tools.harness.real_runs.faults import Damage, Fault, Kill, KillAll, Rolling
 from tools.harness.real_runs.sockets import Sockets
@@ -68,102 +68,102 @@ class Ensemble:
         return []
 
 
-class Scene:
+class Harness:
     """A fault injector on a fake ensemble."""
 
-    def __init__(self, admin: Any = None) -> None:
+    def __init__(self, reconfig_client: Any = None) -> None:
         self.sockets = Sockets({})
         self.ensemble = Ensemble()
         self.damaged: list[int] = []
-        places: Any = type("Places", (), {"namespaces": None, "small_disk": None, "powered": {}})
-        self.stage = Stage(
+        sandbox: Any = type("Sandbox", (), {"namespaces": None, "small_disk": None, "powered": {}})
+        self.context = FaultContext(
             self.sockets,
             self.ensemble,  # type: ignore[arg-type]
-            places,
+            sandbox,
             disturbed=lambda: None,
             is_served=lambda since_us: True,
             ended=lambda server: None,
             damage=lambda server, of_log, place_permille: self.damaged.append(server.server_id),
             tell=lambda text: None,
         )
-        self.striker = Striker(self.stage, admin)
+        self.injector = FaultInjector(self.context, reconfig_client)
 
-    def strike(self, *faults: Fault) -> None:
+    def inject(self, *faults: Fault) -> None:
         for fault in faults:
-            self.striker.schedule(fault, self.sockets.now_us)
+            self.injector.schedule(fault, self.sockets.now_us)
         self.sockets.run(self.sockets.now_us + STEP_US)
 
 
 @pytest.fixture
-def scene() -> Iterator[Scene]:
-    made = Scene()
+def harness() -> Iterator[Harness]:
+    made = Harness()
     yield made
     made.sockets.close()
 
 
-def test_the_leader_is_killed_and_started_again(scene: Scene) -> None:
-    scene.strike(Kill(0, 0, 0))
-    assert scene.ensemble.servers[2].done == ["SIGKILL", "kill", "start"]
-    assert scene.ensemble.servers[1].done == []
-    (strike,) = scene.striker.strikes
-    assert (strike.kind, strike.server_id, strike.hit_leader, strike.hit_all) == ("Kill", 2, True, False)
+def test_the_leader_is_killed_and_started_again(harness: Harness) -> None:
+    harness.inject(Kill(0, 0, 0))
+    assert harness.ensemble.servers[2].done == ["SIGKILL", "kill", "start"]
+    assert harness.ensemble.servers[1].done == []
+    (inject,) = harness.injector.injected
+    assert (inject.kind, inject.server_id, inject.hit_leader, inject.hit_all) == ("Kill", 2, True, False)
 
 
-def test_all_are_killed_before_the_first_one_is_started(scene: Scene) -> None:
-    scene.strike(KillAll(0, 0))
-    assert scene.striker.strikes[0].hit_all
-    assert all(server.done[-1] == "start" for server in scene.ensemble.servers.values())
+def test_all_are_killed_before_the_first_one_is_started(harness: Harness) -> None:
+    harness.inject(KillAll(0, 0))
+    assert harness.injector.injected[0].hit_all
+    assert all(server.done[-1] == "start" for server in harness.ensemble.servers.values())
 
 
-def test_a_server_that_is_already_down_is_not_killed(scene: Scene) -> None:
-    scene.strike(Kill(0, 1, 60_000), Kill(0, 1, 60_000))
-    assert scene.striker.struck == {"Kill": 1}
+def test_a_server_that_is_already_down_is_not_killed(harness: Harness) -> None:
+    harness.inject(Kill(0, 1, 60_000), Kill(0, 1, 60_000))
+    assert harness.injector.counts == {"Kill": 1}
 
 
-def test_a_fault_that_is_due_after_healing_is_skipped(scene: Scene) -> None:
-    scene.striker.schedule(Pause(0, 1, 60_000), 0)
-    scene.striker.schedule(Rolling(0, 500), 0)
-    scene.striker.heal()
-    scene.sockets.run(scene.sockets.now_us + STEP_US)
-    assert "SIGSTOP" not in scene.ensemble.servers[1].done
-    assert scene.striker.strikes == []
+def test_a_fault_that_is_due_after_healing_is_skipped(harness: Harness) -> None:
+    harness.injector.schedule(Pause(0, 1, 60_000), 0)
+    harness.injector.schedule(Rolling(0, 500), 0)
+    harness.injector.heal()
+    harness.sockets.run(harness.sockets.now_us + STEP_US)
+    assert "SIGSTOP" not in harness.ensemble.servers[1].done
+    assert harness.injector.injected == []
 
 
-def test_healing_resumes_a_paused_server(scene: Scene) -> None:
-    scene.strike(Pause(0, 1, 60_000))
-    scene.striker.heal()
-    assert scene.ensemble.servers[1].done == ["SIGSTOP", "SIGCONT"]
+def test_healing_resumes_a_paused_server(harness: Harness) -> None:
+    harness.inject(Pause(0, 1, 60_000))
+    harness.injector.heal()
+    assert harness.ensemble.servers[1].done == ["SIGSTOP", "SIGCONT"]
 
 
-def test_no_second_server_is_damaged_while_the_first_one_has_not_come_back(scene: Scene) -> None:
-    scene.strike(Damage(0, 1, 0, True, 500))
-    scene.ensemble.servers[1].serves = False
-    scene.strike(Damage(0, 3, 0, True, 500))
-    assert scene.damaged == [1]
-    scene.ensemble.servers[1].serves = True
-    scene.strike(Damage(0, 3, 0, True, 500))
-    assert scene.damaged == [1, 3]
+def test_no_second_server_is_damaged_while_the_first_one_has_not_come_back(harness: Harness) -> None:
+    harness.inject(Damage(0, 1, 0, True, 500))
+    harness.ensemble.servers[1].serves = False
+    harness.inject(Damage(0, 3, 0, True, 500))
+    assert harness.damaged == [1]
+    harness.ensemble.servers[1].serves = True
+    harness.inject(Damage(0, 3, 0, True, 500))
+    assert harness.damaged == [1, 3]
 
 
 @pytest.mark.parametrize(
-    ("found", "is_content", "damaged"), [((2, 3), True, []), ((1, 2, 3), False, []), ((1, 2, 3), True, [3])]
+    ("found", "is_at_target", "damaged"), [((2, 3), True, []), ((1, 2, 3), False, []), ((1, 2, 3), True, [3])]
 )
 def test_a_server_is_corrupted_only_if_the_others_can_resync_it(
-    found: tuple[int, ...], is_content: bool, damaged: list[int]
+    found: tuple[int, ...], is_at_target: bool, damaged: list[int]
 ) -> None:
     members = Membership(tuple(parse_member(one, f"10.0.0.{one}:2888:3888", "a test") for one in found))
-    admin: Any = type("Admin", (), {"found": members, "is_content": is_content})
-    scene = Scene(admin)
-    scene.strike(Damage(0, 3, 0, True, 500))
-    assert scene.damaged == damaged
-    scene.sockets.close()
+    reconfig_client: Any = type("ReconfigClient", (), {"found": members, "is_at_target": is_at_target})
+    harness = Harness(reconfig_client)
+    harness.inject(Damage(0, 3, 0, True, 500))
+    assert harness.damaged == damaged
+    harness.sockets.close()
 
 
-def test_a_server_that_exits_by_itself_is_reported_and_restarted(scene: Scene) -> None:
-    scene.ensemble.servers[3].is_running = False
-    scene.striker.watch()
-    assert scene.stage.findings == ["server 3 ended by itself with 0:\n..."]
-    assert scene.ensemble.servers[3].done == ["start"]
+def test_a_server_that_exits_by_itself_is_reported_and_restarted(harness: Harness) -> None:
+    harness.ensemble.servers[3].is_running = False
+    harness.injector.watch()
+    assert harness.context.findings == ["server 3 ended by itself with 0:\n..."]
+    assert harness.ensemble.servers[3].done == ["start"]
 
 
 @pytest.mark.parametrize(
@@ -171,27 +171,27 @@ def test_a_server_that_exits_by_itself_is_reported_and_restarted(scene: Scene) -
     [(True, "no space left on the disk", 0), (True, "x", 1), (False, "no space left on the disk", 1)],
 )
 def test_a_server_started_on_a_full_disk_may_exit_while_the_disk_is_full(
-    scene: Scene, monkeypatch: pytest.MonkeyPatch, is_full: bool, words: str, found: int
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, is_full: bool, words: str, found: int
 ) -> None:
-    server = scene.ensemble.servers[3]
+    server = harness.ensemble.servers[3]
     server.is_running, server.exit_code = False, 1
     monkeypatch.setattr(server, "last_words", lambda: words)
-    scene.stage.places.small_disk = type("Disk", (), {"is_full": is_full})  # type: ignore[assignment]
-    scene.striker.watch()
-    assert len(scene.stage.findings) == found
+    harness.context.sandbox.small_disk = type("Disk", (), {"is_full": is_full})  # type: ignore[assignment]
+    harness.injector.watch()
+    assert len(harness.context.findings) == found
     assert server.done == ["start"]
 
 
-def test_a_crash_at_an_armed_failpoint_is_expected(scene: Scene) -> None:
-    server = scene.ensemble.servers[3]
+def test_a_crash_at_an_armed_failpoint_is_expected(harness: Harness) -> None:
+    server = harness.ensemble.servers[3]
     server.is_running, server.is_armed, server.exit_code = False, True, -signal.SIGKILL
-    scene.striker.watch()
-    assert scene.stage.findings == []
+    harness.injector.watch()
+    assert harness.context.findings == []
     assert server.done == ["start"]
-    assert scene.striker.struck == {"CrashedAtPoint": 1}
+    assert harness.injector.counts == {"CrashedAtPoint": 1}
 
 
-def test_faults_in_turn_come_one_after_the_other(scene: Scene) -> None:
-    scene.striker.schedule_in_turn([Kill(1_501, 1, 0), Kill(1_511, 2, 0), Kill(1_521, 3, 0)])
-    scene.sockets.run(scene.sockets.now_us + 10 * STEP_US)
-    assert [strike.server_id for strike in scene.striker.strikes] == [1, 2, 3]
+def test_faults_in_turn_come_one_after_the_other(harness: Harness) -> None:
+    harness.injector.schedule_in_turn([Kill(1_501, 1, 0), Kill(1_511, 2, 0), Kill(1_521, 3, 0)])
+    harness.sockets.run(harness.sockets.now_us + 10 * STEP_US)
+    assert [inject.server_id for inject in harness.injector.injected] == [1, 2, 3]

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from tools.crash.nemesis.reconfig_client import OBSERVER, VOTER, Admin
+from tools.crash.nemesis.reconfig_client import OBSERVER, VOTER, ReconfigClient
 from tools.harness.checkers.history import Call, RequestRecord, RunHistory
 from tools.harness.clients.client import CheckedClient, ClientState, ClientWorld, Ear, Transport
 from zkstore.protocol import jute
@@ -35,17 +35,17 @@ class World(ClientWorld):
         self.due.append(action)
 
 
-class Played:
+class Harness:
     """A reconfig client whose replies come from the test."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.asked: list[tuple[int, RequestRecord | None]] = []
+        self.requests: list[tuple[int, RequestRecord | None]] = []
         self._history = RunHistory(report_us=0)
         self._channel = self._history.welcomed(1, 1, b"p", 1, 0, 0)
-        monkeypatch.setattr(CheckedClient, "request", lambda _, opcode, record: self.asked.append((opcode, record)))
+        monkeypatch.setattr(CheckedClient, "request", lambda _, opcode, record: self.requests.append((opcode, record)))
         monkeypatch.setattr(CheckedClient, "is_at_work", property(lambda _: True))
         self.world = World()
-        self.admin = Admin(
+        self.reconfig_client = ReconfigClient(
             self.world,
             self._history,
             Random(1),
@@ -66,9 +66,9 @@ class Played:
     def _answer(self, opcode: int, code: int, body: bytes) -> None:
         call = Call(self._channel, 1, opcode, None, 0, 0)
         self._history.answered(call, 1, code, body, 0)
-        self.admin.answered(call)
+        self.reconfig_client.answered(call)
 
-    def time_goes(self) -> None:
+    def fire_timers(self) -> None:
         due, self.world.due = self.world.due, []
         for action in due:
             action()
@@ -78,70 +78,70 @@ ALL = ((1, VOTER), (2, VOTER), (3, VOTER))
 
 
 @pytest.fixture
-def played(monkeypatch: pytest.MonkeyPatch) -> Played:
-    made = Played(monkeypatch)
-    made.admin.connected()
-    assert [opcode for opcode, _ in made.asked] == [Opcode.GET_DATA]
-    made.asked.clear()
+def harness(monkeypatch: pytest.MonkeyPatch) -> Harness:
+    made = Harness(monkeypatch)
+    made.reconfig_client.connected()
+    assert [opcode for opcode, _ in made.requests] == [Opcode.GET_DATA]
+    made.requests.clear()
     return made
 
 
-def test_it_only_polls_while_the_membership_matches_the_target(played: Played) -> None:
-    assert not played.admin.is_content
-    played.shows(*ALL)
-    assert played.admin.is_content
-    played.time_goes()
-    assert [opcode for opcode, _ in played.asked] == [Opcode.GET_DATA]
+def test_it_only_polls_while_the_membership_matches_the_target(harness: Harness) -> None:
+    assert not harness.reconfig_client.is_at_target
+    harness.shows(*ALL)
+    assert harness.reconfig_client.is_at_target
+    harness.fire_timers()
+    assert [opcode for opcode, _ in harness.requests] == [Opcode.GET_DATA]
 
 
-def test_additions_come_before_removals(played: Played) -> None:
-    del played.admin.wanted[3]
-    played.admin.wanted[4] = OBSERVER
-    played.shows(*ALL)
+def test_additions_come_before_removals(harness: Harness) -> None:
+    del harness.reconfig_client.wanted[3]
+    harness.reconfig_client.wanted[4] = OBSERVER
+    harness.shows(*ALL)
     joining = f"server.4={SPEC}:{OBSERVER};2181"
-    assert played.asked == [(Opcode.RECONFIG, ReconfigRequest(joining, None, None, 7))]
-    played.shows(*ALL, (4, OBSERVER), version=9)
-    assert played.asked[1:] == [(Opcode.RECONFIG, ReconfigRequest(None, "3", None, 9))]
-    played.shows((1, VOTER), (2, VOTER), (4, OBSERVER))
-    assert played.admin.is_content
-    assert played.admin.is_member(4)
-    assert not played.admin.is_member(3)
+    assert harness.requests == [(Opcode.RECONFIG, ReconfigRequest(joining, None, None, 7))]
+    harness.shows(*ALL, (4, OBSERVER), version=9)
+    assert harness.requests[1:] == [(Opcode.RECONFIG, ReconfigRequest(None, "3", None, 9))]
+    harness.shows((1, VOTER), (2, VOTER), (4, OBSERVER))
+    assert harness.reconfig_client.is_at_target
+    assert harness.reconfig_client.is_member(4)
+    assert not harness.reconfig_client.is_member(3)
 
 
-def test_an_observer_is_made_a_voter(played: Played) -> None:
-    played.admin.wanted[4] = VOTER
-    played.shows(*ALL, (4, OBSERVER))
-    assert played.asked == [(Opcode.RECONFIG, ReconfigRequest(f"server.4={SPEC}:{VOTER};2181", None, None, 7))]
+def test_an_observer_is_made_a_voter(harness: Harness) -> None:
+    harness.reconfig_client.wanted[4] = VOTER
+    harness.shows(*ALL, (4, OBSERVER))
+    assert harness.requests == [(Opcode.RECONFIG, ReconfigRequest(f"server.4={SPEC}:{VOTER};2181", None, None, 7))]
 
 
-def test_after_a_refusal_it_rereads_and_retries(played: Played) -> None:
-    del played.admin.wanted[3]
-    played.shows(*ALL)
-    played.refuses()
-    played.time_goes()
-    played.shows(*ALL)
-    assert [opcode for opcode, _ in played.asked] == [Opcode.RECONFIG, Opcode.GET_DATA, Opcode.RECONFIG]
+def test_after_a_refusal_it_rereads_and_retries(harness: Harness) -> None:
+    del harness.reconfig_client.wanted[3]
+    harness.shows(*ALL)
+    harness.refuses()
+    harness.fire_timers()
+    harness.shows(*ALL)
+    assert [opcode for opcode, _ in harness.requests] == [Opcode.RECONFIG, Opcode.GET_DATA, Opcode.RECONFIG]
 
 
-def test_it_sends_nothing_after_it_is_stopped(played: Played) -> None:
-    played.admin.rest()
-    del played.admin.wanted[3]
-    played.shows(*ALL)
-    played.time_goes()
-    assert played.asked == []
+def test_it_sends_nothing_after_it_is_stopped(harness: Harness) -> None:
+    harness.reconfig_client.rest()
+    del harness.reconfig_client.wanted[3]
+    harness.shows(*ALL)
+    harness.fire_timers()
+    assert harness.requests == []
 
 
-def test_a_poll_scheduled_on_a_lost_connection_is_not_duplicated(played: Played) -> None:
-    played.shows(*ALL)
-    played.admin.lost()
-    played.admin.connected()
-    played.time_goes()
-    assert [opcode for opcode, _ in played.asked] == [Opcode.GET_DATA]
+def test_a_poll_scheduled_on_a_lost_connection_is_not_duplicated(harness: Harness) -> None:
+    harness.shows(*ALL)
+    harness.reconfig_client.lost()
+    harness.reconfig_client.connected()
+    harness.fire_timers()
+    assert [opcode for opcode, _ in harness.requests] == [Opcode.GET_DATA]
 
 
-def test_an_expired_session_is_replaced(played: Played, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_expired_session_is_replaced(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     started: list[ClientState] = []
     monkeypatch.setattr(CheckedClient, "start", lambda client: started.append(client.state))
-    played.admin.expired()
-    played.time_goes()
+    harness.reconfig_client.expired()
+    harness.fire_timers()
     assert started == [ClientState.AWAY]

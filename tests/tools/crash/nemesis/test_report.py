@@ -50,13 +50,13 @@ def test_the_statistics_of_all_runs_are_summed() -> None:
 
 def test_a_busy_machine_is_reported() -> None:
     assert "busy" not in report(record())
-    assert "clients asked up to 1,500 ms later than they should" in report(record(), {**record(), "late_ms": 1_500})
+    assert "clients sent requests up to 1,500 ms late" in report(record(), {**record(), "late_ms": 1_500})
 
 
 def test_a_passing_test_says_that_nothing_was_lost() -> None:
     said = report(record())
     assert "Kill 3" in said
-    assert "lost       nothing: 400 answers" in said
+    assert "lost       nothing: 400 replies" in said
     assert "wrong      nothing, in 900 checks" in said
     assert "in 20% of the time" in said
     assert "2 more were hit again" in said
@@ -74,7 +74,7 @@ def test_losses_and_other_problems_are_reported_with_the_case_to_replay() -> Non
 
 def test_runs_that_could_not_be_checked_are_reported() -> None:
     assert "CANNOT" not in report(record())
-    assert "1 of the runs CANNOT BE JUDGED" in report(record(), {**record(), "judged": False})
+    assert "1 of the runs CANNOT BE CHECKED" in report(record(), {**record(), "judged": False})
 
 
 def test_the_list_of_problems_is_limited() -> None:

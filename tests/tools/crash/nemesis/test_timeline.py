@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tools.crash.nemesis.timeline import SLICE_US, Strike, drawn_from
+from tools.crash.nemesis.timeline import SLICE_US, InjectedFault, from_history
 from tools.harness.checkers.history import Channel, RunHistory
 from tools.harness.checkers.outages import Outage
 from zkstore.protocol.opcodes import Opcode
@@ -30,12 +30,14 @@ def steady(*without: tuple[int, int]) -> RunHistory:
     return history
 
 
-def strike(at_us: int, until_us: int, *, kind: str = "Kill", hit_all: bool = False, hit_leader: bool = True) -> Strike:
-    return Strike(kind, at_us, until_us, 1, hit_leader, hit_all)
+def fault(
+    at_us: int, until_us: int, *, kind: str = "Kill", hit_all: bool = False, hit_leader: bool = True
+) -> InjectedFault:
+    return InjectedFault(kind, at_us, until_us, 1, hit_leader, hit_all)
 
 
 def test_steady_writes_have_no_outage() -> None:
-    timeline = drawn_from(steady(), [], 0, 10 * SECOND_US)
+    timeline = from_history(steady(), [], 0, 10 * SECOND_US)
     assert timeline.outages == []
     assert sum(timeline.answered) == 100
     assert len(timeline.answered) == 10 * SECOND_US // SLICE_US
@@ -43,7 +45,7 @@ def test_steady_writes_have_no_outage() -> None:
 
 def test_recovery_counts_from_the_fault_if_some_servers_stay_up() -> None:
     history = steady((3 * SECOND_US - 1, 5 * SECOND_US))
-    timeline = drawn_from(history, [strike(3 * SECOND_US, 4 * SECOND_US)], 0, 10 * SECOND_US)
+    timeline = from_history(history, [fault(3 * SECOND_US, 4 * SECOND_US)], 0, 10 * SECOND_US)
     ((kind, at_us, took_us),) = timeline.recoveries
     assert (kind, at_us, took_us) == ("Kill", 3 * SECOND_US, 2 * SECOND_US + 1_000)
     assert timeline.outages == [Outage(3 * SECOND_US - 99_000, 5 * SECOND_US + 1_000)]
@@ -51,21 +53,21 @@ def test_recovery_counts_from_the_fault_if_some_servers_stay_up() -> None:
 
 def test_recovery_counts_from_the_restart_if_all_servers_were_down() -> None:
     history = steady((3 * SECOND_US - 1, 5 * SECOND_US))
-    timeline = drawn_from(history, [strike(3 * SECOND_US, 4 * SECOND_US, hit_all=True)], 0, 10 * SECOND_US)
+    timeline = from_history(history, [fault(3 * SECOND_US, 4 * SECOND_US, hit_all=True)], 0, 10 * SECOND_US)
     assert [one.took_us for one in timeline.recoveries] == [SECOND_US + 1_000]
 
 
 def test_a_second_fault_before_recovery_yields_one_recovery() -> None:
     history = steady((3 * SECOND_US - 1, 6 * SECOND_US))
-    strikes = [strike(at_us, at_us, hit_all=True) for at_us in (3 * SECOND_US, 4 * SECOND_US)]
-    timeline = drawn_from(history, strikes, 0, 10 * SECOND_US)
+    injected = [fault(at_us, at_us, hit_all=True) for at_us in (3 * SECOND_US, 4 * SECOND_US)]
+    timeline = from_history(history, injected, 0, 10 * SECOND_US)
     assert [one.took_us for one in timeline.recoveries] == [2 * SECOND_US + 1_000]
     assert timeline.hit_again == 1
 
 
 def test_faults_that_hit_a_follower_or_stop_no_server_have_no_recovery() -> None:
-    strikes = [strike(SECOND_US, SECOND_US, hit_leader=False), strike(SECOND_US, SECOND_US, kind="ClockStep")]
-    timeline = drawn_from(steady(), strikes, 0, 10 * SECOND_US)
+    injected = [fault(SECOND_US, SECOND_US, hit_leader=False), fault(SECOND_US, SECOND_US, kind="ClockStep")]
+    timeline = from_history(steady(), injected, 0, 10 * SECOND_US)
     assert (timeline.recoveries, timeline.hit_again) == ([], 0)
 
 
@@ -74,11 +76,11 @@ def test_a_session_error_does_not_count_as_service() -> None:
     channel = channel_of(history)
     write(history, channel, 2 * SECOND_US, 2 * SECOND_US, REFUSED)
     write(history, channel, 3 * SECOND_US, 3 * SECOND_US)
-    timeline = drawn_from(history, [strike(SECOND_US, SECOND_US, hit_all=True)], 0, 4 * SECOND_US)
+    timeline = from_history(history, [fault(SECOND_US, SECOND_US, hit_all=True)], 0, 4 * SECOND_US)
     assert [one.took_us for one in timeline.recoveries] == [2 * SECOND_US]
 
 
 def test_reported_times_count_from_the_start_of_the_clients() -> None:
-    timeline = drawn_from(steady(), [strike(3 * SECOND_US, 3 * SECOND_US)], 2 * SECOND_US, 10 * SECOND_US)
+    timeline = from_history(steady(), [fault(3 * SECOND_US, 3 * SECOND_US)], 2 * SECOND_US, 10 * SECOND_US)
     report = timeline.to_json()
     assert (report["seconds"], report["faults"][0]["at_ms"], report["slice_ms"]) == (8.0, 1_000, 250)

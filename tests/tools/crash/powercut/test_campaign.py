@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from tools.crash.powercut import loads
-from tools.crash.powercut.campaign import Campaign, PowerCut, image_of, moments
-from tools.crash.powercut.events import Milestone, Recording
+from tools.crash.powercut.campaign import Campaign, PowerCut, cut_points, image_of
+from tools.crash.powercut.events import Marker, Recording
 
 IMAGES = 60
 IMAGES_LONG = 4_000
@@ -34,7 +34,7 @@ def test_a_load_survives_power_cuts(load: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("load", ["appends", "checkpoints", "installs"])
 def test_a_start_after_a_power_cut_survives_another_one(load: str, kind: str, tmp_path: Path) -> None:
     recording = loads.record(load, 1, tmp_path / "recorded")
-    promised = [number for number, event in enumerate(recording.events) if isinstance(event, Milestone)]
+    promised = [number for number, event in enumerate(recording.events) if isinstance(event, Marker)]
     plan = PowerCut(promised[len(promised) // 2] + 1, kind, 5)
     recovery = loads.record_recovery(recording, plan, tmp_path / "recorded")
     assert wrong(recovery, tmp_path / "image", IMAGES) == []
@@ -52,7 +52,7 @@ def test_a_corrupt_member_that_starts_empty_knows_that_it_lost_data(seed: int, t
 def test_a_load_survives_many_power_cuts(load: str, seed: int, tmp_path: Path) -> None:
     recording = loads.record(load, seed, tmp_path / "recorded")
     assert wrong(recording, tmp_path / "image", IMAGES_LONG, seed) == []
-    for number in sorted(moments(recording.events))[:: max(1, len(recording.events) // 20)]:
+    for number in sorted(cut_points(recording.events))[:: max(1, len(recording.events) // 20)]:
         recovery = loads.record_recovery(recording, PowerCut(number, "drawn", seed), tmp_path / "recorded")
         assert wrong(recovery, tmp_path / "image", IMAGES_LONG // 20, seed) == []
 
@@ -67,7 +67,7 @@ def test_images_of_the_same_content_are_started_once(tmp_path: Path) -> None:
 def test_a_plan_makes_the_same_image_again(tmp_path: Path) -> None:
     recording = loads.record("appends", 0, tmp_path / "recorded")
     recording.save(tmp_path / "saved")
-    plan = PowerCut(sorted(moments(recording.events))[40], "drawn", 12)
+    plan = PowerCut(sorted(cut_points(recording.events))[40], "drawn", 12)
     assert image_of(recording, plan) == image_of(Recording.load(tmp_path / "saved"), plan)
 
 
@@ -79,5 +79,5 @@ def test_checkpoints_are_corrupted_where_there_is_a_fallback(tmp_path: Path) -> 
 
 def test_the_marker_of_an_install_holds_the_received_znodes(tmp_path: Path) -> None:
     recording = loads.record("installs", 0, tmp_path / "recorded")
-    installs = [event.value for event in recording.events if isinstance(event, Milestone) and event.kind == "install"]
+    installs = [event.value for event in recording.events if isinstance(event, Marker) and event.kind == "install"]
     assert [b"/" in dict(rows) for _zxid, _digest, _crc, rows, _sessions in installs] == [True, True]

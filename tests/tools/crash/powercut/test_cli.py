@@ -51,7 +51,7 @@ def test_a_run_that_makes_no_image_gives_up(
 
     monkeypatch.setattr(run, "outcomes", outcomes)
     assert cli.main(["--images", "1"]) == code
-    assert f"given up: {len(run.NAMES)} recordings in a row came to no image" in capsys.readouterr().err
+    assert f"giving up: {len(run.NAMES)} recordings in a row produced no image" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(

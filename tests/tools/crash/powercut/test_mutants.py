@@ -32,7 +32,7 @@ def nothing(*_: object, **__: object) -> None:
     """Replaces a step that the mutant omits."""
 
 
-def _a_direct_write_that_is_taken_for_safe(patch: Patch) -> None:
+def _direct_write_not_synced(patch: Patch) -> None:
     def write_direct(self: Journal, pages: bytes, at: int) -> int:
         written = writing(self, pages, at)
         if written and at:
@@ -43,7 +43,7 @@ def _a_direct_write_that_is_taken_for_safe(patch: Patch) -> None:
     patch.setattr(Journal, "_write_direct", write_direct)
 
 
-def _an_append_that_does_not_wait_for_the_disk(patch: Patch) -> None:
+def _append_not_synced(patch: Patch) -> None:
     def write(self: Journal, key: bytes, rows: bytes) -> None:
         with patch.context() as once:
             once.setattr(os, "fdatasync", nothing)
@@ -53,11 +53,11 @@ def _an_append_that_does_not_wait_for_the_disk(patch: Patch) -> None:
     patch.setattr(Journal, "write", write)
 
 
-def _a_table_that_does_not_wait_for_the_disk(patch: Patch) -> None:
+def _lmdb_not_synced(patch: Patch) -> None:
     _open_with(patch, sync=False)
 
 
-def _promises_whose_last_page_is_not_synced(patch: Patch) -> None:
+def _lmdb_meta_page_not_synced(patch: Patch) -> None:
     _open_with(patch, metasync=False)
 
 
@@ -66,11 +66,11 @@ def _open_with(patch: Patch, **more: bool) -> None:
     patch.setattr(lmdb, "open", lambda *arguments, **keywords: opened(*arguments, **(keywords | more)))
 
 
-def _a_journal_that_is_not_read(patch: Patch) -> None:
+def _journal_not_replayed(patch: Patch) -> None:
     patch.setattr(journal, "segments", lambda *_, **__: [])
 
 
-def _a_journal_that_is_written_anew_before_the_table_has_it(patch: Patch) -> None:
+def _journal_rewound_before_flush(patch: Patch) -> None:
     def settle(self: Log, more: Any = ()) -> None:
         try:
             settling(self, more)
@@ -83,19 +83,19 @@ def _a_journal_that_is_written_anew_before_the_table_has_it(patch: Patch) -> Non
     patch.setattr(Log, "_flush", settle)
 
 
-def _a_rename_before_the_content_is_safe(patch: Patch) -> None:
+def _rename_before_sync(patch: Patch) -> None:
     patch.setattr(durable_files, "sync_file", nothing)
 
 
-def _a_snapshot_that_is_not_synced(patch: Patch) -> None:
+def _snapshot_not_synced(patch: Patch) -> None:
     patch.setattr(paced_io, "system", SimpleNamespace(write_back=system.write_back, sync_data=nothing))
 
 
-def _a_checkpoint_without_a_way_back(patch: Patch) -> None:
+def _checkpoint_without_undo_record(patch: Patch) -> None:
     patch.setattr(undo_record, "write", nothing)
 
 
-def _a_way_back_that_is_gone_too_early(patch: Patch) -> None:
+def _undo_record_removed_before_sync(patch: Patch) -> None:
     patch.setattr(Environment, "sync", nothing)
 
 
@@ -104,11 +104,11 @@ def _no_directory_is_synced(patch: Patch) -> None:
         patch.setattr(module, "sync_directory", nothing)
 
 
-def _a_new_tree_whose_name_is_not_safe_when_the_old_one_goes(patch: Patch) -> None:
+def _checkpoint_rename_not_synced(patch: Patch) -> None:
     patch.setattr(checkpoint, "sync_directory", nothing)
 
 
-def _a_snapshot_whose_name_is_not_safe_when_its_files_go(patch: Patch) -> None:
+def _snapshot_removal_not_synced(patch: Patch) -> None:
     def remove(self: Snapshots, zxid: int) -> None:
         with patch.context() as once:
             once.setattr(snapshots, "sync_directory", nothing)
@@ -118,7 +118,7 @@ def _a_snapshot_whose_name_is_not_safe_when_its_files_go(patch: Patch) -> None:
     patch.setattr(Snapshots, "remove", remove)
 
 
-def _a_cut_that_leaves_its_segments_valid(patch: Patch) -> None:
+def _truncation_keeps_generation(patch: Patch) -> None:
     def cut(self: Log, zxid: int) -> None:
         with patch.context() as once:
             once.setattr(Log, "_end_generation", Log._flush)
@@ -128,7 +128,7 @@ def _a_cut_that_leaves_its_segments_valid(patch: Patch) -> None:
     patch.setattr(Log, "truncate_after", cut)
 
 
-def _a_new_environment_under_its_own_name(patch: Patch) -> None:
+def _environment_created_in_place(patch: Patch) -> None:
     patch.setattr(lmdb_env, "_create", lambda file, databases, map_bytes: None)
     opened = lmdb.open
 
@@ -138,7 +138,7 @@ def _a_new_environment_under_its_own_name(patch: Patch) -> None:
     patch.setattr(lmdb, "open", open_or_make)
 
 
-def _a_log_that_is_dropped_up_to_the_checkpoint(patch: Patch) -> None:
+def _log_purged_up_to_checkpoint(patch: Patch) -> None:
     def next_drop(history: RetainedHistory, **bounds: int) -> DropSnapshot | DropLog | None:
         if history.log_start_zxid < history.checkpoint_zxid:
             return DropLog(history.checkpoint_zxid)
@@ -148,11 +148,11 @@ def _a_log_that_is_dropped_up_to_the_checkpoint(patch: Patch) -> None:
     patch.setattr(retention, "next_drop", next_drop)
 
 
-def _a_setting_aside_that_is_not_finished(patch: Patch) -> None:
+def _quarantine_not_resumed(patch: Patch) -> None:
     patch.setattr(quarantine, "resume", lambda directory: None)
 
 
-def _a_setting_aside_whose_note_is_not_safe(patch: Patch) -> None:
+def _quarantine_record_not_synced(patch: Patch) -> None:
     def write(path: Path, content: bytes) -> None:
         path.write_bytes(content)
 
@@ -160,27 +160,27 @@ def _a_setting_aside_whose_note_is_not_safe(patch: Patch) -> None:
 
 
 MUTANTS: dict[Callable[[Patch], None], str] = {
-    _a_direct_write_that_is_taken_for_safe: "appends",
-    _an_append_that_does_not_wait_for_the_disk: "cached appends",
-    _a_table_that_does_not_wait_for_the_disk: "appends",
-    _a_journal_that_is_not_read: "appends",
-    _a_journal_that_is_written_anew_before_the_table_has_it: "refusals",
-    _promises_whose_last_page_is_not_synced: "agreement",
-    _a_rename_before_the_content_is_safe: "first start",
-    _a_snapshot_that_is_not_synced: "checkpoints",
-    _a_checkpoint_without_a_way_back: "checkpoints",
-    _a_way_back_that_is_gone_too_early: "checkpoints",
+    _direct_write_not_synced: "appends",
+    _append_not_synced: "cached appends",
+    _lmdb_not_synced: "appends",
+    _journal_not_replayed: "appends",
+    _journal_rewound_before_flush: "refusals",
+    _lmdb_meta_page_not_synced: "agreement",
+    _rename_before_sync: "first start",
+    _snapshot_not_synced: "checkpoints",
+    _checkpoint_without_undo_record: "checkpoints",
+    _undo_record_removed_before_sync: "checkpoints",
     _no_directory_is_synced: "first start",
-    _a_new_tree_whose_name_is_not_safe_when_the_old_one_goes: "installs",
-    _a_snapshot_whose_name_is_not_safe_when_its_files_go: "checkpoints",
-    _a_cut_that_leaves_its_segments_valid: "agreement",
-    _a_new_environment_under_its_own_name: "first start",
-    _a_log_that_is_dropped_up_to_the_checkpoint: "checkpoints",
-    _a_setting_aside_that_is_not_finished: loads.DAMAGED_MEMBER,
-    _a_setting_aside_whose_note_is_not_safe: loads.DAMAGED_MEMBER,
+    _checkpoint_rename_not_synced: "installs",
+    _snapshot_removal_not_synced: "checkpoints",
+    _truncation_keeps_generation: "agreement",
+    _environment_created_in_place: "first start",
+    _log_purged_up_to_checkpoint: "checkpoints",
+    _quarantine_not_resumed: loads.DAMAGED_MEMBER,
+    _quarantine_record_not_synced: loads.DAMAGED_MEMBER,
 }
 
-SLOW = {_a_snapshot_whose_name_is_not_safe_when_its_files_go, _a_log_that_is_dropped_up_to_the_checkpoint}
+SLOW = {_snapshot_removal_not_synced, _log_purged_up_to_checkpoint}
 """These are found only after several hundred images."""
 
 

@@ -15,7 +15,7 @@ import lmdb
 import pytest
 
 from tools.crash.powercut.disk import RecordedDisk
-from tools.crash.powercut.events import Create, Mapped, Milestone, Recording, Remove, Rename, Resize, Sync, Write
+from tools.crash.powercut.events import Create, Mapped, Marker, Recording, Remove, Rename, Resize, Sync, Write
 from tools.crash.powercut.recorder import Recorder
 from zkstore.errors import InvariantError
 
@@ -54,7 +54,9 @@ def test_pythons_file_operations_are_recorded(recorder: Recorder) -> None:
     ]
 
 
-def test_copies_and_whole_directories_are_recorded(recorder: Recorder, tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_copies_and_whole_directories_are_recorded(
+    recorder: Recorder, tmp_path_factory: pytest.TempPathFactory
+) -> None:
     root, elsewhere = recorder.root, tmp_path_factory.mktemp("elsewhere")
     (elsewhere / "f").write_bytes(b"content" * 10_000)
     assert recorder.events == []
@@ -100,7 +102,7 @@ def test_a_write_that_escaped_is_noticed(tmp_path: Path) -> None:
     recorder = Recorder(tmp_path, {})
     (tmp_path / "f").write_bytes(b"seen")
     subprocess.run([sys.executable, "-c", f"open({str(tmp_path / 'f')!r}, 'ab').write(b'unseen')"], check=True)
-    with pytest.raises(InvariantError, match="f was written by a way that was not recorded"):
+    with pytest.raises(InvariantError, match="f was written by a call that was not recorded"):
         recorder.stop()
 
 
@@ -125,14 +127,14 @@ def test_a_failed_call_raises_as_usual_and_records_nothing(recorder: Recorder) -
 
 
 def test_data_sent_on_a_socket_is_marked_before_it_is_sent(tmp_path: Path) -> None:
-    recorder = Recorder(tmp_path, {}, lambda descriptor, data: Milestone("told", len(data)) if data != b"no" else None)
+    recorder = Recorder(tmp_path, {}, lambda descriptor, data: Marker("told", len(data)) if data != b"no" else None)
     here, there = socket.socketpair()
     here.send(b"no")
     here.send(b"yes")
     assert there.recv(10) == b"noyes"
     here.close()
     there.close()
-    assert recorder.stop().events == [Milestone("told", 3)]
+    assert recorder.stop().events == [Marker("told", 3)]
 
 
 def test_nothing_is_recorded_after_stop(tmp_path: Path) -> None:

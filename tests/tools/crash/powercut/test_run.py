@@ -11,7 +11,7 @@ import pytest
 
 from tools.crash.powercut import loads, real_servers, run, startup
 from tools.crash.powercut.campaign import Campaign, PowerCut, image_of
-from tools.crash.powercut.events import Milestone, Recording
+from tools.crash.powercut.events import Marker, Recording
 from tools.crash.powercut.run import Batch
 
 FROM_ANSWERS = [(5, 16, 0, 20), (0, 16, 30, 0), (-2, 16, 40, 0), (7, 20, 50, 0)]
@@ -38,20 +38,20 @@ def test_batches_cycle_through_loads_and_seeds(tmp_path: Path) -> None:
 def test_a_real_server_on_an_image_has_what_was_appended(tmp_path: Path) -> None:
     recording = loads.record("first start", 0, tmp_path / "recorded")
     plan = PowerCut(len(recording.events), "nothing", 0)
-    startup.lay_out(image_of(recording, plan), tmp_path / "image")
+    startup.write_image(image_of(recording, plan), tmp_path / "image")
     store = startup.open_store(tmp_path / "image", recording.about)
     tree = store.recover().tree
     store.close()
-    assert real_servers.ask(tmp_path / "image", recording.about, tree) is None
+    assert real_servers.query(tmp_path / "image", recording.about, tree) is None
     tree.records[b"/missing"] = tree.records[b"/"]
-    assert real_servers.ask(tmp_path / "image", recording.about, tree) is not None
+    assert real_servers.query(tmp_path / "image", recording.about, tree) is not None
 
 
 def test_a_server_that_does_not_start_is_a_finding(tmp_path: Path) -> None:
     (tmp_path / "data").mkdir()
     (tmp_path / "data" / "format").write_bytes(b"nonsense")
-    complaint = real_servers.ask(tmp_path, {}, loads.HistoryWriter(loads.Random(0)).tree)
-    assert "did not come to serve" in str(complaint)
+    complaint = real_servers.query(tmp_path, {}, loads.HistoryWriter(loads.Random(0)).tree)
+    assert "did not start serving" in str(complaint)
 
 
 def test_a_failed_case_is_saved_and_can_be_replayed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -99,14 +99,14 @@ def test_the_highest_zxid_in_the_replies_becomes_the_marker() -> None:
         + bytes(length - 16)
         for xid, length, zxid, _ in FROM_ANSWERS
     )
-    assert real_servers._told(3, frames) == Milestone("told", 50)
-    assert real_servers._told(3, frames[:20]) is None
-    assert real_servers._told(3, b"imok") is None
+    assert real_servers._reply_marker(3, frames) == Marker("told", 50)
+    assert real_servers._reply_marker(3, frames[:20]) is None
+    assert real_servers._reply_marker(3, b"imok") is None
 
 
 def test_a_server_under_clients_survives_power_cuts(tmp_path: Path) -> None:
     [recording] = real_servers.record("server", 0, tmp_path / "recorded")
-    kinds = {event.kind for event in recording.events if isinstance(event, Milestone)}
+    kinds = {event.kind for event in recording.events if isinstance(event, Marker)}
     assert {"append", "done", "told", "taken"} <= kinds
     campaign = Campaign(recording, tmp_path / "image")
     assert list(campaign.run(60)) == []
@@ -116,7 +116,7 @@ def test_a_server_under_clients_survives_power_cuts(tmp_path: Path) -> None:
 def test_a_learner_survives_power_cuts(tmp_path: Path) -> None:
     kinds: set[str] = set()
     for recording in real_servers.record("learner", 0, tmp_path / "recorded"):
-        kinds |= {event.kind for event in recording.events if isinstance(event, Milestone)}
+        kinds |= {event.kind for event in recording.events if isinstance(event, Marker)}
         assert list(Campaign(recording, tmp_path / "image").run(2_000)) == []
     assert {"install", "promise", "promised", "told", "begin"} <= kinds
 

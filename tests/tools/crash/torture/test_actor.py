@@ -14,13 +14,13 @@ import pytest
 TURNS = 30
 THREAD = f"""
 import os, pathlib, sys, threading
-from tools.crash.torture.actor import STOP, RecipeActor, stumble_order
+from tools.crash.torture.actor import STOP, RecipeActor, stall_file
 
 def act(home):
     actor = RecipeActor(None, "/place", 0, 0, True, None, None, home)
     for _ in range({TURNS}):
-        stumble_order(home, 0).write_text(STOP)
-        actor.stumble()
+        stall_file(home, 0).write_text(STOP)
+        actor.stall()
         os.write(1, b"w")
         os.read(0, 1)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tools.crash.torture.evidence import CREATED, DELETED, SET, ActorNote, Evidence, LoggedChange
+from tools.crash.torture.evidence import CREATED, DELETED, SET, Evidence, JournalEntry, LoggedChange
 from tools.crash.torture.membership import GroupRecipe
 
 JOINED = [(1, CREATED, "m0", "a 0"), (2, CREATED, "m1", "b 0"), (1, SET, "m0", "a 1")]
@@ -29,5 +29,5 @@ def test_each_violation_is_found(
         LoggedChange(zxid, session_id, what, f"/group-0/members/{name}", text.encode(), what == CREATED)
         for zxid, (session_id, what, name, text) in enumerate(JOINED + later)
     ]
-    noted = [ActorNote(0, "/group-0", 0, "a", what, facts) for what, facts in notes.items()]
+    noted = [JournalEntry(0, "/group-0", 0, "a", what, facts) for what, facts in notes.items()]
     assert [each.kind for each in GroupRecipe().check(Evidence("/group-0", noted, changes))] == broken

@@ -7,7 +7,7 @@ from zlib import crc32
 
 import pytest
 
-from tools.crash.torture.evidence import CREATED, DELETED, SET, ActorNote, Evidence, LoggedChange
+from tools.crash.torture.evidence import CREATED, DELETED, SET, Evidence, JournalEntry, LoggedChange
 from tools.crash.torture.mirrors import MirrorRecipe, digest_of_changes, digest_of_tree
 
 LOG = [(1, CREATED, "/m", b""), (2, CREATED, "/m/a", b"1"), (3, SET, "/m/a", b"2"), (4, DELETED, "/m/a", b"")]
@@ -41,7 +41,9 @@ def ended(*wrong: str) -> tuple[str, dict[str, Any]]:
         ([held(2, b"1"), held(3, b"2", 500)], ["memory not bounded"]),
     ],
 )
-def test_the_copiers_journal_entries_are_checked_against_the_log(noted: list[tuple[str, dict[str, Any]]], kinds: list[str]) -> None:
-    notes = [ActorNote(0.0, "/m", 1, "turn", what, facts) for what, facts in noted]
+def test_the_copiers_journal_entries_are_checked_against_the_log(
+    noted: list[tuple[str, dict[str, Any]]], kinds: list[str]
+) -> None:
+    notes = [JournalEntry(0.0, "/m", 1, "turn", what, facts) for what, facts in noted]
     evidence = Evidence("/m", notes, [LoggedChange(zxid, 7, *rest) for zxid, *rest in LOG])
     assert [broken.kind for broken in MirrorRecipe().check(evidence)] == kinds

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tools.crash.torture.evidence import SET, ActorNote, Evidence, LoggedChange
+from tools.crash.torture.evidence import SET, Evidence, JournalEntry, LoggedChange
 from tools.crash.torture.settings import SettingRecipe
 
 A, B = [1, "a"], [2, "b"]
@@ -31,5 +31,5 @@ def test_each_violation_is_found(
 ) -> None:
     texts = [json.dumps({"count": count, "by": by}).encode() for count, by in stored]
     changes = [LoggedChange(1, 1, SET, "/setting-0/app/value", text) for text in texts]
-    notes = [ActorNote(0, "/setting-0", 0, "turn", what, {"value": value, "then": 1}) for what, value in noted]
+    notes = [JournalEntry(0, "/setting-0", 0, "turn", what, {"value": value, "then": 1}) for what, value in noted]
     assert [kind for kind, _ in SettingRecipe().check(Evidence("/setting-0", notes, changes))] == broken
