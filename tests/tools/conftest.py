@@ -1,4 +1,4 @@
-"""The tests of the tools are all thorough."""
+"""Marks all tests of the tools as `thorough`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-// Curator's side of mirror_benchmark.py: so many sessions, each with a TreeCache. Arguments: servers, path, count.
+// Curator's side of mirror_benchmark.py: opens `count` sessions, each with a TreeCache. Arguments: servers, path, count.
 
 import java.util.ArrayList;
 import org.apache.curator.framework.CuratorFramework;
@@ -6,7 +6,7 @@ import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.cache.TreeCache;
 import org.apache.curator.retry.RetryOneTime;
 
-@SuppressWarnings("deprecation")  // CuratorCache has followed it, and needs servers from 3.6 on.
+@SuppressWarnings("deprecation")  // CuratorCache replaces it, but needs servers of version 3.6 or later.
 public class CuratorCopies {
     public static void main(String[] arguments) throws Exception {
         String top = arguments[1];

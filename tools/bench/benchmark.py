@@ -1,5 +1,6 @@
-"""Measures zkstore and, beside it in the same run, Apache ZooKeeper: Debian's package, or another version. Or, with
-`--release`, an earlier commit of zkstore, beside which the goal is to be neither slower nor heavier.
+"""Benchmarks zkstore against Apache ZooKeeper (Debian's package, or another version) in the same run.
+
+With `--release`, the baseline is an earlier commit of zkstore, and the goal is to use no more time or memory.
 
     python tools/benchmark.py
     python tools/benchmark.py --quick --only get,set --picture ratios.svg
@@ -8,10 +9,9 @@
     python tools/benchmark.py --release 82d0f0f --pure
     python tools/benchmark.py --release 82d0f0f --instructions --only get,set
 
-All servers run on this machine, with their data below the same directory. Every load runs on one contender and then
-on the other, round by round, so that whatever else the machine does meets both alike. A ratio is the median of the
-rounds' ratios. The load generator is a process of its own (`load.py`); of three servers, its clients are spread evenly
-over them.
+All servers run on this machine, with their data under the same directory. Each round runs a load on one server and then
+on the other, so that background activity affects both alike. A reported ratio is the median of the rounds' ratios. The
+load generator (`load.py`) runs in its own process, and spreads its clients evenly over an ensemble.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ from tools.harness.servers.under_test import ContestantError, scratch
 
 
 def names_from(measures: Sequence[str]) -> Callable[[str], tuple[str, ...]]:
-    """Reads a comma-separated choice of measures."""
+    """Return an argparse type that parses a comma-separated subset of `measures`."""
 
     def names(given: str) -> tuple[str, ...]:
-        """Raises ArgumentTypeError with the names that there are."""
+        """Split the list. Raise ArgumentTypeError, listing the valid names, if a name is unknown."""
         chosen = tuple(name.strip() for name in given.split(","))
         if unknown := set(chosen) - set(measures):
             raise argparse.ArgumentTypeError(f"{', '.join(sorted(unknown))}: choose from {','.join(measures)}")
@@ -48,50 +48,50 @@ def names_from(measures: Sequence[str]) -> Callable[[str], tuple[str, ...]]:
 
 
 def svg_file(given: str) -> Path:
-    """The picture's file name, which must say what the file will hold."""
+    """Parse the chart's file name, which must end in .svg."""
     if not given.endswith(".svg"):
         raise argparse.ArgumentTypeError(f"{given}: the picture is SVG; give a name that ends in .svg")
     return Path(given)
 
 
 def parser(servers: int) -> argparse.ArgumentParser:
-    """The command line for so many servers."""
+    """Build the argument parser for this number of servers."""
     measures = (three_servers if servers > 1 else one_server).MEASURES
     arguments = argparse.ArgumentParser(
-        description="Measure zkstore and, where it is installed, Apache ZooKeeper beside it.",
+        description="Benchmark zkstore, and compare it with Apache ZooKeeper if that is installed.",
         epilog=f"example: python tools/benchmark.py --servers {servers} --only {','.join(measures[:2])} --seconds 3",
     )
-    arguments.add_argument("--servers", type=int, choices=(1, 3), default=1, help="of each (default 1)")
-    arguments.add_argument("--quick", action="store_true", help="one short round of everything, on smaller trees")
-    arguments.add_argument("--only", type=names_from(measures), default=measures, help=f"of {','.join(measures)}")
-    arguments.add_argument("--seconds", type=float, help="length of a load (default 5, quick 2)")
+    arguments.add_argument("--servers", type=int, choices=(1, 3), default=1, help="servers per ensemble (default 1)")
+    arguments.add_argument("--quick", action="store_true", help="run one short round of everything, on smaller trees")
+    arguments.add_argument("--only", type=names_from(measures), default=measures, help=f"any of {','.join(measures)}")
+    arguments.add_argument("--seconds", type=float, help="duration of each load (default 5, quick 2)")
     arguments.add_argument(
         "--rounds",
         type=int,
-        help="how often each contestant's turn comes (default 3, quick 1; one more with --release)",
+        help="how often each server is measured (default 3, quick 1; one more with --release)",
     )
     arguments.add_argument(
         "--release",
         metavar="COMMIT",
-        help=f"compare with it instead of Apache; released: {', '.join(old_releases.RELEASES)}",
+        help=f"compare with this commit instead of Apache; releases: {', '.join(old_releases.RELEASES)}",
     )
-    arguments.add_argument("--pure", action="store_true", help="switch this checkout's compiled passes off")
+    arguments.add_argument("--pure", action="store_true", help="disable this checkout's C extension")
     arguments.add_argument(
-        "--instructions", action="store_true", help="count instructions for each request of the loads; needs valgrind"
+        "--instructions", action="store_true", help="count CPU instructions per request; needs valgrind"
     )
-    arguments.add_argument("--no-apache", action="store_true", help="measure zkstore alone")
-    arguments.add_argument("--work-dir", type=Path, help="where the servers' data goes for the time")
-    arguments.add_argument("--json", type=Path, metavar="FILE", help="write all figures of all rounds there")
-    arguments.add_argument("--picture", type=svg_file, metavar="FILE.svg", help="write a bar chart of the ratios there")
+    arguments.add_argument("--no-apache", action="store_true", help="measure only zkstore")
+    arguments.add_argument("--work-dir", type=Path, help="directory for the servers' temporary data")
+    arguments.add_argument("--json", type=Path, metavar="FILE", help="write the results of all rounds to FILE")
+    arguments.add_argument("--picture", type=svg_file, metavar="FILE.svg", help="write a bar chart of the ratios")
     arguments.add_argument(
-        "--zkstore-command", type=shlex.split, help="what to start instead of this checkout; a zoo.cfg is appended"
+        "--zkstore-command", type=shlex.split, help="command to run instead of this checkout; a zoo.cfg is appended"
     )
     apache_ensemble.add_version_command(arguments)
     return arguments
 
 
 def make_plan(options: argparse.Namespace) -> MeasurePlan:
-    """The plan that the command line asks for. A release joins it later, once there is a folder for its code."""
+    """Build the plan from the options. A release is added later, once there is a directory to unpack it in."""
     quick, several = options.quick, options.servers > 1
     has_release = options.release is not None
     has_apache = not (options.no_apache or has_release or options.instructions)
@@ -109,13 +109,13 @@ def make_plan(options: argparse.Namespace) -> MeasurePlan:
 
 
 def beside_release(plan: MeasurePlan, release: under_test.Contestant) -> MeasurePlan:
-    """The plan with the release as the other contender. Neither serves HTTP, because only one could have the port."""
+    """Return the plan with the release as the baseline. HTTP is off in both, because only one could bind the port."""
     ours, theirs = (replace(each, settings={"admin.enableServer": "false"}) for each in (plan.ours, release))
     return replace(plan, ours=ours, theirs=theirs, theirs_is_release=True)
 
 
 def read_options(arguments: Sequence[str]) -> argparse.Namespace:
-    """The command line; what can be measured depends on how many servers there are."""
+    """Parse the arguments in two passes, because the available measurements depend on `--servers`."""
     first = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
     first.add_argument("--servers", type=int, default=1)
     whole = parser(first.parse_known_args(arguments)[0].servers)
@@ -128,7 +128,7 @@ def read_options(arguments: Sequence[str]) -> argparse.Namespace:
 
 
 def conditions(rounds: int, seconds: float) -> str:
-    """Where and how the figures were measured, for one sentence."""
+    """Describe the machine and the run in one line."""
     cores = len(os.sched_getaffinity(0))
     counted = "1 round" if rounds == 1 else f"{rounds} rounds"
     return (
@@ -138,7 +138,7 @@ def conditions(rounds: int, seconds: float) -> str:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Measure and print; 0 if every goal that could be judged is reached, 1 if not or if a server failed."""
+    """Run the benchmark and print the results. Return 1 if a goal was missed or a server failed."""
     options = read_options(arguments)
     plan = make_plan(options)
     measure = three_servers.measure if options.servers > 1 else one_server.measure
@@ -158,7 +158,7 @@ def main(arguments: Sequence[str]) -> int:
     measured = "Three servers on one machine; " * (options.servers > 1) + conditions(plan.rounds, plan.seconds)
     if options.instructions:
         measured = f"Python {platform.python_version()}, instructions for each request, {SIZE} bytes a znode"
-    measured += ", without the compiled passes" * options.pure + ", HTTP off" * plan.theirs_is_release
+    measured += ", without the C extension" * options.pure + ", HTTP off" * plan.theirs_is_release
     print(f"{measured}.\n")
     if loads := [row for row in rows if isinstance(row, LoadRow)]:
         print(report.load_table(loads, theirs) + "\n")

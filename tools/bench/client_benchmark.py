@@ -1,10 +1,11 @@
-"""zkstore's client beside kazoo, in one run against one server: reads, locks and memory.
+"""Compares zkstore's client with kazoo against one server: reads, locks and memory.
 
     python tools/client_benchmark.py
 
-Each figure is taken in a new process, and the clients take turns; the table shows the median of the rounds.
+Each value is measured in a new process, and the clients take turns. The table shows the median of the rounds.
+
 Under asyncio and trio, 100 tasks share one session; with threads, 100 threads do. kazoo is measured with 100 threads
-and with 100 calls of `get_async` under way. The last column compares with the faster of the two.
+and with 100 `get_async` calls in flight. The last column compares with the faster of the two.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ CLIENTS: Final = ("kazoo, threads", "kazoo, get_async", "zkstore, asyncio", "zks
 
 
 class ClientTrial(NamedTuple):
-    """One column: `kind` is read, lock or memory; `at_once` is the requests under way, or the clients."""
+    """One column of the table. `kind` is read, lock or memory; `at_once` counts requests in flight, or clients."""
 
     kind: str
     at_once: int
@@ -103,7 +104,7 @@ def _pipelined(client: KazooClient, count: int, seconds: float) -> float:
 
 
 def measure(name: str, servers: str, load: ClientTrial, seconds: float) -> float:
-    """One figure of one client: steps per second, or KiB for each further client."""
+    """Measure one client. Return operations per second, or KiB per additional client."""
     library, _, way = name.partition(", ")
     if way in ("asyncio", "trio"):
         return anyio.run(_in_tasks, servers, load, seconds, backend=way)
@@ -134,10 +135,10 @@ def measure(name: str, servers: str, load: ClientTrial, seconds: float) -> float
 
 
 def table(loads: Sequence[ClientTrial], figures: dict[tuple[str, ClientTrial], list[float]]) -> str:
-    """The medians in Markdown. The second load is the one that is compared."""
+    """Format the medians as a Markdown table. The last column is the ratio to kazoo on the second load."""
     medians = {cell: statistics.median(taken) for cell, taken in figures.items()}
     kazoos = max(medians[name, loads[1]] for name in CLIENTS if name.startswith("kazoo"))
-    rows = [["client", *(load.title for load in loads), f"times kazoo's, {loads[1].at_once} under way"]]
+    rows = [["client", *(load.title for load in loads), f"times kazoo's, {loads[1].at_once} in flight"]]
     rows.append(["---", *["---:"] * (len(loads) + 1)])
     for name in CLIENTS:
         cells = [f"{medians[name, load]:,.0f}" if (name, load) in medians else "" for load in loads]
@@ -146,17 +147,17 @@ def table(loads: Sequence[ClientTrial], figures: dict[tuple[str, ClientTrial], l
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Print the table; 2 if the server does not start."""
-    parser = argparse.ArgumentParser(description="Measure zkstore's client beside kazoo.")
-    parser.add_argument("--seconds", type=float, default=3.0, help="for each figure (default: 3)")
-    parser.add_argument("--rounds", type=int, default=3, help="how often each rate is taken (default: 3)")
-    parser.add_argument("--clients", type=int, default=1000, help="how many are opened for memory (default: 1000)")
+    """Print the table. Return 2 if the server does not start."""
+    parser = argparse.ArgumentParser(description="Compare zkstore's client with kazoo.")
+    parser.add_argument("--seconds", type=float, default=3.0, help="duration of each measurement (default: 3)")
+    parser.add_argument("--rounds", type=int, default=3, help="how often each rate is measured (default: 3)")
+    parser.add_argument("--clients", type=int, default=1000, help="clients opened to measure memory (default: 1000)")
     options = parser.parse_args(arguments)
     if min(options.seconds, options.rounds, options.clients) <= 0:
         parser.error("--seconds, --rounds and --clients must be above 0")
     loads = (
-        ClientTrial("read", 1, "reads/s, 1 under way"),
-        ClientTrial("read", 100, "reads/s, 100 under way"),
+        ClientTrial("read", 1, "reads/s, 1 in flight"),
+        ClientTrial("read", 100, "reads/s, 100 in flight"),
         ClientTrial("lock", 1, "locks and unlocks/s"),
         ClientTrial("memory", options.clients, f"KiB a client, of {options.clients:,}"),
     )
@@ -175,7 +176,7 @@ def main(arguments: Sequence[str]) -> int:
             server.wait_until_answers()
             servers = "{}:{}".format(*server.address)
             for name, load in cells:
-                # A fork of a process that has never had a client, so that no figure inherits another's heap.
+                # Fork from a process that never had a client, so that no measurement inherits another's heap.
                 with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as process:
                     if not figures:
                         process.submit(_prepare, servers).result()

@@ -1,9 +1,9 @@
-"""Watch fan-out: how long one set takes to reach all clients that watch the znode.
+"""Measures watch fan-out: how long one setData takes to reach all clients that watch the znode.
 
     python tools/fanout.py 127.0.0.1:2181 1000
 
-CONNS connections watch one znode; another one sets it, and the clock runs from there until the last connection has
-the whole event. Then all watch again, for so many rounds.
+CONNS connections watch one znode, and another connection sets it. Each round is timed from that request until the last
+connection has received the whole event.
 """
 
 from __future__ import annotations
@@ -44,11 +44,11 @@ from tools.harness.load_requests import (
 
 PATH = b"/bench-fanout"
 WARM_UP_ROUNDS = 3
-"""Rounds that do not count: a JVM has compiled little before them."""
+"""Rounds that are not measured. They give a JVM time to compile its hot paths."""
 
 ROUNDS = 8
 CHUNK = 100
-"""Requests in flight while nothing is measured."""
+"""The number of requests in flight during setup, which is not measured."""
 
 _DATA = b"x" * 100
 _EVENT_BYTES = REPLY_HEADER_BYTES + 4 + 4 + 4 + len(PATH)
@@ -56,7 +56,7 @@ _EVENT_BYTES = REPLY_HEADER_BYTES + 4 + 4 + 4 + len(PATH)
 
 @dataclass(frozen=True, slots=True)
 class FanoutResult:
-    """Medians over the rounds: when the first and when the last connection had its event."""
+    """The median times until the first and the last connection received the event."""
 
     conns: int
     first_ms: float
@@ -64,12 +64,12 @@ class FanoutResult:
     rounds: int
 
     def line(self) -> str:
-        """The figures for a person."""
+        """Format the result as one line."""
         return f"conns={self.conns} first_ms={self.first_ms:.2f} last_ms={self.last_ms:.2f} rounds={self.rounds}"
 
 
 def watch(socks: Sequence[socket.socket]) -> None:
-    """Every connection leaves a watch at the one znode."""
+    """Set a watch on the znode from every connection."""
     frame = read_request(1, GET_DATA, PATH, watch=True)
     for first in range(0, len(socks), CHUNK):
         chunk = socks[first : first + CHUNK]
@@ -80,7 +80,7 @@ def watch(socks: Sequence[socket.socket]) -> None:
 
 
 def read_all(socks: Sequence[socket.socket], nodes: Nodes, size: int, *, watch: bool) -> None:
-    """All znodes are read once, each connection reads its share; `watch` leaves a watch at each."""
+    """Read every znode once, spread over the connections. With `watch`, set a watch on each."""
     for number, sock in enumerate(socks):
         mine = range(number, nodes.count, len(socks))
         for first in range(0, len(mine), CHUNK):
@@ -90,7 +90,7 @@ def read_all(socks: Sequence[socket.socket], nodes: Nodes, size: int, *, watch: 
 
 
 def one_round(writer: UnmeasuredSession, socks: Sequence[socket.socket], epoll: select.epoll) -> tuple[float, float]:
-    """All watch, then one set: seconds until the first connection has its whole event, and until the last has."""
+    """Set the watches and write the znode. Return the seconds until the first and the last event arrived."""
     watch(socks)
     by_descriptor = {sock.fileno(): sock for sock in socks}
     left = dict.fromkeys(by_descriptor, _EVENT_BYTES)
@@ -100,11 +100,11 @@ def one_round(writer: UnmeasuredSession, socks: Sequence[socket.socket], epoll: 
     while left:
         ready = epoll.poll(PATIENCE_S, EVENTS_PER_TURN)
         if not ready:
-            raise LoadError(f"{len(left)} connections were not told")
+            raise LoadError(f"{len(left)} connections were not notified")
         for descriptor, _ in ready:
             missing = left[descriptor] - len(by_descriptor[descriptor].recv(left[descriptor]))
             if missing == left[descriptor]:
-                raise LoadError("the server closed a connection that watches")
+                raise LoadError("the server closed a watching connection")
             if missing:
                 left[descriptor] = missing
             else:
@@ -117,7 +117,7 @@ def one_round(writer: UnmeasuredSession, socks: Sequence[socket.socket], epoll: 
 
 
 def run(address: tuple[str, int], conns: int, rounds: int) -> FanoutResult:
-    """Connect, warm up, measure."""
+    """Connect, warm up and measure."""
     allow_descriptors(conns)
     with caller(address) as writer, sessions([address], conns) as socks, select.epoll() as epoll:
         error, _ = writer.call(create_request(1, PATH, _DATA))
@@ -135,20 +135,20 @@ def run(address: tuple[str, int], conns: int, rounds: int) -> FanoutResult:
 
 
 def parser() -> argparse.ArgumentParser:
-    """The command line."""
+    """Build the argument parser."""
     arguments = argparse.ArgumentParser(
         description="Measure how long one set takes to reach all clients that watch the znode.",
         epilog="example: python tools/fanout.py 127.0.0.1:2181 1000",
     )
     arguments.add_argument("address", type=parse_address, metavar="HOST:PORT")
     arguments.add_argument("conns", type=positive, help="connections that watch")
-    arguments.add_argument("--rounds", type=positive, default=ROUNDS, help=f"sets that count (default {ROUNDS})")
-    arguments.add_argument("--json", action="store_true", help="print the figures as one JSON object")
+    arguments.add_argument("--rounds", type=positive, default=ROUNDS, help=f"measured rounds (default {ROUNDS})")
+    arguments.add_argument("--json", action="store_true", help="print the result as one JSON object")
     return arguments
 
 
 def main() -> int:
-    """Measure once; 1 if the server failed it."""
+    """Measure and print the result. Return 1 if the server failed."""
     options = parser().parse_args()
     try:
         result = run(options.address, options.conns, options.rounds)

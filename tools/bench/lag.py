@@ -1,11 +1,10 @@
-"""How long after a commit at one server a txn can be read at another one.
+"""Measures replication lag: how long after a commit on one server a txn can be read on another.
 
     python tools/lag.py 127.0.0.1:2181 127.0.0.1:2182 --per-second 10000 --seconds 10
 
-One client sets znodes at the first server, at an even pace; another one reads at the second. Every answer names a zxid:
-that of the txn which the set was, and that of the newest txn which the reader's server had applied. A txn's lag is the
-time from its answer until the first answer to the reader that names its zxid or a later one: up to the time of one
-read too much.
+One client writes to the first server at a steady rate, and another polls the second. A write's reply carries its own
+zxid, and a read's reply carries the last zxid that its server applied. A txn's lag is the time from its reply until the
+first read that returns its zxid or a later one. This overstates the lag by up to one read.
 """
 
 from __future__ import annotations
@@ -36,20 +35,20 @@ from tools.harness.load import (
 from tools.harness.load_requests import EXISTS, STAT_BYTES, Nodes, read_request, set_request
 
 PACE_S = 0.001
-"""How often the writer sends what is due, and the reader asks."""
+"""How often the writer sends the writes that are due, and the reader polls."""
 
 NODES = Nodes(1000)
 WARM_UP_PART = 10
 IN_FLIGHT_MAX = 1000
-"""Where the servers cannot keep the pace, fewer come in a second; how late each is seen can be told all the same."""
+"""If the servers cannot keep up, this limit lowers the write rate. The lag of each write is still measured."""
 
 _REPLY = Struct(f">4xiqi{STAT_BYTES}x")
-"""To a set as to an exists: xid, zxid, error."""
+"""The reply to a setData or an exists: xid, zxid, error."""
 
 
 @dataclass(frozen=True, slots=True)
 class LagResult:
-    """How many txns were followed, how many came in a second, and their lags."""
+    """The number of txns measured, their rate, and their lag."""
 
     txns: int
     txns_per_s: float
@@ -58,19 +57,19 @@ class LagResult:
     longest_ms: float
 
     def line(self) -> str:
-        """The figures for a person."""
+        """Format the result as one line."""
         return " ".join(f"{name}={value:.10g}" for name, value in asdict(self).items())
 
 
 class AnsweredZxids:
-    """One connection whose replies are all of one form."""
+    """Reads the zxids from a connection whose replies all have the same size."""
 
     def __init__(self, sock: socket.socket) -> None:
         self.sock = sock
         self._rest = b""
 
     def zxids(self) -> list[int]:
-        """Those of the answers that have come."""
+        """Receive once, and return the zxids of the complete replies."""
         received = self.sock.recv(RECEIVE_BYTES)
         if not received:
             raise LoadError("the server closed the connection")
@@ -86,10 +85,10 @@ class AnsweredZxids:
 
 
 class LagTally:
-    """Compares when txns were answered with when they were seen.
+    """Matches the time of each write's reply with the time when the reader first saw it.
 
     Attributes:
-        counts: how many txns had a lag of so many µs.
+        counts: the number of txns for each lag in µs.
     """
 
     def __init__(self) -> None:
@@ -98,7 +97,7 @@ class LagTally:
         self._seen_zxid = 0
 
     def answered(self, zxids: list[int], now_s: float) -> None:
-        """These are committed."""
+        """Record that these zxids were committed."""
         for zxid in zxids:
             if zxid <= self._seen_zxid:
                 self._count(0)
@@ -106,14 +105,14 @@ class LagTally:
                 self._answered.append((zxid, now_s))
 
     def seen(self, zxid: int, now_s: float) -> None:
-        """The reader's server has applied this one, and all before."""
+        """Record that the reader's server has applied everything up to `zxid`."""
         self._seen_zxid = zxid
         while self._answered and self._answered[0][0] <= zxid:
             self._count(int((now_s - self._answered.popleft()[1]) * 1e6))
 
     @property
     def waits(self) -> bool:
-        """Whether something that was answered has not been seen."""
+        """Whether the reader has yet to see a committed txn."""
         return bool(self._answered)
 
     def _count(self, lag_us: int) -> None:
@@ -121,10 +120,10 @@ class LagTally:
 
 
 class LagReader:
-    """Asks a server, every millisecond at most, which txn it has applied."""
+    """Polls a server for its last applied zxid, at most once per millisecond."""
 
     def __init__(self, sock: socket.socket, path: bytes, tally: LagTally) -> None:
-        """`path` is of a znode that is there."""
+        """`path` must name an existing znode."""
         self._answers = AnsweredZxids(sock)
         self._tally = tally
         self._question = read_request(1, EXISTS, path)
@@ -132,20 +131,20 @@ class LagReader:
         self._asked_s = 0.0
 
     def ask(self, now_s: float) -> None:
-        """Unless that is too early."""
+        """Send a read, unless one is in flight or the last was too recent."""
         if not self._is_asking and now_s - self._asked_s >= PACE_S:
             self._answers.sock.sendall(self._question)
             self._is_asking, self._asked_s = True, now_s
 
     def hear(self, now_s: float) -> None:
-        """Something has come."""
+        """Receive the reply. Call this when the socket is readable."""
         if zxids := self._answers.zxids():
             self._is_asking = False
             self._tally.seen(zxids[-1], now_s)
 
 
 def run(written: Address, read: Address, per_second: int, seconds: float, size: int = 100) -> LagResult:
-    """Write and read; a tenth of the time more goes into warming up."""
+    """Measure for `seconds`, after a warm-up of a tenth of that time."""
     fill(written, NODES, size)
     frames = cycle([set_request(1, NODES.path(number), b"y" * size) for number in range(NODES.count)])
     with sessions([written], 1) as [writing], sessions([read], 1) as [reading], select.epoll() as epoll:
@@ -173,14 +172,14 @@ def _follow(
     per_second: int,
     seconds: float,
 ) -> LagTally:
-    """Until all that was written in that time has been answered and seen."""
+    """Write for `seconds`, and then wait until every write is acknowledged and visible to the reader."""
     tally = LagTally()
     reader = LagReader(reading, NODES.path(0), tally)
     began_s = now_s = perf_counter()
     sent = answered = 0
     while now_s < began_s + seconds or answered < sent or tally.waits:
         if now_s > began_s + seconds + PATIENCE_S:
-            raise LoadError(f"{sent - answered} sets were not answered, or not seen at the other server")
+            raise LoadError(f"{sent - answered} writes got no reply, or did not reach the other server")
         due = min(int((now_s - began_s) * per_second) - sent, IN_FLIGHT_MAX - sent + answered)
         if due > 0 and now_s < began_s + seconds:
             writer.sock.sendall(b"".join([next(frames) for _ in range(due)]))
@@ -199,21 +198,21 @@ def _follow(
 
 
 def parser() -> argparse.ArgumentParser:
-    """The command line."""
+    """Build the argument parser."""
     arguments = argparse.ArgumentParser(
         description="Measure how long after a commit at one server a txn can be read at another one.",
         epilog="example: python tools/lag.py 127.0.0.1:2181 127.0.0.1:2182 --per-second 10000",
     )
-    arguments.add_argument("written", type=parse_address, metavar="HOST:PORT", help="the server that is written to")
-    arguments.add_argument("read", type=parse_address, metavar="HOST:PORT", help="the server that is read")
-    arguments.add_argument("--per-second", type=positive, default=10_000, metavar="N", help="sets (default 10000)")
-    arguments.add_argument("--seconds", type=float, default=10, metavar="S", help="how long (default 10)")
-    arguments.add_argument("--json", action="store_true", help="print the figures as one JSON object")
+    arguments.add_argument("written", type=parse_address, metavar="HOST:PORT", help="the server to write to")
+    arguments.add_argument("read", type=parse_address, metavar="HOST:PORT", help="the server to read from")
+    arguments.add_argument("--per-second", type=positive, default=10_000, metavar="N", help="rate (default 10000)")
+    arguments.add_argument("--seconds", type=float, default=10, metavar="S", help="duration (default 10)")
+    arguments.add_argument("--json", action="store_true", help="print the result as one JSON object")
     return arguments
 
 
 def main() -> int:
-    """Measure and print; 1 if a server failed."""
+    """Measure and print the result. Return 1 if a server failed."""
     options = parser().parse_args()
     try:
         result = run(options.written, options.read, options.per_second, options.seconds)

@@ -1,14 +1,15 @@
-"""Many clients copy one subtree from one server: zkstore's mirror beside kazoo's and Curator's TreeCache.
+"""Compares zkstore's mirror with kazoo's and Curator's TreeCache while many clients copy one subtree.
 
     python tools/mirror_benchmark.py
     python tools/mirror_benchmark.py --clients 20
 
-The clients are spread over a few processes, and each has a session of its own. They connect first, and then all begin
-to copy at the same moment. After that, one znode is written at a time, and the next write waits for the last copy.
-The mirrors run under asyncio. kazoo needs many minutes for 200 copies; `--only mirror,Curator` leaves it out.
-Curator needs Debian's libcurator-recipes-java and a JDK.
+The clients are spread over a few processes, and each has its own session. They connect first, and then all start to
+copy at once. After that, znodes are written one at a time, and each write waits until the last copy has it.
 
-Ends with 0, or with 2 if the server does not start or the copies do not come in time.
+The mirrors run under asyncio. kazoo needs many minutes for 200 copies; `--only mirror,Curator` skips it. Curator needs
+Debian's libcurator-recipes-java and a JDK.
+
+The exit code is 2 if the server does not start or the copies time out.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ _JARS: Final = (
 
 
 class CopyFigures(NamedTuple):
-    """One row. `copied_s` has the time until each client's copy was full, and `spread_s` one time for each write."""
+    """One table row. `copied_s` has each client's time to a full copy, and `spread_s` each write's propagation time."""
 
     copied_s: list[float]
     spread_s: list[float]
@@ -66,7 +67,7 @@ class CopyFigures(NamedTuple):
 
 
 class _Tally:
-    """Tells the parent when all copies of a process have come to the same point. `pid` is measured."""
+    """Reports to the parent when all copies in a process have reached the same point. `pid` is the measured process."""
 
     def __init__(self, pipe: Connection, count: int, znodes: int) -> None:
         self._pipe, self._count, self._znodes = pipe, count, znodes
@@ -105,7 +106,7 @@ def _mirrors(servers: str, count: int, tally: _Tally) -> None:
             full.append(mirror)
             if len(full) == count:
                 all_full.set()
-            await all_full.wait()  # Going through the first changes would delay the copies of others.
+            await all_full.wait()  # Iterating over the initial changes now would delay the other copies.
             async for change in mirror.changes():
                 if change.is_initial and change.is_last:
                     tally.has_seen(b"listening")
@@ -149,7 +150,7 @@ def _tree_caches(servers: str, count: int, tally: _Tally) -> None:
 
 
 def _curator_caches(servers: str, count: int, tally: _Tally) -> None:
-    """The Java program prints a line for each step of each copy, and ends when its input does."""
+    """Run the Java program, which prints a line for each step of each copy, and exits when its input closes."""
     classpath = ":".join(f"/usr/share/java/{name}.jar" for name in _JARS)
     command = ["java", "-cp", classpath, str(Path(__file__).with_name("CuratorCopies.java")), servers, TOP, str(count)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as java:
@@ -200,7 +201,7 @@ def _measure(name: str, servers: str, options: argparse.Namespace) -> CopyFigure
         try:
             times_s, cpu_s, resident_mib = zip(*(pipe.recv() for pipe in pipes), strict=True)
         except EOFError:
-            raise ContestantError(f"a process with copies by {name} has ended") from None
+            raise ContestantError(f"a {name} client process has exited") from None
         return [each for some in times_s for each in some], sum(cpu_s), sum(resident_mib)
 
     with ExitStack() as stack:
@@ -230,7 +231,7 @@ def _measure(name: str, servers: str, options: argparse.Namespace) -> CopyFigure
 
 
 def table(figures: dict[str, CopyFigures]) -> str:
-    """The figures in Markdown."""
+    """Format the results as a Markdown table."""
     titles = ["first copy full, s", "all copies full, s", "write to last copy, median ms", "worst ms"]
     rows = [["copy", *titles, "CPU-s a copy", "MiB a copy"], ["---", *["---:"] * 6]]
     for name, (copied_s, spread_s, cpu_s, grown_mib) in figures.items():
@@ -242,13 +243,13 @@ def table(figures: dict[str, CopyFigures]) -> str:
 
 def main(arguments: Sequence[str]) -> int:
     """Print the table."""
-    parser = argparse.ArgumentParser(description="Measure zkstore's mirror beside kazoo's and Curator's TreeCache.")
-    parser.add_argument("--znodes", type=int, default=10_000, help="in the subtree (default: 10000)")
-    parser.add_argument("--clients", type=int, default=200, help="each keeps one copy (default: 200)")
-    parser.add_argument("--processes", type=int, default=4, help="that the clients run in (default: 4)")
-    parser.add_argument("--writes", type=int, default=50, help="whose way to the copies is timed (default: 50)")
-    parser.add_argument("--minutes", type=float, default=30, help="give a kind of copy up after so long (default: 30)")
-    parser.add_argument("--only", type=names_from(list(COPIERS)), default=COPIERS, help=f"of {','.join(COPIERS)}")
+    parser = argparse.ArgumentParser(description="Compare zkstore's mirror with kazoo's and Curator's TreeCache.")
+    parser.add_argument("--znodes", type=int, default=10_000, help="size of the subtree (default: 10000)")
+    parser.add_argument("--clients", type=int, default=200, help="clients, with one copy each (default: 200)")
+    parser.add_argument("--processes", type=int, default=4, help="client processes (default: 4)")
+    parser.add_argument("--writes", type=int, default=50, help="writes whose propagation is timed (default: 50)")
+    parser.add_argument("--minutes", type=float, default=30, help="timeout for each kind of copy (default: 30)")
+    parser.add_argument("--only", type=names_from(list(COPIERS)), default=COPIERS, help=f"any of {','.join(COPIERS)}")
     options = parser.parse_args(arguments)
     if min(options.znodes, options.clients, options.processes, options.writes, options.minutes) <= 0:
         parser.error("--znodes, --clients, --processes, --writes and --minutes must be above 0")

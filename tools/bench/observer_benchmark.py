@@ -1,12 +1,11 @@
-"""Measures `zkstore observe` beside three of Apache's servers: how soon it is in step, and how far behind it stays.
+"""Measures `zkstore observe` on a three-server Apache ensemble: its initial sync, and its replication lag.
 
     python tools/observer_benchmark.py
     python tools/observer_benchmark.py --znodes 100000 --rounds 1 --lag-seconds 0
 
-The ensemble begins with all znodes. In each round an observer starts with an empty directory: measured are the time
-from its start until a client has read the last znode there, and the processor time and the most memory until then. Then
-a client sets znodes at the leader, and the time until they can be read is measured at the observer and, for comparison,
-at one of Apache's own followers.
+The ensemble starts with all znodes. Each round starts an observer on an empty directory, and measures wall time, CPU
+time and peak memory until a client can read the last znode from it. Then a client writes to the leader, and the lag is
+measured on the observer and, for comparison, on one of Apache's followers.
 
 With --zkstore-command, another version takes turns with this one:
 
@@ -33,14 +32,14 @@ from tools.harness.servers.under_test import Contestant, ContestantError, Runnin
 _HEAP_MIB_MIN = 256
 _HEAP_BYTES_A_ZNODE = 1_000
 _PATIENT = {"tickTime": "2000", "syncLimit": "10"}
-"""Nothing fails here but by a machine that is busy."""
+"""Generous timeouts. No faults are injected here, so a timeout could only come from a busy machine."""
 
 _POLL_S = 0.05
-"""An observer that joins has better to do than to answer whether it serves."""
+"""Poll rarely, so that polling does not slow the observer's sync."""
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Measure and print; 1 if a server failed."""
+    """Measure and print the results. Return 1 if a server failed."""
     options = parser().parse_args(arguments)
     observers = [under_test.zkstore()]
     if options.zkstore_command:
@@ -67,13 +66,13 @@ def main(arguments: Sequence[str]) -> int:
 def measure(
     observer: Contestant, home: Path, ensemble: ContestingEnsemble, nodes: Nodes, options: argparse.Namespace
 ) -> str:
-    """One observer from its beginning to its end; its figures."""
+    """Start, measure and stop one observer. Return the results as text."""
     servers = ",".join(f"{host}:{port}" for host, port in ensemble.quorum_addresses)
     with RunningServer(observer, home, settings={"zkstore.observe": servers}) as running:
         seconds = running.wait_until_answers(nodes.path(nodes.count - 1), _POLL_S)
         figures = (
-            f"{observer.name}: in step after {seconds:.1f} s, {running.processor_s():.1f} s of them on a processor, "
-            f"with {running.peak_mib():.0f} MiB at the most"
+            f"{observer.name}: in sync after {seconds:.1f} s and {running.processor_s():.1f} s of CPU time, "
+            f"peak memory {running.peak_mib():.0f} MiB"
         )
         if options.lag_seconds:
             leader = ensemble.wait_until_serving()
@@ -85,20 +84,22 @@ def measure(
 
 
 def parser() -> argparse.ArgumentParser:
-    """The command line."""
+    """Build the argument parser."""
     arguments = argparse.ArgumentParser(
-        description="Measure how soon an observer of Apache ZooKeeper is in step, and how far behind it stays.",
+        description="Measure the initial sync and the replication lag of an observer of Apache ZooKeeper.",
         epilog="example: python tools/observer_benchmark.py --znodes 100000 --rounds 1",
     )
-    arguments.add_argument("--znodes", type=load.positive, default=1_000_000, help="in the tree (default 1000000)")
-    arguments.add_argument("--rounds", type=load.positive, default=3, help="observers, one after the other (default 3)")
+    arguments.add_argument("--znodes", type=load.positive, default=1_000_000, help="tree size (default 1000000)")
+    arguments.add_argument("--rounds", type=load.positive, default=3, help="observers to start in turn (default 3)")
     arguments.add_argument(
-        "--per-second", type=load.positive, default=10_000, help="sets at the leader (default 10000)"
+        "--per-second", type=load.positive, default=10_000, help="write rate at the leader (default 10000)"
     )
-    arguments.add_argument("--lag-seconds", type=float, default=10, help="of these sets; 0 for none (default 10)")
-    arguments.add_argument("--work-dir", type=Path, help="where the servers' data goes for the time")
     arguments.add_argument(
-        "--zkstore-command", type=shlex.split, help="another version, which takes turns; a zoo.cfg is appended"
+        "--lag-seconds", type=float, default=10, help="duration of the writes; 0 for none (default 10)"
+    )
+    arguments.add_argument("--work-dir", type=Path, help="directory for the servers' temporary data")
+    arguments.add_argument(
+        "--zkstore-command", type=shlex.split, help="another version to compare with; a zoo.cfg is appended"
     )
     apache_ensemble.add_version_command(arguments)
     return arguments

@@ -1,10 +1,10 @@
-"""Measures how far `zkstore observe` stays behind a leader at a pace that no ensemble on one machine reaches.
+"""Measures the lag of `zkstore observe` at a write rate that no real ensemble on one machine reaches.
 
     python tools/observer_pace.py --per-second 10000
 
-The leader is make-believe: all that it says was written beforehand, sets of 100 bytes with the digests of the tree, one
-packet each, and leaves at an even pace. So both cores are free for the observer and for its reading client. A txn's
-lag is the time from when it was sent until an answer of the observer names its zxid or a later one.
+The leader is a fake that sends prebuilt packets at a steady rate. Each holds one 100-byte setData and the tree's
+digest. This leaves the CPUs free for the observer and its reading client. A txn's lag is the time from sending it until
+a reply from the observer carries its zxid or a later one.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _PING_EVERY_S: Final = 1.0
 
 
 class Line:
-    """The leader's side of the one connection."""
+    """The fake leader's end of the connection to the observer."""
 
     def __init__(self, ensemble: Ensemble, observer: socket.socket) -> None:
         self.observer = observer
@@ -45,7 +45,7 @@ class Line:
         self._ping_at_s = 0.0
 
     def turn(self, wait_s: float = 0.0) -> None:
-        """Hear the observer, and answer it."""
+        """Process the observer's packets, and send replies and pings."""
         if select.select([self.observer], [], [], wait_s)[0]:
             self._leader.hear(self.observer.recv(1 << 16))
         if perf_counter() >= self._ping_at_s:
@@ -55,7 +55,7 @@ class Line:
 
     @contextmanager
     def attended(self) -> Iterator[None]:
-        """Others may do something that takes long."""
+        """Serve the connection from a thread during the block, so that the caller may do slow work."""
         is_over = threading.Event()
 
         def attend() -> None:
@@ -72,7 +72,7 @@ class Line:
 
 
 def script(tree: ApacheTree, first_zxid: int, count: int) -> list[bytes]:
-    """The packets of so many sets."""
+    """Build the packets for `count` setData txns."""
     found = []
     for zxid in range(first_zxid, first_zxid + count):
         record = written.set_data(f"/n{zxid % _NODES}", _DATA, 1)
@@ -84,7 +84,7 @@ def script(tree: ApacheTree, first_zxid: int, count: int) -> list[bytes]:
 
 
 def follow(line: Line, reading: socket.socket, said: Sequence[bytes], first_zxid: int, per_second: int) -> lag.LagTally:
-    """Say all of it at that pace, and read until the last of it is seen."""
+    """Send the packets at the given rate, and poll the observer until it has applied the last one."""
     tally = lag.LagTally()
     reader = lag.LagReader(reading, b"/n0", tally)
     began_s, sent = perf_counter(), 0
@@ -103,7 +103,7 @@ def follow(line: Line, reading: socket.socket, said: Sequence[bytes], first_zxid
 
 
 def measure(observer: RunningServer, listener: socket.socket, per_second: int, seconds: int) -> str:
-    """The figures of one observer, for a person."""
+    """Measure one observer, and return the results as text."""
     ensemble = Ensemble()
     for number in range(_NODES):
         ensemble.trees[-1].load(b"/n%d" % number, written.buffer(b"") + written.i64(-1) + written.stat())
@@ -130,11 +130,11 @@ def measure(observer: RunningServer, listener: socket.socket, per_second: int, s
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Measure and print."""
+    """Measure and print the results."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
-    parser.add_argument("--per-second", type=load.positive, default=10_000, help="sets (default 10000)")
-    parser.add_argument("--seconds", type=load.positive, default=10, help="of them (default 10)")
-    parser.add_argument("--work-dir", type=Path, help="where the observer's data goes for the time")
+    parser.add_argument("--per-second", type=load.positive, default=10_000, help="write rate (default 10000)")
+    parser.add_argument("--seconds", type=load.positive, default=10, help="duration (default 10)")
+    parser.add_argument("--work-dir", type=Path, help="directory for the observer's temporary data")
     options = parser.parse_args(arguments)
     with socket.create_server(("127.0.0.1", 0)) as listener, scratch(options.work_dir) as work:
         servers = f"127.0.0.1:{listener.getsockname()[1]}"

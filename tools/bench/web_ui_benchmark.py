@@ -1,10 +1,9 @@
-"""Measures how soon the page shows the tree: tools/page_speed.py [--znodes 1000000] [--rounds 15]
+"""Measures how soon the web UI shows the tree: tools/page_speed.py [--znodes 1000000] [--rounds 15]
 
-Each round opens, in a browser that runs already and with nothing in its cache, a page of one line from a server
-that does nothing else, and then the tree. What the first takes is the browser's own. After that the
-slider of the page is moved, a step at a time.
+Each round uses a running browser with an empty cache. It first opens a one-line page from a trivial server, which shows
+the browser's own overhead, and then the tree. Finally, the history slider is moved one step at a time.
 
-Needs Debian's `chromium`, and a minute for a million znodes; `--home` keeps them for the next time.
+This needs Debian's `chromium`. Creating a million znodes takes a minute; `--home` keeps them for the next run.
 """
 
 from __future__ import annotations
@@ -44,7 +43,7 @@ window.painted = new Promise((done) => {
   look();
 });
 """
-"""The message comes after the frame in which the rows are painted."""
+"""The message is delivered after the frame in which the rows are painted."""
 
 _FIRST_WORDS: Final = """
 new Promise((done) => new PerformanceObserver((entries) => {
@@ -71,7 +70,7 @@ async ([place]) => {
 
 
 class TimedView(NamedTuple):
-    """From the start of the navigation, in ms: the first words on the screen, and all that was waited for."""
+    """One page load: ms from the start of navigation to the first text and to the awaited element, and bytes sent."""
 
     first_ms: float
     whole_ms: float
@@ -79,12 +78,12 @@ class TimedView(NamedTuple):
 
 
 class _Still(BaseHTTPRequestHandler):
-    """A page of one line."""
+    """Serves a one-line page as the baseline."""
 
     protocol_version = "HTTP/1.1"
 
     def do_GET(self) -> None:
-        """Answer."""
+        """Send the page."""
         page = b"<!doctype html><title>still</title><p>One line"
         self.send_response(200)
         self.send_header("Content-Type", "text/html")
@@ -93,12 +92,12 @@ class _Still(BaseHTTPRequestHandler):
         self.wfile.write(page)
 
     def log_message(self, *_: object) -> None:
-        """Nothing."""
+        """Suppress request logging."""
 
 
 @contextmanager
 def still_pages() -> Iterator[str]:
-    """The address of the server for comparison."""
+    """Run the baseline server, and yield its URL."""
     with ThreadingHTTPServer(("127.0.0.1", 0), _Still) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield f"http://127.0.0.1:{server.server_port}"
@@ -106,7 +105,7 @@ def still_pages() -> Iterator[str]:
 
 
 def look(browser: Browser, address: str, wanted: str) -> TimedView:
-    """Open an address as somebody who was never there, until `wanted` is painted."""
+    """Open `address` in a fresh browser context, and wait until the selector `wanted` is painted."""
     context = browser.new_context(viewport={"width": 1280, "height": 800})
     page = context.new_page()
     page.add_init_script(_NOTES_WHEN_PAINTED.replace("WANTED", wanted))
@@ -119,13 +118,13 @@ def look(browser: Browser, address: str, wanted: str) -> TimedView:
 
 
 def slide(page: Page) -> list[float]:
-    """Move the slider over all that is kept; how long each step takes, in ms."""
+    """Move the slider across the retained history, and return the time of each step in ms."""
     places = [(number * 377) % 1000 for number in range(1, _SLIDES + 1)]
     return [page.evaluate(_SLIDE, [place]) for place in places]
 
 
 def measure(browser: Browser, address: str, link: str, rounds: int) -> None:
-    """Print a table. Only the owner, who has the `link`, sees the past."""
+    """Measure and print a table. `link` is the owner's login link, which is needed to see history."""
     with still_pages() as still:
         pages = {
             "a line of text": (still, "p"),
@@ -135,7 +134,7 @@ def measure(browser: Browser, address: str, link: str, rounds: int) -> None:
         for number in range(rounds + 1):
             for name, (place, wanted) in pages.items():
                 view = look(browser, place, wanted)
-                if number:  # the first is the browser's warming up
+                if number:  # the first round only warms up the browser
                     found[name].append(view)
     print(f"{'ms, median (best) of ' + str(rounds):30}{'first words':>16}{'whole':>16}{'KB sent':>10}")
     for name, views in found.items():
@@ -151,7 +150,7 @@ def measure(browser: Browser, address: str, link: str, rounds: int) -> None:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Returns the exit code."""
+    """Run the benchmark, and return the exit code."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--znodes", type=int, default=1_000_000)
     parser.add_argument("--rounds", type=int, default=15)
@@ -159,7 +158,7 @@ def main(arguments: Sequence[str]) -> int:
     options = parser.parse_args(arguments)
     chromium = shutil.which("chromium")
     if chromium is None:
-        print("there is no chromium here; install Debian's package", file=sys.stderr)
+        print("chromium is not installed; install Debian's package", file=sys.stderr)
         return 1
     with scratch(None) as work:
         port = free_ports(1)[0]

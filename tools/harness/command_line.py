@@ -1,4 +1,4 @@
-"""What the programs that run proofs share: seeds for a time, a directory that is kept on failure, an orderly end."""
+"""Helpers for the fault-test programs: seed ranges, a work directory that is kept on failure, and SIGTERM handling."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _Outcome = TypeVar("_Outcome", bound=_Judged)
 
 
 def seeds(first: int, until_s: float, stride: int = 1) -> Iterator[int]:
-    """Seeds until that time of day; one at least."""
+    """Yield seeds until the wall-clock time `until_s`, and at least one."""
     for seed in count(first, stride):
         yield seed
         if time.time() >= until_s:
@@ -32,7 +32,7 @@ def seeds(first: int, until_s: float, stride: int = 1) -> Iterator[int]:
 
 
 def in_new_directory(name: str, parent: Path | None, play: Callable[[Path], _Outcome]) -> tuple[_Outcome, Path]:
-    """Play a run in a new directory. The directory stays if the run has problems or fails, and is removed otherwise."""
+    """Call `play` with a new directory, which is kept if the run has problems or raises, and removed otherwise."""
     if parent is not None:
         parent.mkdir(parents=True, exist_ok=True)
     home = Path(tempfile.mkdtemp(prefix=f"zkstore-{name}-", dir=parent))
@@ -53,5 +53,5 @@ def in_new_directory(name: str, parent: Path | None, play: Callable[[Path], _Out
 def clean_up_on_sigterm() -> None:
     """Let SIGTERM unwind the program as Ctrl-C does, so that it stops its servers and removes networks and disks."""
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
-    # A shell has its background jobs ignore SIGINT.
+    # A shell starts background jobs with SIGINT ignored.
     signal.signal(signal.SIGINT, signal.default_int_handler)

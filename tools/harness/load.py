@@ -1,17 +1,16 @@
-"""A light load generator that speaks the ZooKeeper client protocol.
+"""A lightweight load generator that speaks the ZooKeeper client protocol.
 
     python tools/load.py 127.0.0.1:2181 get 100 16 5
 
-CONNS connections keep DEPTH requests each in flight for SECONDS; one line of figures comes out.
+CONNS connections each keep DEPTH requests in flight for SECONDS, and one line of results is printed.
 
-The generator shares the machine with the server it measures, so it must cost little per request. Requests
-are built ahead (`load_requests.py`), in a ring that all connections walk along from random places, and a batch
-is one slice of it. Replies are never decoded while the clock runs: every reply's size is known from its request,
-so counting the bytes received says how many requests are done. That each reply is right is checked before the
-clock starts (`verify`), its size and error code at the start of every receive, and the exact number of
-bytes at the end (`drain`).
+The generator shares the machine with the server, so it must cost little per request. Requests are prebuilt
+(`load_requests.py`) into a ring. Each connection walks the ring from a random position, and a batch is one slice of it.
+Replies are not decoded during the measurement: each reply's size follows from its request, so the number of bytes
+received tells how many requests are done. Whole replies are validated before the measurement (`verify`), a size and an
+error code at the start of each receive, and the exact byte count at the end (`drain`).
 
-It imports nothing of zkstore: an instrument must not share a mistake with what it measures.
+This module imports nothing from zkstore, so that it cannot share a bug with the server that it measures.
 """
 
 from __future__ import annotations
@@ -57,18 +56,18 @@ from tools.harness.load_requests import (
 )
 
 HANDSHAKE_REPLY_BYTES = 41
-"""A ConnectResponse to a client that sends the readOnly byte: length prefix included."""
+"""The size of a ConnectResponse with the readOnly byte, including its length prefix."""
 
 CONNECT_CHUNK = 50
-"""Connections opened at once: what an Apache server's accept queue holds by default."""
+"""The number of connections opened at once. It matches the default accept backlog of an Apache server."""
 
 FILL_CHUNK = 500
-"""Creates sent at once while filling; two chunks are in flight."""
+"""The number of creates sent at once while filling. Two chunks are in flight."""
 
 RECEIVE_BYTES = 1 << 18
 EVENTS_PER_TURN = 256
 PATIENCE_S = 30.0
-"""How long a single answer may take before the load gives up."""
+"""How long to wait for a single reply."""
 
 NODE_EXISTS, NO_NODE = -110, -101
 
@@ -82,15 +81,15 @@ Address = tuple[str, int]
 
 
 class LoadError(Exception):
-    """The server answered something else than the load expects, or closed the connection."""
+    """The server sent an unexpected reply, or closed the connection."""
 
 
-# --- figures --------------------------------------------------------------------------------------
+# --- results --------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class LoadResult:
-    """What one load gave. `client_cpu` is the cores that the generator itself used."""
+    """The result of one load. `client_cpu` is the number of cores that the generator itself used."""
 
     mode: str
     conns: int
@@ -104,7 +103,7 @@ class LoadResult:
     client_cpu: float
 
     def line(self) -> str:
-        """The figures for a person."""
+        """Format the result as one line."""
         return (
             f"mode={self.mode} conns={self.conns} depth={self.depth} requests_per_s={self.requests_per_s:.0f} "
             f"p50_us={self.p50_us} p99_us={self.p99_us} p999_us={self.p999_us} longest_us={self.longest_us} "
@@ -113,7 +112,7 @@ class LoadResult:
 
 
 def percentile(counts: dict[int, int], fraction: float) -> int:
-    """The smallest key at or below which `fraction` of all counted lie; 0 if nothing was counted."""
+    """Return the smallest key that covers `fraction` of a histogram's counts, or 0 if it is empty."""
     rank = fraction * sum(counts.values())
     seen = 0
     for key in sorted(counts):
@@ -127,12 +126,12 @@ def percentile(counts: dict[int, int], fraction: float) -> int:
 
 
 def parse_addresses(given: str) -> list[Address]:
-    """`HOST:PORT[,HOST:PORT...]`, the servers of an ensemble; ValueError if it is not that."""
+    """Parse `HOST:PORT[,HOST:PORT...]`. Raise ValueError if it is malformed."""
     return [parse_address(address) for address in given.split(",")]
 
 
 def parse_address(address: str) -> Address:
-    """`HOST:PORT` as a pair; ValueError if it is not one."""
+    """Parse `HOST:PORT`. Raise ValueError if it is malformed."""
     host, colon, port = address.rpartition(":")
     if not (host and colon and port.isdigit()):
         raise ValueError(f"{address!r} is not HOST:PORT")
@@ -140,7 +139,7 @@ def parse_address(address: str) -> Address:
 
 
 def positive(given: str) -> int:
-    """A whole number above 0; ValueError if it is not one."""
+    """Parse a positive integer. Raise ValueError for anything else."""
     number = int(given)
     if number < 1:
         raise ValueError(f"{given} is not above 0")
@@ -148,7 +147,7 @@ def positive(given: str) -> int:
 
 
 def receive_exactly(sock: socket.socket, count: int) -> bytes:
-    """The next `count` bytes; LoadError if the server closes before."""
+    """Receive exactly `count` bytes. Raise LoadError if the server closes the connection first."""
     parts = bytearray()
     while len(parts) < count:
         part = sock.recv(count - len(parts))
@@ -160,10 +159,10 @@ def receive_exactly(sock: socket.socket, count: int) -> bytes:
 
 @contextmanager
 def sessions(addresses: Sequence[Address], count: int) -> Iterator[list[socket.socket]]:
-    """`count` connections with a new session each, spread evenly over the servers of an ensemble.
+    """Open `count` connections, each with a new session, spread evenly over the servers.
 
-    The sessions are ended in order, so that none expires in the middle of the next load; after an error the
-    connections are just closed.
+    The sessions are closed at the end, so that none expires during the next load. After an error, only the sockets are
+    closed.
     """
     with ExitStack() as stack:
         socks = []
@@ -180,7 +179,7 @@ def sessions(addresses: Sequence[Address], count: int) -> Iterator[list[socket.s
 
 
 def open_sessions(socks: Sequence[socket.socket]) -> None:
-    """Ask for a session on every connection, then read the answers; LoadError if one is refused."""
+    """Request a session on every connection, and then read the responses. Raise LoadError if one is refused."""
     for sock in socks:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         sock.sendall(connect_request())
@@ -191,7 +190,7 @@ def open_sessions(socks: Sequence[socket.socket]) -> None:
 
 
 def close_sessions(socks: Sequence[socket.socket]) -> None:
-    """End the session of every connection, then wait for the answers."""
+    """Close the session of every connection, and then wait for the replies."""
     for sock in socks:
         sock.settimeout(PATIENCE_S)
         sock.sendall(request(1, CLOSE_SESSION))
@@ -201,20 +200,20 @@ def close_sessions(socks: Sequence[socket.socket]) -> None:
 
 @contextmanager
 def caller(address: Address) -> Iterator[UnmeasuredSession]:
-    """A session of its own for requests that are not measured."""
+    """Open a separate session for requests that are not measured."""
     with sessions([address], 1) as [sock], sock.makefile("rb") as replies:
         yield UnmeasuredSession(sock, replies)
 
 
 class UnmeasuredSession:
-    """One session for the requests that are not measured: few at a time, every reply read whole."""
+    """A session for setup and verification, which reads every reply in full."""
 
     def __init__(self, sock: socket.socket, replies: BinaryIO) -> None:
         self.sock = sock
         self.replies = replies
 
     def receive(self) -> tuple[int, int, bytes]:
-        """The next reply: xid, error code, body."""
+        """Return the next reply as (xid, error code, body)."""
         header = self.replies.read(REPLY_HEADER_BYTES)
         if len(header) < REPLY_HEADER_BYTES:
             raise LoadError("the server closed the connection")
@@ -228,19 +227,19 @@ class UnmeasuredSession:
         return error, body
 
     def lacks(self, path: bytes) -> bool:
-        """Whether there is no such znode."""
+        """Return whether the znode does not exist."""
         return self.call(read_request(1, EXISTS, path))[0] == NO_NODE
 
     def create_all(self, paths: Iterator[bytes], data: bytes) -> None:
-        """Create znodes, pipelined; those that exist already stay as they are."""
+        """Create znodes with pipelined requests. Existing znodes are left unchanged."""
         self._send_all((create_request(1, path, data) for path in paths), (0, NODE_EXISTS))
 
     def set_all(self, paths: Iterator[bytes], data: bytes) -> None:
-        """Set the data of znodes, pipelined."""
+        """Set the data of znodes with pipelined requests."""
         self._send_all((set_request(1, path, data) for path in paths), (0,))
 
     def _send_all(self, frames: Iterator[bytes], codes: tuple[int, ...]) -> None:
-        """Two chunks of requests in flight; LoadError for an answer with another error than these."""
+        """Send the requests, two chunks at a time. Raise LoadError if a reply's code is not in `codes`."""
         waiting = 0
         while chunk := list(islice(frames, FILL_CHUNK)):
             self.sock.sendall(b"".join(chunk))
@@ -256,7 +255,7 @@ class UnmeasuredSession:
 
 
 def fill(address: Address, nodes: Nodes, size: int) -> None:
-    """Make sure that the znodes of every load exist; quick if the last ones do."""
+    """Create the znodes that the loads need, unless the last ones already exist."""
     with caller(address) as client:
         if client.lacks(nodes.path(nodes.count - 1)):
             client.create_all(iter([b"/benchc", *nodes.ancestors()]), b"")
@@ -267,9 +266,9 @@ def fill(address: Address, nodes: Nodes, size: int) -> None:
 
 
 def verify(address: Address, ring: Ring, count: int) -> None:
-    """Send the ring's first `count` requests and look at every reply whole; LoadError if one is wrong.
+    """Send the ring's first `count` requests, and validate each reply in full. Raise LoadError if one is wrong.
 
-    A sync goes before them: the server may be behind the one that was filled.
+    A sync comes first, because this server may lag behind the one that was filled.
     """
     with caller(address) as client:
         client.call(sync_request(1, b"/"))
@@ -280,7 +279,7 @@ def verify(address: Address, ring: Ring, count: int) -> None:
 
 
 def check_reply(frame: bytes, reply: tuple[int, int, bytes], expected_bytes: int) -> None:
-    """Raise LoadError unless `reply` (xid, error, body) is what the request `frame` must bring."""
+    """Raise LoadError unless `reply` (xid, error, body) is the expected reply to the request `frame`."""
     xid, error, body = reply
     sent_xid, opcode = struct.unpack_from(">ii", frame, 4)
     if error:
@@ -290,24 +289,24 @@ def check_reply(frame: bytes, reply: tuple[int, int, bytes], expected_bytes: int
     if opcode == GET_DATA and _INT.unpack_from(body, len(body) - 16)[0] != len(body) - STAT_BYTES - 4:
         raise LoadError("the length of the data differs from the one in its Stat")
     if opcode == CREATE and not body[4:].startswith(CREATE_PREFIX):
-        raise LoadError(f"a create answered the path {body[4:]!r}")
+        raise LoadError(f"a create returned the path {body[4:]!r}")
 
 
 # --- the measured loop ----------------------------------------------------------------------------
 
 
 class Walker:
-    """One connection's place in the ring.
+    """One connection's position in the ring.
 
-    `position` is the oldest unanswered request; the next to send is always `depth` further on.
-    `received` is how far the replies have come, in the terms of the ring's `reply_offsets`.
-    `batches` are the sends not wholly answered yet: (time, requests left).
+    `position` is the oldest request in flight, and the next one to send is always `depth` further on.
+    `received` is the position in the reply stream, on the scale of the ring's `reply_offsets`.
+    `batches` are the sends that still await replies, as (send time, requests left).
     """
 
     __slots__ = ("batches", "position", "receive", "received", "send", "sock")
 
     def __init__(self, sock: socket.socket, ring: Ring, position: int) -> None:
-        # Blocking sockets: a receive follows readiness, and what is in flight always fits the send buffer.
+        # Blocking is safe: a receive follows readiness, and the requests in flight always fit the send buffer.
         sock.settimeout(None)
         self.sock = sock
         self.receive: Callable[[bytearray], int] = sock.recv_into
@@ -324,10 +323,10 @@ class Walker:
 
 
 def drive(walkers: dict[int, Walker], epoll: select.epoll, ring: Ring, depth: int, deadline: float) -> dict[int, int]:
-    """Keep every walker at `depth` requests in flight until `deadline`; how many requests took how many µs.
+    """Keep `depth` requests in flight on each connection until `deadline`. Return a latency histogram in µs.
 
-    A reply counts as arrived when the poll returned that announced it: the time the generator itself takes
-    for the others of that turn is no latency of the server.
+    A reply counts as received when the poll that reported it returns. The time that the generator spends on the other
+    connections of that poll is not the server's latency.
     """
     requests, request_offsets, reply_offsets = ring.requests, ring.request_offsets, ring.reply_offsets
     length, lap = ring.length, ring.reply_offsets[ring.length]
@@ -373,14 +372,14 @@ def drive(walkers: dict[int, Walker], epoll: select.epoll, ring: Ring, depth: in
 
 
 def check_header(buffer: bytearray, received: int, expected: tuple[int, int]) -> None:
-    """Raise LoadError unless so little was received that the reply's header is not yet whole."""
+    """Raise LoadError for a mismatched reply header, unless the header is merely incomplete."""
     if received >= REPLY_HEADER_BYTES:
         size, error = _SIZE_AND_ERROR.unpack_from(buffer)
         raise LoadError(f"a reply of {size} bytes with error {error} where {expected[0]} bytes were due")
 
 
 def drain(walkers: Sequence[Walker], ring: Ring, depth: int) -> int:
-    """Receive what is still in flight, to the byte; the longest wait in µs. LoadError if bytes are missing."""
+    """Receive exactly the bytes still in flight, and return the longest wait in µs. Raise LoadError if any are lost."""
     longest_us = 0
     for walker in walkers:
         due = ring.reply_offsets[walker.position + depth] - walker.received
@@ -401,11 +400,11 @@ def allow_descriptors(count: int) -> None:
 def run(
     addresses: Sequence[Address], mode: str, conns: int, depth: int, seconds: float, *, size: int = 100, nodes: Nodes
 ) -> LoadResult:
-    """One load: fill, verify, warm up for a tenth of the time, measure for `seconds`."""
+    """Run one load: fill, verify, warm up for a tenth of the time, and measure for `seconds`."""
     allow_descriptors(conns)
     fill(addresses[0], nodes, size)
     rng = random.Random(1)
-    # Few requests say little about a large tree: there the ring is long enough to touch much of it.
+    # For a large tree, make the ring long enough to touch a good part of it.
     ring = build_ring(mode, nodes, size, depth, rng, max(RING_REQUESTS, min(nodes.count // 10, 1 << 16)))
     for address in addresses:
         verify(address, ring, 100)
@@ -429,7 +428,7 @@ def run(
 
 
 def measure(walkers: Sequence[Walker], ring: Ring, depth: int, seconds: float) -> tuple[dict[int, int], float, float]:
-    """Warm up, then measure: how many requests took how many µs; seconds that passed; CPU seconds used."""
+    """Warm up and measure. Return a latency histogram in µs, the elapsed seconds and the CPU seconds used."""
     by_descriptor = {walker.sock.fileno(): walker for walker in walkers}
     gc.disable()  # nothing in the loop makes cycles, and a collection would count as the server's latency
     try:
@@ -447,13 +446,13 @@ def measure(walkers: Sequence[Walker], ring: Ring, depth: int, seconds: float) -
 
 
 def process_cpu_s() -> float:
-    """User and system time of this process so far."""
+    """Return the user and system CPU time of this process."""
     usage = resource.getrusage(resource.RUSAGE_SELF)
     return usage.ru_utime + usage.ru_stime
 
 
 def parser() -> argparse.ArgumentParser:
-    """The command line."""
+    """Build the argument parser."""
     arguments = argparse.ArgumentParser(
         description="Load a ZooKeeper server and print requests per second and latencies.",
         epilog="example: python tools/load.py 127.0.0.1:2181 get 100 16 5",
@@ -462,19 +461,19 @@ def parser() -> argparse.ArgumentParser:
     arguments.add_argument("mode", choices=MODES)
     arguments.add_argument("conns", type=positive, help="connections, each with a session of its own")
     arguments.add_argument("depth", type=positive, help="requests that each connection keeps in flight")
-    arguments.add_argument("seconds", type=float, help="how long to measure; a tenth more goes into warming up")
+    arguments.add_argument("seconds", type=float, help="how long to measure; the warm-up takes a tenth more")
     arguments.add_argument("--size", type=int, default=100, help="bytes of data in a znode (default 100)")
     arguments.add_argument("--nodes", type=positive, default=1000, help="znodes to read and write (default 1000)")
     arguments.add_argument("--parents", type=int, default=0, help="spread them over so many parents below /bench1m")
     arguments.add_argument(
         "--listed", type=positive, default=LISTED_CHILDREN, help="children that `children` lists (default 10)"
     )
-    arguments.add_argument("--json", action="store_true", help="print the figures as one JSON object")
+    arguments.add_argument("--json", action="store_true", help="print the result as one JSON object")
     return arguments
 
 
 def main() -> int:
-    """Run one load; 1 if the server failed it."""
+    """Run one load and print the result. Return 1 if the server failed."""
     options = parser().parse_args()
     nodes = Nodes(options.nodes, options.parents, options.listed)
     try:

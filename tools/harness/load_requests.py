@@ -1,6 +1,6 @@
-"""The requests of a load, built ahead, and the sizes of their replies. Pure: no sockets, no clock.
+"""Prebuilds a load's requests, and computes the sizes of their replies. This module uses no sockets and no clock.
 
-Records and opcodes as in zookeeper.jute; a frame is a length prefix and a payload.
+Records and opcodes follow zookeeper.jute. A frame is a length prefix and a payload.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ STAT_BYTES = 68
 CREATE_PREFIX = b"/benchc/s-"
 SEQUENCE_DIGITS = 10
 LISTED_CHILDREN = 10
-"""How many children the znode has that the `children` load lists, if nothing else is said."""
+"""The default number of children of the znode that the `children` load lists."""
 
 RING_REQUESTS = 4096
 
@@ -32,52 +32,52 @@ _INT = struct.Struct(">i")
 
 
 def connect_request(timeout_ms: int = 30_000) -> bytes:
-    """A framed ConnectRequest for a new session, with the readOnly byte."""
+    """Build a ConnectRequest frame for a new session, with the readOnly byte."""
     return struct.pack(">iiqiqi16x?", 45, 0, 0, timeout_ms, 0, 16, False)
 
 
 def request(xid: int, opcode: int, body: bytes = b"") -> bytes:
-    """A framed request."""
+    """Build a request frame."""
     return _HEADER.pack(8 + len(body), xid, opcode) + body
 
 
 def text(value: bytes) -> bytes:
-    """A jute ustring or buffer."""
+    """Encode a jute ustring or buffer."""
     return _INT.pack(len(value)) + value
 
 
 def read_request(xid: int, opcode: int, path: bytes, *, watch: bool = False) -> bytes:
-    """A framed getData, exists or getChildren2."""
+    """Build a getData, exists or getChildren2 frame."""
     return request(xid, opcode, text(path) + (b"\1" if watch else b"\0"))
 
 
 def sync_request(xid: int, path: bytes) -> bytes:
-    """A framed sync: what is read after it is not older than now."""
+    """Build a sync frame."""
     return request(xid, SYNC, text(path))
 
 
 def set_request(xid: int, path: bytes, data: bytes) -> bytes:
-    """A framed setData for any version."""
+    """Build a setData frame that matches any version."""
     return request(xid, SET_DATA, text(path) + text(data) + b"\xff\xff\xff\xff")
 
 
 def create_request(xid: int, path: bytes, data: bytes, flags: int = 0) -> bytes:
-    """A framed create that lets everyone do everything."""
+    """Build a create frame with the open ACL."""
     acl = struct.pack(">ii", 1, 31) + text(b"world") + text(b"anyone")
     return request(xid, CREATE, text(path) + text(data) + acl + _INT.pack(flags))
 
 
 def delete_request(xid: int, path: bytes) -> bytes:
-    """A framed delete of any version."""
+    """Build a delete frame that matches any version."""
     return request(xid, DELETE, text(path) + b"\xff\xff\xff\xff")
 
 
 @dataclass(frozen=True, slots=True)
 class Nodes:
-    """Where the znodes of a load lie: `/bench/nNNNNNN`, or spread over `parents` as `/bench1m/PPPP/nNNNNNN`.
+    """The paths of a load's znodes: `/bench/nNNNNNN`, or `/bench1m/PPPP/nNNNNNN` when spread over `parents`.
 
-    All paths have the same length, so all requests of a kind have the same size. The `children` load lists the
-    `listed` children of a znode of its own.
+    All paths have the same length, so all requests of a kind have the same size. The `children` load lists a separate
+    znode, which has `listed` children.
     """
 
     count: int
@@ -90,17 +90,17 @@ class Nodes:
         return b"/bench-listed-%d" % self.listed
 
     def listed_path(self, number: int) -> bytes:
-        """The path of its child `number`, from 0 to listed - 1."""
+        """Return the path of the listed child `number`, from 0 to listed - 1."""
         return b"%s/%s" % (self.listing, listed_child(number))
 
     def path(self, number: int) -> bytes:
-        """The path of znode `number`, from 0 to count - 1."""
+        """Return the path of znode `number`, from 0 to count - 1."""
         if self.parents:
             return b"/bench1m/%04d/n%07d" % (number * self.parents // self.count, number)
         return b"/bench/n%06d" % number
 
     def ancestors(self) -> Iterator[bytes]:
-        """The znodes above, parents first."""
+        """Yield the znodes' ancestors, parents first."""
         if not self.parents:
             yield b"/bench"
             return
@@ -110,14 +110,14 @@ class Nodes:
 
 
 def kinds_of(mode: str, count: int, rng: random.Random) -> list[str]:
-    """What each of `count` requests of a load does: the mode, or for a mix nine reads to one write."""
+    """Return the kind of each of `count` requests: the mode itself, or nine reads to one write for mix90."""
     if mode == "mix90":
         return ["get" if rng.random() < 0.9 else "set" for _ in range(count)]
     return [mode] * count
 
 
 def build(kind: str, xid: int, path: bytes, size: int) -> bytes:
-    """One framed request of a load."""
+    """Build one request frame of a load."""
     match kind:
         case "get":
             return read_request(xid, GET_DATA, path)
@@ -132,7 +132,7 @@ def build(kind: str, xid: int, path: bytes, size: int) -> bytes:
 
 
 def reply_bytes(kind: str, size: int, listed: int = LISTED_CHILDREN) -> int:
-    """The size of a successful reply, length prefix included."""
+    """Return the size of a successful reply, including its length prefix."""
     body = {
         "get": 4 + size + STAT_BYTES,
         "set": STAT_BYTES,
@@ -144,29 +144,29 @@ def reply_bytes(kind: str, size: int, listed: int = LISTED_CHILDREN) -> int:
 
 
 def listed_child(number: int) -> bytes:
-    """The name of a child of the znode that is listed."""
+    """Return the name of a child of the listed znode."""
     return b"c%06d" % number
 
 
 @dataclass(frozen=True, slots=True)
 class Ring:
-    """Requests built ahead, end to end, and where each one and its reply begin.
+    """Prebuilt requests in one buffer, with the offsets of each request and of its reply.
 
-    Request `i` is `requests[request_offsets[i]:request_offsets[i + 1]]`, and `reply_offsets` is the same
-    for the stream of replies. The first `2 * depth` requests stand at the end once more, so that neither a
-    batch nor what is in flight ever wraps around; positions do, at `length`.
+    Request `i` is `requests[request_offsets[i]:request_offsets[i + 1]]`, and `reply_offsets` does the same for the
+    reply stream. The first `2 * depth` requests are repeated at the end, so that no batch or in-flight window wraps
+    around. Only positions wrap, at `length`.
     """
 
     requests: memoryview
     request_offsets: list[int]
     reply_offsets: list[int]
     headers: list[tuple[int, int]]
-    """What each reply's header must say: size without its prefix, error 0."""
+    """The expected header of each reply: its size without the length prefix, and error 0."""
     length: int
 
 
 def build_ring(mode: str, nodes: Nodes, size: int, depth: int, rng: random.Random, length: int = RING_REQUESTS) -> Ring:
-    """A ring of `length` requests to znodes picked at random; xids count from 1."""
+    """Build a ring of `length` requests for random znodes. Xids count from 1."""
     kinds = kinds_of(mode, length, rng)
     paths = [nodes.listing if kind == "children" else nodes.path(rng.randrange(nodes.count)) for kind in kinds]
     frames = [build(kind, xid, path, size) for xid, (kind, path) in enumerate(zip(kinds, paths, strict=True), 1)]

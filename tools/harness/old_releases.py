@@ -1,4 +1,4 @@
-"""Earlier releases: their code, from this repository's history, and the archives of what they left with their users."""
+"""Gives access to earlier releases: their code, from this repository's history, and their sample data."""
 
 from __future__ import annotations
 
@@ -16,26 +16,26 @@ from zkstore.testing import environment
 ROOT: Final = Path(__file__).parents[2]
 
 SAMPLES: Final = ROOT / "data" / "samples" / "released"
-"""A folder for each release, named by its commit."""
+"""This has one directory per release, named after its commit."""
 
 RELEASES: Final = ("82d0f0f", "be0b7510", "735a9d00")
-"""Their commits, oldest first."""
+"""The released commits, oldest first."""
 
 
 class NoHistoryError(LookupError):
-    """This is no clone, or not a whole one."""
+    """The release cannot be read, because git or the repository's full history is missing."""
 
 
 def unpack(archive: tarfile.TarFile, directory: Path) -> None:
-    """All that is in it. Python 3.11.2, which is Debian 12's, knows no `filter` here; later ones want one."""
+    """Extract the whole archive. Debian 12's Python 3.11.2 has no `filter` argument, but later versions want one."""
     archive.extraction_filter = getattr(tarfile, "data_filter", None)
     archive.extractall(directory)
 
 
 def code_of(release: str, kept: Path) -> Path:
-    """The folder with the package of a release. It stays in `kept`, where its first process has it compiled for all.
+    """Return the directory with a release's package. It is cached in `kept`, so that processes share its bytecode.
 
-    Raises NoHistoryError.
+    Raise NoHistoryError if the commit is unavailable.
     """
     home = kept / release.replace("/", "-")
     if home.exists():
@@ -50,14 +50,14 @@ def code_of(release: str, kept: Path) -> Path:
         unpack(archive, draft)
     try:
         draft.rename(home)
-    except OSError:  # Another process has been quicker.
+    except OSError:  # Another process unpacked it first.
         shutil.rmtree(draft)
     return home
 
 
 def importing(code: Path) -> dict[str, str]:
-    """What has a server process run this code, and not that of the folder which it is started in; tools are today's."""
+    """Return an environment that imports zkstore from `code`, not the working directory, and `tools` from here."""
     found = {**environment.for_servers(), "PYTHONPATH": f"{code}{os.pathsep}{ROOT}", "PYTHONSAFEPATH": "1"}
     if not (code / "zkstore/native").is_dir():
-        found.pop("ZKSTORE_COMPILED", None)  # This release would warn of an unknown setting.
+        found.pop("ZKSTORE_COMPILED", None)  # A release without the C extension would warn of an unknown setting.
     return found

@@ -1,4 +1,4 @@
-"""A client of bare bytes, for what no well-behaved client sends, and for loads whose every answer is known."""
+"""A blocking client that sends raw bytes, for malformed requests and for tests that check every reply."""
 
 from __future__ import annotations
 
@@ -21,37 +21,37 @@ _REPLY: Final = struct.Struct(">iqi")
 
 
 def frame(payload: bytes) -> bytes:
-    """With its length in front."""
+    """Prefix a payload with its length."""
     return _LENGTH.pack(len(payload)) + payload
 
 
 def request(xid: int, opcode: int, body: bytes = b"") -> bytes:
-    """A whole request frame."""
+    """Build a request frame."""
     return frame(_HEADER.pack(xid, opcode) + body)
 
 
 def create(xid: int, path: bytes, data: bytes = b"", flags: int = 0) -> bytes:
-    """A create frame, with the open ACL."""
+    """Build a create frame with the open ACL."""
     return request(xid, Opcode.CREATE, CreateRequest(path, data, OPEN_ACL, flags).encode())
 
 
 def set_data(xid: int, path: bytes, data: bytes, version: int = -1) -> bytes:
-    """A setData frame."""
+    """Build a setData frame."""
     return request(xid, Opcode.SET_DATA, SetDataRequest(path, data, version).encode())
 
 
 def get_data(xid: int, path: bytes, *, watch: bool = False) -> bytes:
-    """A getData frame."""
+    """Build a getData frame."""
     return request(xid, Opcode.GET_DATA, PathWatchRequest(path, watch).encode())
 
 
 def greeting(timeout_ms: int = 10_000, session_id: int = 0, password: bytes = bytes(16), last_zxid: int = 0) -> bytes:
-    """A ConnectRequest frame."""
+    """Build a ConnectRequest frame."""
     return frame(ConnectRequest(0, last_zxid, timeout_ms, session_id, password, False).encode())
 
 
 class Reply(NamedTuple):
-    """One frame from the server; a watch event has the xid -1."""
+    """One frame from the server. A watch event has xid -1."""
 
     xid: int
     zxid: int
@@ -63,8 +63,8 @@ class RawClient:
     """One socket to a server.
 
     Attributes:
-        name: how the server's log names this side of the connection.
-        session_id, password: of the session, once `hello` was answered.
+        name: this end's address, as it appears in the server's log.
+        session_id, password: the session's credentials, set by the handshake.
     """
 
     def __init__(self, port: int, *, receive_buffer: int | None = None) -> None:
@@ -79,27 +79,27 @@ class RawClient:
         self._is_refused = False
         try:
             self.socket.connect(("127.0.0.1", port))
-        except ConnectionResetError:  # whom the server refuses it can refuse before we know that we are connected
+        except ConnectionResetError:  # the server may reject the connection before `connect` returns
             self._is_refused = True
         self.session_id = 0
         self.password = bytes(16)
         self._received = bytearray()
 
     def hello(self, timeout_ms: int = TIMEOUT_S * 1000) -> ConnectResponse:
-        """Begin a session, or go on with the one of `session_id`."""
+        """Open a new session, or resume the one in `session_id`."""
         self.send(greeting(timeout_ms, self.session_id, self.password))
         payload = self.receive_frame()
-        assert payload is not None, "the server hung up on the greeting"
+        assert payload is not None, "the server closed the connection during the handshake"
         response = ConnectResponse.decode(Reader(payload))
         self.session_id, self.password = response.session_id, response.password or b""
         return response
 
     def send(self, data: bytes) -> None:
-        """Bytes as they are."""
+        """Send the bytes unchanged."""
         self.socket.sendall(data)
 
     def receive_frame(self) -> bytes | None:
-        """The next frame without its length; None if the server has closed the connection."""
+        """Return the next frame's payload, or None if the server has closed the connection."""
         received = self._received
         if self._is_refused:
             return None
@@ -117,7 +117,7 @@ class RawClient:
         return payload
 
     def reply(self) -> Reply | None:
-        """The next answer or event; None if the server has closed the connection."""
+        """Return the next reply or event, or None if the server has closed the connection."""
         payload = self.receive_frame()
         if payload is None:
             return None
@@ -125,17 +125,17 @@ class RawClient:
         return Reply(xid, zxid, code, payload[_REPLY.size :])
 
     def ask(self, sent: bytes) -> Reply:
-        """Send one request, take one answer."""
+        """Send one request, and return the next reply."""
         self.send(sent)
         reply = self.reply()
-        assert reply is not None, "the server hung up"
+        assert reply is not None, "the server closed the connection"
         return reply
 
     def ping(self) -> Reply:
         return self.ask(request(XID_PING, Opcode.PING))
 
     def get(self, path: bytes) -> bytes | None:
-        """A znode's data; None if it is not there."""
+        """Return a znode's data, or None if the read fails."""
         reply = self.ask(get_data(1, path))
         return None if reply.code else DataResponse.decode(Reader(reply.body)).data
 
@@ -145,13 +145,13 @@ class RawClient:
         return set(ChildrenResponse.decode(Reader(reply.body)).children)
 
     def is_closed_by_server(self) -> bool:
-        """Whether the server closes the connection, after whatever it still has to say, before the time is up."""
+        """Discard frames until the server closes the connection, and return True. A timeout raises TimeoutError."""
         while self.receive_frame() is not None:
             pass
         return True
 
     def close(self) -> None:
-        """Hang up without a word."""
+        """Close the socket without closing the session."""
         self.socket.close()
 
     def __enter__(self) -> RawClient:

@@ -1,4 +1,4 @@
-"""What the benchmark prints: figures with their goals, as markdown tables and as an SVG picture. Pure text."""
+"""Formats benchmark results and their goals as Markdown tables and as an SVG chart. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ class Sense(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Goal:
-    """What zkstore should reach: a bound on its ratio to the other contender, or on its own value."""
+    """A target for zkstore: a bound on its ratio to the baseline, or on its own value."""
 
     sense: Sense
     bound: float
 
     def text(self, unit: str = "") -> str:
-        """The bound for a person; `unit` is used for a bound on the value."""
+        """Format the bound. `unit` is shown only for a bound on the value."""
         shown = self.sense.value.format(self.bound)
         return f"{shown} {unit}" if self.sense is Sense.VALUE_AT_MOST else shown
 
     def reached(self, value: float, ratio: float | None) -> bool | None:
-        """Whether the goal is met; None if it takes a ratio and there is none."""
+        """Return whether the goal is met, or None if it needs a ratio and there is none."""
         if self.sense is Sense.VALUE_AT_MOST:
             return value <= self.bound
         if ratio is None:
@@ -42,7 +42,7 @@ class Goal:
 
 @dataclass(slots=True)
 class LoadRow:
-    """One load: a result of ours and, beside it in time, one of theirs for each round."""
+    """The results of one load in each round, for zkstore (`ours`) and for the baseline (`theirs`)."""
 
     name: str
     goal: Goal
@@ -50,15 +50,15 @@ class LoadRow:
     theirs: list[LoadResult] = field(default_factory=list)
 
     def ratio(self) -> float | None:
-        """The median over the rounds of ours divided by theirs."""
+        """Return the median of the rounds' throughput ratios."""
         return median_ratio([r.requests_per_s for r in self.ours], [r.requests_per_s for r in self.theirs])
 
     def reached(self) -> bool | None:
-        """Whether the goal is met."""
+        """Return whether the goal is met."""
         return self.goal.reached(middle_value([r.requests_per_s for r in self.ours]), self.ratio())
 
     def figures(self) -> dict[str, object]:
-        """All figures of all rounds, for JSON."""
+        """Return the results of all rounds as a JSON object."""
         ours, theirs = ([asdict(result) for result in results] for results in (self.ours, self.theirs))
         judged = {"goal": self.goal.text(), "ratio": self.ratio(), "reached": self.reached()}
         return {"load": self.name, "ours": ours, "theirs": theirs, **judged}
@@ -66,7 +66,7 @@ class LoadRow:
 
 @dataclass(slots=True)
 class ValueRow:
-    """One other figure, smaller being better: a value of ours and one of theirs for each round."""
+    """A measurement where lower is better, with each round's value for zkstore and for the baseline."""
 
     name: str
     unit: str
@@ -75,15 +75,15 @@ class ValueRow:
     theirs: list[float] = field(default_factory=list)
 
     def ratio(self) -> float | None:
-        """The median over the rounds of ours divided by theirs."""
+        """Return the median of the rounds' ratios."""
         return median_ratio(self.ours, self.theirs)
 
     def reached(self) -> bool | None:
-        """Whether the goal is met; None without one."""
+        """Return whether the goal is met, or None if there is no goal."""
         return self.goal.reached(middle_value(self.ours), self.ratio()) if self.goal else None
 
     def figures(self) -> dict[str, object]:
-        """All figures of all rounds, for JSON."""
+        """Return the values of all rounds as a JSON object."""
         goal = self.goal.text(self.unit) if self.goal else None
         judged = {"goal": goal, "ratio": self.ratio(), "reached": self.reached()}
         return {"measure": self.name.strip(), "unit": self.unit, "ours": self.ours, "theirs": self.theirs, **judged}
@@ -92,33 +92,33 @@ class ValueRow:
 NOT_SLOWER = Goal(Sense.RATIO_AT_LEAST, 0.95)
 NOT_LONGER = Goal(Sense.RATIO_AT_MOST, 1.05)
 NOT_HEAVIER = Goal(Sense.RATIO_AT_MOST, 1.02)
-"""The goals beside a release. Their margins are what two runs of the same code differ by on a quiet machine."""
+"""The goals against an earlier release. The margins allow for the noise between two runs on a quiet machine."""
 
 
 def judge_beside_release(rows: Sequence[LoadRow | ValueRow]) -> None:
-    """Give the rows the goal to be no worse than the release. Indented rows explain another, and have no goal."""
+    """Set each row's goal to "no worse than the release". Indented rows only add detail, and get no goal."""
     for row in rows:
         if isinstance(row, LoadRow):
             row.goal = NOT_SLOWER
         elif row.name.startswith(" "):
             row.goal = None
-        elif row.unit != "×":  # A server's ratio to itself would punish it for being quicker in the easy case.
+        elif row.unit != "×":  # A ratio to itself would penalize a server for being faster in the easy case.
             row.goal = NOT_LONGER if row.unit in {"s", "ms"} else NOT_HEAVIER
 
 
 def median_ratio(ours: Sequence[float], theirs: Sequence[float]) -> float | None:
-    """The median of the ratios round by round: what slows both of a round's runs cancels out."""
+    """Return the median of the per-round ratios, in which noise that slows both runs of a round cancels out."""
     ratios = [our / their for our, their in zip(ours, theirs, strict=False) if their]
     return median(ratios) if ratios else None
 
 
 def middle_value(values: Sequence[float]) -> float:
-    """The median, 0 of nothing."""
+    """Return the median, or 0 if there are no values."""
     return median(values) if values else 0.0
 
 
 def middle_result(results: Sequence[LoadResult]) -> LoadResult | None:
-    """The result whose throughput is the median (the lower one of two)."""
+    """Return the result with the median throughput, or the lower of the two middle ones."""
     return sorted(results, key=lambda r: r.requests_per_s)[(len(results) - 1) // 2] if results else None
 
 
@@ -126,7 +126,7 @@ def middle_result(results: Sequence[LoadResult]) -> LoadResult | None:
 
 
 def table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    """A markdown table with aligned columns: the first one to the left, the others to the right."""
+    """Format a Markdown table. The first column is aligned left, and the others right."""
     widths = [max(len(row[column]) for row in [head, *rows]) for column in range(len(head))]
 
     def line(cells: Sequence[str]) -> str:
@@ -138,17 +138,17 @@ def table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
 
 
 def verdict(reached: bool | None) -> str:
-    """How a table says whether a goal is met."""
+    """Return the table cell that says whether a goal is met."""
     return {True: "reached", False: "NOT reached", None: "–"}[reached]
 
 
 def ratio_text(ratio: float | None) -> str:
-    """A ratio with two digits after the point."""
+    """Format a ratio with two decimals."""
     return "–" if ratio is None else f"{ratio:.2f}"
 
 
 def load_table(rows: Sequence[LoadRow], theirs: str = "Apache") -> str:
-    """Requests per second and latencies, load by load."""
+    """Format the throughput and latency of each load as a table."""
     head = ["load", "zkstore req/s", "p50 / p99 µs", f"{theirs} req/s", "p50 / p99 µs", "ratio", "goal", ""]
     cells = [
         [
@@ -165,14 +165,14 @@ def load_table(rows: Sequence[LoadRow], theirs: str = "Apache") -> str:
 
 
 def load_cells(result: LoadResult | None) -> list[str]:
-    """The two cells of one server in the table of loads."""
+    """Return one server's two cells in the table of loads."""
     if result is None:
         return ["–", "–"]
     return [f"{result.requests_per_s:,.0f}", f"{result.p50_us:,} / {result.p99_us:,}"]
 
 
 def value_table(rows: Sequence[ValueRow], theirs: str = "Apache") -> str:
-    """Start times, memory and stalls."""
+    """Format the other measurements, such as startup time, memory and stalls, as a table."""
     head = ["measure", "zkstore", theirs, "ratio", "goal", ""]
     cells = [
         [
@@ -189,14 +189,14 @@ def value_table(rows: Sequence[ValueRow], theirs: str = "Apache") -> str:
 
 
 def value_text(values: Sequence[float], unit: str) -> str:
-    """The median of some values with three significant digits or all before the point."""
+    """Format the median with three significant digits, or as an integer from 100 up."""
     if not values:
         return "–"
     value = median(values)
     return f"{value:,.0f} {unit}" if value >= 100 else f"{value:.3g} {unit}"
 
 
-# --- the picture ----------------------------------------------------------------------------------
+# --- the chart ------------------------------------------------------------------------------------
 
 PICTURE_WIDTH = 760
 LABEL_WIDTH = 220
@@ -207,9 +207,9 @@ REACHED_COLOUR, MISSED_COLOUR, INK, GREY, FAINT = "#2a7f62", "#c8713d", "#1d2733
 
 
 def picture(rows: Sequence[LoadRow | ValueRow], subtitle: str, theirs: str = "Apache ZooKeeper") -> str:
-    """An SVG bar chart of the ratios: one bar a row, a mark where its goal is, a line at 1.
+    """Return an SVG bar chart of the ratios, with one bar per row, a mark at its goal, and a line at 1.
 
-    Rows without a ratio or a goal are left out.
+    Rows without a ratio or a goal are omitted.
     """
     bars = [(row, ratio) for row in rows if row.goal and (ratio := row.ratio()) is not None]
     goals = [row.goal.bound for row, _ in bars if row.goal]
@@ -236,7 +236,7 @@ def picture(rows: Sequence[LoadRow | ValueRow], subtitle: str, theirs: str = "Ap
 
 
 def bar(row: LoadRow | ValueRow, ratio: float, top: float, unit: float) -> str:
-    """One row of the picture: label, bar, goal mark, number."""
+    """Return the SVG for one row: its label, bar, goal mark and numbers."""
     colour = MISSED_COLOUR if row.reached() is False else REACHED_COLOUR
     label = escape(row.name.strip() + (f" ({row.unit})" if isinstance(row, ValueRow) else ""))
     middle, ratio_x, goal_x = top + BAR_HEIGHT - 5, PICTURE_WIDTH - FIGURES_WIDTH + 50, PICTURE_WIDTH - 20

@@ -1,4 +1,4 @@
-"""Something of everything on a server, and all that a client can see of it."""
+"""Fills a server with every kind of znode, and reads back everything that a client can see."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Seen(NamedTuple):
 
 
 def fill(client: KazooClient, raw: RawClient) -> None:
-    """Znodes of every kind, with a past; sessions and their ephemerals stay."""
+    """Create znodes of every kind, with some history. The sessions stay open, so their ephemerals remain."""
     client.create("/app", b"one")
     client.set("/app", b"two")
     client.create("/app/grüße/tief", "ähm".encode(), makepath=True)
@@ -80,7 +80,7 @@ def fill(client: KazooClient, raw: RawClient) -> None:
 
 
 def everything(hosts: str) -> dict[str, Seen]:
-    """All znodes of a server, seen by its super user."""
+    """Read all znodes of a server as the super user."""
     client = KazooClient(hosts, timeout=20)
     client.start(timeout=TIMEOUT_S)
     try:
@@ -99,7 +99,7 @@ def everything(hosts: str) -> dict[str, Seen]:
 
 
 def as_json(znode: Seen) -> dict[str, Any]:
-    """A znode as it stands in seen.json."""
+    """Return a znode in the format of the samples' JSON files."""
     return {
         "data": None if znode.data is None else b64encode(znode.data).decode(),
         "stat": list(znode.stat),

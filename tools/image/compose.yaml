@@ -1,7 +1,7 @@
 # Three servers, and Prometheus at http://localhost:9090. From the root of the repository:
 #   docker compose -f tools/image/compose.yaml up
-# Clients come to localhost:2181,localhost:2182,localhost:2183. Only the containers here reach the ports between servers;
-# where others do, give each server the same ZKSTORE_ENSEMBLE_SECRET.
+# Clients connect to localhost:2181,localhost:2182,localhost:2183. Only the containers here reach the quorum ports;
+# if others can too, give each server the same ZKSTORE_ENSEMBLE_SECRET.
 name: zkstore
 
 x-server: &server

@@ -1,5 +1,5 @@
 #!/bin/sh
-# What compose files and charts for Confluent's image call. names.txt links each name to this script.
+# The commands that compose files and charts for Confluent's image call. names.txt links each name to this script.
 name=${0##*/}
 name=${name%.sh}
 export CLIENT_JVMFLAGS="$KAFKA_OPTS $CLIENT_JVMFLAGS"

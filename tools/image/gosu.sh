@@ -1,5 +1,5 @@
 #!/bin/sh
-# gosu USER[:GROUP] COMMAND...: what scripts written for the official image call, which has that program.
+# gosu USER[:GROUP] COMMAND...: a replacement for the official image's gosu, which scripts for that image call.
 user=${1%%:*}
 group=${1#"$user"}
 group=${group#:}

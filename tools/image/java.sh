@@ -1,6 +1,6 @@
 #!/bin/sh
 # java -D... org.apache.zookeeper.server.quorum.QuorumPeerMain zoo.cfg: charts written for the official image start its
-# server so, past zkServer.sh. There is no Java here, and zkstore serves.
+# server this way, bypassing zkServer.sh. This image has no Java, so this script starts zkstore instead.
 flags=$JVMFLAGS
 while [ $# -gt 0 ]; do
     case $1 in

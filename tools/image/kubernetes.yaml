@@ -1,5 +1,5 @@
-# Three servers that clients find at zkstore:2181. Kubernetes 1.28 or later numbers them. First a secret, without which
-# anybody who reaches the port between servers could join them:
+# Three servers that clients find at zkstore:2181. Kubernetes 1.28 or later numbers them. Create a secret first;
+# without it, anybody who reaches the quorum port could join the ensemble:
 #   kubectl create secret generic zkstore --from-literal=ensemble-secret="$(openssl rand -hex 32)"
 #   kubectl apply -f tools/image/kubernetes.yaml
 apiVersion: v1
@@ -53,8 +53,8 @@ spec:
     spec:
       affinity:
         podAntiAffinity:
-          # Two servers on one node would end with it, and with them the quorum. A cluster of one node, for trying
-          # things, needs preferredDuringSchedulingIgnoredDuringExecution, or none of this.
+          # Two servers on one node would fail with it, and lose the quorum. A single-node test cluster
+          # needs preferredDuringSchedulingIgnoredDuringExecution, or none of this.
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Stands before curl, wget and zkstore on the PATH. `exec` and health checks run as root, but in a container root and the
-# server cannot look into each other's processes. So the server would take root's curl for a stranger, and `zkstore link`
+# Wraps curl, wget and zkstore on the PATH. `exec` and health checks run as root, but in a container root and the
+# server cannot inspect each other's processes. So the server would not see root's curl as local, and `zkstore link`
 # would find no server. Such calls run as the server's user, unless they may need root's rights for a file.
 name=${0##*/}
 program=/usr/bin/$name

@@ -1,12 +1,12 @@
 #!/opt/zkstore/bin/python
-"""`zkServer.sh` in the image: what compose files, charts and probes call, answered by zkstore.
+"""The image's `zkServer.sh`, which implements the commands that compose files, charts and probes call.
 
     zkServer.sh [--config DIR] start-foreground [CONFIG]
     zkServer.sh [--config DIR] status [CONFIG]
     zkServer.sh version
 
-A volume on which ZooKeeper has served is taken over if ZKSTORE_IMPORT=true: the data then lives in a directory of its
-own beside the old files, which stay as they are. Every later start finds it there.
+With ZKSTORE_IMPORT=true, a volume that holds ZooKeeper's data is imported into a new directory beside the old files,
+which stay unchanged. Later starts use that directory.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ if TYPE_CHECKING:
 _IMPORT: Final = "ZKSTORE_IMPORT"
 _YES: Final = ("true", "yes", "1")
 _TAKEN_OVER: Final = "zkstore"
-"""Below the old data directory."""
+"""The subdirectory of the old data directory that receives the import."""
 
 _DATA: Final = "/data"
-"""What ZOO_DATA_DIR says in this image if nobody has said otherwise."""
+"""The image's default for ZOO_DATA_DIR."""
 
 _FOR_SCRIPTS: Final = {
     "ZOO_DATA_LOG_DIR": "/data",
@@ -47,27 +47,27 @@ _FOR_SCRIPTS: Final = {
     "ZOO_STANDALONE_ENABLED": "true",
     "ZOO_ADMINSERVER_ENABLED": "true",
 }
-"""What this image sets for scripts that refer to it, by nobody's wish. The server has the same by default."""
+"""Variables that the image sets only for scripts that read them. These values are ignored; they match the defaults."""
 
 _OTHERS_VOLUMES: Final = (Path("/bitnami/zookeeper"), Path("/var/lib/zookeeper"))
-"""Where the images of Bitnami and Confluent have theirs. This one has no such folder unless a volume is put there."""
+"""The volume paths of Bitnami's and Confluent's images. They exist in this image only if a volume is mounted there."""
 
 _CONF: Final = Path("/conf")
 _BITNAMIS_CONF: Final = Path("/opt/bitnami/zookeeper/conf")
-"""Where files for Bitnami's image mount a zoo.cfg."""
+"""Where deployments for Bitnami's image mount their zoo.cfg."""
 
 _OLD_LOGS: Final = (Path("/datalog"), Path("/var/lib/zookeeper/log"))
-"""Where images have the transaction logs, unless they are told otherwise."""
+"""Where other images keep their transaction logs by default."""
 
 _HTTP_FROM_OUTSIDE: Final = "-Dzookeeper.admin.serverAddress=0.0.0.0"
-"""Probes come from outside of the container. As an option of Java it counts less than whatever else is said."""
+"""Probes come from outside the container. As a JVM flag, this has lower precedence than any other setting."""
 
 _STATUS_TIMEOUT_S: Final = 5.0
 _USAGE: Final = "usage: zkServer.sh [--config DIR] {start-foreground|status|version} [CONFIG]"
 
 
 def main(arguments: Sequence[str], environ: MutableMapping[str, str] = os.environ) -> int:
-    """Returns the exit code."""
+    """Run the command, and return its exit code."""
     words = list(arguments)
     _find_mounted_configuration(environ)
     if words[:1] == ["--config"] and len(words) > 1:
@@ -120,37 +120,37 @@ def _find_mounted_configuration(environ: MutableMapping[str, str]) -> None:
 
 
 def _keep_data_on_the_volume(environ: MutableMapping[str, str]) -> None:
-    """Files written for another image have their volume in another place. What is elsewhere ends with the container."""
+    """Use another image's volume path if one is mounted, because data outside a volume is lost with the container."""
     if environ.get("ZOO_DATA_DIR") == _DATA:
         for volume in filter(Path.is_dir, _OTHERS_VOLUMES):
             environ["ZOO_DATA_DIR"] = str(volume / "data")
 
 
 def _stay_where_the_data_is(config: Config, environ: MutableMapping[str, str]) -> None:
-    """Have the server go on in the directory that was made of old files, with the log that is in it."""
+    """Point the server's data and log directories at the imported data, if there is any."""
     taken_over = config.data_dir / _TAKEN_OVER
     if (taken_over / "format").exists():
         environ["ZKSTORE_DATA_DIR"] = environ["ZKSTORE_DATA_LOG_DIR"] = str(taken_over)
-        if config.ensemble is not None:  # whose number may stand in a file beside the old data
+        if config.ensemble is not None:  # the id may come from a myid file beside the old data
             environ["ZKSTORE_MY_ID"] = str(config.ensemble.me.server_id)
 
 
 def _holds_old_files(config: Config) -> bool:
-    """Whether there are some that nobody has taken over yet."""
+    """Return whether the volume has ZooKeeper data that has not been imported yet."""
     places = (config.data_dir, config.data_dir / _TAKEN_OVER)
     return has_apache_data(config.data_dir) and not any((place / "format").exists() for place in places)
 
 
 def _take_over(config: Config) -> int:
-    """Import the old files. Returns the exit code."""
+    """Import the ZooKeeper data, and return the exit code."""
     source, target = config.data_dir, config.data_dir / _TAKEN_OVER
     logs = config.data_log_dir or next((place for place in _OLD_LOGS if has_apache_data(place)), source)
     return zkstore(["import", str(source), str(target), "--log-directory", str(logs)])
 
 
 def _tell_status(config: Config) -> int:
-    """In the words of ZooKeeper's script, which others look for. Raises ConfigError."""
-    # The start of a server must not wait for these imports.
+    """Print the status in the format of ZooKeeper's script, which probes parse. May raise ConfigError."""
+    # These imports are local, so that they do not slow down the server's start.
     import trio
 
     from zkstore.cli.status.ensemble_survey import survey
@@ -175,10 +175,10 @@ def _tell_status(config: Config) -> int:
 
 
 def _tls_context(config: Config) -> SSLContext | None:
-    """What CLIENT_JVMFLAGS says of TLS. Raises ConfigError.
+    """Return the TLS context that CLIENT_JVMFLAGS configures. May raise ConfigError.
 
-    Without, the server is shown its own certificate, and need not prove who it is: it is asked from inside, and for
-    nothing but its mode.
+    Without such flags, the client presents the server's own certificate and does not verify the server. That is
+    acceptable, because the query comes from inside the container and asks only for the mode.
     """
     import ssl
 

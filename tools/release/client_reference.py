@@ -1,4 +1,4 @@
-"""The reference of `zkstore.client`: every public name, with its signature and its docstring, in Markdown."""
+"""Generates the Markdown reference of `zkstore.client`: every public name, with its signature and docstring."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from zkstore.client.threads.wrappers import BlockingWrapper
 
 _WIDTH_MAX: Final = 100
 _FOR_THE_CLIENT: Final = "For the client:"
-"""A docstring that begins so is of a method that users do not call."""
+"""A docstring with this prefix marks an internal method, which the reference omits."""
 _MARKUP: Final = re.compile(r"`[^`]*`|([*<\[])")
 
 
 def reference() -> str:
-    """Functions, classes, their twins for threads, errors and constants."""
+    """Return the reference: functions, classes, their blocking wrappers, errors and constants."""
     public = {name: getattr(zkstore.client, name) for name in sorted(zkstore.client.__all__)}
     aliases = {name: each for name, each in public.items() if inspect.isclass(each) and each.__name__ != name}
     classes = [each for name, each in public.items() if inspect.isclass(each) and name not in aliases]
@@ -69,7 +69,7 @@ def _class(kind: type, public: list[type]) -> Iterator[str]:
 
 
 def _members(kind: type, base: type | None) -> dict[str, Any]:
-    """The public members that zkstore defines for `kind`, other than those that it has from the public `base`."""
+    """Return the public members that zkstore defines for `kind`, except those inherited from the public `base`."""
     inherited = () if base is None else base.__mro__
     owners = [
         each for each in reversed(kind.__mro__) if each.__module__.startswith("zkstore") and each not in inherited
@@ -79,7 +79,7 @@ def _members(kind: type, base: type | None) -> dict[str, Any]:
 
 
 def _is_told_elsewhere(member: object) -> bool:
-    """Whether a twin's member only stands for the async class's: an attribute, or a wrapper of its method."""
+    """Return whether a blocking wrapper's member merely forwards to the async class, which documents it."""
     if inspect.isfunction(member):
         return "." in getattr(member, "__wrapped__", print).__qualname__
     return not isinstance(member, property)
@@ -124,7 +124,7 @@ def _signature(name: str, function: Any) -> str:
 
 
 def _paragraphs(doc: str | None) -> Iterator[str]:
-    """A docstring's text, examples and lists of attributes."""
+    """Convert a docstring's text, examples and attribute lists to Markdown paragraphs."""
     example: list[str] = []
     for paragraph in re.split(r"\n\s*\n", inspect.cleandoc(doc or "")):
         heading, _, below = paragraph.partition("\n")
@@ -144,7 +144,7 @@ def _paragraphs(doc: str | None) -> Iterator[str]:
 
 
 def _is_example(paragraph: str) -> bool:
-    """The formatter takes the indentation from an example that no text follows; so it is told by its syntax, too."""
+    """Return whether a paragraph is code. The formatter dedents an example that no text follows, so try parsing too."""
     if paragraph.startswith(" "):
         return True
     try:

@@ -1,8 +1,8 @@
-"""Makes the samples of a queue whose sequence numbers have passed 2147483647, into data/samples/overflowed:
+"""Writes the samples of a queue whose sequence numbers have passed 2147483647 to data/samples/overflowed.
 
     python tools/overflow_samples.py
 
-tests/released/test_overflowed.py opens all of them, and has the first release refuse them.
+tests/released/test_overflowed.py opens all of them, and checks that the first release refuses them.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ QUEUE: Final = "/queue"
 _LINES: Final = (
     {"format": "zkstore tree", "version": 1, "zxid": "0x10"},
     {"path": "/"},
-    {"path": QUEUE, "stat": {"cversion": -4}},  # 2147483646 znodes were created in it
+    {"path": QUEUE, "stat": {"cversion": -4}},  # 2147483646 children were created in it
 )
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Anew, in place of those that are there."""
+    """Regenerate the samples, replacing the existing ones."""
     if arguments:
         print("usage: python -m tools.overflow_samples")
         return 0 if "--help" in arguments else 2
@@ -41,7 +41,7 @@ def main(arguments: Sequence[str]) -> int:
         import_queue(data)
         store = Store.open(data)
         store.recover()
-        store.take_snapshot()  # so that there is a past to look at
+        store.take_snapshot()  # so that there is history to read
         store.close()
         server = Server(data)
         server.start()
@@ -60,7 +60,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def import_queue(data: Path) -> None:
-    """A new data directory with a queue that the next but one create takes to 2147483647."""
+    """Create a data directory with a queue whose second new child gets the number 2147483647."""
     lines = data.with_suffix(".jsonl")
     lines.write_text("".join(json.dumps(line) + "\n" for line in _LINES))
     assert zkstore(["import", str(lines), str(data)]) == 0

@@ -1,8 +1,8 @@
-"""Makes what a release leaves with its users, with the code that runs here, into data/samples/released/NAME:
+"""Writes sample data directories and backups of the current code to data/samples/released/NAME.
 
     python tools/release_samples.py NAME
 
-To be run once for each release, on its commit. tests/released opens all of them with every later version.
+Run this once for each release, on its commit. tests/released opens all samples with every later version.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ from zkstore.cli.main import main as zkstore
 from zkstore.testing.servers import Ensemble, Server
 
 SUPER_DIGEST = "super:lK75jTNcA+U9vtVEw5vB51mj/w4="
-"""Of the one who sees everything for `everything`."""
+"""The digest of the super user as which `sample_tree` reads the tree."""
 
 
 def main(arguments: Sequence[str]) -> int:
-    """All of them; 2 without a name, or where there are some already."""
+    """Write all samples. Return 2 if the name is missing or its samples already exist."""
     if len(arguments) != 1 or arguments[0].startswith("-"):
         print("usage: python -m tools.release_samples NAME")
         return 0 if "--help" in arguments else 2
     kept = SAMPLES / arguments[0]
     if kept.exists():
-        print(f"{kept} is there already; samples of a release are never made again")
+        print(f"{kept} already exists; a release's samples are never regenerated")
         return 2
     kept.mkdir(parents=True)
     with tempfile.TemporaryDirectory() as scratch:
@@ -46,7 +46,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def alone(home: Path, kept: Path) -> None:
-    """A server that crashes, and the same once it was stopped in order; and what commands make of that."""
+    """Write a standalone server's directory after a crash and after a clean stop, and its backups and export."""
     data = home / "data"
     server = Server(data, super_digest=SUPER_DIGEST)
     server.start()
@@ -62,7 +62,7 @@ def alone(home: Path, kept: Path) -> None:
 
 
 def members(home: Path, kept: Path) -> None:
-    """Three servers that crash at once."""
+    """Write the directories of three servers that crashed at once."""
     data = home / "ensemble"
     with closing(Ensemble(3, data, super_digest=SUPER_DIGEST)) as ensemble:
         ensemble.start()
@@ -73,7 +73,7 @@ def members(home: Path, kept: Path) -> None:
 
 
 def fill_and_see(servers: Sequence[Server], seen: Path, crash: Callable[[], None]) -> None:
-    """With clients that are still there, and have ephemerals, when the servers crash."""
+    """Fill the tree, save what clients see, and crash the servers while sessions with ephemerals are open."""
     client = KazooClient(servers[0].address, timeout=20)
     client.start()
     with RawClient(servers[-1].port) as raw:
@@ -86,7 +86,7 @@ def fill_and_see(servers: Sequence[Server], seen: Path, crash: Callable[[], None
 
 
 def see(servers: Sequence[Server], seen: Path) -> None:
-    """What clients see, as a file."""
+    """Save the znodes and sessions that clients see as a JSON file."""
     znodes = {path: as_json(znode) for path, znode in sorted(everything(servers[0].address).items())}
     text = ",\n".join(f"{json.dumps(path)}: {json.dumps(znode)}" for path, znode in znodes.items())
     sessions = json.dumps(servers[0].sessions)
@@ -94,6 +94,6 @@ def see(servers: Sequence[Server], seen: Path) -> None:
 
 
 def keep(data: Path, archive: Path) -> None:
-    """A data directory, packed: its files are mostly empty."""
+    """Pack a data directory into a compressed archive. Its files are mostly empty."""
     with tarfile.open(archive, "w:gz") as packed:
         packed.add(data, archive.name.partition(".")[0])

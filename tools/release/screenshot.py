@@ -1,6 +1,6 @@
-"""Makes the picture of the page that the README shows, from sample data: tools/picture.py [FILE]
+"""Takes the README's screenshot of the web UI: tools/picture.py [FILE]
 
-Needs Debian's `chromium`. The data are made up here, so the picture shows what the page can do and nobody's secrets.
+This needs Debian's `chromium`. The data is made up here, so the screenshot shows nothing private.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ HTTP_PORT = 18080
 
 
 async def fill(hosts: str) -> None:
-    """A small service with its configuration, changed a few times."""
+    """Create a small service's znodes, and change its configuration a few times."""
     async with connect(hosts) as client:
         for path in ("/shop", "/shop/config", "/shop/workers", "/shop/orders", "/shop/leader"):
             await client.create(path)
@@ -50,13 +50,13 @@ def _server(directory: str) -> Server:
 
 
 def main() -> int:
-    """Returns the exit code."""
+    """Take the screenshot, and return the exit code."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("file", type=Path, nargs="?", default=PICTURE)
     options = parser.parse_args()
     chromium = shutil.which("chromium")
     if chromium is None:
-        print("there is no chromium here; install Debian's package", file=sys.stderr)
+        print("chromium is not installed; install Debian's package", file=sys.stderr)
         return 1
     with tempfile.TemporaryDirectory() as directory, _server(directory) as server:
         trio.run(fill, server.address)

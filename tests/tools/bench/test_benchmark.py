@@ -21,7 +21,7 @@ from tools.harness.report import ValueRow
 from tools.harness.servers import under_test
 
 
-def test_every_load_has_a_mode_of_the_generator_and_a_measure_that_chooses_it() -> None:
+def test_every_load_has_a_generator_mode_and_can_be_selected() -> None:
     assert {mode for mode, *_ in LOADS} <= set(MODES)
     assert {mode.removesuffix("90") for mode, *_ in LOADS} <= set(MEASURES)
 
@@ -93,16 +93,16 @@ def test_a_run_that_measures_nothing_still_writes_its_files(
     assert "cores shared by server and load generator" in capsys.readouterr().out
 
 
-def test_contenders_take_turns_to_go_first() -> None:
+def test_the_servers_take_turns_to_go_first() -> None:
     assert list(in_turns("ab", 3)) == [(0, "a"), (1, "b"), (1, "b"), (0, "a"), (0, "a"), (1, "b")]
 
 
-def test_pure_switches_the_compiled_passes_off_in_this_checkout() -> None:
+def test_pure_disables_the_c_extension_in_this_checkout() -> None:
     assert make_plan(read_options(["--no-apache", "--pure"])).ours.environment == {"ZKSTORE_COMPILED": "false"}
 
 
 @pytest.mark.parametrize(("ours_mib", "status"), [(100, 0), (103, 1)])
-def test_a_checkout_that_is_heavier_than_the_release_fails(
+def test_a_checkout_that_uses_more_memory_than_the_release_fails(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], ours_mib: int, status: int
 ) -> None:
     rows = [
@@ -152,7 +152,7 @@ def test_a_release_runs_its_own_code(tmp_path: Path) -> None:
         server.wait_until_answers()
 
 
-def test_recovery_begins_with_a_killed_server_whose_log_has_all_that_was_set(
+def test_recovery_is_measured_on_a_killed_server_whose_log_has_every_write(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr(one_server, "RECOVERY_TXNS", 300)

@@ -1,4 +1,4 @@
-"""The comparison of clients runs, and its table compares with kazoo at its best."""
+"""The client benchmark runs, and its table compares with kazoo's faster mode."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tools.bench.client_benchmark import CLIENTS, ClientTrial
 from tools.harness.servers.under_test import CHECKOUT
 
 
-def test_a_short_run_has_every_figure_of_every_client() -> None:
+def test_a_short_run_measures_every_load_of_every_client() -> None:
     command = [sys.executable, CHECKOUT / "tools/client_benchmark.py", "--seconds=0.02", "--rounds=1", "--clients=3"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
@@ -20,7 +20,7 @@ def test_a_short_run_has_every_figure_of_every_client() -> None:
     assert all(len(cells) == 5 and all(cells) and "0" not in cells[:3] for cells in rows.values())
 
 
-def test_the_medians_are_compared_with_the_faster_way_of_kazoo() -> None:
+def test_the_medians_are_compared_with_kazoos_faster_mode() -> None:
     loads = (ClientTrial("read", 1, "one"), ClientTrial("read", 100, "many"))
     rates = ([100.0], [200.0], [1.0, 700.0, 9000.0], [600.0], [300.0])
     table = client_benchmark.table(loads, {(name, loads[1]): each for name, each in zip(CLIENTS, rates, strict=True)})

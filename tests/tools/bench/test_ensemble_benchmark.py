@@ -1,4 +1,4 @@
-"""The benchmark's three servers at work."""
+"""The benchmark of a three-server ensemble."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def test_every_load_has_a_mode_of_the_generator() -> None:
     assert {mode for mode, *_ in LOADS} <= set(MODES)
 
 
-def test_its_program_is_that_for_one_server_with_three() -> None:
+def test_the_ensemble_benchmark_is_the_main_benchmark_with_three_servers() -> None:
     program = CHECKOUT / "tools/ensemble_benchmark.py"
     shown = subprocess.run([sys.executable, program, "--help"], capture_output=True, text=True, check=True).stdout
     assert "of loads,failover,catchup,big" in " ".join(shown.split())

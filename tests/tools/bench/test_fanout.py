@@ -27,7 +27,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningServer]:
 
 
 def watch_count(server: RunningServer) -> int:
-    """As the server counts them."""
+    """Return the number of watches that the server reports."""
     found = re.search(rb"Total watches:(\d+)", four_letter_word(server.address, b"wchs"))
     assert found is not None
     return int(found[1])
@@ -40,12 +40,12 @@ def test_every_watcher_is_waited_for(server: RunningServer) -> None:
     assert "conns=7" in result.line()
 
 
-def test_a_watcher_that_is_not_told_fails_the_measurement(
+def test_a_watcher_that_is_not_notified_fails_the_measurement(
     server: RunningServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(fanout, "watch", lambda socks: None)
     monkeypatch.setattr(fanout, "PATIENCE_S", 0.05)
-    with pytest.raises(LoadError, match="3 connections were not told"):
+    with pytest.raises(LoadError, match="3 connections were not notified"):
         fanout.run(server.address, 3, 1)
 
 
@@ -59,7 +59,7 @@ def test_each_znode_gets_one_watch(server: RunningServer) -> None:
         assert watch_count(server) == 250
 
 
-def test_a_load_lists_as_many_children_as_it_is_told(server: RunningServer) -> None:
+def test_a_load_lists_the_requested_number_of_children(server: RunningServer) -> None:
     result = load.run([server.address], "children", 1, 1, 0.05, nodes=Nodes(10, listed=120))
     assert result.requests > 0
 

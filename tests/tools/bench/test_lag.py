@@ -1,4 +1,4 @@
-"""How late a txn is seen elsewhere, and the trees that Apache's servers begin with where that is measured."""
+"""The measurement of replication lag, and the prefilled Apache data directories that it uses."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ from zkstore.apache import conversion
 from zkstore.storage.backup.apache import layout, snapshot_reader
 
 
-def test_a_txn_is_late_from_its_answer_until_a_reader_meets_its_zxid() -> None:
+def test_lag_runs_from_a_writes_reply_until_a_reader_sees_its_zxid() -> None:
     tally = LagTally()
     tally.answered([5, 6], 1.0)
     tally.seen(5, 1.002)
     assert tally.waits
     tally.answered([7], 1.003)
     tally.seen(8, 1.004)
-    tally.answered([8], 1.005)  # the reader was told first
+    tally.answered([8], 1.005)  # the reader saw it first
     assert not tally.waits
     assert sorted(round(lag_us, -2) for lag_us in tally.counts) == [0, 1000, 2000, 4000]
 
 
 @pytest.mark.heavy
-def test_every_set_is_followed_until_it_is_seen(tmp_path: Path) -> None:
+def test_every_write_is_tracked_until_the_reader_sees_it(tmp_path: Path) -> None:
     with RunningServer(under_test.zkstore(), tmp_path) as server:
         server.wait_until_answers()
         result = lag.run(server.address, server.address, 500, 0.4)

@@ -1,4 +1,4 @@
-"""The benchmark of copies, at a size that measures nothing."""
+"""The mirror benchmark, run at a tiny size."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tools.bench.mirror_benchmark import CopyFigures
 from tools.harness.servers.under_test import CHECKOUT
 
 
-def test_a_short_run_has_every_figure_of_both_kinds_of_copy() -> None:
+def test_a_short_run_measures_both_kinds_of_copy() -> None:
     command = [
         sys.executable,
         CHECKOUT / "tools/mirror_benchmark.py",

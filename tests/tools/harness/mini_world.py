@@ -1,4 +1,4 @@
-"""A world with one server in it: time, a network that delays and breaks, a disk that takes its time."""
+"""A small simulation of one server, with a clock, a slow disk, and a network that delays and breaks connections."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ from zkstore.replica.settings import ReplicaSettings
 TICK_MS = 1_000
 ALLOWANCES = Allowances(tick_us=TICK_MS * 1000, settle_us=2_000_000, behind_us=100_000, serve_us=5_000_000)
 SERVERS = (1, 2, 3)
-"""All the same one, behind different doors."""
+"""All of these ids lead to the same server."""
 
 
 class Porch:
-    """One of the server's addresses."""
+    """The listener at one of the server's addresses."""
 
     is_up = has_power = True
     is_choked = False
@@ -53,7 +53,7 @@ class Porch:
 
 
 class MiniWorld:
-    """One replica, and whoever talks to it. `attending`: clients that were there at the end."""
+    """One replica and its clients. `attending` counts the clients that were connected at the end."""
 
     def __init__(self, seed: int) -> None:
         self.random = Random(seed)
@@ -97,14 +97,14 @@ class MiniWorld:
     # --- the server -------------------------------------------------------------------------------
 
     def do(self, action: Callable[[], None]) -> None:
-        """Something happens to the server."""
+        """Deliver an input to the server."""
         self.replica.now_ms = self.agenda.now_us // 1000
         self.replica.time_ms = EPOCH_MS + self.agenda.now_us // 1000
         action()
         self.settle()
 
     def settle(self) -> None:
-        """Send what is to be sent, write what is to be written."""
+        """Carry out the replica's pending sends and disk writes."""
         self.guests.flush()
         if self._writing:
             return
@@ -114,7 +114,7 @@ class MiniWorld:
             self.agenda.call_in(self.random.randrange(200, 8_000), self._written, self.replica, segment)
 
     def _written(self, replica: Replica, segment: Segment) -> None:
-        if replica is self.replica:  # else it has crashed meanwhile
+        if replica is self.replica:  # otherwise it has crashed meanwhile
             self._writing = False
             self.segments.append(segment)
             self.do(lambda: self._durable(segment))
@@ -134,7 +134,7 @@ class MiniWorld:
     # --- faults -----------------------------------------------------------------------------------
 
     def crash(self) -> None:
-        """The server dies and is back at once, with what was on its disk."""
+        """Crash the server, and restart it at once from its disk."""
         self.history.disturbed(self.agenda.now_us)
         is_power = self.random.random() < 0.5
         for server_id in SERVERS:
@@ -142,11 +142,11 @@ class MiniWorld:
         self._boot()
 
     def cut(self) -> None:
-        """Some connections break."""
+        """Break some connections."""
         self.doors.cut(self.random.choice(SERVERS), 0.3)
 
     def block(self) -> None:
-        """One address cannot be reached for some seconds."""
+        """Make one address unreachable for a few seconds."""
         server_id = self.random.choice(SERVERS)
         self.history.disturbed(self.agenda.now_us)
         self.doors.block(server_id)
@@ -163,7 +163,7 @@ class MiniWorld:
 
 
 def play(seed: int, *, for_s: int, clients: int, faults: int, **changes: Any) -> MiniWorld:
-    """A whole run: work with faults, then calm, then the end."""
+    """Run the workload with faults, then without, and end the run."""
     world = MiniWorld(seed)
     options: dict[str, Any] = {"timeouts_ms": (3_000, 6_000), "think_us": 100_000} | changes
     workload = Workload(world.doors, world.history, Random(seed), SERVERS, count=clients, **options)

@@ -1,4 +1,4 @@
-"""Histories made by hand: a story in which everything is right, unless the teller says otherwise."""
+"""Builds histories by hand. They are correct unless a test introduces a defect."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ ALLOWANCES = Allowances(tick_us=TICK_US, behind_us=20_000_000, serve_us=10 * TIM
 
 
 class Story:
-    """A history as it is told. Each txn is a segment of its own; each event takes a millisecond."""
+    """A history under construction. Each txn is its own segment, and each event takes a millisecond."""
 
     def __init__(self) -> None:
         self.history = RunHistory(report_us=TICK_US)
@@ -59,7 +59,7 @@ class Story:
         return self.now_us
 
     def session(self, server_id: int = 1) -> Teller:
-        """A client with a new session."""
+        """Return a client with a new session."""
         self._sessions += 1
         session_id, password = self._sessions, bytes([self._sessions]) * 16
         asked_us = self.pass_time()
@@ -69,12 +69,12 @@ class Story:
         return Teller(self, channel)
 
     def commit(self, txn: Txn, *, server_id: int = 1, digest: int | None = None) -> int:
-        """A txn is applied by everybody; gives its zxid."""
+        """Apply a txn on all servers, and return its zxid."""
         zxid = self.tree.zxid + 1
         made = segment.encode([txn], prev_zxid=zxid - 1, first_zxid=zxid, digest_zxid=0, digest=0, prev_crc=self._crc)
         self._crc = made.crc
         if isinstance(txn, CloseSessionTxn):
-            # Not by `apply`, which takes no txn that leaves ephemerals behind.
+            # This avoids `apply`, which rejects a txn that leaves ephemerals behind.
             for path in txn.paths:
                 delete(self.tree, zxid, path)
             self.tree.close_session(txn.session_id)
@@ -87,19 +87,19 @@ class Story:
         return zxid
 
     def expire(self, session_id: int) -> int:
-        """The leader ends a session."""
+        """Expire a session."""
         paths = tuple(self.tree.ephemerals.get(session_id, ()))
         return self.commit(CloseSessionTxn(CLOSE_SESSION, session_id, 0, 0, paths))
 
     def verdict(self) -> Verdict:
-        """Tell the end, and judge."""
+        """End the history, and check it."""
         self.history.final(1, self.tree.zxid, self.tree.digest)
         self.history.ended(self.pass_time())
         return check(self.history, ALLOWANCES)
 
 
 class Teller:
-    """One client's part of a story. Every verb says what was asked, what happened, and what was answered."""
+    """One client in a story. Each operation records its request, its txn and its reply."""
 
     def __init__(self, story: Story, channel: Channel) -> None:
         self.story = story
@@ -110,7 +110,7 @@ class Teller:
         self._xid = 0
 
     def come_back(self, server_id: int = 2) -> None:
-        """The same session on a new connection."""
+        """Resume the session on a new connection."""
         story, life = self.story, self.life
         self.channel.closed_us = story.now_us
         asked_us = story.pass_time()
@@ -118,7 +118,7 @@ class Teller:
             self.session_id, TIMEOUT_US, life.password, server_id, asked_us, story.pass_time()
         )
 
-    # --- parts ------------------------------------------------------------------------------------
+    # --- building blocks ------------------------------------------------------------------------------
 
     def ask(self, opcode: int, record: RequestRecord | None) -> Call:
         self._xid += 1
@@ -134,7 +134,7 @@ class Teller:
         )
 
     def decide(self, call: Call) -> Txn:
-        """The txn that a write must become."""
+        """Return the txn that a write must produce."""
         planned = plan(self.story.tree, call, 0)
         if planned.code:
             return ErrorTxn(ERROR, self.session_id, call.xid, 0, planned.code)
@@ -143,7 +143,7 @@ class Teller:
         return planned.changes[0]
 
     def write(self, opcode: int, record: RequestRecord, body: Any, *, answered: bool = True) -> Call:
-        """Ask, commit, answer: with `body`, which may be a function that finds it once the txn is applied."""
+        """Record a request, its commit and its reply. `body` may be a function, called once the txn is applied."""
         call = self.ask(opcode, record)
         txn = self.decide(call)
         zxid = self.story.commit(txn)
@@ -157,7 +157,7 @@ class Teller:
     def _stat(self, path: bytes) -> bytes:
         return self.story.tree.records[path][-68:]
 
-    # --- verbs ------------------------------------------------------------------------------------
+    # --- operations -----------------------------------------------------------------------------------
 
     def create(self, path: bytes, flags: int = 0, *, final: bytes | None = None, answered: bool = True) -> Call:
         request = CreateRequest(path, b"", OPEN_ACL, flags)
@@ -189,7 +189,7 @@ class Teller:
         return self.answer(call, self.story.tree.zxid, *answer_read(self.story.tree, call))
 
     def look_back(self, kind: Kind, zxid: int, path: bytes) -> Call:
-        """A request for history, answered as a server does."""
+        """Record a history request, with the reply that a server would send."""
         request, tree = HistoryRequest(kind, zxid, path), self.story.tree
         past = HistoryReader(Recollection(self.history), lambda: tree)
         asked = HistoryQuery(request, HistoryAccess(self.channel.identities), tree.zxid)

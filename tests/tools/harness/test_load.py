@@ -1,4 +1,4 @@
-"""The load generator: its arithmetic, and a whole load against a server of a few lines."""
+"""The load generator: its arithmetic, and whole loads against a toy server."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ BODIES = {GET_DATA: struct.pack(">i", 100) + b"x" * 100 + STAT, SET_DATA: STAT, 
 
 
 class ToyServer:
-    """Answers every request of a get or set load, in pieces of `piece_bytes`, so that replies arrive torn.
+    """Serves a get or set load. It sends in pieces of `piece_bytes`, so that replies arrive fragmented.
 
-    From request number `errors_from` on, it answers getData with NONODE.
+    From request number `errors_from` on, it replies to getData with NONODE.
     """
 
     def __init__(self, piece_bytes: int, errors_from: int) -> None:
@@ -31,7 +31,7 @@ class ToyServer:
         self.requests = 0
 
     def accept(self) -> None:
-        """Serve every connection in a thread of its own until the listener is shut down."""
+        """Serve each connection in its own thread until the listener is shut down."""
         while True:
             try:
                 sock, _ = self.listener.accept()
@@ -41,7 +41,7 @@ class ToyServer:
             self.threads[-1].start()
 
     def serve(self, sock: socket.socket) -> None:
-        """One connection: the handshake, then request by request."""
+        """Serve one connection: the handshake, and then each request."""
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with sock, sock.makefile("rb") as frames:
             frames.read(49)
@@ -56,7 +56,7 @@ class ToyServer:
                     return
 
     def answer(self, xid: int, opcode: int) -> bytes:
-        """The framed reply to one request."""
+        """Return the reply frame for one request."""
         self.requests += 1
         failed = opcode == GET_DATA and self.requests > self.errors_from
         body = b"" if failed else BODIES.get(opcode, b"")
@@ -65,7 +65,7 @@ class ToyServer:
 
 @contextmanager
 def toy_server(*, piece_bytes: int = 1 << 20, errors_from: int = 1 << 60) -> Iterator[tuple[str, int]]:
-    """The address of a running toy server."""
+    """Run a toy server, and yield its address."""
     server = ToyServer(piece_bytes, errors_from)
     acceptor = threading.Thread(target=server.accept)
     acceptor.start()
@@ -80,7 +80,7 @@ def toy_server(*, piece_bytes: int = 1 << 20, errors_from: int = 1 << 60) -> Ite
 
 
 @pytest.mark.parametrize(("mode", "piece_bytes"), [("get", 1 << 20), ("get", 150), ("mix90", 1 << 20), ("mix90", 7)])
-def test_a_load_counts_its_requests_however_the_replies_are_torn(mode: str, piece_bytes: int) -> None:
+def test_a_load_counts_its_requests_however_the_replies_are_fragmented(mode: str, piece_bytes: int) -> None:
     with toy_server(piece_bytes=piece_bytes) as address:
         result = run([address], mode, 2, 3, 0.05, nodes=Nodes(10))
     assert result.requests > 0
@@ -88,12 +88,12 @@ def test_a_load_counts_its_requests_however_the_replies_are_torn(mode: str, piec
     assert 0 < result.p50_us <= result.p99_us <= result.p999_us <= result.longest_us
 
 
-def test_a_load_fails_if_the_server_answers_wrongly_while_it_is_verified() -> None:
+def test_a_wrong_reply_during_verification_fails_the_load() -> None:
     with toy_server(errors_from=10) as address, pytest.raises(LoadError, match="failed with error -101"):
         run([address], "get", 1, 1, 0.05, nodes=Nodes(10))
 
 
-def test_a_load_fails_if_the_server_answers_wrongly_while_it_is_measured() -> None:
+def test_a_wrong_reply_during_measurement_fails_the_load() -> None:
     with toy_server(errors_from=110) as address, pytest.raises(LoadError, match="16 bytes with error -101 where 188"):
         run([address], "get", 1, 1, 5.0, nodes=Nodes(10))
 

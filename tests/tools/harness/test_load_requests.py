@@ -31,7 +31,7 @@ def test_a_connect_request_asks_for_a_new_session() -> None:
     )
 
 
-def test_a_create_lets_everyone_do_everything() -> None:
+def test_a_create_has_the_open_acl() -> None:
     assert create_request(2, b"/a", b"x") == bytes.fromhex(
         "00000032 00000002 00000001 00000002 2f61 00000001 78 00000001 0000001f"
         "00000005 776f726c64 00000006 616e796f6e65 00000000"
@@ -42,7 +42,7 @@ def test_a_read_sets_no_watch() -> None:
     assert read_request(1, EXISTS, b"/a") == bytes.fromhex("0000000f 00000001 00000003 00000002 2f61 00")
 
 
-def test_a_read_can_set_one() -> None:
+def test_a_read_can_set_a_watch() -> None:
     assert read_request(1, EXISTS, b"/a", watch=True) == read_request(1, EXISTS, b"/a")[:-1] + b"\1"
 
 
@@ -74,7 +74,7 @@ def test_all_paths_of_a_load_have_one_length(nodes: Nodes) -> None:
     assert len({len(nodes.path(number)) for number in (0, 9, nodes.count // 2, nodes.count - 1)}) == 1
 
 
-def test_spread_nodes_lie_below_their_ancestors() -> None:
+def test_spread_znodes_are_below_their_ancestors() -> None:
     nodes = Nodes(100, 7)
     ancestors = list(nodes.ancestors())
     assert len(ancestors) == 8
@@ -99,7 +99,7 @@ def test_a_ring_knows_where_each_request_and_reply_begins(mode: str) -> None:
         assert ring.headers[number] == (ring.reply_offsets[number + 1] - ring.reply_offsets[number] - 4, 0)
 
 
-def test_a_ring_begins_again_after_its_end() -> None:
+def test_a_ring_wraps_around_at_its_end() -> None:
     ring = build_ring("mix90", Nodes(50), 10, depth=4, rng=random.Random(1), length=30)
     again = ring.requests[ring.request_offsets[30] :]
     assert again == ring.requests[: len(again)]

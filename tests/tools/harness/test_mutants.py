@@ -1,4 +1,4 @@
-"""Checkers that find nothing prove nothing: bugs put into the real server, each of which some run must find."""
+"""Mutation tests of the checkers: each injects a bug into the real server, which some run must find."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def _set_watches_that_tells_nothing(patch: Patch) -> None:
 
 
 def _an_impatient_leader(patch: Patch) -> None:
-    patch.setattr(native, "extension", None)  # They would touch the sessions themselves.
+    patch.setattr(native, "extension", None)  # The C extension would touch the sessions itself.
     touch = SessionTracker.touch
     patch.setattr(SessionTracker, "touch", lambda self, session_id, *_: touch(self, session_id, 0))
 

@@ -1,4 +1,4 @@
-"""The code of earlier releases, as tests that run it find it."""
+"""Unpacking and running the code of earlier releases."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from tools.harness import old_releases
 
 
 @pytest.mark.parametrize("release", old_releases.RELEASES)
-def test_a_process_runs_the_released_code_and_todays_tools(released_code: Callable[[str], Path], release: str) -> None:
+def test_a_process_runs_the_released_package_and_the_current_tools(
+    released_code: Callable[[str], Path], release: str
+) -> None:
     code = released_code(release)
     question = "import tools, zkstore; print(zkstore.__file__, tools.__file__)"
     command = [sys.executable, "-c", question]

@@ -1,4 +1,4 @@
-"""Goals, medians, tables and the picture."""
+"""The benchmark's goals, medians, tables and chart."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ AT_LEAST = Goal(Sense.RATIO_AT_LEAST, 1.5)
 
 
 def result(requests_per_s: float) -> LoadResult:
-    """A result of which only the throughput matters."""
+    """Return a result in which only the throughput matters."""
     return LoadResult("get", 16, 1, 1000, requests_per_s, 120, 3400, 5000, 9000, 0.3)
 
 
 def load_row(*pairs: tuple[float, float]) -> LoadRow:
-    """A row with one pair of throughputs, ours and theirs, for each round."""
+    """Return a row with one pair of throughputs, ours and theirs, for each round."""
     return LoadRow("get 16x1", AT_LEAST, [result(our) for our, _ in pairs], [result(their) for _, their in pairs])
 
 
@@ -43,7 +43,7 @@ def test_a_goal_bounds_a_ratio_or_a_value(goal: Goal, value: float, ratio: float
     assert goal.reached(value, ratio) is reached
 
 
-def test_a_goal_says_its_bound() -> None:
+def test_a_goal_shows_its_bound() -> None:
     assert AT_LEAST.text() == "≥ 1.5 ×"
     assert Goal(Sense.VALUE_AT_MOST, 0.6).text("s") == "≤ 0.6 s"
 
@@ -54,18 +54,18 @@ def test_tables_are_aligned_markdown() -> None:
     )
 
 
-def test_a_load_is_judged_in_its_row() -> None:
+def test_a_loads_row_shows_its_verdict() -> None:
     last = load_table([load_row((30_000, 10_000), (20_000, 10_000), (10_000, 10_000))]).splitlines()[-1]
     cells = [cell.strip() for cell in last.strip("|").split("|")]
     assert cells == ["get 16x1", "20,000", "120 / 3,400", "10,000", "120 / 3,400", "2.00", "≥ 1.5 ×", "reached"]
 
 
-def test_without_apache_there_is_a_figure_but_no_verdict() -> None:
+def test_without_apache_there_is_a_result_but_no_verdict() -> None:
     last = load_table([LoadRow("get 16x1", AT_LEAST, [result(5000)])]).splitlines()[-1]
     assert [cell.strip() for cell in last.strip("|").split("|")][3:] == ["–", "–", "–", "≥ 1.5 ×", "–"]
 
 
-def test_values_carry_their_unit_and_a_missed_goal_is_said() -> None:
+def test_values_show_their_unit_and_a_missed_goal() -> None:
     rows = [
         ValueRow("memory", "MiB", Goal(Sense.RATIO_AT_MOST, 0.5), [1234.5], [2000.0]),
         ValueRow("fill", "s", None, [1.234]),
@@ -77,7 +77,7 @@ def test_values_carry_their_unit_and_a_missed_goal_is_said() -> None:
     assert [cell.strip() for cell in fill.strip("|").split("|")] == ["fill", "1.23 s", "–", "–", "–", "–"]
 
 
-def test_figures_keep_every_round() -> None:
+def test_the_json_output_keeps_every_round() -> None:
     figures = load_row((30, 10), (20, 10)).figures()
     assert (figures["load"], figures["ratio"], figures["reached"]) == ("get 16x1", 2.5, True)
     assert isinstance(figures["ours"], list)

@@ -1,4 +1,4 @@
-"""The commands of the image, run where no image is."""
+"""The image's commands, run outside a container."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ FILES = Path(tools.image.__file__).parent
 Commands = list[list[str]]
 
 _TELL = 'echo "${0##*/}" "$@"'
-"""What a program does in place of its work."""
+"""The script that stands in for a real program."""
 
 
 @pytest.fixture
 def started(monkeypatch: pytest.MonkeyPatch) -> Commands:
-    """What the script has had a server started with; everything else is carried out."""
+    """Record the script's `serve` commands instead of running them. All other commands run normally."""
     commands: Commands = []
 
     def run(command: list[str]) -> int:
@@ -44,7 +44,7 @@ def started(monkeypatch: pytest.MonkeyPatch) -> Commands:
 
 @pytest.fixture
 def old_volumes(tmp_path: Path) -> dict[str, str]:
-    """Where the official image has served: snapshots and logs on a volume each; the variables that name them."""
+    """Create the official image's snapshot and log volumes, and return the variables that name them."""
     body = written.body(1, written.CREATE, written.create("/a", b"x", written.OPEN, 1))
     written.place(tmp_path / "data", {"snapshot.0": written.snapshot()})
     written.place(tmp_path / "datalog", {"log.1": written.log([body])})
@@ -60,7 +60,7 @@ def content(root: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in root.rglob("*") if path.is_file()}
 
 
-def test_an_old_volume_is_left_alone_until_somebody_asks_for_its_data(
+def test_an_old_volume_is_untouched_unless_an_import_is_requested(
     started: Commands, old_volumes: dict[str, str], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     before = content(tmp_path)
@@ -69,14 +69,14 @@ def test_an_old_volume_is_left_alone_until_somebody_asks_for_its_data(
     assert (started, content(tmp_path)) == ([], before)
 
 
-def test_a_volume_that_was_only_prepared_holds_nothing_to_take_over(started: Commands, tmp_path: Path) -> None:
+def test_a_volume_without_data_is_not_imported(started: Commands, tmp_path: Path) -> None:
     (tmp_path / "version-2").mkdir()
     for reply in ("", "true"):
         assert program.main(["start-foreground"], {"ZOO_DATA_DIR": str(tmp_path), "ZKSTORE_IMPORT": reply}) == 0
     assert started == [["serve"], ["serve"]]
 
 
-def test_an_old_volume_is_taken_over_once_and_its_files_stay(
+def test_an_old_volume_is_imported_once_and_its_files_stay(
     started: Commands, old_volumes: dict[str, str], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     before = content(tmp_path)
@@ -96,7 +96,7 @@ def test_an_old_volume_is_taken_over_once_and_its_files_stay(
     store.close()
 
 
-def test_status_speaks_as_zookeepers_script(zk_server: Server, capsys: pytest.CaptureFixture[str]) -> None:
+def test_status_prints_what_zookeepers_script_prints(zk_server: Server, capsys: pytest.CaptureFixture[str]) -> None:
     host, _, port = zk_server.address.rpartition(":")
     environ = {"ZKSTORE_CLIENT_PORT": port, "ZKSTORE_CLIENT_HOST": host}
     assert program.main(["status"], environ) == 0
@@ -109,7 +109,7 @@ def test_status_speaks_as_zookeepers_script(zk_server: Server, capsys: pytest.Ca
     assert "Error contacting service" in capsys.readouterr().out
 
 
-def test_the_status_of_a_server_that_speaks_tls_alone_needs_no_settings_for_clients(
+def test_status_of_a_tls_only_server_needs_no_client_settings(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     authority = Authority(tmp_path)
@@ -121,9 +121,7 @@ def test_the_status_of_a_server_that_speaks_tls_alone_needs_no_settings_for_clie
     assert "Client SSL: true.\nMode: standalone\n" in capsys.readouterr().out
 
 
-def test_a_configuration_goes_by_its_name_and_http_is_open_unless_it_says_otherwise(
-    started: Commands, tmp_path: Path
-) -> None:
+def test_a_named_configuration_is_used_and_http_is_open_by_default(started: Commands, tmp_path: Path) -> None:
     (tmp_path / "mine.cfg").write_text(f"dataDir={tmp_path}\n")
     environ = {"SERVER_JVMFLAGS": "-Xmx1g"}
     assert program.main(["--config", str(tmp_path), "start-foreground", "mine.cfg"], environ) == 0
@@ -131,7 +129,7 @@ def test_a_configuration_goes_by_its_name_and_http_is_open_unless_it_says_otherw
     assert environ["SERVER_JVMFLAGS"] == "-Dzookeeper.admin.serverAddress=0.0.0.0 -Xmx1g"
 
 
-def test_what_the_image_sets_for_scripts_says_nothing_new_to_the_server(started: Commands, tmp_path: Path) -> None:
+def test_the_variables_for_scripts_match_the_servers_defaults(started: Commands, tmp_path: Path) -> None:
     environ = dict(re.findall(r"(ZOO\w+)=(\S+)", (FILES / "Containerfile").read_text()))
     environ |= {"ZOO_CONF_DIR": str(tmp_path), "ZOO_DATA_DIR": str(tmp_path)}
     told, _ = load(None, {}, environ)
@@ -141,12 +139,14 @@ def test_what_the_image_sets_for_scripts_says_nothing_new_to_the_server(started:
 
 
 @pytest.mark.parametrize("words", [[], ["stop"], ["start-foreground", "a", "b"], ["--config"]])
-def test_what_has_no_sense_in_a_container_is_told(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_commands_that_make_no_sense_in_a_container_are_refused_with_a_message(
+    words: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
     assert program.main(words, {}) == 2
     assert "usage: zkServer.sh" in capsys.readouterr().err
 
 
-def test_data_is_kept_on_the_volume_of_a_file_that_was_written_for_another_image(
+def test_data_is_kept_on_a_volume_mounted_at_another_images_path(
     started: Commands, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(program, "_OTHERS_VOLUMES", (tmp_path / "missing", tmp_path))
@@ -166,7 +166,7 @@ def test_data_is_kept_on_the_volume_of_a_file_that_was_written_for_another_image
         ("12345", "zkServer.sh start-foreground", "zkServer.sh start-foreground"),
     ],
 )
-def test_the_entry_gives_volumes_to_the_server_which_never_runs_as_root(
+def test_the_entrypoint_gives_the_volumes_to_the_server_which_never_runs_as_root(
     user: str, first: str, last: str, tmp_path: Path
 ) -> None:
     for name, line in {"id": f"echo {user}", **dict.fromkeys(("chown", "setpriv", "zkServer.sh"), _TELL)}.items():
@@ -183,7 +183,7 @@ def test_the_entry_gives_volumes_to_the_server_which_never_runs_as_root(
     assert (lines[0], lines[-1]) == (first.format(tmp_path), last)
 
 
-def test_the_entry_runs_what_it_is_given_and_the_shell_gets_all_words(tmp_path: Path) -> None:
+def test_the_entrypoint_runs_its_arguments_and_the_shell_gets_all_of_them(tmp_path: Path) -> None:
     fake = tmp_path / "zkstore"
     fake.write_text('#!/bin/sh\nprintf "<%s>" "$@"\n')
     fake.chmod(0o755)
@@ -197,7 +197,7 @@ def test_the_entry_runs_what_it_is_given_and_the_shell_gets_all_words(tmp_path: 
     assert done.stdout == "<shell><create></test><count=0 or 1>"
 
 
-def test_the_shell_gets_what_a_file_beside_the_configuration_says_of_clients(tmp_path: Path) -> None:
+def test_the_shell_gets_client_flags_from_files_beside_the_configuration(tmp_path: Path) -> None:
     fake = tmp_path / "zkstore"
     fake.write_text('#!/bin/sh\necho "$CLIENT_JVMFLAGS" "$@"\n')
     fake.chmod(0o755)
@@ -213,7 +213,7 @@ def test_the_shell_gets_what_a_file_beside_the_configuration_says_of_clients(tmp
 
 
 @pytest.mark.parametrize(("who", "group"), [("zookeeper", "1000"), ("zookeeper:adm", "adm"), ("0:0", "0")])
-def test_scripts_that_change_the_user_by_gosu_find_it(tmp_path: Path, who: str, group: str) -> None:
+def test_gosu_changes_the_user(tmp_path: Path, who: str, group: str) -> None:
     for name, line in {"id": "echo 1000", "setpriv": _TELL}.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{line}\n")
         (tmp_path / name).chmod(0o755)
@@ -236,7 +236,7 @@ def test_scripts_that_change_the_user_by_gosu_find_it(tmp_path: Path, who: str, 
         ("server.PurgeTxnLog", ""),
     ],
 )
-def test_who_starts_zookeeper_by_java_gets_zkstore(tmp_path: Path, main: str, expected: str) -> None:
+def test_starting_zookeeper_with_java_starts_zkstore(tmp_path: Path, main: str, expected: str) -> None:
     for name, line in {"zkServer.sh": 'server $JVMFLAGS "$@"', "zkCli.sh": 'shell $CLIENT_JVMFLAGS "$@"'}.items():
         (tmp_path / name).write_text(f"#!/bin/sh\necho {line}\n")
         (tmp_path / name).chmod(0o755)
@@ -275,7 +275,7 @@ def test_charts_for_bitnamis_image_start_the_server_and_learn_whether_it_is_aliv
     assert done.stdout == ("zkServer.sh start-foreground\n" if name == "run.sh" else "")
 
 
-def test_a_configuration_that_is_mounted_for_bitnamis_image_counts(
+def test_a_configuration_mounted_at_bitnamis_path_is_used(
     started: Commands, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(program, "_CONF", tmp_path / "conf")
@@ -324,7 +324,7 @@ def test_confluents_names_call_the_images_own_commands(tmp_path: Path, line: str
         ("zkstore shell create /link status", False),
     ],
 )
-def test_root_asks_the_server_as_its_user_unless_files_are_involved(
+def test_root_queries_the_server_as_the_servers_user_unless_files_are_involved(
     tmp_path: Path, line: str, *, is_the_servers_user: bool
 ) -> None:
     for name, text in {"id": "echo 0", "pgrep": "true", "setpriv": _TELL}.items():

@@ -1,4 +1,4 @@
-"""The image as people use it: built on a small Debian, tried by hand, stopped, started again."""
+"""The image as people use it: built on a small Debian, run, stopped and restarted."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ OF_THE_BASE: Final = (
     *("bash", "coreutils", "curl", "dash", "findutils", "grep", "netcat-openbsd", "openssl", "procps"),
     *("python3", "python3-pip", "util-linux", "wget"),
 )
-"""Packages of this machine; others that they need come along."""
+"""The installed packages that make up the base image, together with their dependencies."""
 
 IN_NO_PACKAGE: Final = (
     *("/bin", "/sbin", "/lib", "/lib64", "/tmp", "/usr/local", "/usr/local/bin"),
@@ -32,7 +32,7 @@ IN_NO_PACKAGE: Final = (
 COMPILED_AT_START: Final = (
     "/opt/zkstore/bin/python -v -c 'import zkstore.server.process' 2>&1 | grep -c 'code object from /' || true"
 )
-"""How many modules Python has to compile; those that come compiled have their names in quotes there."""
+"""Counts the modules that Python has to compile. Precompiled ones have their names in quotes in its output."""
 
 HEALTH_CHECKS_OF_OTHERS: Final = (
     "curl -s -m 2 http://localhost:8080/commands/ruok | grep error | grep null",
@@ -61,10 +61,10 @@ Podman = Callable[..., str]
 
 @pytest.fixture
 def podman() -> Iterator[Podman]:
-    """Runs podman with images and containers of its own, and gives what it printed."""
+    """Yield a function that runs podman with private storage, and returns its output."""
     if shutil.which("podman") is None:
         pytest.skip("needs podman")
-    with tempfile.TemporaryDirectory() as own:  # Podman takes no longer path than 50 characters.
+    with tempfile.TemporaryDirectory() as own:  # Podman limits this path to 50 characters.
         engine = ["podman", "--root", f"{own}/images", "--runroot", f"{own}/run", "--cgroup-manager=cgroupfs"]
         if runc := shutil.which("runc", path=f"{os.environ['PATH']}:/usr/sbin"):  # crun refuses hybrid cgroups.
             engine += ["--runtime", runc]
@@ -80,7 +80,7 @@ def output(*command: str) -> str:
 
 
 def pack_base(target: Path) -> None:
-    """A small Debian with Python, made of what is installed here: an image's base without a registry."""
+    """Pack a small Debian with Python from this machine's packages, as a base image that needs no registry."""
     depends = ("apt-cache", "depends", "--important", "--recurse", "--installed")
     packages = {line for line in output(*depends, *OF_THE_BASE).splitlines() if line[0].isalnum()}
     # It complains of alternatives that are not installed, and lists the files of all others.
@@ -101,7 +101,7 @@ def has_packages_of_the_base() -> bool:
 
 
 def need(podman: Podman, base: str) -> None:
-    """Skip the test where podman cannot run any container, whatever is in it."""
+    """Skip the test if podman cannot run any container."""
     try:
         podman("run", "--rm", "--network", "none", *LIMITS, base, "true")
     except AssertionError as error:
@@ -109,18 +109,19 @@ def need(podman: Podman, base: str) -> None:
 
 
 def lent_compiler(programs: Path) -> list[str]:
-    """Mounts that give a build this machine's gcc. Only folders: a mounted file would leave a stub in the image."""
+    """Return mounts that give a build this machine's gcc. They are directories, because a file would leave a stub."""
     programs.mkdir()
     for name in ("gcc", "as", "ld"):
         shutil.copy(f"/usr/bin/{name}", programs)
     libraries = f"/usr/lib/{output('gcc', '-dumpmachine').strip()}"
-    mounts = {programs: "/usr/local/sbin", "/usr/lib/gcc": "/usr/local/lib/gcc"}  # gcc finds its parts from its place.
+    # gcc finds its parts relative to itself.
+    mounts = {programs: "/usr/local/sbin", "/usr/lib/gcc": "/usr/local/lib/gcc"}
     mounts |= {path: path for path in ("/usr/include", libraries)}
     return [f"--volume={source}:{target}:ro" for source, target in mounts.items()]
 
 
 def build(podman: Podman, folder: Path) -> None:
-    """On this machine's own packages if it has them, so that no registry is needed; else on the usual base."""
+    """Build on this machine's packages if it has them, so that no registry is needed, or else on the usual base."""
     command = ("build", "--layers=false", "--format", "docker", *LIMITS, "-f", "tools/image/Containerfile")
     if not has_packages_of_the_base():
         need(podman, USUAL_BASE)
@@ -137,7 +138,7 @@ def build(podman: Podman, folder: Path) -> None:
 
 
 @pytest.mark.long
-def test_the_usual_hands_on_works_word_for_word(podman: Podman, tmp_path: Path) -> None:
+def test_the_usual_tutorial_commands_work_unchanged(podman: Podman, tmp_path: Path) -> None:
     build(podman, tmp_path)
     try_it(podman)
     give_it_a_folder_of_the_hosts(podman, tmp_path / "data")
@@ -153,7 +154,7 @@ def start_as_others_do(podman: Podman, start: str) -> None:
 
 
 def try_it(podman: Podman) -> None:
-    """With a root file system that cannot be written, and a user whom nobody knows."""
+    """Run the image with a read-only root file system and an unknown user."""
     hardened = ("--read-only", "--read-only-tmpfs=false", "--user", "12345", "--network", "none")
     podman("run", "-d", "--name", "my-zk", *hardened, *LIMITS, "localhost/zkstore")
     await_serving(podman)
@@ -163,7 +164,8 @@ def try_it(podman: Podman) -> None:
     assert "runs with the C extension" in podman("exec", "my-zk", "zkstore", "status")
     assert podman("exec", "my-zk", "sh", "-c", "command -v gcc cc || true") == ""
     podman("stop", "my-zk")
-    assert podman("inspect", "--format", "{{.State.ExitCode}}", "my-zk") == "0\n"  # by itself, not killed
+    # it exited cleanly, and was not killed
+    assert podman("inspect", "--format", "{{.State.ExitCode}}", "my-zk") == "0\n"
     podman("start", "my-zk")
     await_serving(podman)
     assert podman("exec", "my-zk", "zkCli.sh", "get", "/test").splitlines()[-1] == "count=1"
@@ -171,7 +173,7 @@ def try_it(podman: Podman) -> None:
 
 
 def give_it_a_folder_of_the_hosts(podman: Podman, folder: Path) -> None:
-    """As `./data:/data` in a compose file: it is root's, and the server is not root all the same."""
+    """Mount a root-owned directory, like `./data:/data` in a compose file. The server must still not run as root."""
     folder.mkdir(mode=0o755)
     podman(
         "run", "-d", "--name", "my-zk", "--network", "none", *LIMITS, f"--volume={folder}:/data", "localhost/zkstore"

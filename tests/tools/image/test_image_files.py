@@ -1,4 +1,4 @@
-"""What the files for compose and Kubernetes say of each other, and of the server."""
+"""The compose and Kubernetes files are consistent with each other and with the server."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_pods_are_the_servers_that_their_settings_name() -> None:
     ]
 
 
-def test_kubernetes_probes_ask_what_servers_answer() -> None:
+def test_kubernetes_probes_use_routes_that_the_server_has() -> None:
     container = by_kind()["StatefulSet"]["spec"]["template"]["spec"]["containers"][0]
     paths = {route.path for route in probes.routes(cast(ServerView, None))}
     assert {
@@ -52,14 +52,14 @@ def test_kubernetes_probes_ask_what_servers_answer() -> None:
     } <= paths
 
 
-def test_every_other_name_leads_to_a_script_of_the_image() -> None:
+def test_every_link_leads_to_a_script_of_the_image() -> None:
     rows = [line.split() for line in (FILES / "names.txt").read_text().splitlines() if line.startswith("/")]
     copied = (FILES / "Containerfile").read_text()
     assert len(dict(rows)) == len(rows) > 0
     assert [script for _, script in rows if Path(script).name not in copied] == []
 
 
-def test_all_that_select_pods_select_those_of_the_set() -> None:
+def test_every_selector_matches_the_pods_of_the_stateful_set() -> None:
     found = by_kind()
     labels = found["StatefulSet"]["spec"]["template"]["metadata"]["labels"]
     assert found["StatefulSet"]["spec"]["selector"]["matchLabels"] == labels

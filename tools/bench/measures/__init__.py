@@ -1,7 +1,7 @@
-"""What the benchmark measures.
+"""The benchmark's measurements.
 
-plan           what to measure, and loads on all contenders side by side
-one_server     a server alone
+plan           what to measure, and how a load is run on each server under test
+one_server     a standalone server
 three_servers  an ensemble
-instructions   what a request costs, counted instead of timed
+instructions   the cost of a request in CPU instructions
 """

@@ -1,10 +1,10 @@
-"""Instructions for each request, counted by valgrind's callgrind. They show small changes, which seconds hide.
+"""Counts instructions per request with valgrind's callgrind. This reveals changes that are too small to time.
 
-The clients go in lockstep, so that every run has the same batches. What the kernel does is not counted.
+The clients run in lockstep, so that every run has the same batches. Work in the kernel is not counted.
 
-The server's timers are counted, and callgrind is so slow that they weigh more than they should. For one client they
-would outweigh the requests, so an idle server's share is taken off; that figure is still only good to some 10%. With
-many clients, long turns hold the timers back. They add a few percent on a busy machine, so count on a quiet one.
+The server's timers are counted, and callgrind is so slow that they weigh more than they should. With one client they
+would outweigh the requests, so the count of an idle server is subtracted; the result is accurate to about 10%. With
+many clients, long event-loop iterations delay the timers. They add a few percent on a busy machine, so use a quiet one.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ from tools.harness.report import LoadRow, ValueRow
 from tools.harness.servers.under_test import Contestant, ContestantError, RunningServer
 
 REQUESTS = 2_000
-"""So many are counted of each load, within the next two bounds."""
+"""The target number of requests per load. The number of steps is clamped to the bounds below."""
 STEPS_MIN, STEPS_MAX = 3, 300
 WARMING_STEPS_MIN = 2
 IDLE_S = 3.0
 
 
 def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
-    """Count the chosen loads on every zkstore of the plan."""
+    """Count the instructions of the selected loads on every zkstore server in the plan."""
     if shutil.which("callgrind_control") is None:
         raise ContestantError("--instructions needs valgrind; install it, on Debian with `apt install valgrind`")
     loads = chosen_loads(plan)
@@ -59,19 +59,19 @@ def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
 
 
 def under_callgrind(contestant: Contestant, home: Path) -> Contestant:
-    """The same server with a counter that is still off. A fixed seed gives its dicts the same collisions each time."""
+    """Wrap the server in callgrind, with counting off. A fixed hash seed makes dict collisions repeatable."""
     callgrind = ["valgrind", "-q", "--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file={home}/counts"]
     environment = {**contestant.environment, "PYTHONHASHSEED": "1"}
     return replace(contestant, command=[*callgrind, *contestant.command], environment=environment)
 
 
 def control(server: RunningServer, option: str) -> None:
-    """Give callgrind an order, and wait until it is done."""
+    """Send callgrind a command, and wait until it has been executed."""
     subprocess.run(["callgrind_control", option, str(server.pid)], capture_output=True, check=True)
 
 
 def counted(server: RunningServer, home: Path, work: Callable[[], None]) -> tuple[int, float]:
-    """The server's instructions during some work, and the seconds in which they were counted."""
+    """Run `work`. Return the instructions that the server executed meanwhile, and the elapsed seconds."""
     control(server, "--zero")
     began_s = time.monotonic()
     work()
@@ -84,7 +84,7 @@ def counted(server: RunningServer, home: Path, work: Callable[[], None]) -> tupl
 
 
 def count(server: RunningServer, home: Path, mode: str, conns: int, depth: int, idle_per_s: float) -> float:
-    """Instructions for one request of this load. An idle server runs `idle_per_s` in a second."""
+    """Return the instructions per request of this load. An idle server executes `idle_per_s` per second."""
     steps = min(max(REQUESTS // (conns * depth), STEPS_MIN), STEPS_MAX)
     ring = build_ring(mode, NODES, SIZE, depth, random.Random(1))
     load.allow_descriptors(conns)
@@ -102,7 +102,7 @@ def count(server: RunningServer, home: Path, mode: str, conns: int, depth: int, 
 
 
 def step(server: RunningServer, socks: Sequence[socket.socket], ring: Ring, depth: int, number: int) -> None:
-    """Each client sends `depth` requests and reads the answers. The server is held until all have sent."""
+    """Send `depth` requests from each client, and read the replies. The server is paused until all have sent."""
     starts = [(number * len(socks) + client) * depth % ring.length for client in range(len(socks))]
     if len(socks) > 1:
         server.kill(signal.SIGSTOP)
@@ -117,7 +117,7 @@ def step(server: RunningServer, socks: Sequence[socket.socket], ring: Ring, dept
 
 
 def total_of(dump: str) -> int:
-    """The instructions in one of callgrind's files."""
+    """Return the total instruction count in a callgrind dump."""
     total = re.search(r"^(?:summary|totals): (\d+)", dump, re.MULTILINE)
     if total is None:
         raise ContestantError("callgrind's file has no total")

@@ -1,4 +1,4 @@
-"""One server: loads, watches, starts, recovery, and what many znodes cost."""
+"""Measurements of a standalone server: throughput, watches, startup, recovery, and the cost of a large tree."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ WATCHED_NODES = 100_000
 WATCHERS = 100
 FANOUTS = (1000, 5000)
 RECOVERY_TXNS = 100_000
-"""After the newest checkpoint: the next one is due there, by default in both."""
+"""Txns to replay after the newest checkpoint. By default, both servers take the next checkpoint at this count."""
 MEASURES = ("get", "set", "mix", "create", "fanout", "watches", "start", "big", "stall", "recovery")
 
 LOADS: Loads = (
@@ -51,7 +51,7 @@ LOADS: Loads = (
     ("set", 16, 16, 2.2),
     ("set", 100, 16, 3.0),
     ("mix90", 100, 4, 2.5),
-    ("create", 100, 4, 2.0),  # last: it grows the tree
+    ("create", 100, 4, 2.0),  # last, because it grows the tree
 )
 EMPTY_START = Goal(Sense.VALUE_AT_MOST, 0.35)
 ONE_COMMAND = Goal(Sense.VALUE_AT_MOST, 0.2)
@@ -63,7 +63,7 @@ WATCH_BYTES = Goal(Sense.VALUE_AT_MOST, 250)
 
 
 def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
-    """All that was chosen."""
+    """Run the selected measurements."""
     rows: list[LoadRow | ValueRow] = [*measure_chosen_loads(plan, work)]
     for each in (measure_fanout, measure_watches, measure_empty_start, measure_big_tree):
         rows += each(plan, work)
@@ -71,12 +71,12 @@ def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
 
 
 def chosen_loads(plan: MeasurePlan) -> Loads:
-    """The loads whose modes were chosen."""
+    """Return the loads whose modes were selected."""
     return [entry for entry in LOADS if entry[0].removesuffix("90") in plan.only]
 
 
 def measure_chosen_loads(plan: MeasurePlan, work: Path) -> list[LoadRow]:
-    """Throughput and latencies of the chosen loads."""
+    """Measure the throughput and latency of the selected loads."""
     chosen = chosen_loads(plan)
     if not chosen:
         return []
@@ -88,7 +88,7 @@ def measure_chosen_loads(plan: MeasurePlan, work: Path) -> list[LoadRow]:
 
 
 def measure_fanout(plan: MeasurePlan, work: Path) -> list[ValueRow]:
-    """From one set until the last of all who watch the znode has been told."""
+    """Measure the time from a setData until the last watcher is notified."""
     if "fanout" not in plan.only:
         return []
     rows = []
@@ -106,7 +106,7 @@ def measure_fanout(plan: MeasurePlan, work: Path) -> list[ValueRow]:
 
 
 def measure_watches(plan: MeasurePlan, work: Path) -> list[ValueRow]:
-    """What one watch on each znode takes of our memory; how much a JVM holds says nothing about so little."""
+    """Measure the memory per watch. Apache is skipped, because a JVM's size does not reflect so small a change."""
     if "watches" not in plan.only:
         return []
     nodes = Nodes(WATCHED_NODES, PARENTS)
@@ -130,7 +130,7 @@ def measure_watches(plan: MeasurePlan, work: Path) -> list[ValueRow]:
 
 
 def measure_empty_start(plan: MeasurePlan, work: Path) -> list[ValueRow]:
-    """From the start of the process on an empty directory until the first answer; and one command of our shell."""
+    """Time startup on an empty directory, up to the first reply. Also time one `zkstore shell` command."""
     if "start" not in plan.only:
         return []
     progress("start with an empty directory")
@@ -148,7 +148,7 @@ def measure_empty_start(plan: MeasurePlan, work: Path) -> list[ValueRow]:
 
 
 def time_command(server: RunningServer) -> float:
-    """Seconds that a user waits for one command to this server."""
+    """Return the seconds that one `zkstore shell` command against this server takes."""
     address = f"{server.address[0]}:{server.address[1]}"
     began_s = time.perf_counter()
     subprocess.run(
@@ -161,7 +161,7 @@ def time_command(server: RunningServer) -> float:
 
 
 def measure_big_tree(plan: MeasurePlan, work: Path) -> list[ValueRow]:
-    """Memory, start, recovery and stalls with many znodes; the tree is filled once, through the protocol."""
+    """Measure memory, startup, recovery and stalls with a large tree, which is filled once through the protocol."""
     if not {"big", "recovery", "stall"} & set(plan.only):
         return []
     nodes = Nodes(plan.big_nodes, PARENTS)
@@ -179,11 +179,11 @@ def measure_big_tree(plan: MeasurePlan, work: Path) -> list[ValueRow]:
 
 
 def fill_big_tree(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> list[ValueRow]:
-    """Create the znodes, and see how much memory that took."""
+    """Create the znodes, and measure the time and memory that this takes."""
     filling = ValueRow(f"{nodes.count:,} creates, one client", "s")
     resident = ValueRow(f"memory, {nodes.count:,} znodes", "MiB", MEMORY)
     anonymous = ValueRow("  of it anonymous", "MiB")
-    is_compared = plan.theirs_is_release and "big" in plan.only  # Apache takes minutes to be filled once.
+    is_compared = plan.theirs_is_release and "big" in plan.only  # Filling Apache even once takes minutes.
     for index, contestant in in_turns(plan.contenders(), plan.rounds if is_compared else 1):
         progress(f"{contestant.name}: create {nodes.count:,} znodes")
         shutil.rmtree(homes[index], ignore_errors=True)
@@ -199,7 +199,7 @@ def fill_big_tree(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> lis
 
 
 def measure_big_start(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> list[ValueRow]:
-    """After an orderly stop: from the start of the process until the last znode is read, and the memory then."""
+    """Time startup after a clean shutdown, until the last znode can be read. Also measure the memory afterwards."""
     progress("start with the filled directory")
     start = ValueRow(f"start, {nodes.count:,} znodes", "s", BIG_START)
     resident = ValueRow("memory after that start", "MiB", MEMORY)
@@ -215,8 +215,7 @@ def measure_big_start(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) ->
 
 
 def measure_recovery(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> list[ValueRow]:
-    """After kill -9 with the longest log that there can be after the newest checkpoint: from the start of the process
-    until the last znode is read."""
+    """Time startup after kill -9 with the longest possible log to replay, until the last znode can be read."""
     row = ValueRow(f"recovery, {nodes.count:,} znodes and {RECOVERY_TXNS:,} txns", "s", RECOVERY)
     written = [nodes.path(number * 7919 % nodes.count) for number in range(RECOVERY_TXNS)]
     for index, contestant in in_turns(plan.contenders(), plan.rounds):
@@ -228,14 +227,14 @@ def measure_recovery(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> 
             server.kill()
         with RunningServer(contestant, homes[index], snap_count=SNAP_COUNT_OFTEN) as server:
             values_of(row, index).append(server.wait_until_answers(nodes.path(nodes.count - 1)))
-            # It writes a checkpoint now. A stop would give that up, and leave these txns to the next round.
+            # The server now writes a checkpoint. Stopping would abort it, and leave these txns to the next round.
             time.sleep(CHECKPOINT_BEGINS_S)
             server.wait_until_idle()
     return [row]
 
 
 def measure_stalls(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> list[ValueRow]:
-    """What checkpoints cost the writers: the same sets all over the big tree with many checkpoints, and with none."""
+    """Measure how checkpoints delay writes: run the same load on the large tree with many checkpoints and with none."""
     with_p99 = ValueRow("set 100x4, p99 with checkpoints", "ms")
     without_p99 = ValueRow("  p99 without", "ms")
     factor = ValueRow("  p99 with ÷ without", "×")

@@ -1,4 +1,4 @@
-"""What every measure stands on: the plan, the contenders side by side, and the loads of a generator of its own."""
+"""What all measurements share: the plan, the order of the servers' turns, and running the load generator."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ MANY_WRITES = 10_000
 T = TypeVar("T")
 
 Loads = Sequence[tuple[str, int, int, float]]
-"""Mode, connections, requests in flight on each, and the ratio to reach."""
+"""Each entry is (mode, connections, requests in flight per connection, target ratio)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,36 +41,36 @@ class MeasurePlan(Match):
     theirs_is_release: bool = False
 
     def zkstores(self) -> list[Contestant]:
-        """The contenders for a measure that says nothing about Apache's server. Ours comes first."""
+        """Return the servers for a measurement that does not apply to Apache. This checkout comes first."""
         return self.contenders() if self.theirs_is_release else [self.ours]
 
 
 def in_turns(subjects: Sequence[T], rounds: int) -> Iterator[tuple[int, T]]:
-    """Each subject with its index, once a round. They take turns to go first, because the place biases a result."""
+    """Yield (index, subject) once per round. The order alternates, because going first biases a result."""
     numbered = list(enumerate(subjects))
     for number in range(rounds):
         yield from reversed(numbered) if number % 2 else numbered
 
 
 def load_name(mode: str, conns: int, depth: int) -> str:
-    """What a table calls a load."""
+    """Return a load's label in the table."""
     return f"{mode.removesuffix('90')} {conns}x{depth}"
 
 
 def progress(message: str) -> None:
-    """Tell a waiting person where the run is; results alone go to stdout."""
+    """Print a progress message to stderr. Only results go to stdout."""
     print(f"{time.strftime('%H:%M:%S')} {message}", file=sys.stderr, flush=True)
 
 
 def values_of(row: ValueRow, index: int) -> list[float]:
-    """The list that contender `index` (0 is ours) fills."""
+    """Return the row's list of values for server `index`, where 0 is this checkout."""
     return row.theirs if index else row.ours
 
 
 def run_load(
     subject: RunningServer | ContestingEnsemble, mode: str, conns: int, depth: int, seconds: float, nodes: Nodes = NODES
 ) -> load.LoadResult:
-    """One load in a process of its own."""
+    """Run one load in a separate process."""
     settings = ["--size", str(SIZE), "--nodes", str(nodes.count), "--parents", str(nodes.parents)]
     return load.LoadResult(**run_program(subject, "load.py", mode, str(conns), str(depth), str(seconds), *settings))
 
@@ -78,7 +78,7 @@ def run_load(
 def run_round(
     subject: RunningServer | ContestingEnsemble, mode: str, conns: int, depth: int, seconds: float
 ) -> load.LoadResult:
-    """One load. Many writes may leave a checkpoint unfinished, which must not slow the other contender's round."""
+    """Run one load. After many writes, wait for any checkpoint to finish, so that it cannot slow the other server."""
     result = run_load(subject, mode, conns, depth, seconds)
     if mode != "get" and result.requests_per_s * seconds >= MANY_WRITES:
         subject.wait_until_idle()
@@ -86,7 +86,7 @@ def run_round(
 
 
 def run_program(subject: RunningServer | ContestingEnsemble, program: str, *arguments: str) -> dict[str, Any]:
-    """What a generator prints as JSON; ContestantError, which names the contestant, if it failed."""
+    """Run a load generator, and return its JSON output. Raise ServerUnderTestError if it fails."""
     addresses = ",".join(f"{host}:{port}" for host, port in subject.addresses)
     command = [sys.executable, str(CHECKOUT / "tools" / program), addresses, *arguments, "--json"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -99,7 +99,7 @@ def run_program(subject: RunningServer | ContestingEnsemble, program: str, *argu
 def measure_loads(
     plan: MeasurePlan, subjects: Sequence[RunningServer | ContestingEnsemble], loads: Loads
 ) -> list[LoadRow]:
-    """Every load on both, after a short one that warms up connections, caches and the JVM's compiler."""
+    """Run every load on each server, after a short run that warms up connections, caches and the JVM's compiler."""
     rows = []
     for mode, conns, depth, bound in loads:
         row = LoadRow(load_name(mode, conns, depth), Goal(Sense.RATIO_AT_LEAST, bound))

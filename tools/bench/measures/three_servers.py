@@ -1,4 +1,4 @@
-"""Three servers: loads spread over them, a leader that is lost, a follower that comes back, and many znodes."""
+"""Measurements of a three-server ensemble: throughput, failover, follower catch-up, and failover with a large tree."""
 
 from __future__ import annotations
 
@@ -37,10 +37,10 @@ LOADS: Loads = (
 )
 MEASURES = ("loads", "failover", "catchup", "big")
 SETTLED_S = 1.0
-"""Between two losses of the leader, once all three serve."""
+"""How long to wait between two failovers, once all three servers are serving."""
 
 BEFORE_S = 3.0
-"""How long a client writes in peace before a follower begins to catch up."""
+"""How long a client writes undisturbed, as a baseline, before a follower starts to catch up."""
 
 MEMORY = Goal(Sense.RATIO_AT_MOST, 0.6)
 KILLED = Goal(Sense.RATIO_AT_MOST, 0.5)
@@ -52,7 +52,7 @@ BIG_FACTOR = Goal(Sense.VALUE_AT_MOST, 1.2)
 
 
 def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
-    """All that was chosen."""
+    """Run the selected measurements."""
     measures = {
         "loads": measure_all_loads,
         "failover": measure_failover,
@@ -63,7 +63,7 @@ def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
 
 
 def measure_all_loads(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
-    """The loads, and what the servers hold after them."""
+    """Run all loads, and measure the servers' memory afterwards."""
     memory = ValueRow("memory of the three after these loads", "MiB", MEMORY)
     with ExitStack() as stack:
         ensembles = [stack.enter_context(ContestingEnsemble(c, work / f"loads-{c.name}")) for c in plan.contenders()]
@@ -76,7 +76,7 @@ def measure_all_loads(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]
 
 
 def measure_failover(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
-    """The leader killed, and the leader stopped in order, again and again."""
+    """Repeatedly kill the leader and shut it down cleanly, and time each failover."""
     killed = ValueRow("leader killed: until a new connection's first write", "s", KILLED)
     in_seconds = ValueRow("  the same, in seconds", "s", KILLED_S)
     stopped = ValueRow("leader stopped in order: longest time without a write", "s", STOPPED_S)
@@ -91,7 +91,7 @@ def measure_failover(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
 
 
 def time_to_write_after_kill(ensemble: ContestingEnsemble) -> float:
-    """Seconds from kill -9 of the leader until another server acknowledges a write to a new connection."""
+    """Return the seconds from kill -9 of the leader until another server acknowledges a write on a new connection."""
     leader = ensemble.wait_until_serving()
     time.sleep(SETTLED_S)
     began = time.perf_counter()
@@ -104,7 +104,7 @@ def time_to_write_after_kill(ensemble: ContestingEnsemble) -> float:
 
 
 def gap_of_an_orderly_stop(ensemble: ContestingEnsemble) -> float:
-    """SIGTERM to the leader while a client at each other server writes: the longest time without an answer to any."""
+    """Send the leader SIGTERM while a client writes to each follower. Return the longest gap between replies."""
     leader = ensemble.wait_until_serving()
     time.sleep(SETTLED_S)
     answered: list[float] = []
@@ -131,7 +131,7 @@ def gap_of_an_orderly_stop(ensemble: ContestingEnsemble) -> float:
 
 
 def write_on(address: load.Address, answered: list[float], is_over: threading.Event) -> None:
-    """Set a znode again and again, on a new connection where one breaks, and note when each was answered."""
+    """Set a znode in a loop, reconnecting as needed, and append the time of each reply to `answered`."""
     while not is_over.is_set():
         try:
             load.fill(address, Nodes(1, listed=1), SIZE)
@@ -146,10 +146,9 @@ def write_on(address: load.Address, answered: list[float], is_over: threading.Ev
 
 
 def measure_catch_up(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
-    """A follower comes back when the others are far ahead: from its start until it serves all that they have.
+    """Time a follower that is far behind, from its start until it serves everything that the leader has.
 
-    Then once more, a quarter as far behind, with a client of the leader's that writes: how much longer than before an
-    answer takes it meanwhile.
+    A second run, a quarter as far behind, measures how much the catch-up slows a client that writes to the leader.
     """
     row = ValueRow(f"a follower {plan.behind_txns:,} txns behind, until in step", "s", CATCH_UP)
     slowed = ValueRow("  a write at the leader meanwhile ÷ before, median", "×", SLOWED)
@@ -165,7 +164,7 @@ def measure_catch_up(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
 
 
 def leave_behind(ensemble: ContestingEnsemble, count: int) -> tuple[int, int]:
-    """Have so many txns happen without one follower; the leader and that follower."""
+    """Stop one follower and commit `count` txns without it. Return the leader and that follower."""
     leader = ensemble.wait_until_serving()
     follower = (leader + 1) % len(ensemble.addresses)
     ensemble.kill(follower, signal.SIGTERM)
@@ -175,7 +174,7 @@ def leave_behind(ensemble: ContestingEnsemble, count: int) -> tuple[int, int]:
 
 
 def catch_up(ensemble: ContestingEnsemble, leader: int, follower: int) -> float:
-    """Seconds from the follower's start until it serves all that the leader has now."""
+    """Start the follower, and return the seconds until it has reached the leader's current zxid."""
     target = zxid_of(ensemble, leader)
     began = time.perf_counter()
     ensemble.start(follower)
@@ -185,8 +184,7 @@ def catch_up(ensemble: ContestingEnsemble, leader: int, follower: int) -> float:
 
 
 def slowdown(ensemble: ContestingEnsemble, leader: int, follower: int) -> float:
-    """The median time between two answers of one client's writes while the follower catches up, as a multiple of what
-    it was before."""
+    """Return a client's median write latency while the follower catches up, divided by the median before."""
     answered: list[float] = []
     is_over = threading.Event()
     writer = threading.Thread(target=write_on, args=(ensemble.addresses[leader], answered, is_over))
@@ -203,7 +201,7 @@ def slowdown(ensemble: ContestingEnsemble, leader: int, follower: int) -> float:
 
 
 def write_many(address: load.Address, count: int) -> int:
-    """Have so many sets answered, or a few more."""
+    """Commit at least `count` setData requests, and return the exact number."""
     load.fill(address, NODES, SIZE)
     done = 0
     with load.caller(address) as client:
@@ -222,12 +220,12 @@ def write_many(address: load.Address, count: int) -> int:
 
 
 def zxid_of(ensemble: ContestingEnsemble, number: int) -> int:
-    """The last zxid that a server has applied, -1 where it does not serve."""
+    """Return the last zxid that a server has applied, or -1 if it is not serving."""
     return int(ensemble.ask(number, "Zxid", ANSWER_S) or "-1", 16)
 
 
 def measure_big(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
-    """Whether a new leader takes longer with many znodes; only zkstore, for it is a ratio to itself."""
+    """Compare failover with a large tree and with a small one. This is measured for zkstore only."""
     row = ValueRow(f"failover with {plan.big_nodes:,} znodes ÷ with 1,000", "×", BIG_FACTOR)
     for index, contestant in enumerate(plan.zkstores()):
         medians = []

@@ -1,14 +1,17 @@
-"""What must hold: the history of one run, and the rules by which it is judged.
+"""Records the history of a run, and checks it against the consistency rules. Start with `check`.
 
-    history           what clients asked and were told, and what servers applied
-    check             one whole history, all rules
-    replay            all committed txns once more, with what clients were told beside it
-    comparison        answers and watch events against the tree of their zxid
-    expected_replies  the rules of requests, written down a second time
-    watches           the rules of watches, written down a second time
-    reconfig          whether a change of members did what was asked
-    invariants        what must hold on all servers together, at every step
-    verdict           what came of it, with a count of how often each rule was looked at
+history           what clients sent and received, and what servers applied
+check             checks a whole history against all rules
+replay            reapplies all committed txns to a model tree
+comparison        compares replies and watch events with the tree at their zxid
+expected_replies  an independent model of requests
+watches           an independent model of watches
+history_reads     an independent model of who may read history; `tree_states` holds its past trees
+local_sessions    checks the expiry of local sessions
+reconfig          checks that a reconfig did what was requested
+invariants        checks the consensus invariants across all servers, at every step
+mixed_versions    checks ensembles of different releases; `outages` finds their gaps in service
+verdict           the violations, and how often each rule was checked
 
-The nemesis has real servers judged by the same rules.
+The simulator and the tests with real servers use the same rules.
 """

@@ -1,7 +1,7 @@
-"""`check` judges one whole `RunHistory` by all rules, and counts what it looked at.
+"""Checks a whole `RunHistory` against all rules in `verdict.RULES`, and counts the checks.
 
-Because every answer names a zxid, nothing is sampled and nothing is searched for: each rule is one pass over the
-history. `verdict.RULES` lists them. What an answer must contain is `replay`'s affair; the rest stands here.
+Every reply carries a zxid, so no sampling or search for a linearization is needed: each rule is one pass over the
+history. `replay` checks the contents of replies, and this module checks ordering and timing.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from zkstore.protocol.opcodes import Opcode
 
 @dataclass(frozen=True, slots=True)
 class Allowances:
-    """What a run's settings allow.
+    """The timing tolerances of a run, which follow from its settings.
 
     Attributes:
-        tick_us: the servers' tick: sessions end that much late.
-        clock_error: how much a server's clock may run fast or slow, as a part of 1.
-        settle_us: how long after the last fault sessions' timers may begin anew, for there is an election first.
-        quiet_us: how long after it until the leader surely hears of whom the other servers hear of.
-        behind_us: how old the newest txn may be that a server does not know of and still answers.
-        serve_us: how long after the last fault writes must be answered.
-        answer_us: how long an answer may take at the end of a run.
+        tick_us: the servers' tick. A session may expire that much late.
+        clock_error: how fast or slow a server's clock may run, as a fraction.
+        settle_us: how long after the last fault an election may still restart the session timers.
+        quiet_us: how long after the last fault the leader may still miss sessions that other servers heard from.
+        behind_us: how stale a server may be and still serve reads.
+        serve_us: how soon after the last fault writes must be served.
+        answer_us: how long a reply may take at the end of a run.
     """
 
     tick_us: int
@@ -41,7 +41,7 @@ class Allowances:
 
 
 def check(history: RunHistory, allowances: Allowances) -> Verdict:
-    """Judge a run that is over."""
+    """Check a finished run, and return the verdict."""
     verdict = Verdict()
     for complaint in history.complaints:
         verdict.violate(complaint.rule, complaint.zxid, complaint.text)
@@ -58,7 +58,7 @@ def check(history: RunHistory, allowances: Allowances) -> Verdict:
     _check_service(history, allowances, verdict)
     _check_answers(history, allowances, verdict)
     verdict.counts["sessions"] += 1
-    # Where a leader was lost before it answered, a client's server asks the next one again on its behalf.
+    # Count per epoch: if a leader is lost before it replies, the client's server repeats the request to the next one.
     for epoch, created in history.sessions_created.items():
         if created > history.session_requests:
             text = f"{created} sessions for {history.session_requests} requests for one"
@@ -70,7 +70,7 @@ def check(history: RunHistory, allowances: Allowances) -> Verdict:
 
 
 def _check_order(life: ClientSession, applied: dict[tuple[int, int], tuple[int, int]], verdict: Verdict) -> None:
-    """Writes in the history stand in the order of the requests; on one connection none is left out before others."""
+    """Check that a session's writes are applied in request order, with no gaps within a connection."""
     last: tuple[int, Call] | None = None
     for channel in life.channels:
         left_out: Call | None = None
@@ -86,14 +86,14 @@ def _check_order(life: ClientSession, applied: dict[tuple[int, int], tuple[int, 
             if left_out is not None:
                 verdict.violate("request order", zxid, f"{call!r} was applied, {left_out!r} before it was not")
             if code:
-                continue  # A refusal may come late, when the session has moved.
+                continue  # A failed write may be ordered late if the session has moved.
             if last is not None and zxid <= last[0]:
                 verdict.violate("request order", zxid, f"{call!r} was applied before {last[1]!r}")
             last = zxid, call
 
 
 def _check_monotony(life: ClientSession, verdict: Verdict) -> None:
-    """What a session is shown never goes back; on another server it only counts what answers have shown."""
+    """Check that a session's zxids never decrease. Across connections, only replies count, not events or pings."""
     answered_zxid = 0
     previous: Channel | None = None
     for channel in life.channels:
@@ -105,7 +105,7 @@ def _check_monotony(life: ClientSession, verdict: Verdict) -> None:
                 continue
             verdict.counts[rule] += 1
             if item.zxid < seen_zxid:
-                verdict.violate(rule, item.zxid, f"{item!r} on {channel!r}: {seen_zxid:#x} had been shown")
+                verdict.violate(rule, item.zxid, f"{item!r} on {channel!r}: {seen_zxid:#x} had been seen")
             seen_zxid = max(seen_zxid, item.zxid)
             rule = "monotonic reads"
             if isinstance(item, Call) and item.opcode != Opcode.PING:
@@ -119,10 +119,10 @@ def _check_syncs(history: RunHistory, verdict: Verdict) -> None:
             if isinstance(item, Call) and item.opcode == Opcode.SYNC and item.code == 0:
                 verdict.counts["sync"] += 1
                 if item.zxid < item.floor:
-                    verdict.violate("sync", item.zxid, f"{item!r}: {item.floor:#x} had been shown before it was asked")
+                    verdict.violate("sync", item.zxid, f"{item!r}: {item.floor:#x} had been seen before it was sent")
 
 
-# --- sessions' time -------------------------------------------------------------------------------
+# --- session expiry -------------------------------------------------------------------------------
 
 
 def _check_expiry(history: RunHistory, allowances: Allowances, verdict: Verdict) -> None:
@@ -146,9 +146,10 @@ def _check_expiry(history: RunHistory, allowances: Allowances, verdict: Verdict)
 def _check_not_early(
     history: RunHistory, life: ClientSession, closing: Closing, allowances: Allowances, verdict: Verdict
 ) -> None:
-    """The leader must have heard nothing for the whole timeout.
+    """Check that the leader heard nothing from an expired session for its whole timeout.
 
-    What it has surely heard of: requests that needed it. While all is calm, also what others heard and told it.
+    The leader has certainly seen the session's writes. While there are no faults, it has also seen the activity that
+    other servers report to it.
     """
     verdict.counts["expiry not early"] += 1
     timeout_us = int(life.timeout_us * (1 - allowances.clock_error))
@@ -165,9 +166,9 @@ def _check_not_early(
 
 
 def _check_refusal(life: ClientSession, closing: Closing | None, allowances: Allowances, verdict: Verdict) -> None:
-    """A client that wants its session back is refused only once that is over, or as good as over."""
+    """Check that a reconnect was refused only after the session had closed or its timeout had passed."""
     if any(call.opcode == Opcode.CLOSE_SESSION for channel in life.channels for call in channel.calls):
-        return  # It wanted it to end, and may not have heard that it did.
+        return  # The client closed the session, and may have missed the reply.
     verdict.counts["expiry not early"] += 1
     timeout_us = int(life.timeout_us * (1 - allowances.clock_error))
     closed = closing is not None and closing.applied_us <= life.refused_us
@@ -183,7 +184,7 @@ def _check_refusal(life: ClientSession, closing: Closing | None, allowances: All
 def _check_at_last(
     history: RunHistory, life: ClientSession, closing: Closing | None, allowances: Allowances, verdict: Verdict
 ) -> None:
-    """A session that nobody speaks for is over in time, counted from the last fault at the earliest."""
+    """Check that an abandoned session expires in time, counting from the last fault at the earliest."""
     if life.silent_us < 0:
         return
     verdict.counts["expiry at last"] += 1
@@ -199,11 +200,11 @@ def _check_at_last(
         )
 
 
-# --- in time --------------------------------------------------------------------------------------
+# --- staleness and liveness -----------------------------------------------------------------------
 
 
 def _check_timeliness(history: RunHistory, allowances: Allowances, verdict: Verdict) -> None:
-    """A read may be behind what others have applied, but not for long."""
+    """Check that no read is staler than `Tolerances.behind_us`."""
     ends = history.segment_ends
     first_zxids = [history.txns[start][0] for start in [0, *ends][:-1]] if ends else []
     for channel in history.channels:
@@ -217,11 +218,11 @@ def _check_timeliness(history: RunHistory, allowances: Allowances, verdict: Verd
             behind_us = item.called_us - history.segment_ends_us[following]
             verdict.behind_us = max(verdict.behind_us, behind_us)
             if behind_us > allowances.behind_us:
-                verdict.violate("timeliness", item.zxid, f"{item!r}: it does not know of what is {behind_us} us old")
+                verdict.violate("timeliness", item.zxid, f"{item!r}: it is {behind_us} us stale")
 
 
 def _check_service(history: RunHistory, allowances: Allowances, verdict: Verdict) -> None:
-    """Of all that is asked once there is no fault any more, something is soon answered."""
+    """Check that some write gets a reply soon after the last fault."""
     asked_until_us = history.ended_us if history.rested_us < 0 else history.rested_us
     since_us = history.healed_us
     answered = [
@@ -236,12 +237,12 @@ def _check_service(history: RunHistory, allowances: Allowances, verdict: Verdict
     late = verdict.served_us > allowances.serve_us
     if late or (not answered and asked_until_us > since_us + allowances.serve_us):
         verdict.violate(
-            "service at last", 0, f"the last fault was at {since_us} us, the first answer {verdict.served_us} us later"
+            "service at last", 0, f"the last fault was at {since_us} us, the first reply {verdict.served_us} us later"
         )
 
 
 def _check_answers(history: RunHistory, allowances: Allowances, verdict: Verdict) -> None:
-    """Nobody who is still there at the end waits for an answer from before."""
+    """Check that no connection that is open at the end still waits for an old request's reply."""
     for channel in history.channels:
         if channel.closed_us >= 0:
             continue

@@ -1,7 +1,7 @@
-"""What clients were told, compared with what the tree says at the zxid of each answer and with what they watched.
+"""Compares the replies and watch events that clients received with the tree at their zxid.
 
-`replay` tells this of every change and every txn; it holds each connection's answers and events until the tree is as of
-their zxid, and then compares them in the order in which they came.
+`replay` reports every change and every txn to this module. It holds back each connection's replies and events until the
+tree has reached their zxid, and then checks them in the order in which they arrived.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _ADDED_WATCH: Final = bytes(4)
 
 
 class _Reader:
-    """One connection in the replay: what it was told, how much of that has been compared, and what it watches."""
+    """One connection in the replay: its watches, and how many of its replies and events have been checked."""
 
     __slots__ = ("channel", "next", "restored", "watcher")
 
@@ -37,13 +37,13 @@ class _Reader:
 
 
 class Comparison:
-    """All connections of one history, in step with the replay of its txns.
+    """Checks all connections of a history while its txns are replayed.
 
     Attributes:
-        applied: (session id, xid) of every request in the history so far, to (zxid, error code).
-        answers: what writes that have been applied must be answered: code and body.
-        begun: sessions that a txn has begun.
-        ended: sessions that are over. One may be served before it begins, by a server that lags behind its leader.
+        applied: maps (session id, xid) of each request replayed so far to (zxid, error code).
+        answers: the expected reply, as code and body, of each applied write.
+        begun: the sessions that a txn has created.
+        ended: the closed sessions. A lagging server may serve a session before it has applied its creation.
     """
 
     def __init__(self, history: RunHistory, verdict: Verdict) -> None:
@@ -74,24 +74,24 @@ class Comparison:
     # --- changes ----------------------------------------------------------------------------------
 
     def created(self, zxid: int, path: bytes, parent: bytes) -> None:
-        """A znode has come."""
+        """Fire the watches for a created znode."""
         for reader in self._watching:
             reader.watcher.created(zxid, path, self._tree.acl(path), parent, self._tree.acl(parent))
 
     def changed(self, zxid: int, path: bytes) -> None:
-        """A znode has new data."""
+        """Fire the watches for a znode whose data changed."""
         for reader in self._watching:
             reader.watcher.changed(zxid, path, self._tree.acl(path))
 
     def deleted(self, zxid: int, path: bytes, acl: tuple[Acl, ...], parent: bytes) -> None:
-        """A znode with that ACL has gone."""
+        """Fire the watches for a deleted znode, which had this ACL."""
         for reader in self._watching:
             reader.watcher.deleted(zxid, path, acl, parent, self._tree.acl(parent))
 
-    # --- what clients were told -------------------------------------------------------------------
+    # --- replies and events ---------------------------------------------------------------------------
 
     def read(self, zxid: int) -> None:
-        """The tree is as of that zxid: compare whatever shows it."""
+        """Check all replies and events with this zxid. The tree must be at that zxid."""
         for reader in self._due.pop(zxid, ()):
             received = reader.channel.received
             while reader.next < len(received) and received[reader.next].zxid <= zxid:
@@ -116,8 +116,8 @@ class Comparison:
         if expected and expected[0] == told[:3]:
             expected.popleft()
             return
-        due = f"due was {expected[0]!r}" if expected else "none was due"
-        verdict.violate("watch events", told.zxid, f"{reader.channel!r} was told {told!r}; {due}")
+        due = f"expected {expected[0]!r}" if expected else "none was expected"
+        verdict.violate("watch events", told.zxid, f"{reader.channel!r} received {told!r}; {due}")
         if told[:3] in expected:
             while expected.popleft() != told[:3]:
                 pass
@@ -127,7 +127,7 @@ class Comparison:
         verdict.seen[f"{name_of(call.opcode)} {call.code}"] += 1
         if watcher.expected:
             verdict.violate(
-                "watch events", call.zxid, f"{reader.channel!r} was not told {watcher.expected[0]!r} before {call!r}"
+                "watch events", call.zxid, f"{reader.channel!r} did not receive {watcher.expected[0]!r} before {call!r}"
             )
             watcher.expected.clear()
         if reader.restored and call.opcode != Opcode.SET_WATCHES2:
@@ -145,11 +145,11 @@ class Comparison:
         code, body = self._expected_read(reader, call)
         if (call.code, sort_names(call.opcode, call.body) if not call.code else b"") != (code, body):
             verdict.violate(
-                "reads", call.zxid, f"{call!r} with {call.body[:200]!r}; expected is code {code} with {body[:200]!r}"
+                "reads", call.zxid, f"{call!r} with {call.body[:200]!r}; expected code {code} with {body[:200]!r}"
             )
 
     def _compare_past(self, call: Call) -> None:
-        assert self._past is not None, "somebody asks for history"
+        assert self._past is not None, "the run has history requests"
         self._verdict.counts["past"] += 1
         problem = self._past.problem(call, self._tree)
         if problem is not None:
@@ -170,12 +170,12 @@ class Comparison:
             verdict.violate("survival", call.zxid, f"{call!r}: the history has it at {applied and hex(applied[0])}")
             return
         expected = self.answers.pop(call, None)
-        if expected is not None and (call.code, call.body) != expected:
+        if expected not None and (call.code, call.body) != expected:
             rule = "multi" if call.opcode == Opcode.MULTI else "writes"
-            verdict.violate(rule, call.zxid, f"{call!r} with {call.body!r}; expected is {expected!r}")
+            verdict.violate(rule, call.zxid, f"{call!r} with {call.body!r}; expected {expected!r}")
 
     def _expected_read(self, reader: _Reader, call: Call) -> tuple[int, bytes]:
-        """What must be answered; and the watches that the request leaves are left."""
+        """Return the expected code and body, and register any watches that the request sets."""
         request, watcher = call.request, reader.watcher
         if isinstance(request, SetWatches2):
             named = {*request.data, *request.exist, *request.child} & self._tree.records.keys()
@@ -208,6 +208,6 @@ class Comparison:
         self._verdict.seen["events that setWatches made up"] += len(missed)
         if reader.restored != missed:
             self._verdict.violate(
-                "restored watches", call.zxid, f"{call!r} was told {reader.restored}; expected is {missed}"
+                "restored watches", call.zxid, f"{call!r} received {reader.restored}; expected {missed}"
             )
         reader.restored = []

@@ -1,9 +1,9 @@
-"""What must be answered: every request judged against a tree as of one zxid, by rules written down a second time.
+"""An independent model of requests, which computes the expected reply from the tree at one zxid.
 
-The server checks a write against the tree as it will be once all that is under way has been applied, in an order that
-it has made quick. Here the same is said plainly, straight from the protocol: `plan` says what a write does to a tree
-that has applied everything before it, `answer_read` what a read finds. Only requests that `workloads` makes are
-understood: well-formed paths, valid flags.
+The server validates a write against its outstanding changes, with code that is optimized for speed. This model follows
+the protocol directly: `plan` computes a write's effect on a tree that has applied everything before it, and
+`expected_read_reply` computes a read's result. It supports only what `workloads` sends: well-formed paths and valid
+flags.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ Identities = tuple[Identity, ...]
 
 
 class _ExpectedZnode(NamedTuple):
-    """What a plan has to know of a znode. `created`: children that it ever had, in 32 bits with a sign."""
+    """What the model tracks of a znode. `created` counts all children ever created, as a signed 32-bit number."""
 
     version: int
     aversion: int
@@ -80,7 +80,7 @@ class _ExpectedZnode(NamedTuple):
 
 
 class ExpectedError(Exception):
-    """One operation must fail with this code."""
+    """An operation is expected to fail with this code."""
 
     def __init__(self, code: int) -> None:
         super().__init__(code)
@@ -88,7 +88,7 @@ class ExpectedError(Exception):
 
 
 class ExpectedOutcome(NamedTuple):
-    """What a write must do: `changes` if `code` is 0, else nothing. `failed_at` is the index of a multi's culprit."""
+    """A write's expected effect: `changes` if `code` is 0, else none. `failed_at` is the index of a multi's failed op."""
 
     code: int
     changes: tuple[Change, ...]
@@ -96,7 +96,7 @@ class ExpectedOutcome(NamedTuple):
 
 
 class _View:
-    """A tree with what a multi's first operations do to it, which the tree itself does not know of yet."""
+    """A tree overlaid with the changes of a multi's earlier operations."""
 
     def __init__(self, tree: Tree, call: Call, time_ms: int, overflows: bool) -> None:
         self._tree = tree
@@ -109,7 +109,7 @@ class _View:
         self._overflows = overflows
 
     def operation(self, opcode: int, request: object) -> Change | None:
-        """The change that one operation makes; None for a check. Raises ExpectedError."""
+        """Return the change that one operation makes, or None for a check. Raise ExpectedError if it fails."""
         if isinstance(request, CreateRequest | CreateTtlRequest):
             return self._create(opcode, request)
         if isinstance(request, DeleteRequest):
@@ -213,10 +213,10 @@ class _View:
 
 
 def plan(tree: Tree, call: Call, time_ms: int, *, overflows: bool = False) -> ExpectedOutcome:
-    """What a write must do to `tree`, which has applied everything before it.
+    """Return the expected effect of a write on `tree`, which has applied everything before it.
 
-    After 2147483647 sequence numbers go on below zero if `overflows`, else they begin at 0 again: which of the two it
-    is depends on what the ensemble may write when its leader is asked.
+    After 2147483647, sequence numbers turn negative if `overflows` is set, and otherwise restart at 0. Which one
+    applies depends on the ensemble's version when the leader gets the request.
     """
     view = _View(tree, call, time_ms, overflows)
     request = call.request
@@ -233,7 +233,7 @@ def plan(tree: Tree, call: Call, time_ms: int, *, overflows: bool = False) -> Ex
 
 
 def answer_write(call: Call, planned: ExpectedOutcome, made: Iterable[bytes | None]) -> tuple[int, bytes]:
-    """Code and body of the answer; `made` are the records that the changes made, None for a delete."""
+    """Return the code and body of a write's reply. `made` has each change's new record, or None for a delete."""
     request = call.request
     changes = zip(planned.changes, made, strict=True)
     if not isinstance(request, MultiRequest):
@@ -267,13 +267,13 @@ def _changed_body(opcode: int, change: Change, record: bytes | None) -> bytes:
 
 
 def answer_read(tree: Tree, call: Call) -> tuple[int, bytes]:
-    """Code and body of the answer to a read that leaves the watches aside; children's names are sorted."""
+    """Return the code and body of a read's reply, with children sorted by name. Watches are ignored."""
     request, opcode = call.request, call.opcode
     if opcode == Opcode.PING:
         return 0, b""
     if isinstance(request, MultiRequest):
         return 0, b"".join([_one_of_many(tree, call, op.opcode, op.request.path) for op in request.ops]) + TERMINATOR
-    assert isinstance(request, PathRequest | PathWatchRequest), f"nobody knows how to answer {call!r}"
+    assert isinstance(request, PathRequest | PathWatchRequest), f"the model has no reply for {call!r}"
     path = request.path
     if opcode == Opcode.SYNC:
         return 0, jute.buffer(path)
@@ -290,7 +290,7 @@ def _one_of_many(tree: Tree, call: Call, opcode: int, path: bytes | None) -> byt
 
 
 def read_path(tree: Tree, opcode: int, path: bytes, identities: Identities) -> tuple[int, bytes]:
-    """exists, getData, getChildren, getChildren2, getACL or getAllChildrenNumber."""
+    """Return the reply to exists, getData, getChildren, getChildren2, getACL or getAllChildrenNumber."""
     record = tree.records.get(path)
     if record is None:
         return NO_NODE, b""
@@ -310,12 +310,12 @@ def read_path(tree: Tree, opcode: int, path: bytes, identities: Identities) -> t
     names = jute.buffers(sorted(child[child.rindex(b"/") + 1 :] for child in tree.children.get(path, ())))
     if opcode == Opcode.GET_CHILDREN:
         return 0, names
-    assert opcode == Opcode.GET_CHILDREN2, f"nobody knows how to answer opcode {opcode}"
+    assert opcode == Opcode.GET_CHILDREN2, f"the model has no reply for opcode {opcode}"
     return 0, names + records.stat_bytes_of(record)
 
 
 def sort_names(opcode: int, body: bytes) -> bytes:
-    """A server's answer with its names sorted, for their order means nothing."""
+    """Return a reply's body with its names sorted, because their order is unspecified."""
     if opcode not in (Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2, Opcode.GET_EPHEMERALS):
         return body
     reader = jute.Reader(body)

@@ -1,8 +1,8 @@
-"""The record of one run: what clients asked and were told, and what servers applied, each with its simulated time.
+"""The recorded history of a run: what clients sent and received, and what servers applied.
 
-Clients write calls, answers and watch events, the world writes what it sees of the servers: segments applied, digests,
-lengths of queues, faults. Nothing is judged here but what can only be judged while it happens; `checkers` does the rest
-once the run is over. All times are the world's own, in microseconds, whatever the servers' clocks say.
+Clients record their requests, replies and watch events. The simulator records applied segments, digests, queue lengths
+and faults. This module checks only what must be checked as it happens; `check` does the rest after the run. All times
+are true time in microseconds, regardless of the servers' clocks.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _COMPLAINTS_MAX: Final = 50
 
 
 def name_of(opcode: int) -> str:
-    """An opcode's name, that of requests for history included."""
+    """Return an opcode's name, including zkstore's own HISTORY opcode."""
     return "HISTORY" if opcode == HISTORY else Opcode(opcode).name
 
 
@@ -45,17 +45,17 @@ class RequestRecord(Protocol):
     """The body of a request, as in `protocol.records`."""
 
     def encode(self) -> bytes:
-        """The bytes that follow the request's header."""
+        """Return the bytes that follow the request header."""
 
 
 class Call:
-    """One request of a client and what came of it.
+    """One client request and its reply.
 
     Attributes:
-        request: the body, None where the opcode has none.
-        floor: the largest zxid that any client had been shown when this was asked.
-        returned_us: when the answer came; -1 for none (yet, or ever).
-        zxid, code, body: of the answer.
+        request: the body, or None if the opcode has none.
+        floor: the highest zxid that any client had seen when the request was sent.
+        returned_us: when the reply arrived, or -1 if none has.
+        zxid, code, body: the fields of the reply.
     """
 
     __slots__ = ("body", "called_us", "channel", "code", "floor", "opcode", "request", "returned_us", "xid", "zxid")
@@ -83,7 +83,7 @@ class Call:
 
 
 class SeenNotification(NamedTuple):
-    """One watch event; `zxid` is -1 where setWatches made it up."""
+    """A watch event that a client received. `zxid` is -1 if setWatches generated it."""
 
     zxid: int
     event_type: int
@@ -92,13 +92,13 @@ class SeenNotification(NamedTuple):
 
 
 class Channel:
-    """One connection of a session, from the moment on which the server welcomed it.
+    """One connection of a session, recorded from its successful handshake on.
 
     Attributes:
-        asked_us: when the client asked for it, before the server knew of it.
-        calls: in the order in which they were sent.
-        received: answers and events in the order in which they came.
-        closed_us: when the client knew that it was over; -1 while it is not.
+        asked_us: when the client started to connect.
+        calls: the requests, in the order sent.
+        received: the replies and events, in the order received.
+        closed_us: when the client noticed that the connection had closed, or -1 while it is open.
     """
 
     __slots__ = ("asked_us", "calls", "closed_us", "identities", "number", "received", "server_id", "session")
@@ -120,14 +120,14 @@ class Channel:
 
 
 class ClientSession:
-    """One session as its client knows it.
+    """A session, as seen by its client.
 
     Attributes:
-        leader_us: the latest request that the leader must have heard of, for it was answered: when it was sent.
-        heard_us: when requests were sent that some server has answered, the newest last.
-        silent_us: when the client stopped for good; -1 while it has not.
-        refused_us: when it was told that the session is over; -1 if it was not. `refused_by`: by which server.
-        began_local: no txn made the session; `is_local` while none has, at `created_us`, made it known to all.
+        leader_us: the send time of the latest request whose reply proves that it reached the leader.
+        heard_us: the send times of the requests that any server replied to, oldest first.
+        silent_us: when the client stopped for good, or -1.
+        refused_us: when a reconnect was refused as expired, or -1. `refused_by` is the server that refused it.
+        began_local: whether it started as a local session. `is_local` holds until a txn upgrades it at `created_us`.
     """
 
     __slots__ = (
@@ -162,10 +162,10 @@ class ClientSession:
 
 
 class Closing(NamedTuple):
-    """The end of a session, as first applied anywhere, and what its client had been told by then.
+    """A session's closeSession txn as first applied on any server, and the session's last activity before it.
 
-    `by_client`: the xid of its own closeSession, 0 where it expired; `leader_us` and `heard_us` as in
-    `ClientSession`, the latter the newest that was at least `RunHistory.report_us` old.
+    `cxid` is the xid of the client's closeSession, or 0 if the session expired. `leader_us` and `heard_us` are as in
+    `ClientSession`; `heard_us` is the newest entry that was at least `RunHistory.report_us` old.
     """
 
     session_id: int
@@ -177,7 +177,7 @@ class Closing(NamedTuple):
 
 
 class Complaint(NamedTuple):
-    """Something that was wrong at once."""
+    """A violation that was detected while the run was being recorded."""
 
     rule: str
     zxid: int
@@ -185,25 +185,26 @@ class Complaint(NamedTuple):
 
 
 class RunHistory:
-    """Everything that happened.
+    """Everything that was recorded in one run.
 
     Attributes:
         base: the tree before the first segment.
         txns: every committed txn with its zxid, in order.
-        segment_ends: index in `txns` after each segment's last.
-        lives: sessions by id.
-        shown_zxid: the largest zxid that any client has been shown.
-        segment_ends_us: when each segment was applied first.
-        calm_us: since when there was no fault and no new leader, so that sessions' time runs.
-        healed_us: since when there was no fault.
-        rested_us: when clients stopped to ask; -1 while they do not.
-        report_us: how long a server may take to tell the leader which sessions it heard of.
-        local_sessions: new sessions are known to one server; with `upgrades` to all before they own something.
-        forgotten_us: by server, when it lost its memory. `serving_us`: by server, when it began to serve last.
-        left_local: by server that serves, the local sessions there at the end.
-        digests: zxid to the digest that servers had there.
-        finals: server to (zxid, digest) at the end.
-        counts: how often what was judged here.
+        segment_ends: the index in `txns` after each segment's last txn.
+        lives: the sessions by id.
+        shown_zxid: the highest zxid that any client has seen.
+        segment_ends_us: when each segment was first applied.
+        calm_us: the time of the last fault or leader change. Session timers have run undisturbed since then.
+        healed_us: the time of the last fault.
+        rested_us: when the clients stopped sending requests, or -1.
+        report_us: how long a server may take to report session activity to the leader.
+        local_sessions: whether new sessions are local. With `upgrades`, they become global to own an ephemeral.
+        forgotten_us: when each server was stopped, and so lost its local sessions.
+        serving_us: when each server last started to serve.
+        left_local: the local sessions that remain at the end, for each serving server.
+        digests: the servers' digest at each zxid.
+        finals: each server's (zxid, digest) at the end.
+        counts: how often each rule was checked during recording.
     """
 
     def __init__(
@@ -238,33 +239,33 @@ class RunHistory:
         self._crcs: dict[int, int] = {}
 
     def complain(self, rule: str, zxid: int, text: str) -> None:
-        """Note what breaks a rule; only so many, for one mistake may break it a million times."""
+        """Record a violation. Their number is capped, because one bug may break a rule a million times."""
         if len(self.complaints) < _COMPLAINTS_MAX:
             self.complaints.append(Complaint(rule, zxid, text))
 
-    # --- what clients see -------------------------------------------------------------------------
+    # --- recorded by clients --------------------------------------------------------------------------
 
     def session_asked(self) -> None:
-        """A client asks for a new session."""
+        """Record that a client requests a new session."""
         self.session_requests += 1
 
     def welcomed(
         self, session_id: int, timeout_us: int, password: bytes, server_id: int, asked_us: int, now_us: int
     ) -> Channel:
-        """A server has given a client its session, new or come back; identities follow in `Channel.identities`.
+        """Record a successful handshake for a new or resumed session. The caller then sets `Channel.identities`.
 
-        `now_us` is for histories that judge later where the session was by then.
+        `now_us` is for subclasses that check only after the run whether the session was allowed to move.
         """
         life = self.lives.get(session_id)
         if life is None:
             life = ClientSession(session_id, timeout_us, password, asked_us, is_local=self.local_sessions)
             self.lives[session_id] = life
         elif life.is_local and life.channels[0].server_id != server_id:
-            self.complain("sessions", 0, f"server {server_id} gave back session {session_id:#x} of another")
+            self.complain("sessions", 0, f"server {server_id} resumed another server's local session {session_id:#x}")
         if life.password != password:
             self.complain("sessions", 0, f"two clients were given session {session_id:#x}, or its password changed")
         life.timeout_us = timeout_us
-        # A leader that has been deposed and does not know it may still welcome somebody back: that proves nothing.
+        # This does not update `leader_us`: a deposed leader that has not noticed yet may still accept a reconnect.
         life.heard_us.append(asked_us)
         channel = Channel(len(self.channels), life, server_id, (), asked_us)
         self.channels.append(channel)
@@ -272,26 +273,26 @@ class RunHistory:
         return channel
 
     def refused(self, session_id: int, now_us: int, server_id: int = 0) -> None:
-        """A client that wanted its session back was told that it is over."""
+        """Record that a reconnect was refused because the session had expired."""
         life = self.lives[session_id]
         life.refused_us, life.refused_by = now_us, server_id
         self.silenced(session_id, now_us)
 
     def silenced(self, session_id: int, now_us: int) -> None:
-        """The session's client will not be heard of any more."""
+        """Record that the session's client has stopped for good."""
         life = self.lives[session_id]
         if life.silent_us < 0:
             life.silent_us = now_us
 
     def called(self, channel: Channel, xid: int, opcode: int, request: RequestRecord | None, now_us: int) -> Call:
-        """A client sends a request."""
+        """Record that a client sends a request."""
         call = Call(channel, xid, opcode, request, now_us, self.shown_zxid)
         self.calls_count += 1
         channel.calls.append(call)
         return call
 
     def answered(self, call: Call, zxid: int, code: int, body: bytes, now_us: int) -> None:
-        """The answer to it has come."""
+        """Record the reply to a request."""
         call.returned_us = now_us
         call.zxid = zxid
         call.code = code
@@ -306,15 +307,15 @@ class RunHistory:
             self.shown_zxid = zxid
 
     def told(self, channel: Channel, zxid: int, event_type: int, path: bytes, now_us: int) -> None:
-        """A watch event has come."""
+        """Record a watch event."""
         channel.received.append(SeenNotification(zxid, event_type, path, now_us))
         if zxid > self.shown_zxid:
             self.shown_zxid = zxid
 
-    # --- what the world sees of the servers -------------------------------------------------------
+    # --- recorded about the servers -------------------------------------------------------------------
 
     def applied(self, server_id: int, segment: Segment, now_us: int) -> None:
-        """A server has applied a committed segment. All must apply the same ones (I3, I5)."""
+        """Record that a server applied a committed segment. All servers must apply the same ones (I3, I5)."""
         self.counts["agreement"] += 1
         known = self._crcs.get(segment.first_zxid)
         if known is not None:
@@ -343,7 +344,7 @@ class RunHistory:
         if isinstance(txn, CloseSessionTxn):
             life = self.lives.get(txn.session_id)
             if life is None:
-                return  # Its client never heard of it.
+                return  # Its client never received the session.
             heard = [heard_us for heard_us in life.heard_us if heard_us <= now_us - self.report_us]
             self.closings.append(
                 Closing(txn.session_id, zxid, now_us, txn.cxid, life.leader_us, max(heard, default=-1))
@@ -355,21 +356,21 @@ class RunHistory:
                 life.is_local, life.created_us = False, now_us
 
     def forgot(self, server_id: int, now_us: int) -> None:
-        """A server was stopped: sessions that only it knew are no more."""
+        """Record that a server was stopped, which ends its local sessions."""
         self.forgotten_us.setdefault(server_id, []).append(now_us)
 
     def serves(self, server_id: int, now_us: int) -> None:
-        """A server leads, or is in step with one that does: the time of sessions that only it knows begins anew."""
+        """Record that a server leads or is in sync with a leader, which restarts the timers of its local sessions."""
         self.serving_us[server_id] = now_us
 
     def digest(self, server_id: int, zxid: int, digest: int) -> None:
-        """A server's tree has this digest at this zxid, the end of a segment (I15)."""
+        """Record a server's digest at the end of a segment, and compare it with the other servers' (I15)."""
         self.counts["digests"] += 1
         if self.digests.setdefault(zxid, digest) != digest:
             self.complain("digests", zxid, f"the digest of server {server_id} differs from another's")
 
     def queued(self, server_id: int, what: str, length: int, length_max: int) -> None:
-        """A queue's length, and its bound."""
+        """Record a queue's length, and check it against its bound."""
         self.counts["bounds"] += 1
         longest, _ = self.longest.get(what, (0, 0))
         if length >= longest:
@@ -378,21 +379,21 @@ class RunHistory:
             self.complain("bounds", 0, f"server {server_id}: {length} in {what}, {length_max} are allowed")
 
     def disturbed(self, now_us: int) -> None:
-        """A fault begins or ends."""
+        """Record that a fault starts or ends."""
         self.calm_us = self.healed_us = now_us
 
     def led(self, now_us: int) -> None:
-        """Somebody begins to lead: sessions' time begins anew."""
+        """Record that a new leader has started, which restarts the session timers."""
         self.calm_us = now_us
 
     def rested(self, now_us: int) -> None:
-        """Clients stop to ask."""
+        """Record that the clients stop sending requests."""
         self.rested_us = now_us
 
     def final(self, server_id: int, zxid: int, digest: int) -> None:
-        """Where a server stands at the end, when all is healed and nothing is under way."""
+        """Record a server's final state, after all faults have healed and nothing is in flight."""
         self.finals[server_id] = (zxid, digest)
 
     def ended(self, now_us: int) -> None:
-        """The run is over."""
+        """Record the end of the run."""
         self.ended_us = now_us

@@ -1,7 +1,8 @@
-"""A second statement of what a server may show of the past. It judges every answer to a request for history.
+"""An independent model of who may read history. It checks the reply to every history request.
 
-The tree of today is that of the answer's zxid, the tree of then any before it. A client sees a past znode if it may
-read it then and today, while it lives; the rest is the super user's. Nothing of `history.access` is used here.
+`today` is the tree at the reply's zxid, and `then` is the tree at the requested zxid. A client may see a past version
+of a znode if the znode still exists and the client may read it in both trees. Everything else is for the super user
+only. This module uses nothing from `zkstore.history.access`.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _NOBODY_ASKS: Final = (Kind.FACTS, Kind.RESOLVE)
 
 
 class PastJudge:
-    """Judges answers in the order of their zxids."""
+    """Checks the replies to history requests, in zxid order."""
 
     def __init__(self, history: RunHistory) -> None:
         self._txns = history.txns
@@ -36,14 +37,14 @@ class PastJudge:
             self._states.learn(zxid, txn)
 
     def problem(self, call: Call, today: Tree) -> str | None:
-        """What is wrong with an answer that was given when the tree was `today`; None if nothing is."""
+        """Describe what is wrong with a reply that was sent when the tree was `today`, or return None."""
         request = call.request
-        assert isinstance(request, HistoryRequest) and request.kind not in _NOBODY_ASKS, f"nobody asks {call!r}"
+        assert isinstance(request, HistoryRequest) and request.kind not in _NOBODY_ASKS, f"no workload sends {call!r}"
         return _Judgement(self._states, self._txns, request, call.channel.identities, today).problem(call)
 
 
 class _Judgement:
-    """One request."""
+    """The check of one request."""
 
     def __init__(
         self,
@@ -62,7 +63,7 @@ class _Judgement:
         self._today = today
 
     def problem(self, call: Call) -> str | None:
-        """See `PastJudge`."""
+        """See `HistoryReadChecker.problem`."""
         code = self._code()
         if call.code != code:
             return f"the code is {call.code}, expected is {code}"
@@ -96,7 +97,7 @@ class _Judgement:
         return acls.allows(_acl_of(record), permission, self._identities)
 
     def _code_of(self, path: bytes, zxid: int) -> int:
-        """What must be answered to somebody who names a znode of then."""
+        """Return the expected error code for reading `path` at a past zxid."""
         then, now = self._states.get(path, zxid), self._today.records.get(path)
         if self._is_super:
             return NO_NODE if then is None else 0
@@ -107,7 +108,7 @@ class _Judgement:
         return 0 if self._may(acls.READ, then) else NO_AUTH
 
     def _is_free(self, path: bytes, then: bytes) -> bool:
-        """Whether a copy of the tree may hold this znode with its ACL."""
+        """Return whether the client's copy of the tree may include this znode and its ACL."""
         if self._is_super:
             return True
         if self._code_of(path, self._request.zxid):
@@ -157,7 +158,7 @@ class _Judgement:
         if list(events) == expected:
             return None
         odd = sorted(set(events) ^ set(expected))
-        return f"events that are told and should not be, or should be and are not: {odd[:5]} of {len(odd)}"
+        return f"unexpected or missing events: {odd[:5]} of {len(odd)}"
 
     def _hears(self, zxid: int, path: bytes) -> bool:
         while self._code_of(path, zxid) == 0:

@@ -1,8 +1,8 @@
-"""What must hold on all servers together, checked by an observer that sees every disk, every message and every role.
+"""Checks the consensus invariants across all servers, with a global view of every disk, message and role.
 
-`consensus.invariants` names them. A count stands beside each, because a check that never came to pass proves nothing.
-The observer is told of each step; it knows no world, so that an exhaustive exploration of small configurations can use
-it, too.
+`zkstore.consensus.invariants` defines them. Each check is counted, because a check that never ran proves nothing. The
+checker is notified of each step and does not depend on the simulator, so the exhaustive exploration of small
+configurations can use it too.
 """
 
 from __future__ import annotations
@@ -21,25 +21,25 @@ from zkstore.protocol.segment import Segment
 _SEEN: Final = "I1 I2 I3 I4 I5 I6 I8 I9 I11 I12 I13 I14 I15 I16 I18 I21 R2 R3 R6 R17"
 
 VERSIONS: Final = {
-    "V1": "no server takes part in an ensemble of a later version than it speaks",
-    "V2": "what only a later version has is on no disk that does not say so",
-    "V3": "no server is given, or finds on its own disk, what only a later version has than it speaks",
-    "V4": "where servers are replaced one by one, writes never stand still for more than a second",
+    "V1": "no server takes part in an ensemble whose version it does not support",
+    "V2": "a disk records a version before it stores data of that version",
+    "V3": "no server receives, or finds on its disk, data of a version that it does not support",
+    "V4": "during a rolling restart, writes never stall for more than a second",
 }
-"""Of servers of different releases; `mixed_versions` looks at them."""
+"""The invariants of ensembles that mix releases. `mixed_versions` checks them."""
 
 INVARIANTS: Final = {
     **{name: invariants.INVARIANTS[name] for name in _SEEN.split()},
     **VERSIONS,
-    "code": "no server breaks down, stops itself or leaves its bounds",
+    "code": "no server crashes, stops itself or exceeds its bounds",
 }
-"""What the observer checks. The rest is about clients, and left to the rules of `verdict`."""
+"""The invariants checked here. The others concern clients, and are covered by the rules in `verdict`."""
 
 _VIOLATIONS_MAX: Final = 20
 
 
 class Violation(NamedTuple):
-    """One invariant (or rule of `verdict`) broken, at one server (0: none in particular) and zxid (0: none)."""
+    """A violation of an invariant or of a rule in `verdict`. `server_id` and `zxid` are 0 if they do not apply."""
 
     invariant: str
     server_id: int
@@ -54,24 +54,24 @@ class Violation(NamedTuple):
 
 
 class Facts(Protocol):
-    """One server's disk."""
+    """What the checker reads from a server's disk."""
 
     promised_epoch: int
     adopted_epoch: int
 
     @property
     def log(self) -> SegmentChain:
-        """What is in its log."""
+        """The segments in the server's log."""
 
 
 class Observer:
-    """Sees everything.
+    """Checks the invariants as the servers' steps are reported to it.
 
     Attributes:
-        violations: what is wrong, the first one first.
-        counts: how often each invariant was looked at.
-        committed: the one history: ends of segments, in order, as first applied anywhere.
-        config: the configuration that the last committed reconfiguration made.
+        violations: the violations, in the order found.
+        counts: how often each invariant was checked.
+        committed: the end of each committed segment, in the order in which they were first applied.
+        config: the membership after the last committed reconfig.
     """
 
     def __init__(self, config: Membership) -> None:
@@ -95,7 +95,7 @@ class Observer:
         self._asked: dict[tuple[int, int, int], int] = {}
 
     def violate(self, invariant: str, server_id: int, zxid: int, text: str) -> None:
-        """Something is wrong."""
+        """Record a violation."""
         if len(self.violations) < _VIOLATIONS_MAX:
             self.violations.append(Violation(invariant, server_id, zxid, text))
 
@@ -107,18 +107,18 @@ class Observer:
     # --- disks ------------------------------------------------------------------------------------
 
     def watch(self, server_id: int, disk: Facts) -> None:
-        """From now on this server's disk is looked at."""
+        """Start checking this server's disk."""
         self.disks[server_id] = disk
         self._epochs[server_id] = (disk.promised_epoch, disk.adopted_epoch)
 
     def disk_changed(self, server_id: int, removed: Iterable[Segment]) -> None:
-        """Something is on disk, or (`removed`) not any more."""
+        """Check a server's disk after a write. `removed` has the segments that were deleted from it."""
         disk = self.disks[server_id]
         end = disk.log.end[0]
         promised, adopted = self._epochs[server_id]
         self._epochs[server_id] = now = (disk.promised_epoch, disk.adopted_epoch)
         holds = now[0] >= promised and now[1] >= adopted and now[1] <= now[0]
-        # A server alone writes epoch 0, and so has promised nothing.
+        # A standalone server writes in epoch 0, and so has promised nothing.
         self._check(
             "I2",
             holds and epoch_of(end) <= now[0],
@@ -134,23 +134,23 @@ class Observer:
             self._check("I14", not lost, server_id, segment.last_zxid, "a committed segment was removed")
 
     def wiped(self, server_id: int) -> None:
-        """Its disk is empty. Nothing that needs its word is decided until it has a vote again."""
+        """Record that a server's disk was wiped. It takes part in no decision until it may vote again."""
         self._epochs[server_id] = (0, 0)
         self._floor[server_id] = self._answered[server_id] = self._position[server_id] = 0
         self._forgetful.add(server_id)
 
     def enrolled(self, server_id: int) -> None:
-        """It has a vote (again)."""
+        """Record that a server may vote, for the first time or after a wipe."""
         self._forgetful.discard(server_id)
 
     def appended(self, server_id: int, segment: Segment) -> None:
-        """A segment is on disk."""
+        """Check a segment that a server has written to disk."""
         known = self._proposed.get(segment.first_zxid)
         holds = known == (segment.last_zxid, segment.crc)
-        self._check("I3", holds, server_id, segment.first_zxid, "a segment that nobody proposed like this is on disk")
+        self._check("I3", holds, server_id, segment.first_zxid, "a segment on disk matches no proposal")
 
     def booted(self, server_id: int, applied_zxid: int, applied_crc: int) -> None:
-        """A server starts with what is on its disk, and has applied this much of it."""
+        """Check a server that starts from its disk, having applied its log up to `applied_zxid`."""
         disk = self.disks[server_id]
         end, floor = disk.log.end[0], self._floor.get(server_id, 0)
         self._check("I16", end >= floor, server_id, end, f"the log ends before {floor:#x}, which was acknowledged")
@@ -159,13 +159,13 @@ class Observer:
     def _placed(self, invariant: str, server_id: int, zxid: int, crc: int) -> None:
         index = self._index.get(zxid)
         holds = index is not None and self.committed[index] == (zxid, crc)
-        self._check(invariant, holds, server_id, zxid, "a server's state is none that was ever committed")
+        self._check(invariant, holds, server_id, zxid, "a server's state was never committed")
         self._position[server_id] = index or 0
 
-    # --- what is said -----------------------------------------------------------------------------
+    # --- messages -------------------------------------------------------------------------------------
 
     def said(self, server_id: int, message: LinkMessage | Vote) -> None:
-        """A server has sent a message: is what it says on its disk?"""
+        """Check that what a server claims in a message is durable on its disk."""
         disk = self.disks[server_id]
         kind = type(message)
         if kind is Ack:
@@ -179,11 +179,11 @@ class Observer:
             text = f"epoch {message.epoch} is announced, {disk.promised_epoch} is promised"
             self._check("R2", disk.promised_epoch >= message.epoch, server_id, 0, text)
         elif isinstance(message, EpochAck):
-            text = f"epoch {message.epoch} is answered, {disk.promised_epoch} is promised"
+            text = f"epoch {message.epoch} is acknowledged, {disk.promised_epoch} is promised"
             self._check("R2", disk.promised_epoch == message.epoch, server_id, 0, text)
             if message.adopted_epoch >= 0:
                 last = self._answered.get(server_id, 0)
-                text = f"epoch {message.epoch} is answered in full, after epoch {last} was"
+                text = f"epoch {message.epoch} is acknowledged in full, after epoch {last} was"
                 self._check("I1", message.epoch > last, server_id, 0, text)
                 self._answered[server_id] = message.epoch
             holds = (message.last_zxid, message.last_crc) == disk.log.end
@@ -197,7 +197,7 @@ class Observer:
             self._check("I12", disk.adopted_epoch == message.epoch, server_id, 0, text)
         elif isinstance(message, Vote) and message.state == LOOKING and message.leader == server_id:
             epoch, zxid = message.adopted_epoch, message.last_zxid
-            # One whose disk was wiped may be told by others what it had; it has no vote, and discovery finds out.
+            # A wiped server may learn its former position from others. It may not vote, and discovery detects this.
             holds = (epoch, zxid) <= (disk.adopted_epoch, disk.log.end[0]) or server_id in self._forgetful
             self._check("R6", holds, server_id, zxid, f"{message} promises more than is on disk")
             self._check("R3", epoch >= epoch_of(zxid), server_id, zxid, f"{message} is of a later epoch than it says")
@@ -205,9 +205,9 @@ class Observer:
     # --- roles ------------------------------------------------------------------------------------
 
     def led(self, server_id: int, epoch: int) -> None:
-        """A server leads from now on."""
+        """Check a server that becomes the leader of `epoch`."""
         if len(self.disks) == 1 or (self.config.voters == {server_id} and self.disks[server_id].adopted_epoch < epoch):
-            # Nobody else was told of an epoch whose first write never reached the disk. I2 sees that it is noted there.
+            # A sole voter may reuse an epoch that never reached its disk, because no peer saw it. I2 checks the disk.
             self.leaders[epoch] = server_id
             self.took_back(server_id, epoch, self.disks[server_id].log.end[0])
             return
@@ -223,14 +223,14 @@ class Observer:
         self._check("I4", holds, server_id, zxid, f"the leader of epoch {epoch} does not have what was committed")
 
     def followed(self, server_id: int, epoch: int, leader: int) -> None:
-        """A server follows or observes from now on."""
+        """Check a server that starts to follow or observe `leader`."""
         holds = self.leaders.get(epoch) == leader
         self._check("I13", holds, server_id, 0, f"server {leader} is followed and does not lead epoch {epoch}")
         disk = self.disks[server_id]
         self._check("I12", disk.adopted_epoch == epoch, server_id, 0, f"epoch {epoch} is followed and not adopted")
 
     def proposed(self, server_id: int, segment: Segment, new_config: Membership | None) -> None:
-        """A leader has proposed a segment."""
+        """Check a segment that a leader proposes."""
         epoch, first = epoch_of(segment.first_zxid), segment.first_zxid
         last = self._last_proposed.get(epoch, 0)
         if epoch:
@@ -245,17 +245,20 @@ class Observer:
             self._configs[segment.last_zxid, segment.crc] = new_config
 
     def took_back(self, server_id: int, epoch: int, zxid: int) -> None:
-        """A leader's disk was full, and it goes on after `zxid`. The zxids after that may be given out again, if nobody
-        else has seen them: a server that gets one later will have what nobody proposed."""
+        """Check a leader that rolls its proposals back to `zxid`, as it does when its disk is full.
+
+        The later zxids may be reused only if no other server has them. A server that receives one afterwards is
+        reported for storing a segment that was never proposed.
+        """
         others = [other for other, disk in self.disks.items() if other != server_id and disk.log.end[0] > zxid]
-        self._check("I3", not others, server_id, zxid, f"servers {others} have what comes after that")
+        self._check("I3", not others, server_id, zxid, f"servers {others} have later txns")
         self._last_proposed[epoch] = zxid if epoch_of(zxid) == epoch else 0
         self._proposed = {first: end for first, end in self._proposed.items() if first <= zxid}
 
-    # --- what is applied --------------------------------------------------------------------------
+    # --- applied segments -----------------------------------------------------------------------------
 
     def applied(self, server_id: int, segment: Segment) -> None:
-        """A server has applied a committed segment."""
+        """Check a segment that a server applies as committed."""
         position = self._position[server_id]
         point = (segment.last_zxid, segment.crc)
         before = (segment.prev_zxid, segment.prev_crc)
@@ -269,17 +272,17 @@ class Observer:
         self._position[server_id] = position + 1
 
     def _commit(self, server_id: int, segment: Segment, point: LogPosition) -> None:
-        """It is the first to apply this."""
+        """Check a segment that is applied for the first time on any server, and add it to the history."""
         first, prev = segment.first_zxid, segment.prev_zxid
         is_same_epoch = epoch_of(first) == epoch_of(prev)
         text = f"applied after {prev:#x}"
         self._check("I8", first == prev + 1 if is_same_epoch else counter_of(first) == 1, server_id, first, text)
         self._check("I9", epoch_of(first) >= epoch_of(prev), server_id, first, text)
         known = self._proposed.get(first)
-        self._check("I6", known == (point[0], point[1]), server_id, first, "applied, and nobody proposed it")
-        # A server that has it, but has not adopted the epoch of its commit, may yet lose it to a leader in between.
+        self._check("I6", known == (point[0], point[1]), server_id, first, "applied without being proposed")
+        # A server that has the segment but has not adopted the committing epoch may still lose it to an older leader.
         epoch = self.disks[server_id].adopted_epoch
-        # And who may have had it before its disk was wiped can help nobody to pass it over: it has no vote.
+        # A wiped server counts as a holder, because it cannot vote for a leader that lacks the segment.
         holders = self._forgetful | {
             other for other, disk in self.disks.items() if disk.adopted_epoch >= epoch and _holds(disk.log, point)
         }
@@ -294,36 +297,36 @@ class Observer:
         self.committed.append(point)
 
     def installed(self, server_id: int, zxid: int, crc: int) -> None:
-        """A server's state is a snapshot's now."""
+        """Check a server that has installed a snapshot."""
         self._placed("I5", server_id, zxid, crc)
 
     def digest(self, server_id: int, zxid: int, digest: int) -> None:
-        """A server's state has this digest at this zxid, the end of a segment."""
+        """Check a server's digest at the end of a segment against the other servers'."""
         known = self._digests.setdefault(zxid, digest)
         self._check("I15", known == digest, server_id, zxid, f"the digest is {digest:#x}, another's {known:#x}")
 
-    # --- what clients are told --------------------------------------------------------------------
+    # --- replies to clients ---------------------------------------------------------------------------
 
     def acknowledged(self, server_id: int, zxid: int) -> None:
-        """A client is told that its write is done, or shown it."""
+        """Check that a write which a client sees, or gets acknowledged, is committed."""
         index = self._index.get(zxid, 0)
-        self._check("I4", index > 0, server_id, zxid, "a client is told of what nobody has committed")
+        self._check("I4", index > 0, server_id, zxid, "a client saw an uncommitted write")
         self._acknowledged = max(self._acknowledged, index)
 
     def confirm_asked(self, server_id: int, life: int, ticket: int) -> None:
-        """A leader asks a quorum whether it still leads."""
+        """Record that a leader asks a quorum to confirm its leadership."""
         self._asked[server_id, life, ticket] = self._acknowledged
 
     def confirmed(self, server_id: int, life: int, ticket: int, learned_zxid: int = 0) -> None:
-        """A quorum has answered it. Syncs then wait for all up to `learned_zxid`, if the leader has not applied it."""
+        """Check a leader that a quorum has confirmed. Syncs then wait until it has applied up to `learned_zxid`."""
         for key in [key for key in self._asked if key[:2] == (server_id, life) and key[2] <= ticket]:
             floor = self._asked.pop(key)
-            text = f"confirmed, and lacks {self.committed[floor][0]:#x}, which somebody had been told"
+            text = f"confirmed, and lacks {self.committed[floor][0]:#x}, which a client had seen"
             holds = self._position[server_id] >= floor or self.committed[floor][0] <= learned_zxid
             self._check("R17", holds, server_id, self.committed[floor][0], text)
 
     def forget_asked(self, server_id: int) -> None:
-        """The role that asked is over."""
+        """Discard a server's pending confirmations when its role ends."""
         for key in [key for key in self._asked if key[0] == server_id]:
             del self._asked[key]
 

@@ -1,7 +1,7 @@
-"""Judging sessions that one server alone knows: no txn begins or ends them, so what is known is what clients were told.
+"""Checks the expiry of local sessions. No txn creates or closes them, so the checks rely on what clients saw.
 
-Such a session is its server's affair until a txn makes it known to all, before it owns its first ephemeral: `replay`
-sees to that order, and from then on the session is judged as any other.
+A local session is upgraded to a global one by a txn before it owns its first ephemeral. `replay` checks that order, and
+from then on the session is checked like any other.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from zkstore.protocol.records import CreateRequest
 
 
 def check_local_refusal(history: RunHistory, life: ClientSession, clock_error: float, verdict: Verdict) -> None:
-    """Its own server refuses a client only if the session was silent for too long, or the server was stopped since.
+    """Check that a local session's own server refused it only after its timeout or a restart.
 
-    Another server always refuses. One that was to be made known to all may be lost on the way to the leader.
+    Other servers always refuse it. A session that was being upgraded may also be lost on the way to the leader.
     """
     if life.refused_us < 0:
         return
@@ -24,7 +24,7 @@ def check_local_refusal(history: RunHistory, life: ClientSession, clock_error: f
     home = life.channels[0].server_id
     if life.refused_by != home or _wanted_more(life, history.upgrades):
         return
-    # From the asking on: a server may stop while its welcome is on the way.
+    # Count from the connect request, because a server may stop while its response is in flight.
     asked_us = life.channels[0].asked_us
     if any(asked_us <= forgotten_us <= life.refused_us for forgotten_us in history.forgotten_us.get(home, ())):
         return
@@ -39,7 +39,7 @@ def check_local_refusal(history: RunHistory, life: ClientSession, clock_error: f
 
 
 def _wanted_more(life: ClientSession, upgrades: bool) -> bool:
-    """Whether its client wanted the session to end, or to be known to all."""
+    """Return whether the client tried to close the session, or sent a request that upgrades it."""
     calls = [call for channel in life.channels for call in channel.calls]
     return any(call.opcode == Opcode.CLOSE_SESSION or (upgrades and _needs_owner(call.request)) for call in calls)
 
@@ -50,9 +50,9 @@ def _needs_owner(request: object) -> bool:
 
 
 def check_local_sessions(history: RunHistory, clock_error: float, late_us: int, verdict: Verdict) -> None:
-    """What is left at the end, of sessions whose clients have been silent for longer than their time?
+    """Check that no local session remains at the end whose client has been silent for longer than its timeout.
 
-    They may end `late_us` late. Their time begins anew when their server begins to serve, and after its own standstill.
+    Expiry may be `late_us` late. The timers restart when their server starts to serve, and after it was paused.
     """
     for server_id, session_ids in history.left_local.items():
         since_us = max(history.calm_us, history.serving_us[server_id])

@@ -1,5 +1,8 @@
-"""What must hold where servers of different releases are one ensemble (`protocol.versions`): nobody is given what only a
-later release knows, and a disk says what is on it before it is there."""
+"""Checks ensembles that mix releases (see `zkstore.protocol.versions`).
+
+No server may receive data of a version that it does not support. A disk must record a version before it stores data of
+that version.
+"""
 
 from __future__ import annotations
 
@@ -20,36 +23,36 @@ STANDSTILL_US_MAX: Final = 1_000_000
 
 
 class Releases:
-    """Sees what servers of different releases have on their disks; reports to an observer."""
+    """Checks the versions on the servers' disks, and reports to an `InvariantChecker`."""
 
     def __init__(self, observer: Observer) -> None:
         self._observer = observer
         self._versions: dict[LogPosition, int] = {}
 
     def takes_part(self, server_id: int, ensemble_version: int, most: int) -> None:
-        """A server that speaks up to version `most` belongs to an ensemble that may write that version."""
-        text = f"the ensemble has gone over to version {ensemble_version}, and this server speaks {most}"
+        """Check that a member, which supports versions up to `most`, supports its ensemble's version."""
+        text = f"the ensemble has switched to version {ensemble_version}, and this server supports {most}"
         self._check("V1", ensemble_version <= most, server_id, 0, text)
 
     def on_disk(self, server_id: int, segment: Segment, noted: int, most: int) -> None:
-        """A segment has come to a disk that says that up to version `noted` may be there."""
+        """Check a segment that was written to a disk whose recorded version is `noted`."""
         version = self.version_of(segment)
-        text = f"a segment of version {version} is on a disk that is said to have {noted}"
+        text = f"a segment of version {version} is on a disk that records version {noted}"
         self._check("V2", version <= noted, server_id, segment.last_zxid, text)
         self._known(server_id, segment, most)
 
     def found(self, server_id: int, left: Iterable[Segment], most: int) -> None:
-        """A server starts, and has to make its state of what its checkpoint lacks."""
+        """Check the segments that a starting server must replay after its checkpoint."""
         for segment in left:
             self._known(server_id, segment, most)
 
     def holds(self, server_id: int, tree: Tree, most: int) -> None:
-        """A server's state."""
+        """Check that a server supports the version that its tree needs."""
         version = OVERFLOWING if tree.overflowed else FIRST
-        self._check("V3", version <= most, server_id, tree.zxid, f"a tree of version {version}, and it speaks {most}")
+        self._check("V3", version <= most, server_id, tree.zxid, f"a tree of version {version}, and it supports {most}")
 
     def went_on(self, history: RunHistory, began_us: int, ended_us: int) -> None:
-        """One server after the other was replaced from then to then, and nothing else happened."""
+        """Check that writes never stalled for long during a rolling restart without other faults."""
         calls = [call for channel in history.channels for call in channel.calls]
         for outage in outages(calls, began_us, ended_us):
             text = f"no write was answered from {outage.from_us} us to {outage.until_us} us"
@@ -58,7 +61,7 @@ class Releases:
 
     def _known(self, server_id: int, segment: Segment, most: int) -> None:
         version = self.version_of(segment)
-        text = f"a segment of version {version}, and this server speaks {most}"
+        text = f"a segment of version {version}, and this server supports {most}"
         self._check("V3", version <= most, server_id, segment.last_zxid, text)
 
     def _check(self, invariant: str, holds: bool, server_id: int, zxid: int, text: str) -> None:
@@ -67,7 +70,7 @@ class Releases:
             self._observer.violate(invariant, server_id, zxid, text)
 
     def version_of(self, segment: Segment) -> int:
-        """The least version that reads it."""
+        """Return the lowest version that can read the segment."""
         point = (segment.last_zxid, segment.crc)
         version = self._versions.get(point)
         if version is None:
@@ -76,7 +79,7 @@ class Releases:
 
 
 def least_version(txn: Txn | Change) -> int:
-    """The least version that has such a txn."""
+    """Return the lowest version that has this kind of txn."""
     if isinstance(txn, MultiTxn):
         return max(map(least_version, txn.changes), default=FIRST)
     return OVERFLOWING if txn.kind == CREATE_OVERFLOWING else FIRST

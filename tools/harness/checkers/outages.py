@@ -1,4 +1,4 @@
-"""When writes stood still: from the answer to one until the answer to the next, across all clients."""
+"""Finds write outages: the gaps between consecutive replies to writes, across all clients."""
 
 from __future__ import annotations
 
@@ -10,24 +10,24 @@ from tools.harness.checkers.history import WRITES, Call
 
 
 class Outage(NamedTuple):
-    """No write was answered from then to then, though some were asked."""
+    """An interval in which no write got a reply."""
 
     from_us: int
     until_us: int
 
     @property
     def lasted_us(self) -> int:
-        """How long."""
+        """The length of the outage."""
         return self.until_us - self.from_us
 
 
 def is_served(call: Call) -> bool:
-    """Whether this is a write that was answered. A refusal in the session's name is no service."""
+    """Return whether this is a write that got a reply, other than a system error or an expired or moved session."""
     return call.opcode in WRITES and call.returned_us >= 0 and call.code not in (-1, -112, -118)
 
 
 def outages(calls: Iterable[Call], began_us: int, ended_us: int) -> list[Outage]:
-    """All that there was between two answers, from the beginning to the end of the clients' work."""
+    """Return all gaps between replies to writes, from `began_us` to `ended_us`."""
     answered = sorted(call.returned_us for call in calls if is_served(call) and began_us <= call.called_us < ended_us)
     return [
         Outage(one, min(other, ended_us)) for one, other in pairwise([began_us, *answered, ended_us]) if one < ended_us
@@ -35,9 +35,9 @@ def outages(calls: Iterable[Call], began_us: int, ended_us: int) -> list[Outage]
 
 
 def waited_us(calls: Iterable[Call], outage: Outage) -> int:
-    """How long of an outage somebody waited for an answer to a write; clients may have had nothing to ask before.
+    """Return for how much of an outage some client was waiting for a write. The clients may have been idle at first.
 
-    What a client had asked of a server that was lost before, it does not wait for.
+    A request that was sent before the outage and never got a reply does not count.
     """
     since_us = outage.until_us
     for call in calls:

@@ -1,8 +1,8 @@
-"""The replay: all committed txns once more, in order, and everything that clients were told compared with it.
+"""Replays all committed txns in order, and checks everything that clients received against the result.
 
-Every answer names the zxid of the tree that it shows, so each is compared with that very tree (`comparison`): no answer
-is left out, and one pass over the history is enough. A txn is compared with the request that it came of, and its
-outcome with what the tree before it says (`expected_replies`).
+Every reply carries the zxid of the tree that it reflects, so `comparison` checks it against exactly that tree. One pass
+over the history covers all replies. Each txn is also compared with its request, and with the outcome that
+`expected_replies` computes from the preceding tree.
 """
 
 from __future__ import annotations
@@ -44,14 +44,14 @@ _NUMBER: Final = re.compile(rb"\d{10}|-\d{9,10}")
 _NUMBERS: Final = 1 << 32
 _LAST_NUMBER: Final = (1 << 31) - 1
 _FEW: Final = 1 << 20
-"""So near the last number, they may begin at 0 again: before version 6 of `protocol.versions` they do."""
+"""Within this distance of the last sequence number, numbers may restart at 0, as they do before protocol version 6."""
 
 
 class Replay:
     """One pass over a history.
 
     Attributes:
-        applied: (session id, xid) of every request in the history, to (zxid, error code).
+        applied: maps (session id, xid) of each request in the history to (zxid, error code).
     """
 
     def __init__(self, history: RunHistory, verdict: Verdict) -> None:
@@ -70,7 +70,7 @@ class Replay:
                     self._asked[channel.session.session_id, call.xid] = call
 
     def run(self) -> None:
-        """Go through all of it."""
+        """Replay and check the whole history."""
         ends = iter([*self._history.segment_ends, -1])
         end = next(ends)
         self._comparison.read(self._tree.zxid)
@@ -141,12 +141,12 @@ class Replay:
         if isinstance(txn, CreateTxn | DeleteTxn | SetDataTxn | SetAclTxn):
             return (txn,)
         if not isinstance(txn, ErrorTxn):
-            apply.apply(self._tree, zxid, txn)  # A reconfiguration: new data of one znode.
+            apply.apply(self._tree, zxid, txn)  # A reconfig changes the data of one znode.
             self._comparison.changed(zxid, _CONFIG)
         return ()
 
     def _origin(self, zxid: int, txn: Txn) -> Call | None:
-        """The request that a txn came of; None for the servers' own."""
+        """Return the request that caused a txn, or None if a server generated the txn."""
         verdict, key = self._verdict, (txn.session_id, txn.cxid)
         if txn.cxid == 0:
             return None
@@ -157,11 +157,11 @@ class Replay:
         self.applied[key] = zxid, code
         call = self._asked.get(key)
         if call is None:
-            verdict.violate("at most once", zxid, f"nobody asked for {txn!r}")
+            verdict.violate("at most once", zxid, f"no client requested {txn!r}")
             return None
         verdict.counts["real time"] += 1
         if call.floor >= zxid:
-            verdict.violate("real time", zxid, f"{call!r}: {call.floor:#x} had been shown before it was asked")
+            verdict.violate("real time", zxid, f"{call!r}: {call.floor:#x} had been seen before it was sent")
         if not code and not isinstance(txn, CloseSessionTxn):  # Closing twice is harmless.
             verdict.counts["sessions"] += 1
             is_local = call.channel.session.began_local and txn.session_id not in self._comparison.begun
@@ -170,14 +170,14 @@ class Replay:
         return call
 
     def _judge(self, zxid: int, txn: Txn, call: Call, changes: tuple[Change, ...]) -> None:
-        """Compare a txn with what the tree before it makes of its request, then apply it."""
+        """Compare a txn with the expected outcome of its request, and then apply it."""
         verdict = self._verdict
         rule = "multi" if call.opcode == Opcode.MULTI else "writes"
         verdict.counts["writes"] += 1
         if isinstance(txn, ErrorTxn) and txn.code in _OF_THE_SESSION:
             verdict.seen[f"refused with {txn.code}"] += 1
             if txn.code == SESSION_EXPIRED and txn.session_id in self._tree.sessions:
-                verdict.violate("sessions", zxid, f"{call!r} was refused, for its session is over, before it was")
+                verdict.violate("sessions", zxid, f"{call!r} was refused as expired while its session was alive")
             self._comparison.answers[call] = txn.code, b""
             return
         if call.opcode == Opcode.RECONFIG:
@@ -192,7 +192,7 @@ class Replay:
         if planned.code == ON_LOCAL_SESSION:
             verdict.seen["ephemerals of local sessions that were refused"] += 1
             if self._history.upgrades:
-                verdict.violate("ephemerals", zxid, f"{call!r}: its session was not made known to all before")
+                verdict.violate("ephemerals", zxid, f"{call!r}: its session was not upgraded first")
         if rule == "multi":
             verdict.counts["multi"] += 1
             verdict.seen["multi that failed" if planned.code else "multi that succeeded"] += 1
@@ -204,13 +204,13 @@ class Replay:
             self._comparison.answers[call] = answer_write(call, planned, made)
 
     def _judge_reconfig(self, zxid: int, txn: Txn, call: Call) -> None:
-        """The tree has the new members already: they are what was asked for, by somebody who may ask for it."""
+        """Check that a reconfig, which is already applied, was authorized and produced the requested members."""
         verdict = self._verdict
         is_super = members_.IDENTITY in call.channel.identities
         if isinstance(txn, ErrorTxn):
             verdict.seen[f"reconfig refused with {txn.code}"] += 1
             if txn.code == NO_AUTH and is_super:
-                verdict.violate("writes", zxid, f"{call!r} was denied, though its client may do anything")
+                verdict.violate("writes", zxid, f"{call!r} was denied to the super user")
             return
         verdict.seen["reconfig that succeeded"] += 1
         if not is_super:
@@ -246,14 +246,16 @@ class Replay:
         if owner != records.CONTAINER_OWNER and records.ttl_ms_of(owner) is None:
             self._verdict.violate("writes", zxid, f"{txn!r} reaps what is neither a container nor a TTL znode")
 
-    # --- sessions' ends ---------------------------------------------------------------------------
+    # --- closing sessions -----------------------------------------------------------------------------
 
     def _close(self, zxid: int, txn: CloseSessionTxn) -> None:
         self._verdict.counts["ephemerals"] += 1
         owned = self._owned.get(txn.session_id, set())
         if owned != set(txn.paths):
             odd = sorted(owned.symmetric_difference(txn.paths))
-            self._verdict.violate("ephemerals", zxid, f"the end of session {txn.session_id:#x} leaves or takes {odd}")
+            self._verdict.violate(
+                "ephemerals", zxid, f"the end of session {txn.session_id:#x} wrongly keeps or deletes {odd}"
+            )
         for path in txn.paths:
             if path in self._tree.records:
                 self._delete(zxid, path)
@@ -264,7 +266,7 @@ class Replay:
     # --- changes ----------------------------------------------------------------------------------
 
     def _change(self, zxid: int, change: Change) -> bytes | None:
-        """Apply one change; fire the watches."""
+        """Apply one change, and fire its watches. Return the new record, or None for a delete."""
         tree, path = self._tree, change.path
         if isinstance(change, SetDataTxn):
             apply.set_data(tree, zxid, change)

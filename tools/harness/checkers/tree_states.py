@@ -1,4 +1,4 @@
-"""Every state that a tree ever had: the versions of each znode, from the txns that made them."""
+"""Keeps every past state of a tree, as a list of versions for each znode."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from zkstore.model.txns import Txn
 
 
 class _Versions:
-    """What something was from which zxid on."""
+    """A znode's records, each with the zxid from which it applies."""
 
     __slots__ = ("records", "zxids")
 
@@ -21,13 +21,13 @@ class _Versions:
         self.records: list[bytes | None] = []
 
     def at(self, zxid: int) -> bytes | None:
-        """What it was then."""
+        """Return the record at `zxid`, or None if the znode did not exist."""
         index = bisect_right(self.zxids, zxid)
         return self.records[index - 1] if index else None
 
 
 class States:
-    """All states from that of `base` on, which is left alone."""
+    """All states of a tree, starting from `base`, which is not modified."""
 
     def __init__(self, base: Tree) -> None:
         self._tree = Tree.load(base.records.items(), dict(base.sessions), base.zxid, base.digest)
@@ -38,7 +38,7 @@ class States:
         self._note(base.zxid, list(base.records))
 
     def learn(self, zxid: int, txn: Txn) -> None:
-        """The next txn."""
+        """Apply the next txn."""
         apply(self._tree, zxid, txn)
         touched = list(self._tree.touched)
         self._tree.seal()
@@ -60,33 +60,33 @@ class States:
         self._digests[zxid] = tree.digest
 
     def at(self, zxid: int) -> TreeState:
-        """The tree as of a zxid that there was."""
+        """Return the tree at `zxid`, which must be in the history."""
         return TreeState(self, zxid)
 
     def get(self, path: bytes, zxid: int) -> bytes | None:
-        """A znode's record as of then."""
+        """Return a znode's record at `zxid`."""
         versions = self._by_path.get(path)
         return None if versions is None else versions.at(zxid)
 
     def paths(self) -> list[bytes]:
-        """All that ever were, in order."""
+        """Return all paths that ever existed, sorted."""
         return sorted(self._by_path)
 
     def names(self, parent: bytes) -> list[bytes]:
-        """Of all children that a znode ever had, in order."""
+        """Return the names of all children that a znode ever had, sorted."""
         return sorted(self._names.get(parent, ()))
 
     def digest(self, zxid: int) -> int:
-        """The tree's digest as of then."""
+        """Return the tree's digest at `zxid`."""
         return self._digests[zxid]
 
     def sessions(self, zxid: int) -> dict[int, SessionRecord]:
-        """The sessions of then."""
+        """Return the sessions at `zxid`."""
         return self._sessions[bisect_right(self._sessions, zxid, key=lambda item: item[0]) - 1][1]
 
 
 class TreeState:
-    """A tree as of one zxid: a `server.history.copy_rights.FullTree`."""
+    """The tree at one zxid. It implements `zkstore.server.history.copy_rights.FullTree`."""
 
     def __init__(self, states: States, zxid: int) -> None:
         self._states = states
@@ -95,7 +95,7 @@ class TreeState:
         self.sessions = states.sessions(zxid)
 
     def get(self, path: bytes) -> bytes | None:
-        """See `FullTree`, also for what follows."""
+        """Return a znode's record, or None if it does not exist."""
         return self._states.get(path, self.zxid)
 
     def znodes(self, *, after: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:

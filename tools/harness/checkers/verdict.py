@@ -1,6 +1,6 @@
-"""What came of checking a run: rules broken, and how often each rule was looked at.
+"""The result of checking a run: the violations, and how often each rule was checked.
 
-A rule that was never looked at proves nothing, so the counts stand beside the violations.
+The counts are reported because a rule that was never checked proves nothing.
 """
 
 from __future__ import annotations
@@ -11,55 +11,55 @@ from typing import Final, NamedTuple
 RULES: Final = {
     "agreement": "all servers apply the same segments, each after the one before it (I3, I5, I8, I9)",
     "digests": "equal zxid, equal digest, on all servers and in the replay (I15)",
-    "survival": "a write answered with success is in the history, at the zxid of its answer (I4)",
-    "real time": "a write is after everything that any client was shown before it was asked",
-    "at most once": "a request is applied once or never, and only one that was asked, as it was asked (I6)",
+    "survival": "an acknowledged write is in the history, at the zxid of its reply (I4)",
+    "real time": "a write is ordered after everything that any client had seen when it was sent",
+    "at most once": "a request is applied at most once, and only as a client sent it (I6)",
     "request order": "a session's writes are applied in the order of its requests, without gaps",
-    "answer order": "answers come in the order of the requests (I19)",
-    "writes": "a write succeeds or fails as the tree before it says, and is answered so",
-    "multi": "a multi does all or nothing at one zxid",
-    "reads": "a read equals the tree at the zxid of its answer",
-    "past": "of the past, a server tells who asks what they may read then and today, and super everything",
-    "monotonic reads": "the zxids that a session is shown never go back (I19)",
-    "monotonic over servers": "nor do they when it comes back to another server (I19)",
-    "sync": "a sync is after everything that any client was shown before it was asked",
-    "watch events": "a watch event comes once, in order, before any answer that shows its cause (I20)",
-    "restored watches": "setWatches tells at once what was missed, and nothing of a znode that is closed to the client",
+    "answer order": "replies arrive in request order (I19)",
+    "writes": "a write's outcome and reply follow from the tree before it",
+    "multi": "a multi is applied atomically, at one zxid",
+    "reads": "a read equals the tree at the zxid of its reply",
+    "past": "history shows a client only what it may read both then and now; the super user sees everything",
+    "monotonic reads": "the zxids that a session sees never decrease (I19)",
+    "monotonic over servers": "a session's zxids do not decrease when it moves to another server (I19)",
+    "sync": "a sync is ordered after everything that any client had seen when it was sent",
+    "watch events": "a watch event arrives once, in order, before any reply that shows its cause (I20)",
+    "restored watches": "setWatches fires missed events at once, except for znodes that the client may not read",
     "ephemerals": "an ephemeral lives exactly as long as its session (I17)",
     "sequences": "sequence numbers are unique and increase under one parent, until they are used up",
-    "sessions": "a session has one client, begins once, and does nothing before and after its life (I17)",
-    "expiry not early": "no session ends while its client keeps in touch (R14)",
-    "expiry at last": "the session of a silent client ends (I21)",
-    "timeliness": "a server that answers knows of everything that is older than a bound",
-    "service at last": "some time after the last fault, writes are answered (I21)",
-    "answers at last": "who stays connected when all is well is answered, and everybody finds a server (I21)",
+    "sessions": "a session has one client, is created once, and does nothing before that or after it closes (I17)",
+    "expiry not early": "no session expires while its client stays in contact (R14)",
+    "expiry at last": "the session of a silent client expires (I21)",
+    "timeliness": "the staleness of reads is bounded",
+    "service at last": "some time after the last fault, writes are served (I21)",
+    "answers at last": "once faults end, every client finds a server and every request gets a reply (I21)",
     "bounds": "every queue stays within its bound",
-    "final state": "at the end all servers hold everything that was acknowledged, and the same (I4, I15, I21)",
+    "final state": "at the end all servers have the same state, with every acknowledged write (I4, I15, I21)",
 }
-"""Every rule by its name, with the invariants that it checks (`consensus.invariants`)."""
+"""Each rule by name, with the invariants that it covers (see `zkstore.consensus.invariants`)."""
 
 RECIPE_RULES: Final = {
-    "one holder": "no more programs believe that they hold it than the recipe allows",
-    "belief": "a program believes that it holds only while its znode stands, in its own session",
-    "cancelled": "in a process that runs, the body has ended before its znode does",
+    "one holder": "no more programs believe that they are holders than the recipe allows",
+    "belief": "a program believes that it is a holder only while its znode exists, in its own session",
+    "cancelled": "in a running process, the holder's block ends before its znode is deleted",
     "fences": "a holder's fence is above those of all earlier holders that it excludes",
-    "guarded writes": "a guarded write is applied only while its holder's znode stands",
+    "guarded writes": "a guarded write is applied only while its holder's znode exists",
     "own znode": "a program deletes no znode that a holder relies on",
     "no herd": "a release wakes only the waiters whose turn it may be",
-    "standstill told": "a client whose event loop stood still for longer than its session says so in the log",
+    "standstill told": "a client whose event loop stalled for longer than its session timeout logs that",
     "true copy": "a mirror equals the tree at its zxid",
     "each change once": "a mirror's changes, applied in their order, lead through states of the tree to the mirror",
     "turn at last": "some time after the last fault, every waiter has had its turn and every mirror has caught up",
-    "nothing left": "no znode, parent, task or connection stays when nobody needs it",
+    "nothing left": "no znode, parent, task or connection remains once it is no longer needed",
     "no crash": "the client raises only the errors that it documents",
 }
-"""What must hold for the real client's recipes; `programs` looks at them."""
+"""The rules for the real client's recipes. The recipe simulation checks them."""
 
 _VIOLATIONS_MAX: Final = 50
 
 
 class BrokenRule(NamedTuple):
-    """One rule broken at one zxid (0 where there is none)."""
+    """A violation of a rule. `zxid` is 0 if it does not apply."""
 
     rule: str
     zxid: int
@@ -70,13 +70,13 @@ class BrokenRule(NamedTuple):
 
 
 class Verdict:
-    """All violations, the first ones first, and all counts.
+    """The violations of a run, in the order found, and its coverage counts.
 
     Attributes:
-        counts: how often each rule was looked at.
-        seen: what the clients met: answers by opcode and code, kinds of txns, events.
-        behind_us: the most that an answer was behind the history.
-        served_us: how long after the last fault the first write was answered; -1 if none was.
+        counts: how often each rule was checked.
+        seen: what occurred in the run: replies by opcode and code, kinds of txns, and events.
+        behind_us: the greatest staleness of any read.
+        served_us: the time from the last fault to the first reply to a write, or -1 if there was none.
     """
 
     def __init__(self) -> None:
@@ -87,11 +87,11 @@ class Verdict:
         self.served_us = -1
 
     def violate(self, rule: str, zxid: int, text: str) -> None:
-        """A rule is broken."""
+        """Record a violation."""
         assert rule in RULES, f"there is no rule {rule!r}"
         if len(self.violations) < _VIOLATIONS_MAX:
             self.violations.append(BrokenRule(rule, zxid, text))
 
     def never(self) -> list[str]:
-        """Rules that were never looked at."""
+        """Return the rules that were never checked."""
         return [rule for rule, count in self.counts.items() if not count]

@@ -1,7 +1,7 @@
-"""What one connection must be told: a second, plain statement of the rules of watches.
+"""An independent model of watches, which computes the events that one connection must receive.
 
-The server keeps tables by path; this keeps four sets per connection and asks each of them at every change. A replay
-tells it of every change and compares what it expects with what the client was told.
+The server keeps tables by path. This model keeps four sets per connection, and consults each on every change. The
+replay reports all changes to it, and compares the expected events with those that the client received.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from zkstore.protocol.records import SetWatches2
 
 
 class Watcher:
-    """One connection's watches, and the events that it must be told next: (zxid, type, path).
+    """One connection's watches, and the events that it must receive next, as (zxid, type, path).
 
-    A one-shot watch whose event the connection may not hear fires no more, but checkWatches must still find it.
+    If an ACL hides a one-shot watch's event, the watch fires no more, but checkWatches must still find it.
     """
 
     __slots__ = ("_identities", "_mute_child", "_mute_data", "child", "data", "expected", "persistent", "recursive")
@@ -36,24 +36,24 @@ class Watcher:
 
     @property
     def watches(self) -> bool:
-        """Whether there is any watch."""
+        """Whether the connection has any active watch."""
         return bool(self.data or self.child or self.persistent or self.recursive)
 
     # --- changes ----------------------------------------------------------------------------------
 
     def created(self, zxid: int, path: bytes, acl: tuple[Acl, ...], parent: bytes, parent_acl: tuple[Acl, ...]) -> None:
-        """A znode has come."""
+        """Fire the watches for a created znode."""
         if self._data_fires(path, acl):
             self._expect(zxid, EventType.NODE_CREATED, path, acl)
         self._children_changed(zxid, parent, parent_acl)
 
     def changed(self, zxid: int, path: bytes, acl: tuple[Acl, ...]) -> None:
-        """A znode has new data."""
+        """Fire the watches for a znode whose data changed."""
         if self._data_fires(path, acl):
             self._expect(zxid, EventType.NODE_DATA_CHANGED, path, acl)
 
     def deleted(self, zxid: int, path: bytes, acl: tuple[Acl, ...], parent: bytes, parent_acl: tuple[Acl, ...]) -> None:
-        """A znode has gone; one event serves a watch on its data, its children or both."""
+        """Fire the watches for a deleted znode. One event covers both a data watch and a child watch."""
         fires = self._data_fires(path, acl)
         if path in self.child:
             self._spend(self.child, self._mute_child, path, acl)
@@ -80,7 +80,7 @@ class Watcher:
             self._expect(zxid, EventType.NODE_CHILDREN_CHANGED, parent, acl)
 
     def may_read(self, acl: tuple[Acl, ...]) -> bool:
-        """Whether the connection may hear of a znode with this ACL."""
+        """Return whether the connection may be notified about a znode with this ACL."""
         return acls.allows(acl, acls.READ, self._identities)
 
     def _spend(self, watched: set[bytes], mute: set[bytes], path: bytes, acl: tuple[Acl, ...]) -> None:
@@ -92,7 +92,7 @@ class Watcher:
         if self.may_read(acl):
             self.expected.append((zxid, event_type, path))
 
-    # --- what clients ask -------------------------------------------------------------------------
+    # --- requests -------------------------------------------------------------------------------------
 
     def _sets(self, kind: int) -> list[set[bytes]]:
         return {
@@ -104,16 +104,16 @@ class Watcher:
         }[WatchKind(kind)]
 
     def has(self, path: bytes, kind: int) -> bool:
-        """Whether checkWatches finds one."""
+        """Return whether checkWatches finds a watch of this kind."""
         return any(path in watched for watched in self._sets(kind))
 
     def remove(self, path: bytes, kind: int) -> None:
-        """removeWatches."""
+        """Apply removeWatches."""
         for watched in self._sets(kind):
             watched.discard(path)
 
     def restore(self, tree: Tree, request: SetWatches2) -> list[tuple[int, bytes]]:
-        """setWatches2: what has to be told at once; everything else is watched."""
+        """Apply setWatches2. Return the missed events, which are due at once, and register the other watches."""
         missed: list[tuple[int, bytes]] = []
         self.persistent.update(request.persistent)
         self.recursive.update(request.persistent_recursive)

@@ -1,1 +1,1 @@
-"""Clients that record what they were told: sessions that speak the protocol as bytes, and what they ask for and why."""
+"""Protocol-level clients that record every request and reply, and the workloads that drive them."""

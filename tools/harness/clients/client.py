@@ -1,13 +1,13 @@
-"""Simulated clients: state machines that speak the client protocol, as bytes, to whichever server they get.
+"""A simulated client: a state machine that speaks the client protocol, as bytes, to any server of an ensemble.
 
-A client does what ZooKeeper's own do: it pings, pipelines, gives up a connection that is silent for two thirds of the
-session's timeout, looks for another server with its session's id, password and the last zxid that it saw, proves its
-identity again, and registers its watches anew. What to ask is for its user (`workloads`) to say.
+It behaves like ZooKeeper's own clients. It pings, pipelines, and drops a connection that is silent for two thirds of
+the session timeout. It then reconnects to another server with its session id, password and last zxid, authenticates
+again, and restores its watches. Its listener (see `workloads`) decides which requests to send.
 
-    AWAY       between two connections
-    GREETING   the ConnectRequest is sent
-    AT_WORK    welcomed: requests may be sent
-    GONE       stopped, or its session is over
+    DISCONNECTED  between two connections
+    CONNECTING    the ConnectRequest has been sent
+    CONNECTED     requests may be sent
+    CLOSED        stopped, or its session has ended
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _NO_NODE = -101
 
 
 class ClientWatches:
-    """One client's watches, by kind and in order, so that it can register them again at another server."""
+    """A client's watches, by kind and in order, so that it can restore them after a reconnect."""
 
     __slots__ = ("_child", "_data", "_exist", "_persistent", "_recursive")
 
@@ -57,7 +57,7 @@ class ClientWatches:
         return bool(self._data or self._exist or self._child or self._persistent or self._recursive)
 
     def restoring(self, relative_zxid: int) -> SetWatches2:
-        """The request that registers all of them, at a server from which the client has seen nothing yet."""
+        """Build the setWatches2 request that restores all watches on a new connection."""
         return SetWatches2(
             relative_zxid,
             tuple(self._data),
@@ -68,7 +68,7 @@ class ClientWatches:
         )
 
     def note(self, call: Call) -> None:
-        """A request has been answered; it may have left or removed a watch."""
+        """Add or remove a watch according to a completed request."""
         request = call.request
         if isinstance(request, PathWatchRequest):
             if request.watch and request.path is not None:
@@ -100,7 +100,7 @@ class ClientWatches:
             self._recursive.pop(path, None)
 
     def fired(self, event_type: int, path: bytes) -> None:
-        """An event has come: what fires once is forgotten."""
+        """Remove the one-shot watches that an event has triggered."""
         if event_type == EventType.NODE_CHILDREN_CHANGED:
             self._child.pop(path, None)
             return
@@ -117,64 +117,64 @@ _CONNECT_TIMEOUT_US: Final = 1_500_000
 _AWAY_US_MAX: Final = 400_000
 _HURRY_US_MAX: Final = 2_000
 _LOYALTY: Final = 0.7
-_ROUNDS_PER_TIMEOUT: Final = 6  # looks at the clock in one session timeout
+_ROUNDS_PER_TIMEOUT: Final = 6  # timer checks per session timeout
 
 
 class Transport(Protocol):
-    """One end of a TCP connection, as the world gives it."""
+    """The client's end of a real or simulated TCP connection."""
 
     def send(self, data: bytes) -> None:
-        """Bytes for the server; they wait while the connection is being made, and vanish once it is broken."""
+        """Send bytes. They are buffered while connecting, and dropped once the connection is broken."""
 
     def close(self) -> None:
-        """Close it; nothing more is reported of it."""
+        """Close the connection. No more callbacks follow."""
 
 
 class Ear(Protocol):
-    """What the world calls when something comes of a connection."""
+    """The callbacks of a `Transport`."""
 
     def received(self, data: bytes) -> None:
-        """Bytes of the server."""
+        """Handle bytes from the server."""
 
     def closed(self) -> None:
-        """It is over, or could not be made."""
+        """Handle a connection that has closed or could not be established."""
 
 
 class ClientWorld(Protocol):
-    """What clients need of the world around them."""
+    """The clock, timers and network that clients run on."""
 
     @property
     def now_us(self) -> int:
-        """True time."""
+        """The true time."""
 
     def connect(self, server_id: int, ear: Ear) -> Transport:
-        """Begin a connection to a server's client port."""
+        """Start connecting to a server's client port."""
 
     def call_at(self, time_us: int, action: Callable[[], None]) -> None:
-        """Call that once the time has come."""
+        """Schedule `action` to run at `time_us`."""
 
 
 class User(Protocol):
-    """Decides what a client asks."""
+    """Receives a client's callbacks, and decides which requests it sends."""
 
     def connected(self) -> None:
-        """Requests may be sent; what was under way before is lost."""
+        """Handle a new connection. Requests that were in flight on the previous one are lost."""
 
     def answered(self, call: Call) -> None:
-        """One request has been answered; answers come in the order of the requests."""
+        """Handle a reply. Replies arrive in request order."""
 
     def told(self, event_type: int, path: bytes) -> None:
-        """A watch event."""
+        """Handle a watch event."""
 
     def lost(self) -> None:
-        """The connection is gone and with it every answer that was to come."""
+        """Handle the loss of the connection and of all outstanding replies."""
 
     def expired(self) -> None:
-        """The session is over, and the client with it."""
+        """Handle the end of the session, which also ends the client."""
 
 
 class ClientState(IntEnum):
-    """Where a client is; see the module."""
+    """A client's connection state; see the module's docstring."""
 
     AWAY = 0
     GREETING = 1
@@ -183,7 +183,7 @@ class ClientState(IntEnum):
 
 
 class FrameLink:
-    """One connection and the bytes that came in on it. An old one may still be spoken to; nobody listens."""
+    """Splits one connection's bytes into frames. After `detach`, it ignores whatever still arrives."""
 
     __slots__ = ("_client", "_inbox", "connection")
 
@@ -193,11 +193,11 @@ class FrameLink:
         self.connection: Transport | None = None
 
     def forget(self) -> None:
-        """Listen no more."""
+        """Stop passing frames to the client."""
         self._client = None
 
     def received(self, data: bytes) -> None:
-        """Cut what came into frames."""
+        """Pass each complete frame to the client."""
         data = self._inbox + data if self._inbox else data
         offset, end = 0, len(data)
         while self._client is not None and end - offset >= 4:
@@ -210,17 +210,15 @@ class FrameLink:
         self._inbox = data[offset:]
 
     def closed(self) -> None:
-        """The server closed it, or it broke."""
+        """Make the client reconnect, because the connection has closed or broken."""
         if self._client is not None:
             self._client.leave()
 
 
 class CheckedClient:
-    """One session's client, from its first connection to its end. Another session needs another client.
+    """The client of one session, from its first connection to its end. It records everything in a `RunHistory`.
 
-    Attributes:
-        state: see the module.
-        call: what can be asked: `request`, while `is_at_work`.
+    `request` may be called only while `is_connected` is true.
     """
 
     def __init__(
@@ -235,7 +233,7 @@ class CheckedClient:
         credential: bytes | None = None,
         is_loyal: bool = False,
     ) -> None:
-        """One that `is_loyal` tries the server that it comes from more often than others."""
+        """With `is_loyal`, the client prefers its previous server when it reconnects."""
         self._world = world
         self._history = history
         self._random = random
@@ -267,13 +265,13 @@ class CheckedClient:
 
     @property
     def pending_count(self) -> int:
-        """Requests that have no answer yet."""
+        """The number of requests that await a reply."""
         return len(self._pending)
 
-    # --- what the user wants ----------------------------------------------------------------------
+    # --- called by the listener -----------------------------------------------------------------------
 
     def start(self) -> None:
-        """Look for a server."""
+        """Start connecting."""
         self._greet()
         self._arm()
 
@@ -287,14 +285,14 @@ class CheckedClient:
         return call
 
     def hop(self, quietly: bool) -> None:
-        """Leave this server for the next one; if `quietly`, without telling it."""
+        """Move to the next server. With `quietly`, abandon the old connection without closing it."""
         link = self._link
         if link is not None and quietly:
             link.connection = None
         self.leave()
 
     def stop(self) -> None:
-        """Vanish without a word: the session is left to expire."""
+        """Stop without closing the session, so that it has to expire."""
         self._drop()
         if self.session_id:
             self._history.silenced(self.session_id, self._world.now_us)
@@ -303,7 +301,7 @@ class CheckedClient:
     # --- connections ------------------------------------------------------------------------------
 
     def _greet(self) -> None:
-        """Try the next server."""
+        """Connect to the next server."""
         if self.state != ClientState.AWAY:
             return
         if self._is_loyal and self.session_id and self._random.random() < _LOYALTY:
@@ -320,11 +318,11 @@ class CheckedClient:
         link.connection.send(jute.buffer(request.encode()))
 
     def leave(self) -> None:
-        """This connection is over: look for another one after a while."""
+        """Drop the connection, and reconnect after a random delay."""
         was_at_work = self.state == ClientState.AT_WORK
         self._drop()
         self.state = ClientState.AWAY
-        # Some hurry, and so find servers that lag behind the one that they come from.
+        # A short delay makes it likely to reach a server that lags behind the previous one.
         away_us = self._random.choice((_HURRY_US_MAX, _AWAY_US_MAX))
         self._world.call_at(self._world.now_us + self._random.randrange(100, away_us), self._greet)
         if was_at_work:
@@ -346,7 +344,7 @@ class CheckedClient:
         self._world.call_at(self._world.now_us + self._timeout_us // _ROUNDS_PER_TIMEOUT, self._look_at_clock)
 
     def _look_at_clock(self) -> None:
-        """Ping after a third of the timeout without a request, leave after two thirds without an answer."""
+        """Ping after a third of the timeout without a request, and reconnect after two thirds without a reply."""
         if self.state == ClientState.GONE:
             return
         now_us = self._world.now_us
@@ -360,7 +358,7 @@ class CheckedClient:
         self._arm()
 
     def ping(self) -> None:
-        """Say that the client lives, and learn how far the server is."""
+        """Send a ping, which keeps the session alive and reveals the server's zxid."""
         assert self._channel is not None, "a ping needs a connection"
         self._pings.append(self._history.called(self._channel, XID_PING, Opcode.PING, None, self._world.now_us))
         self._send(XID_PING, Opcode.PING, b"")
@@ -370,10 +368,10 @@ class CheckedClient:
         if self._link is not None and self._link.connection is not None:
             self._link.connection.send(_REQUEST.pack(8 + len(body), xid, opcode) + body)
 
-    # --- what comes -------------------------------------------------------------------------------
+    # --- incoming frames ------------------------------------------------------------------------------
 
     def take(self, frame: bytes) -> None:
-        """One frame of the server."""
+        """Handle one frame from the server."""
         self._received_us = self._world.now_us
         try:
             if self.state == ClientState.GREETING:

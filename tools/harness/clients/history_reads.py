@@ -1,7 +1,7 @@
-"""Recipes that probe the secrecy of history: they open, close, delete and recreate znodes, and ask for their past.
+"""A recipe that tests access control on history: it changes ACLs, deletes and recreates znodes, and reads their past.
 
-All clients do this to the same few znodes, under different identities and at random moments, and every kind of request
-for history is asked, with every beginning that might lead around a refusal. What may be answered, the checkers know.
+All clients work on the same few znodes, with different identities and at random times. They send every kind of history
+request, with every starting point that might bypass a denial. The checkers validate the replies.
 """
 
 from __future__ import annotations
@@ -68,9 +68,9 @@ def _question(random: Random, moments: Sequence[int]) -> Ask:
 
 
 def look_back(random: Random, moments: Sequence[int], *, only_looks: bool) -> Recipe:
-    """Some changes and questions at once, so that what is asked for may be closed before the answer.
+    """Pipeline changes and history reads, so that a znode may become unreadable before the reply.
 
-    `moments` are zxids that there were, the newest last.
+    `moments` are zxids that the client has seen, oldest first.
     """
     if not moments:
         yield (ask_path(Opcode.SYNC, b"/"),)

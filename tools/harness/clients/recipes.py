@@ -1,7 +1,7 @@
-"""What clients use a coordination server for, each as a generator: it yields what to ask and gets the answers.
+"""Typical uses of a coordination server. Each recipe is a generator that yields requests and receives their replies.
 
-A recipe must cope with any answer: others work on the same znodes, and nobody promises that a znode exists. It is
-simply dropped when the connection is lost. Paths come from a few small sets, so that clients get into each other's way.
+A recipe must handle any reply, because other clients change and delete the same znodes. It is abandoned when the
+connection is lost. Paths come from a few small sets, so that clients contend with each other.
 """
 
 from __future__ import annotations
@@ -35,27 +35,27 @@ from zkstore.protocol.records import (
 
 
 class Ask(NamedTuple):
-    """One request."""
+    """A request for the client to send."""
 
     opcode: int
     record: RequestRecord | None
 
 
 class Wait(NamedTuple):
-    """Nothing for so long."""
+    """A step that sleeps for `us` microseconds."""
 
     us: int
 
 
 class Await(NamedTuple):
-    """Nothing until a watch event comes, at most for so long."""
+    """A step that waits for a watch event, for at most `us` microseconds."""
 
     us: int
 
 
 Step = tuple[Ask, ...] | Wait | Await
 Recipe = Generator[Step, list[Call], None]
-"""Yields requests, which are sent at once, and gets the answers to all of them; or waits, and gets an empty list."""
+"""A recipe yields a batch of requests and receives all their replies, or yields a wait and receives an empty list."""
 
 CREDENTIALS: Final = (None, b"alice:a", b"bob:b")
 
@@ -70,45 +70,45 @@ _SECOND_US: Final = 1_000_000
 
 
 def create(path: bytes, data: bytes = b"", flags: int = 0, acl: AclList = OPEN_ACL, opcode: int = Opcode.CREATE) -> Ask:
-    """create, create2 or createContainer."""
+    """Build a create, create2 or createContainer."""
     return Ask(opcode, CreateRequest(path, data, acl, flags))
 
 
 def delete(path: bytes, version: int = -1) -> Ask:
-    """delete."""
+    """Build a delete."""
     return Ask(Opcode.DELETE, DeleteRequest(path, version))
 
 
 def set_data(path: bytes, data: bytes, version: int = -1) -> Ask:
-    """setData."""
+    """Build a setData."""
     return Ask(Opcode.SET_DATA, SetDataRequest(path, data, version))
 
 
 def get(opcode: int, path: bytes, watch: bool = False) -> Ask:
-    """exists, getData, getChildren, getChildren2."""
+    """Build an exists, getData, getChildren or getChildren2."""
     return Ask(opcode, PathWatchRequest(path, watch))
 
 
 def ask_path(opcode: int, path: bytes) -> Ask:
-    """sync, getACL, getEphemerals, getAllChildrenNumber."""
+    """Build a sync, getACL, getEphemerals or getAllChildrenNumber."""
     return Ask(opcode, PathRequest(path))
 
 
 def multi(*asks: Ask) -> Ask:
-    """All of them or none."""
+    """Build a multi from these operations."""
     return Ask(Opcode.MULTI, MultiRequest(tuple([Op(opcode, record) for opcode, record in asks])))  # type: ignore[arg-type]
 
 
 def check(path: bytes, version: int) -> Ask:
-    """check, inside a multi."""
+    """Build a check, for use in a multi."""
     return Ask(Opcode.CHECK, CheckVersionRequest(path, version))
 
 
-# --- answers --------------------------------------------------------------------------------------
+# --- replies --------------------------------------------------------------------------------------
 
 
 def stat_of(call: Call) -> Stat:
-    """The Stat that an answer ends with."""
+    """Return the Stat at the end of a reply."""
     return Stat._make(STAT.unpack(call.body[-STAT_BYTES:]))
 
 
@@ -130,7 +130,7 @@ def _key(random: Random, root: bytes) -> bytes:
 
 
 def shared_configuration(random: Random) -> Recipe:
-    """Read, change, write back under the version that was read."""
+    """Read a value, and write it back on condition that its version is unchanged."""
     path = _key(random, b"/config")
     (found,) = yield (get(Opcode.GET_DATA, path, random.random() < 0.3),)
     if found.code:
@@ -140,7 +140,7 @@ def shared_configuration(random: Random) -> Recipe:
 
 
 def counter(random: Random) -> Recipe:
-    """Count up under the guard of a check; a failure is tried again."""
+    """Increment a counter in a multi with a version check, and retry on failure."""
     path = _key(random, b"/counters")
     for _ in range(3):
         (found,) = yield (get(Opcode.GET_DATA, path),)
@@ -155,7 +155,7 @@ def counter(random: Random) -> Recipe:
 
 
 def lock(random: Random) -> Recipe:
-    """A lock or an election: the lowest sequence number has it, everybody else watches the one before."""
+    """Take a lock or win an election: the lowest sequence number holds it, and the others watch their predecessor."""
     root = random.choice(_LOCKS)
     (made,) = yield (create(root + b"/n-", b"", CreateMode.EPHEMERAL_SEQUENTIAL),)
     if made.code:
@@ -178,7 +178,7 @@ def lock(random: Random) -> Recipe:
 
 
 def queue(random: Random) -> Recipe:
-    """Producers put several in at once, consumers take the first one."""
+    """Either add several items to a queue, or consume its first items."""
     if random.random() < 0.5:
         item = create(b"/queue/i-", random.randbytes(20), CreateMode.PERSISTENT_SEQUENTIAL)
         yield (item,) * random.randrange(1, 6)
@@ -194,7 +194,7 @@ def queue(random: Random) -> Recipe:
 
 
 def membership(random: Random) -> Recipe:
-    """Be there, see who else is."""
+    """Join a group with an ephemeral znode, and list the other members."""
     path = b"/members/%d" % random.randrange(3 * _KEYS)
     yield (
         create(path, b"here", CreateMode.EPHEMERAL, opcode=Opcode.CREATE2),
@@ -208,7 +208,7 @@ def membership(random: Random) -> Recipe:
 
 
 def churn(random: Random) -> Recipe:
-    """Some ephemerals, and the session's end."""
+    """Create some ephemerals, and close the session."""
     yield tuple(
         create(b"/members/s%d" % random.randrange(100), b"", CreateMode.EPHEMERAL) for _ in range(random.randrange(4))
     )
@@ -216,7 +216,7 @@ def churn(random: Random) -> Recipe:
 
 
 def watching(random: Random) -> Recipe:
-    """Leave watches of all kinds, and see what becomes of them."""
+    """Set, check and remove watches of all kinds, and wait for an event."""
     asks = []
     for _ in range(random.randrange(1, 5)):
         path = _tree_path(random)
@@ -282,7 +282,7 @@ def _look(random: Random) -> Ask:
 
 
 def several(random: Random) -> Recipe:
-    """Several changes of a small tree, all or nothing; many of them fail."""
+    """Send a multi of random changes to a small tree. Many of them fail."""
     change = random.choice((_change, _harmless_change))
     changes = [change(random) for _ in range(random.randrange(1, 6))]
     if random.random() < 0.3:
@@ -291,7 +291,7 @@ def several(random: Random) -> Recipe:
 
 
 def clear_away(random: Random) -> Recipe:
-    """Delete what is below a znode, and the znode."""
+    """Delete a znode's children, and then the znode."""
     path = random.choice((b"/tree", b"/tree/a", b"/tree/b", b"/tree/a/a", b"/tree/b/b"))
     (listed,) = yield (get(Opcode.GET_CHILDREN2, path),)
     if not listed.code:
@@ -299,18 +299,18 @@ def clear_away(random: Random) -> Recipe:
 
 
 def pipelined(random: Random) -> Recipe:
-    """A burst of everything, without waiting for any of it."""
+    """Pipeline a burst of random reads and writes."""
     yield tuple(_change(random) if random.random() < 0.5 else _look(random) for _ in range(random.randrange(2, 15)))
 
 
 def sync_then_read(random: Random) -> Recipe:
-    """What everybody has been told of must be there."""
+    """Sync and read. The read must reflect every write that any client has seen."""
     path = _key(random, b"/config")
     yield (ask_path(Opcode.SYNC, path), get(Opcode.GET_DATA, path))
 
 
 def big_values(random: Random) -> Recipe:
-    """Values as large as a frame allows."""
+    """Write and read values of up to nearly the maximum frame size."""
     path = _key(random, b"/big")
     size = random.choice(_BIG_BYTES) if random.random() < 0.2 else 3_000
     value = random.randbytes(16) * (size // 16)
@@ -321,7 +321,7 @@ def big_values(random: Random) -> Recipe:
 
 
 def guarded(random: Random) -> Recipe:
-    """Znodes that not everybody may read or write."""
+    """Work on znodes with restrictive ACLs."""
     path = _key(random, b"/vault")
     acl = random.choice(
         (
@@ -345,7 +345,7 @@ def guarded(random: Random) -> Recipe:
 
 
 def prying(random: Random, moments: Sequence[int]) -> Recipe:
-    """Try to learn of a closed znode by watches that were never left, by whether they last, and by counts."""
+    """Try to learn about an unreadable znode through setWatches, checkWatches and child counts."""
     path = _key(random, b"/vault")
     acl = (Acl(acls.ALL & ~acls.READ, "world", "anyone"), Acl(acls.READ, "digest", acls.digest_id(b"bob:b")))
     yield (create(path, b"secret", acl=acl), Ask(Opcode.SET_ACL, SetAclRequest(path, acl, -1)))
@@ -358,7 +358,7 @@ def prying(random: Random, moments: Sequence[int]) -> Recipe:
 
 
 def short_lived(random: Random) -> Recipe:
-    """Containers and TTL znodes, which the leader takes away."""
+    """Create container and TTL znodes, which the leader later deletes."""
     container = b"/tree/box%d" % random.randrange(3)
     yield (
         create(container, b"", CreateMode.CONTAINER, opcode=Opcode.CREATE_CONTAINER),
@@ -372,7 +372,7 @@ def short_lived(random: Random) -> Recipe:
 
 
 def membership_of_servers(random: Random) -> Recipe:
-    """Read the members, and ask for a change of them that this client may not make."""
+    """Read the membership, and request a reconfig that this client is not authorized for."""
     yield (
         get(Opcode.GET_DATA, b"/zookeeper/config", random.random() < 0.5),
         Ask(Opcode.RECONFIG, ReconfigRequest(None, "1", None, random.choice((-1, 1)))),
@@ -396,4 +396,4 @@ RECIPES: Final[tuple[tuple[Callable[[Random], Recipe], int], ...]] = (
     (short_lived, 3),
     (membership_of_servers, 1),
 )
-"""All of them, and how often each is chosen."""
+"""Each recipe with its relative weight."""

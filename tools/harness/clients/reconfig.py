@@ -1,8 +1,8 @@
-"""A client with all rights that changes the members, one change at a time, each from the current /zookeeper/config.
+"""A super user's recipe that reconfigures the ensemble, one change at a time, based on /zookeeper/config.
 
-Servers come as observers and are given a vote later, or come with one; they lose it, and leave; and now and then the
-voters are put into groups, where servers come and go with the whole text only. Refusals are part of it: a change is
-under way already, the version is out of date, too few of the new voters are in step.
+Servers join as observers or voters, are promoted and demoted, and leave. Sometimes the voters are put into groups,
+which allows only non-incremental changes. Refusals are expected: a reconfig may be in progress, the version may be
+stale, or too few of the new voters may be in sync.
 """
 
 from __future__ import annotations
@@ -20,19 +20,19 @@ from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import ReconfigRequest
 
 CREDENTIAL: Final = members_.CREDENTIAL
-"""The servers take it for the super user's."""
+"""The servers are configured with this as the super user's credential."""
 
 _CONFIG: Final = b"/zookeeper/config"
 _PAUSE_US: Final = 1_500_000
 
 
 def spec(server_id: int, *, is_voter: bool, site: str = "") -> str:
-    """A server's entry in a configuration, without the key, where its machines are at that site."""
+    """Return the value of a server's `server.N` entry. `site` is a suffix for its host name."""
     return f"h{server_id}{site}:2888:3888:{'participant' if is_voter else 'observer'};0.0.0.0:2181"
 
 
 def regrouped(members: Membership, random: Random) -> str:
-    """The same members in other groups and with other weights, or in none, as a request names them."""
+    """Return a new-members list with the same servers in random groups and with random weights, or without groups."""
     lines = [f"server.{member.server_id}={member.spec}" for member in members.members]
     voters = sorted(members.voters)
     count = random.randrange(4)
@@ -44,7 +44,7 @@ def regrouped(members: Membership, random: Random) -> str:
 
 
 def operate(servers: Sequence[int], random: Random) -> Recipe:
-    """One change, of an ensemble that any of these servers may belong to."""
+    """Request one random reconfig. `servers` are the ids that may be members."""
     yield Wait(random.randrange(_PAUSE_US))
     (found,) = yield (get(Opcode.GET_DATA, _CONFIG),)
     text = Reader(found.body).buffer() if not found.code else None

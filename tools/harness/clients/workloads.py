@@ -1,7 +1,7 @@
-"""A realistic mix of what clients do, from a seed: their identities, which recipe comes next, and when they misbehave.
+"""A seeded, realistic mix of client behaviour: identities, the choice of recipes, and client-side faults.
 
-Each actor has one client at a time and works off one recipe after the other, with pauses between them. Now and then it
-changes servers, with or without telling the old one, or vanishes so that its session has to expire.
+Each actor has one client at a time, and runs recipes one after another with pauses between them. Sometimes it moves to
+another server, with or without closing the old connection, or it stops so that its session has to expire.
 """
 
 from __future__ import annotations
@@ -44,9 +44,9 @@ _EMPHASIS: Final = (0, 1, 1, 5)
 
 
 class Actor:
-    """Somebody who uses the servers: a `clients.User`.
+    """A simulated application that runs recipes. It implements `client.ClientListener`.
 
-    `think_us` is the mean pause between two recipes, `weights` how often each is chosen, added up.
+    `think_us` is the mean pause between recipes, and `weights` are the recipes' cumulative weights.
     """
 
     def __init__(
@@ -92,15 +92,15 @@ class Actor:
         )
 
     def start(self) -> None:
-        """Begin."""
+        """Start the client."""
         self.client.start()
 
     def rest(self) -> None:
-        """Ask for nothing more; the connection is kept alive."""
+        """Start no more recipes, but keep the connection alive."""
         self._resting = True
 
     def look_once_more(self) -> bool:
-        """Ask for a last sync and read, so that whatever is to be told has to come before; False if nobody can."""
+        """Send a final sync and read, which flush all pending watch events. Return False if not connected."""
         if not self.client.is_at_work:
             return False
         self._abandon()
@@ -110,15 +110,15 @@ class Actor:
     def _farewell(self) -> Recipe:
         yield (ask_path(Opcode.SYNC, b"/"), ask_path(Opcode.GET_ALL_CHILDREN_NUMBER, b"/"))
 
-    # --- what the client says ---------------------------------------------------------------------
+    # --- client callbacks -----------------------------------------------------------------------------
 
     def connected(self) -> None:
-        """Go on after a moment."""
+        """Start the next recipe after a short delay."""
         self._abandon()
         self._later(self._random.randrange(1_000, 1 + max(2_000, self._think_us)))
 
     def answered(self, call: Call) -> None:
-        """When all answers are there, the recipe goes on."""
+        """Resume the recipe once all its replies have arrived."""
         if self._recipe is None:
             return
         self._answers.append(call)
@@ -127,17 +127,17 @@ class Actor:
             self._advance(replies)
 
     def told(self, event_type: int, path: bytes) -> None:
-        """A recipe may wait for one."""
+        """Resume the recipe if it is waiting for a watch event."""
         if self._awaits:
             self._turn += 1
             self._advance([])
 
     def lost(self) -> None:
-        """The recipe is dropped."""
+        """Abandon the recipe."""
         self._abandon()
 
     def expired(self) -> None:
-        """Another session."""
+        """Abandon the recipe, and start a new session after a random delay."""
         self._abandon()
         if not self._resting:
             self._world.call_at(self._world.now_us + self._random.randrange(_NEW_SESSION_US_MAX), self._renew)
@@ -147,7 +147,7 @@ class Actor:
             self.client = self._make_client()
             self.client.start()
 
-    # --- one recipe after the other ---------------------------------------------------------------
+    # --- running recipes ------------------------------------------------------------------------------
 
     def _abandon(self) -> None:
         self._turn += 1
@@ -168,7 +168,7 @@ class Actor:
         self._world.call_at(self._world.now_us + delay_us, go_on)
 
     def _take_turn(self) -> None:
-        """A wait is over, or it is time for the next recipe."""
+        """Resume the recipe after a wait, or choose what to do next."""
         if self._recipe is not None:
             self._awaits = False
             self._advance([])
@@ -219,12 +219,12 @@ class Actor:
 
 
 class Founder(Actor):
-    """An actor that makes the roots of all the recipes' znodes first, as often as it takes."""
+    """An actor that first creates the recipes' root znodes, retrying until they exist."""
 
     _has_founded = False
 
     def connected(self) -> None:
-        """The roots before anything else."""
+        """Create the roots before running any recipe."""
         super().connected()
         if not self._has_founded:
             self._abandon()
@@ -236,14 +236,14 @@ class Founder(Actor):
 
 
 class Operator(Actor):
-    """An actor that changes the members of the ensemble, and does nothing else."""
+    """An actor that only reconfigures the ensemble."""
 
     def _choose(self) -> Recipe:
         return reconfig.operate(self._servers, self._random)
 
 
 class Historian(Actor):
-    """An actor that tries to see what it may not: znodes as they were at `moments`, and what changed since then."""
+    """An actor that tries to read what ACLs hide from it: past versions of znodes, and the changes since."""
 
     def __init__(self, *arguments: Any, **settings: Any) -> None:
         self._moments: list[int] = []
@@ -251,7 +251,7 @@ class Historian(Actor):
         super().__init__(*arguments, **settings)
 
     def answered(self, call: Call) -> None:
-        """See `Actor`."""
+        """Remember the reply's zxid as a target for history reads."""
         if call.zxid > 0:
             self._moments.append(call.zxid)
             del self._moments[:-_MOMENTS_KEPT]
@@ -264,11 +264,11 @@ class Historian(Actor):
 
 
 class Workload:
-    """A number of actors, each with a random generator of its own, so that what one does moves no other's dice.
+    """A set of actors. Each has its own random generator, so that one actor's choices do not affect another's.
 
-    Every second run emphasizes some recipes and leaves out others, for a crowd that wants the same thing finds what a
-    bit of everything does not. Some actors only look now and then whether there is something new: they may have been
-    silent while their server fell behind. With `is_small`, nobody writes values that alone would fill a disk budget.
+    Half of the runs skew the recipes' weights, because many clients doing the same thing find bugs that an even mix
+    misses. Some actors read only rarely, so their server may fall behind while they are idle. With `is_small`, no actor
+    writes large values, which could fill a disk budget on their own.
     """
 
     def __init__(
@@ -342,22 +342,22 @@ class Workload:
             )
 
     def start(self) -> None:
-        """All begin."""
+        """Start all actors."""
         for actor in self.actors:
             actor.start()
 
     def rest(self) -> None:
-        """Nobody asks for anything more."""
+        """Make all actors stop starting recipes."""
         self._history.rested(self._world.now_us)
         for actor in self.actors:
             actor.rest()
 
     def is_everybody_served(self) -> bool:
-        """Whether all who have a session are connected."""
+        """Return whether every client with a live session is connected."""
         return all(actor.client.state in (ClientState.AT_WORK, ClientState.GONE) for actor in self.actors)
 
     def look_once_more(self) -> int:
-        """A last sync and read by all clients; how many there are. Each with a session must have a server by now."""
+        """Send a final sync and read from all clients, and return their number. Each live session must be connected."""
         present = [actor.look_once_more() for actor in self.actors]
         for actor, is_there in zip(self.actors, present, strict=True):
             client = actor.client

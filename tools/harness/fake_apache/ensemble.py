@@ -1,4 +1,4 @@
-"""A make-believe Apache ensemble: what its leader makes of the requests that reach it, and how its leaders change."""
+"""A fake Apache ensemble, which turns requests into txns and can change its leader."""
 
 from __future__ import annotations
 
@@ -55,19 +55,19 @@ _SEQUENTIAL: Final = (CreateMode.PERSISTENT_SEQUENTIAL, CreateMode.EPHEMERAL_SEQ
 
 
 class Asking(NamedTuple):
-    """Who asks: a session, and all that its client has proved to be."""
+    """A request's session, and the identities that its client has authenticated as."""
 
     session_id: int
     identities: tuple[Identity, ...]
 
 
 class Ensemble(Server):
-    """What the servers have agreed on, and who leads in `epoch`.
+    """The ensemble's committed state, and the leader of the current `epoch`.
 
     Attributes:
-        owners: the connection by which each session's client was last heard, as far as this leader knows.
-        members: who belongs to it, by the leader's own files.
-        learners: the numbers by which others have called its leaders.
+        owners: the connection that owns each session, as far as the current leader knows.
+        members: the membership, as in the leader's configuration files.
+        learners: the server ids with which learners have connected.
     """
 
     def __init__(self, seed: int = 0, *, lists_ephemerals: bool = True) -> None:
@@ -81,14 +81,14 @@ class Ensemble(Server):
         self.trees[0].load(b"/zookeeper/config", config)
 
     def elect(self, lost: int = 0) -> None:
-        """Another server leads; the last `lost` txns had reached no quorum, and it never heard of them."""
+        """Elect a new leader, which lacks the last `lost` txns because they had not reached a quorum."""
         if lost:
             del self.bodies[-lost:], self.trees[-lost:]
         self.epoch += 1
         self.owners = {}
 
     def expire(self, session_id: int) -> None:
-        """Nothing was heard of the session for too long."""
+        """Expire a session."""
         self.append(written.CLOSE_SESSION, self.closing(session_id), session_id, cxid=0)
 
     def ask(
@@ -100,7 +100,7 @@ class Ensemble(Server):
         body: bytes,
         identities: tuple[tuple[str, str], ...] | None,
     ) -> None:
-        """A request that came by `connection` becomes a txn, if only one that says why it failed."""
+        """Turn a request from `connection` into a txn. A failed request becomes an error txn."""
         try:
             if opcode == Opcode.CREATE_SESSION:
                 kind, record = written.CREATE_SESSION, body
@@ -126,7 +126,7 @@ class Ensemble(Server):
             return self._part(asking, opcode, _RECORDS[opcode](reader))
         parts: list[tuple[int, bytes]] = []
         has_failed = False
-        self.trees.append(copied(self.trees[-1]))  # each part sees what those before it have done
+        self.trees.append(copied(self.trees[-1]))  # each operation sees the effects of the earlier ones
         for op in MultiRequest.decode(reader).ops:
             if has_failed:
                 parts.append((written.ERROR, written.i32(-2)))
@@ -143,7 +143,7 @@ class Ensemble(Server):
         return written.MULTI, written.multi(*parts)
 
     def _part(self, asking: Asking, opcode: int, request: Request) -> tuple[int, bytes]:
-        """The txn for one operation. Raises RequestError."""
+        """Return the type and record of one operation's txn. Raise RequestError if it fails."""
         path = (request.path or b"").decode()
         if isinstance(request, CreateRequest | CreateTtlRequest):
             return self._created(asking, opcode, request, path)

@@ -1,4 +1,4 @@
-"""A make-believe leader of Apache's, as one observer, or follower without a vote, hears it on the quorum port."""
+"""A fake Apache leader, as seen on the quorum port by one observer or non-voting follower."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ _SESSION: Final = Struct(">qi")
 
 
 class Leader:
-    """One connection with the leader that the ensemble has now. An observer that breaks the protocol fails the test.
+    """The current leader's end of one connection. A protocol violation by the learner fails an assertion.
 
-    The ensemble may go on at any time: `say` tells of its new txns.
+    The ensemble may commit txns at any time, and `take_output` then sends them.
 
     Attributes:
-        heard: (session, timeout in ms) for each session that the observer has named in answers to `ping`.
-        answer: the kind of packet by which the observer was brought in step.
-        is_stopped: of what is proposed nothing is committed, for there is no quorum.
+        heard: the (session id, timeout in ms) pairs that the learner has reported in its replies to pings.
+        answer: the packet type that synchronised the learner: DIFF, TRUNC or SNAP.
+        is_stopped: if set, proposals are not committed, as if the quorum were lost.
     """
 
     def __init__(
@@ -37,9 +37,12 @@ class Leader:
         meanwhile: Callable[[], None] = lambda: None,
         serves: bool = True,
     ) -> None:
-        """It has the newest `kept` txns in memory, and sends older ones only if it `reads_log`. `meanwhile` is called
-        while it brings the observer in step, for what others write then. Unless it `serves`, it has no quorum yet, and
-        what it has sent may be lost."""
+        """Configure how the leader synchronises its learner.
+
+        It has the newest `kept` txns in memory, and sends older ones only with `reads_log`. It calls `meanwhile` during
+        synchronisation, so that a test can add concurrent writes. If `serves` is false, the leader has no quorum yet,
+        and what it has sent may be lost.
+        """
         self.serves = serves
         self.heard: list[tuple[int, int]] = []
         self.answer = 0
@@ -51,7 +54,7 @@ class Leader:
         self._meanwhile = meanwhile
         self._received = PacketStream(1 << 20)
         self._outgoing: list[bytes] = []
-        self._told = 0  # txns, counted from the first of all
+        self._told = 0  # the number of txns sent, counted from the start of the history
         self._hear = self._begin
         self._has_acknowledged = self._is_up_to_date = False
         self._pings: list[int] = []
@@ -60,13 +63,13 @@ class Leader:
         self._uncommitted: list[int] = []
 
     def hear(self, data: bytes) -> None:
-        """What the observer sends."""
+        """Process bytes from the learner."""
         self._received.feed(data)
         while (packet := self._received.take()) is not None:
             self._hear(packet)
 
     def say(self) -> bytes:
-        """What the observer is to be told; b"" for nothing more, and for ever once another server leads."""
+        """Return the pending bytes for the learner. Once another server leads, always return b""."""
         if self._ensemble.epoch != self._epoch:
             return b""
         if self._has_acknowledged and self.serves and not self._is_up_to_date:
@@ -80,10 +83,10 @@ class Leader:
         return said
 
     def ping(self) -> None:
-        """Half a tick has passed."""
+        """Queue a ping, as Apache does every half tick."""
         if self.answer:
             self._say(packets.PING, self._ensemble.zxid)
-            if self._is_up_to_date or self.answer != packets.SNAP:  # who waits for a whole tree answers nobody
+            if self._is_up_to_date or self.answer != packets.SNAP:  # a learner that awaits a snapshot does not reply
                 self._pings.append(self._ensemble.zxid)
 
     def _say(self, kind: int, zxid: int, data: bytes | None = None) -> None:
@@ -99,7 +102,7 @@ class Leader:
         self._told = len(self._ensemble.bodies)
 
     def commit(self) -> None:
-        """A quorum has all that a follower was sent."""
+        """Commit all proposals that were sent to a follower."""
         for zxid in self._uncommitted:
             self._say(packets.COMMIT, zxid)
         self._uncommitted.clear()
@@ -123,7 +126,7 @@ class Leader:
         if self.answer == packets.SNAP:
             snapshot = self._ensemble.snapshot(began, len(self._ensemble.bodies), digest=False)
             self._outgoing.append(written.stream(snapshot))
-            self._told = max(began - 1, 0)  # the last txn before it may follow all the same
+            self._told = max(began - 1, 0)  # the last txn before the snapshot may be sent again
         assert self.answer != packets.SNAP or zxid == last
         for body in self._ensemble.bodies[self._told :]:
             txn_zxid = txns.header_of(body).zxid
@@ -134,7 +137,7 @@ class Leader:
         self._hear = self._acknowledged
 
     def _choose(self, position: int) -> tuple[int, int, int]:
-        """How an observer at that zxid comes in step: kind and zxid of the answer, and how many txns it then has."""
+        """Choose how to sync a learner at `position`. Return the packet's type and zxid, and the learner's txn count."""
         zxids = [txns.header_of(body).zxid for body in self._ensemble.bodies]
         last, count = self._ensemble.zxid, len(zxids)
         kept = zxids[-self._kept :] or [last]
@@ -157,12 +160,12 @@ class Leader:
         return packets.TRUNC, zxids[place - 1], place
 
     def _acknowledged(self, packet: Packet) -> None:
-        """Nothing else may come before this, not even the answer to a ping."""
+        """Expect the ACK of NEWLEADER. Nothing may precede it, not even the reply to a ping."""
         assert packet == Packet(packets.ACK, self._epoch << 32)
         self._has_acknowledged = True
         self._hear = self._in_step
 
-    # --- in step ----------------------------------------------------------------------------------
+    # --- in sync --------------------------------------------------------------------------------------
 
     def _in_step(self, packet: Packet) -> None:
         if packet.kind == packets.ACK and packet.zxid != self._epoch << 32:

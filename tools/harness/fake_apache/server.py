@@ -1,4 +1,4 @@
-"""A make-believe Apache server: writes that come one after another, and snapshots that are taken while they do."""
+"""A fake Apache server, which generates random txns and fuzzy snapshots of them."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ SESSIONS: Final = (0x0100000000000001, 0x0100000000000002, 0x7F00000000000003)
 
 
 class Server:
-    """The exact tree after each txn, and the log that led there.
+    """A txn log, and the exact tree after each txn.
 
     Attributes:
-        epoch: of the txns that come next. In epoch 0, the zxid of a txn is the place of its tree.
-        trees: before all txns, after the first, and so on.
-        bodies: log entries, the first txn's first.
+        epoch: the epoch of the next txns. In epoch 0, a txn's zxid is the index of its tree in `trees`.
+        trees: the initial tree, and then the tree after each txn.
+        bodies: the log entries, oldest first.
     """
 
     def __init__(self, seed: int, *, digests: bool = True, lists_ephemerals: bool = True) -> None:
@@ -38,12 +38,12 @@ class Server:
 
     @property
     def zxid(self) -> int:
-        """Of the last txn, or where none has come in this epoch, its beginning."""
+        """The last txn's zxid, or the start of the epoch if it has no txn yet."""
         newest = txns.header_of(self.bodies[-1]).zxid if self.bodies else 0
         return max(newest, self.epoch << 32)
 
     def run(self, count: int) -> None:
-        """So many txns."""
+        """Generate `count` random txns."""
         for _ in range(count):
             self._step()
 
@@ -60,7 +60,7 @@ class Server:
         self.append(kind, record, session_id)
 
     def append(self, kind: int, record: bytes, session_id: int, cxid: int = 1) -> None:
-        """One txn, whose digest is that of the tree after it."""
+        """Append one txn, with the digest of the resulting tree."""
         zxid, time_ms = self.zxid + 1, written.NOW_MS + len(self.trees)
         bare = written.body(zxid, kind, record, session_id=session_id, cxid=cxid, time_ms=time_ms)
         tree = copied(self.trees[-1])
@@ -72,7 +72,7 @@ class Server:
         )
 
     def closing(self, session_id: int) -> bytes:
-        """What the txn says that ends this session."""
+        """Return the record of the closeSession txn for this session."""
         if not self._lists_ephemerals:
             return b""
         nodes = self.trees[-1].nodes
@@ -128,7 +128,7 @@ class Server:
         return written.SET_ACL, written.set_acl(path.decode(), self._random.choice(ACLS), aversion)
 
     def _multi(self, session_id: int) -> tuple[int, bytes]:
-        """Each part sees what those before it have done; after one that failed, none is tried."""
+        """Generate a multi. Each operation sees the effects of the earlier ones, and none is tried after a failure."""
         parts: list[tuple[int, bytes]] = []
         self.trees.append(copied(self.trees[-1]))
         for _ in range(3):
@@ -141,15 +141,14 @@ class Server:
         self.trees.pop()
         return written.MULTI, written.multi(*parts)
 
-    # --- what lies on disk ------------------------------------------------------------------------
+    # --- snapshots ------------------------------------------------------------------------------------
 
     def snapshot(self, began: int, ended: int, *, digest: bool = True) -> bytes:
-        """A snapshot of the tree at the place `began`, whose writing ended at the place `ended`: each part of it is of
-        some moment in between."""
+        """Return a fuzzy snapshot, each part of which comes from some tree between the indexes `began` and `ended`."""
         moments = iter(sorted(self._random.randint(began, ended) for _ in range(1 << 10)))
         sessions = self.trees[next(moments)].sessions
         acls = dict(self.trees[next(moments)].acls)
-        # A server numbers ACLs from 1; this tree does from -2.
+        # Apache numbers ACLs upwards from 1, but this tree numbers them downwards from -2.
         keys = {key: -1 - key for key in self.trees[-1].acls if key != -1}
         nodes = [
             written.node(path.decode(), data, keys.get(key, -1), persisted)
@@ -163,7 +162,7 @@ class Server:
         )
 
     def _visit(self, path: bytes, moments: Iterator[int]) -> Iterator[tuple[bytes, bytes | None, int, bytes]]:
-        """A znode as it is when it is reached, and then those of its children that are still there."""
+        """Yield a znode as it is when the traversal reaches it, and then those of its children that still exist."""
         tree = self.trees[next(moments)]
         raw = tree.nodes.get(path)
         if raw is None:
@@ -178,7 +177,7 @@ class Server:
 
 
 def copied(tree: ApacheTree) -> ApacheTree:
-    """A tree of its own."""
+    """Return an independent copy of the tree."""
     other = copy(tree)
     other.nodes = dict(tree.nodes)
     other.acls = dict(tree.acls)
@@ -190,7 +189,7 @@ def copied(tree: ApacheTree) -> ApacheTree:
 
 
 def shown(tree: ApacheTree) -> dict[bytes, tuple[bytes, object]]:
-    """All znodes with their ACLs, whatever their keys."""
+    """Return all znodes with their ACLs resolved, so that trees with different ACL keys compare equal."""
     return {
         path: (content + stat._replace(acl_or_lengths=0).encode(), tree.acls[stat.acl_key])
         for path, (content, stat) in zip(tree.nodes, map(split, tree.nodes.values()), strict=True)

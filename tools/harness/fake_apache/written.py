@@ -1,4 +1,4 @@
-"""Apache's files, written by hand from the description of their formats: nothing of the package is used for it."""
+"""Encoders for Apache's log and snapshot formats. They use nothing from zkstore, so that they can test its decoders."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def body(
     digest: int | None = None,
     time_ms: int = NOW_MS,
 ) -> bytes:
-    """TxnHeader, record, TxnDigest."""
+    """Encode a TxnHeader, a record and an optional TxnDigest."""
     tail = b"" if digest is None else struct.pack(">iQ", 2, digest)
     return struct.pack(">qiqqi", session_id, cxid, zxid, time_ms, kind) + record + tail
 
@@ -98,7 +98,7 @@ def entry(content: bytes) -> bytes:
 
 
 def log(bodies: Iterable[bytes], *, padding: int = 512) -> bytes:
-    """A whole file."""
+    """Encode a whole log file."""
     return struct.pack(">4siq", b"ZKLG", 2, 0) + b"".join(map(entry, bodies)) + bytes(padding)
 
 
@@ -108,7 +108,7 @@ def log(bodies: Iterable[bytes], *, padding: int = 512) -> bytes:
 def stat(
     zxid: int = 0, *, version: int = 0, cversion: int = 0, aversion: int = 0, owner: int = 0, pzxid: int | None = None
 ) -> bytes:
-    """StatPersisted."""
+    """Encode a StatPersisted."""
     time_ms = NOW_MS if zxid else 0
     fixed = struct.pack(">qqqqiii", zxid, zxid, time_ms, time_ms, version, cversion, aversion)
     return fixed + i64(owner) + i64(zxid if pzxid is None else pzxid)
@@ -129,7 +129,7 @@ def snapshot(
     digest: tuple[int, int] | None = None,
     last_zxid: int | None = None,
 ) -> bytes:
-    """A whole file; `digest` is (zxid, digest)."""
+    """Encode a whole snapshot file. `digest` is (zxid, digest)."""
     parts = [struct.pack(">4siq", b"ZKSN", 2, -1), i32(len(sessions or {}))]
     parts += [i64(number) + i32(timeout_ms) for number, timeout_ms in (sessions or {}).items()]
     parts.append(i32(len(acls or {})))
@@ -144,8 +144,10 @@ def snapshot(
 
 
 def stream(file: bytes) -> bytes:
-    """What a leader sends behind a SNAP packet, from a whole file without digest and last zxid: neither the file's head
-    nor its seal, but an end mark."""
+    """Convert a snapshot file without digest or last zxid to the stream that follows a SNAP packet.
+
+    The stream has no file header or checksum, but ends with a signature.
+    """
     return file[16:-13] + buffer(b"BenWasHere")
 
 
@@ -154,7 +156,7 @@ def sealed(content: bytes) -> bytes:
 
 
 def place(root: Path, files: Mapping[str, bytes]) -> Path:
-    """A dataDir with these files in its version-2."""
+    """Write the files to `root`/version-2, and return `root` for use as a dataDir."""
     home = root / "version-2"
     home.mkdir(parents=True, exist_ok=True)
     for name, content in files.items():

@@ -1,1 +1,1 @@
-"""From a seed to a case, all of it data: servers, loads and faults; and from a case that fails to a smaller one."""
+"""Generates a simulation case (servers, load and faults) from a seed, and shrinks a failing case."""

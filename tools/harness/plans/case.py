@@ -1,4 +1,4 @@
-"""A case: all that a run depends on, and data. It can be printed, stored, thinned out and run again."""
+"""A simulation case: all inputs of a run as plain data, which can be printed, stored, shrunk and replayed."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from zkstore.limits import EPOCH_COUNTER_MAX
 FORMAT: Final = 1
 
 DRIFT_PPM_MAX: Final = 20_000
-"""By how many millionths a server's clock runs fast or slow at most: far more than clocks do, to see it at once."""
+"""The maximum clock drift in parts per million. It far exceeds real drift, so that its effects show in a short run."""
 
 
 class LeaderRequest(NamedTuple):
-    """A client's request to the leader: a write of some `txns` of `size` bytes, or with 0 txns, to know of all."""
+    """A request to the leader: a write of `txns` txns of `size` bytes, or a sync if `txns` is 0."""
 
     at_ms: int
     txns: int
@@ -25,32 +25,32 @@ class LeaderRequest(NamedTuple):
 
 @dataclass(frozen=True)
 class Case:
-    """All that a run depends on.
+    """All inputs of a run.
 
     Attributes:
-        spares: servers that are no members at first.
-        drifts_ppm: by how many millionths each server's clock runs fast.
+        spares: servers that are not members at the start.
+        drifts_ppm: how fast each server's clock runs, in parts per million.
         calm_ms: when all faults end.
-        asks: what is asked of agreement alone, where there are no clients.
-        clients: how many use the servers; with none, the servers have no more than agreement in them.
-        think_us: a client's mean pause between what it does.
-        epoch_counter_max: how many transactions an epoch may have.
-        is_grouped: the voters are in three groups, and quorums are most of most groups, by weight.
-        weights: (voter, weight) of those that do not weigh 1.
-        has_operator: somebody with all rights changes the members, now and then, as a client.
-        historians: clients that only look for what the past hides from them.
-        checkpoint_ms: how often a server brings its checkpoint up to date; 0 for never. The log before it is dropped
-            but for `checkpoint_kept` segments, so that those who come later need a snapshot.
-        local_sessions: new sessions are known to one server only; with `upgrades_sessions` they are made known to all
-            before they own anything.
-        go_over_ms: servers are of two releases, and so long after the last one was upgraded the ensemble goes over to
-            what only the later one knows; 0 where all are of one release.
-        children_created: by clients' queues before the run: after 2147483647 their numbers go on below zero, or at 0.
-        recipe: the clients are real ones, in programs that use this recipe; "" where they only speak the protocol.
-        program_faults: the kinds of faults that strike those programs, at moments that the seed picks during the run.
-        older: servers that are of the release before at first.
-        loses_servers: some never come back, not even when all is well: those that are no members any more, and as many
-            members as a quorum can do without.
+        asks: the requests that go straight to the consensus layer if there are no clients.
+        clients: the number of clients. With none, the servers run only the consensus layer.
+        think_us: a client's mean pause between recipes.
+        epoch_counter_max: the maximum number of txns in an epoch.
+        is_grouped: whether the voters form three groups, with hierarchical, weighted quorums.
+        weights: (voter, weight) for each voter whose weight is not 1.
+        has_operator: whether a super user's client reconfigures the ensemble from time to time.
+        historians: the number of clients that only try to read history that ACLs hide from them.
+        checkpoint_ms: the checkpoint interval, or 0 for none. A checkpoint drops all but `checkpoint_kept` segments
+            of the log before it, so that lagging servers need a snapshot.
+        local_sessions: whether new sessions are local. With `upgrades_sessions`, they become global before they own
+            an ephemeral.
+        go_over_ms: with servers of two releases, how long after the last upgrade the ensemble switches to the newer
+            version. It is 0 if all servers run one release.
+        children_created: the initial sequence number of the queues. After 2147483647 it turns negative or restarts.
+        recipe: if set, the clients are real ones, in programs that use this recipe. Otherwise they are protocol-level.
+        program_faults: the kinds of faults injected into those programs, at times that the seed picks during the run.
+        older: the servers that start on the older release.
+        loses_servers: whether some servers stay down after the faults end: former members, and as many members as a
+            quorum can spare.
     """
 
     seed: int
@@ -90,18 +90,18 @@ class Case:
 
     @property
     def servers(self) -> tuple[int, ...]:
-        """All ids."""
+        """The ids of all servers."""
         return (*self.voters, *self.observers, *self.spares)
 
     def to_json(self) -> dict[str, Any]:
-        """As a JSON object."""
+        """Return the case as a JSON object."""
         fields = asdict(self)
         fields["faults"] = [fx.to_json(fault) for fault in self.faults]
         return {"format": FORMAT, **fields}
 
     @staticmethod
     def from_json(fields: dict[str, Any]) -> Case:
-        """What `to_json` made. Raises ValueError for what is no case."""
+        """Parse the output of `to_json`. Raise ValueError if it is not a valid case."""
         fields = dict(fields)
         if fields.pop("format", None) != FORMAT:
             raise ValueError("this is no case, or one of another version of the simulator")
@@ -115,7 +115,7 @@ class Case:
             raise ValueError(f"this case has other fields than this version of the simulator knows: {error}") from error
 
     def describe(self) -> list[str]:
-        """Lines for people: the servers, then every fault."""
+        """Return readable lines: one for the setup, and then one for each fault."""
         lines = [
             f"seed {self.seed}, plan {self.plan}: voters {list(self.voters)}, observers {list(self.observers)},"
             f" spares {list(self.spares)}{self._describe_groups()};"
@@ -137,7 +137,7 @@ class Case:
     def _describe_releases(self) -> str:
         if not self.go_over_ms:
             return ""
-        older = f" {list(self.older)} of the release before," if self.older else ""
+        older = f" {list(self.older)} on the older release," if self.older else ""
         return f"{older} going over after {self.go_over_ms} ms; queues have had {self.children_created} items;"
 
     def _describe_groups(self) -> str:

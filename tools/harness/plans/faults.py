@@ -1,7 +1,7 @@
-"""Faults: typed, timed, planned before a run begins, and data: a plan can be printed, stored, thinned out and replayed.
+"""The simulator's faults. They are plain data, planned before a run, so a plan can be stored, shrunk and replayed.
 
-Times are milliseconds of true time. A server is named by its id, or by what it is when the fault comes: `LEADER`, or
--1, -2, ... for the first, second, ... of the others in the order of their ids.
+Times are milliseconds of true time. A server is named by its id, or by its role when the fault is injected: `LEADER`,
+or -1, -2, ... for the first, second, ... of the other servers in id order.
 """
 
 from __future__ import annotations
@@ -19,8 +19,10 @@ DISK_EFFECTS: Final = {kind.__name__: kind for kind in get_args(DiskEffect)}
 
 
 class Crash(NamedTuple):
-    """The process dies; `part_permille` of the write under way is on disk. With `is_power`, its machine is gone, too:
-    nobody closes its connections."""
+    """The process dies with `part_permille` of its current write on disk.
+
+    With `is_power`, its machine goes down too, so its connections are not closed.
+    """
 
     at_ms: int
     server: int
@@ -30,8 +32,10 @@ class Crash(NamedTuple):
 
 
 class CrashAt(NamedTuple):
-    """From `at_ms` on, the server crashes at its `nth` disk effect of that kind: BEFORE anything of it is on disk, or
-    AFTER, when it is there and nobody was told."""
+    """The server crashes at its `nth` disk effect of this kind, counted from `at_ms`.
+
+    `moment` is BEFORE anything of it reaches the disk, or AFTER it is durable but before that is reported.
+    """
 
     at_ms: int
     server: int
@@ -42,7 +46,7 @@ class CrashAt(NamedTuple):
 
 
 class Pause(NamedTuple):
-    """The process stands still (SIGSTOP, SIGCONT); what came meanwhile comes all at once."""
+    """The process is paused, as by SIGSTOP and SIGCONT. Input that arrived meanwhile is delivered all at once."""
 
     at_ms: int
     server: int
@@ -50,7 +54,7 @@ class Pause(NamedTuple):
 
 
 class ClockJump(NamedTuple):
-    """Its calendar is set to another time."""
+    """The server's wall clock jumps."""
 
     at_ms: int
     server: int
@@ -58,7 +62,7 @@ class ClockJump(NamedTuple):
 
 
 class DiskSlow(NamedTuple):
-    """Every write takes `factor` times as long."""
+    """Every disk write takes `factor` times as long."""
 
     at_ms: int
     server: int
@@ -67,7 +71,7 @@ class DiskSlow(NamedTuple):
 
 
 class DiskStall(NamedTuple):
-    """No write ends before it is over."""
+    """No disk write completes until the fault ends."""
 
     at_ms: int
     server: int
@@ -75,7 +79,7 @@ class DiskStall(NamedTuple):
 
 
 class DiskFull(NamedTuple):
-    """Every write is refused."""
+    """Every disk write fails for lack of space."""
 
     at_ms: int
     server: int
@@ -83,7 +87,7 @@ class DiskFull(NamedTuple):
 
 
 class DiskFails(NamedTuple):
-    """Every write fails and may have been done nevertheless; then the process starts again."""
+    """Every disk write reports an error, but may still have taken effect. The process then restarts."""
 
     at_ms: int
     server: int
@@ -91,7 +95,7 @@ class DiskFails(NamedTuple):
 
 
 class BitRot(NamedTuple):
-    """A bit of a segment in the log turns over; the place counts from the oldest."""
+    """One bit flips in a segment of the log. `place_permille` counts from the oldest segment."""
 
     at_ms: int
     server: int
@@ -100,8 +104,11 @@ class BitRot(NamedTuple):
 
 
 class WipeDisk(NamedTuple):
-    """The process dies, and comes back to an empty disk; but only where the others know all that was ever promised: a
-    quorum of them, in every configuration that anybody may go by, has a vote."""
+    """The process dies, and restarts with an empty disk.
+
+    This is injected only if it is safe: in every configuration still in use, a quorum of the other servers must be able
+    to vote, so that they remember every promise.
+    """
 
     at_ms: int
     server: int
@@ -109,7 +116,7 @@ class WipeDisk(NamedTuple):
 
 
 class Partition(NamedTuple):
-    """Nothing passes between these servers and the others."""
+    """All traffic between these servers and the others is dropped."""
 
     at_ms: int
     for_ms: int
@@ -117,7 +124,7 @@ class Partition(NamedTuple):
 
 
 class OneWay(NamedTuple):
-    """Nothing passes from one server to the other; LEADER as the second means: from the first to anybody."""
+    """Traffic from `sender` to `receiver` is dropped. LEADER as the receiver stands for all other servers."""
 
     at_ms: int
     for_ms: int
@@ -126,7 +133,7 @@ class OneWay(NamedTuple):
 
 
 class Mute(NamedTuple):
-    """Nothing that a server says passes; or, if `hears`, it says and does not hear."""
+    """A server's outgoing traffic is dropped, or its incoming traffic if `hears` is set."""
 
     at_ms: int
     for_ms: int
@@ -135,7 +142,7 @@ class Mute(NamedTuple):
 
 
 class Flap(NamedTuple):
-    """A server is cut off from all others and is back, in turn, `period_ms` each."""
+    """A server alternates between being isolated and being connected, for `period_ms` each."""
 
     at_ms: int
     for_ms: int
@@ -144,14 +151,14 @@ class Flap(NamedTuple):
 
 
 class Reset(NamedTuple):
-    """All connections of a server break."""
+    """All connections of a server are reset."""
 
     at_ms: int
     server: int
 
 
 class SlowLinks(NamedTuple):
-    """Whatever goes to and from a server takes `factor` times as long."""
+    """Traffic to and from a server takes `factor` times as long."""
 
     at_ms: int
     for_ms: int
@@ -160,7 +167,7 @@ class SlowLinks(NamedTuple):
 
 
 class LossyGossip(NamedTuple):
-    """That part of all votes is lost, as many come twice, and they overtake each other."""
+    """This share of votes is lost, as many are duplicated, and votes are reordered."""
 
     at_ms: int
     for_ms: int
@@ -168,7 +175,7 @@ class LossyGossip(NamedTuple):
 
 
 class Ghost(NamedTuple):
-    """A second connection of `server` to whom it joined last, which repeats its first word and then hangs."""
+    """`server` opens a second connection to its last leader, repeats its first message there, and then hangs."""
 
     at_ms: int
     for_ms: int
@@ -176,8 +183,10 @@ class Ghost(NamedTuple):
 
 
 class Reconfigure(NamedTuple):
-    """The membership is to change: this server joins (as a "voter" or an "observer") or leaves ("leave"); or the voters
-    are put into other groups and weigh otherwise ("regroup"), as the number of milliseconds has it."""
+    """A reconfig: `server` joins as a "voter" or an "observer", or leaves ("leave").
+
+    With "regroup", the voters get new groups and weights, which are derived from `at_ms`.
+    """
 
     at_ms: int
     server: int
@@ -185,8 +194,7 @@ class Reconfigure(NamedTuple):
 
 
 class NewLines(NamedTuple):
-    """A change as Reconfigure makes it, but by the servers' own lines: they are written anew everywhere, and one server
-    after the other is started again, every `gap_ms`."""
+    """The same change as `Reconfigure`, made by rewriting all config files and restarting a server every `gap_ms`."""
 
     at_ms: int
     server: int
@@ -195,8 +203,10 @@ class NewLines(NamedTuple):
 
 
 class Replace(NamedTuple):
-    """A server is started as another release: the later one or that before, and, if it `holds`, so that its ensemble
-    stays at the version that it has. It is stopped in order before, unless it `crashes`."""
+    """A server restarts on the newer release (`is_later`) or on the older one.
+
+    With `holds`, it keeps the ensemble at its current version. It is shut down cleanly, unless `crashes` is set.
+    """
 
     at_ms: int
     server: int
@@ -207,8 +217,10 @@ class Replace(NamedTuple):
 
 
 class Roll(NamedTuple):
-    """An operator has all servers started as the later release, or as the one before, one after the other, each once
-    all serve. Before they go back, the ensemble's version is lowered. Each is stopped in order, unless it `crashes`."""
+    """A rolling upgrade (`is_later`) or downgrade, which restarts the next server once all are serving.
+
+    A downgrade first lowers the ensemble's version. Each server is shut down cleanly, unless `crashes` is set.
+    """
 
     at_ms: int
     down_ms: int
@@ -217,21 +229,20 @@ class Roll(NamedTuple):
 
 
 class Move(NamedTuple):
-    """All servers are stopped, and what they have goes to other machines. Their lines name those, and one after the
-    other is started there, every `gap_ms`, in any order."""
+    """All servers stop, and their data moves to new hosts. They restart with new addresses, one every `gap_ms`."""
 
     at_ms: int
     gap_ms: int
 
 
 class Resign(NamedTuple):
-    """The leader is asked to let another one lead."""
+    """The leader is asked to hand over its leadership."""
 
     at_ms: int
 
 
 class ClientsCut(NamedTuple):
-    """That part of a server's clients lose their connections."""
+    """This share of a server's clients lose their connections."""
 
     at_ms: int
     server: int
@@ -239,7 +250,7 @@ class ClientsCut(NamedTuple):
 
 
 class ClientsBlocked(NamedTuple):
-    """No client reaches that server, nor it them."""
+    """All traffic between a server and its clients is dropped."""
 
     at_ms: int
     server: int
@@ -247,7 +258,7 @@ class ClientsBlocked(NamedTuple):
 
 
 class TakeCheckpoint(NamedTuple):
-    """A server brings its checkpoint up to date and drops its log but for the last `kept` segments."""
+    """A server takes a checkpoint, and drops all but the last `kept` segments of its log."""
 
     at_ms: int
     server: int
@@ -288,18 +299,18 @@ KINDS: Final[dict[str, Any]] = {kind.__name__: kind for kind in get_args(Fault)}
 
 
 def to_json(fault: Any) -> dict[str, Any]:
-    """As a JSON object: its kind, then its fields."""
+    """Return a fault as a JSON object: its kind, and then its fields."""
     return {"fault": type(fault).__name__, **fault._asdict()}
 
 
 def from_json(fields: dict[str, Any]) -> Fault:
-    """What `to_json` made. Raises ValueError for what is no fault."""
+    """Parse the output of `to_json`. Raise ValueError if it is not a valid fault."""
     fault: Fault = read(fields, KINDS)
     return fault
 
 
 def read(fields: dict[str, Any], kinds: Mapping[str, Any]) -> Any:
-    """What `to_json` made of a fault of one of these kinds. Raises ValueError for anything else."""
+    """Parse the output of `to_json` as one of `kinds`. Raise ValueError for anything else."""
     rest = {name: tuple(value) if isinstance(value, list) else value for name, value in fields.items()}
     kind = kinds.get(str(rest.pop("fault", "")))
     if kind is None or set(rest) != set(kind._fields):
@@ -308,7 +319,7 @@ def read(fields: dict[str, Any], kinds: Mapping[str, Any]) -> Any:
 
 
 def describe(fault: Fault) -> str:
-    """One line."""
+    """Format a fault as one line."""
     fields = [f"{name.removesuffix('_ms')}={_shown(name, value)}" for name, value in fault._asdict().items()]
     return f"{fault.at_ms / 1000:8.3f} s  {type(fault).__name__}({', '.join(fields[1:])})"
 

@@ -1,4 +1,4 @@
-"""Plans for servers of two releases: an ensemble is upgraded server by server, goes back, or is mixed by mistake."""
+"""Plans for ensembles of two releases: rolling upgrades, downgrades, and accidental mixes."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from tools.harness.plans.case import Case
 from tools.harness.plans.faults import LEADER, Fault, Replace, Roll
 
 LAST_NUMBER: Final = (1 << 31) - 1
-"""After it, the sequence numbers of a queue go on below zero, or begin anew."""
+"""The last sequence number. After it, a queue's numbers turn negative or restart at 0."""
 
 _UP: Final = (True, False)
 _HOLD: Final = (True, True)
 _BACK: Final = (False, False)
 _ROUNDS: Final = ((_UP,), (_UP, _HOLD, _BACK), (_HOLD, _BACK), (_HOLD, _BACK, _UP), (_BACK, _UP), (_UP, _BACK))
-"""What is done to all servers, one after the other: the release (whether it is the later one), and whether it holds."""
+"""Sequences of rolling restarts. Each restart is (`is_later`, `holds`), as in `faults.Replace`."""
 
 
 def mixed(case: Case, random: Random) -> tuple[Case, list[Fault]]:
-    """The case with servers of two releases, and who is started as which."""
+    """Return the case with servers of two releases, and the faults that switch servers between them."""
     older = random.choice(
         ((), case.servers, tuple(random.sample(case.servers, random.randrange(1, len(case.servers)))))
     )
@@ -36,8 +36,7 @@ def mixed(case: Case, random: Random) -> tuple[Case, list[Fault]]:
 
 
 def ordered(case: Case, random: Random) -> tuple[Case, list[Fault]]:
-    """The case with an operator who goes by the manual: all servers are upgraded, or go back by an order, and perhaps
-    the other way round after that."""
+    """Return the case with rolling upgrades and downgrades that follow the manual, in alternating directions."""
     case = replace(case, children_created=random.choice((0, case.children_created)))
     is_later = bool(case.older) and random.random() < 0.5
     planned: list[Fault] = []
@@ -48,11 +47,11 @@ def ordered(case: Case, random: Random) -> tuple[Case, list[Fault]]:
 
 
 IN_PEACE: Final = "replaced in peace"
-"""The plan in which nothing happens but upgrades, and how long clients wait for that is judged."""
+"""The name of the plan that has only rolling restarts. It checks how long they make clients wait."""
 
 
 def in_peace(case: Case, random: Random) -> Case:
-    """Three servers as most are, with clients that always write something: upgraded one by one, and back."""
+    """Return a typical three-server case with a steady write load, a rolling upgrade and a rolling downgrade."""
     down_ms, crashes = random.choice((100, 700)), random.random() < 0.5
     return replace(
         case,
@@ -85,7 +84,7 @@ def in_peace(case: Case, random: Random) -> Case:
 
 
 def is_peaceful(case: Case) -> bool:
-    """Whether servers are replaced one by one, and nothing else happens."""
+    """Return whether the case has rolling restarts and no other faults."""
     return case.plan == IN_PEACE and all(isinstance(fault, Roll) for fault in case.faults)
 
 
@@ -101,6 +100,6 @@ def _in_rounds(case: Case, random: Random) -> list[Fault]:
 
 
 def _replaced(random: Random, at_ms: int, server: int, is_later: bool, holds: bool) -> Fault:
-    """After a crash a server is started as it was before it goes back, as the manual says."""
+    """Only an upgrade may follow a crash. The manual says to restart a crashed server before downgrading it."""
     crashes = is_later and random.random() < 0.2
     return Replace(at_ms, server, random.choice((10, 100, 500)), is_later, holds, crashes)

@@ -1,6 +1,6 @@
-"""From a seed to a case: how many servers, how quick everything is, what is asked, and every fault.
+"""Generates a case from a seed: the ensemble's size, its timing, the load and every fault.
 
-Some plans are random over all kinds of faults, some follow a schedule that has broken servers before, at random times.
+Some plans draw from all kinds of faults. Others follow a schedule that is known to expose bugs, with random timing.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from zkstore.limits import EPOCH_COUNTER_MAX
 
 
 def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Case:
-    """The case of a seed.
+    """Return the case for a seed.
 
     Args:
-        servers: how many voters, where that is not left to the seed.
-        is_bare: agreement alone, without clients and their tree.
+        servers: the number of voters, or None to let the seed choose.
+        is_bare: run only the consensus layer, without clients or a tree.
     """
     random = Random(f"case {seed}")
     count = servers or random.choices((3, 5, 7), (60, 30, 10))[0]
@@ -73,7 +73,7 @@ def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Cas
         planned += _client_faults(_Dice(case, random))
         random = Random(f"sessions of case {seed}")
         are_local = random.random() < 0.2
-        # They ask without end, and nearly double what a run takes.
+        # They are rare because they send requests nonstop, which nearly doubles the time of a run.
         has_historians = Random(f"historians of case {seed}").random() < 0.15
         case = replace(case, historians=2 * has_historians)
         case = replace(case, local_sessions=are_local, upgrades_sessions=are_local and random.random() < 0.8)
@@ -109,11 +109,11 @@ def _asks(random: Random, calm_ms: int) -> tuple[LeaderRequest, ...]:
     return tuple(asks)
 
 
-# --- any fault ------------------------------------------------------------------------------------
+# --- random faults --------------------------------------------------------------------------------
 
 
 class _Dice:
-    """Random parts of faults for one case."""
+    """Draws random fault parameters for one case."""
 
     def __init__(self, case: Case, random: Random) -> None:
         self.case = case
@@ -127,7 +127,7 @@ class _Dice:
         return self.random.choice((self.random.randrange(5, 100), self.random.randrange(50, 2 * sync_ms), 3 * sync_ms))
 
     def server(self) -> int:
-        """An id, or as faults name servers by what they are: LEADER, or -N for one of the others."""
+        """Return a server id, LEADER, or -N for one of the other servers."""
         chance = self.random.random()
         if chance < 0.35:
             return LEADER
@@ -213,12 +213,12 @@ def _random_faults(case: Case, random: Random) -> list[Fault]:
 
 
 def _seasoning(case: Case, random: Random) -> list[Fault]:
-    """A schedule rarely comes alone."""
+    """Return a few random faults to add to a schedule."""
     return _any(_Dice(case, random), random.choice((0, 0, 1, 3)))
 
 
 def _client_faults(dice: _Dice) -> list[Fault]:
-    """Now and then a server loses its clients, some of them, or for a while all."""
+    """Return faults that disconnect some of a server's clients, or block all of them for a while."""
     random = dice.random
     planned: list[Fault] = []
     for _ in range(random.randrange(8)):

@@ -1,6 +1,6 @@
-"""Plans that follow what has broken servers before, each with random times and places.
+"""Fault schedules that are known to expose bugs, each with random timing and targets.
 
-Every schedule makes the faults of one case; others are mixed in by `planning`.
+Each schedule returns the faults of one case, and `plan` mixes in a few random ones.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from tools.harness.plans.faults import AFTER, BEFORE, LEADER, Fault
 
 
 def _restarts_while_promising(case: Case, random: Random) -> list[Fault]:
-    """Crashes around every write of an election, on several servers."""
+    """Crash several servers around the disk writes of an election."""
     planned: list[Fault] = [fx.Reset(2_000, LEADER), fx.Crash(2_000, LEADER, random.randrange(100, 3_000), 0, False)]
     for server in random.sample(case.voters, len(case.voters) // 2 + 1):
         effect = random.choice(("Promise", "Adopt", "Append", "Cut"))
@@ -25,7 +25,7 @@ def _restarts_while_promising(case: Case, random: Random) -> list[Fault]:
 
 
 def _isolated_leader_with_a_tail(case: Case, random: Random) -> list[Fault]:
-    """A leader writes on alone, others elect and commit; it comes back, perhaps through a checkpoint."""
+    """Isolate the leader while the others elect a new one and commit. It then rejoins, perhaps through a snapshot."""
     planned: list[Fault] = []
     for number in range(random.choice((1, 2, 3))):
         at_ms = 1_500 + number * 4_000
@@ -39,7 +39,7 @@ def _isolated_leader_with_a_tail(case: Case, random: Random) -> list[Fault]:
 
 
 def _late_joiner(case: Case, random: Random) -> list[Fault]:
-    """Somebody comes back far behind, under load, by log or by snapshot, and it is cut short."""
+    """Restart a server that is far behind, under load, and interrupt its sync from the log or a snapshot."""
     server = random.choice(case.voters)
     back_ms = random.randrange(2_500, 5_000)
     planned: list[Fault] = [fx.Crash(1_000, server, back_ms - 1_000, 0, False)]
@@ -55,18 +55,18 @@ def _late_joiner(case: Case, random: Random) -> list[Fault]:
 
 
 def _paused_leader(case: Case, random: Random) -> list[Fault]:
-    """The leader stands still for longer than it is waited for, and goes on as if nothing had been."""
+    """Pause the leader for about as long as the followers wait for it, or longer, and then resume it."""
     sync_ms = case.tick_ms * case.sync_limit
     return [fx.Pause(1_500 + n * 3_000, LEADER, int(sync_ms * random.uniform(0.5, 2.5))) for n in range(3)]
 
 
 def _asymmetric(case: Case, random: Random) -> list[Fault]:
-    """A leader hears and is not heard, or the reverse."""
+    """Drop either the leader's incoming or its outgoing traffic."""
     return [fx.Mute(1_500 + n * 3_000, random.randrange(300, 3_000), LEADER, random.random() < 0.5) for n in range(3)]
 
 
 def _lossy_elections(case: Case, random: Random) -> list[Fault]:
-    """Votes lost, doubled, overtaken, while leaders go."""
+    """Lose, duplicate and reorder votes while leaders crash."""
     planned: list[Fault] = [fx.LossyGossip(0, case.calm_ms, random.choice((300, 600, 800)))]
     for number in range(4):
         planned.append(fx.Crash(1_000 + number * 2_000, LEADER, random.randrange(50, 2_000), 1000, False))
@@ -74,7 +74,7 @@ def _lossy_elections(case: Case, random: Random) -> list[Fault]:
 
 
 def _power_cut(case: Case, random: Random) -> list[Fault]:
-    """All lose their power at once, some come back sooner than others, and again."""
+    """Cut the power to all servers at once, up to three times. They restart at different times."""
     planned: list[Fault] = []
     for number in range(random.choice((1, 2, 3))):
         at_ms = random.randrange(1_500, 3_000) + number * 3_500
@@ -87,7 +87,7 @@ def _power_cut(case: Case, random: Random) -> list[Fault]:
 
 
 def _reconfigured_under_fire(case: Case, random: Random) -> list[Fault]:
-    """Members come and go while leaders die."""
+    """Add and remove members while leaders fail."""
     planned: list[Fault] = []
     at_ms = 1_500
     while at_ms < case.calm_ms - 1_000:
@@ -112,7 +112,7 @@ def _reconfigured_under_fire(case: Case, random: Random) -> list[Fault]:
 
 
 def members_replaced(case: Case, random: Random) -> list[Fault]:
-    """Voters are away for long, and meanwhile the others are replaced, one by one."""
+    """Keep some voters down for a long time, and replace the others one by one meanwhile."""
     away = random.sample(case.voters, random.randrange(1, len(case.voters) // 2 + 1))
     planned: list[Fault] = [fx.Crash(random.randrange(800, 3_000), server, case.calm_ms, 0, False) for server in away]
     newcomers = [*case.observers, *case.spares]
@@ -127,7 +127,7 @@ def members_replaced(case: Case, random: Random) -> list[Fault]:
 
 
 def _wiped_disks(case: Case, random: Random) -> list[Fault]:
-    """A disk is wiped; its server comes back first, then one that lags behind, while those that know more go."""
+    """Wipe a disk. Its server and a lagging one come back while the more up-to-date servers go down."""
     planned: list[Fault] = []
     for at_ms in range(1_500, case.calm_ms - 500, random.choice((1_500, 3_000))):
         lagging, wiped = random.sample(case.voters, 2)
@@ -145,7 +145,7 @@ def _wiped_disks(case: Case, random: Random) -> list[Fault]:
 
 
 def _full_disks(case: Case, random: Random) -> list[Fault]:
-    """Disks that fill up or fail, the leader's first."""
+    """Make the disk of the leader or of a follower fill up or fail."""
     planned: list[Fault] = []
     for number in range(3):
         at_ms = 1_500 + number * 2_500 + random.randrange(500)
@@ -155,7 +155,7 @@ def _full_disks(case: Case, random: Random) -> list[Fault]:
 
 
 def _slow_snapshot(case: Case, random: Random) -> list[Fault]:
-    """A snapshot over a slow link takes longer than discovery may."""
+    """Send a snapshot over a link so slow that it outlasts the discovery timeout."""
     server = random.choice(case.voters)
     planned: list[Fault] = [fx.Crash(800, server, 1_700, 0, False)]
     planned += [fx.TakeCheckpoint(2_300, other, 0) for other in case.voters if other != server]
@@ -163,7 +163,7 @@ def _slow_snapshot(case: Case, random: Random) -> list[Fault]:
 
 
 def _handed_over(case: Case, random: Random) -> list[Fault]:
-    """Leadership goes round in order, and sometimes out of it."""
+    """Hand over the leadership repeatedly, sometimes with a crash in the middle."""
     planned: list[Fault] = []
     for number in range(4):
         at_ms = 1_500 + number * 1_700
@@ -174,7 +174,7 @@ def _handed_over(case: Case, random: Random) -> list[Fault]:
 
 
 def _shifting_majorities(case: Case, random: Random) -> list[Fault]:
-    """Partitions change more quickly than elections end, so that several servers try to lead at once."""
+    """Change partitions faster than elections finish, so that several servers try to lead at once."""
     planned: list[Fault] = []
     at_ms = random.randrange(0, 1_500)
     while at_ms < case.calm_ms - 500:

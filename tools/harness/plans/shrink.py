@@ -1,7 +1,7 @@
-"""From a case that fails to a smaller one that fails alike: fewer faults, fewer requests, fewer servers, less time.
+"""Shrinks a failing case to one that fails the same way with fewer faults, requests and servers, in less time.
 
-A case is data, so parts of it are taken out and the rest is run again: first halves, then ever smaller pieces (Zeller's
-delta debugging). What is left is mostly what the failure needs.
+It removes parts of the case and runs the rest again: first halves, then ever smaller pieces (Zeller's delta debugging).
+What remains is mostly what the failure needs.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ _WAIT_MS_MIN: Final = 50
 
 
 def shrunk(case: Case, fails: Callable[[Case], bool], *, runs_max: int) -> Case:
-    """The smallest case found with at most that many runs; `fails` says whether one still does."""
+    """Return the smallest failing case found in at most `runs_max` calls of `fails`."""
     left = [runs_max]
 
     def still_fails(smaller: Case) -> bool:
-        """False also once no run is left."""
+        """Return whether the case still fails, or False once the runs are used up."""
         if left[0] <= 0:
             return False
         left[0] -= 1
@@ -45,7 +45,7 @@ def shrunk(case: Case, fails: Callable[[Case], bool], *, runs_max: int) -> Case:
 
 
 def thinned(parts: Sequence[Part], fails: Callable[[list[Part]], bool]) -> list[Part]:
-    """The parts without as many as can be left out one piece after the other."""
+    """Remove ever smaller chunks of `parts` as long as `fails` holds, and return the rest."""
     kept = list(parts)
     size = len(kept)
     while size > 0:
@@ -108,7 +108,7 @@ def _with_fewer_requests(case: Case, fails: Callable[[Case], bool]) -> Case:
 
 
 def _with_shorter_waits(case: Case, fails: Callable[[Case], bool]) -> Case:
-    """What comes after a pause in the plan comes earlier."""
+    """Shorten the gaps between faults."""
     for index in range(len(case.faults) + 1):
         ends_ms = [fault.at_ms for fault in case.faults] + [case.calm_ms]
         wait_ms = ends_ms[index] - (ends_ms[index - 1] if index else 0)

@@ -1,8 +1,9 @@
-"""The faults of all proofs with real servers. `KINDS` is the table that each proof chooses from.
+"""The faults of all tests with real servers. Each test chooses from the table `KINDS`.
 
 The nemesis draws a `plan` from a seed before a run, so that the plan can be printed and replayed. Its times are
-milliseconds since the clients began, and it names a server by its id or as LEADER: the one that leads at that time.
-The proofs beside Apache's servers `strike` one process at a time.
+milliseconds since the clients started. It names a server by its id, or as LEADER for the leader at that time.
+
+The tests with Apache's servers `inject` one fault into one process at a time.
 """
 
 from __future__ import annotations
@@ -34,12 +35,12 @@ _JUMPS_MS: Final = (100, 2_000, 60_000, 3_600_000, 400 * 24 * 3_600_000)
 
 
 class FaultPace(NamedTuple):
-    """How faults follow each other, all in milliseconds: from and below.
+    """The timing of faults, as half-open ranges in milliseconds.
 
     Attributes:
-        gap_ms: from one fault to the next.
-        lasts_ms: how long a fault stays.
-        down_ms: how long a server that was killed stays down.
+        gap_ms: the time from one fault to the next.
+        lasts_ms: how long a fault lasts.
+        down_ms: how long a killed server stays down.
     """
 
     gap_ms: tuple[int, int] = (300, 4_000)
@@ -48,7 +49,7 @@ class FaultPace(NamedTuple):
 
 
 class Kill(NamedTuple):
-    """kill -9; started again after `down_ms`."""
+    """A server gets SIGKILL, and restarts after `down_ms`."""
 
     at_ms: int
     server: int
@@ -56,14 +57,14 @@ class Kill(NamedTuple):
 
 
 class KillAll(NamedTuple):
-    """kill -9 of every server at once."""
+    """All servers get SIGKILL at once."""
 
     at_ms: int
     down_ms: int
 
 
 class Power(NamedTuple):
-    """The power of one server's machine fails: what was not synced is gone. Started again after `down_ms`."""
+    """A server loses power, and with it all unsynced writes. It restarts after `down_ms`."""
 
     at_ms: int
     server: int
@@ -71,14 +72,14 @@ class Power(NamedTuple):
 
 
 class PowerAll(NamedTuple):
-    """The power of every server's machine fails at once."""
+    """All servers lose power at once."""
 
     at_ms: int
     down_ms: int
 
 
 class CrashPoint(NamedTuple):
-    """A server is killed and started anew, and kills itself when it comes by a failpoint the `hit`th time."""
+    """A server is restarted with a failpoint armed, and kills itself when it reaches it for the `hit`th time."""
 
     at_ms: int
     server: int
@@ -87,8 +88,10 @@ class CrashPoint(NamedTuple):
 
 
 class Damage(NamedTuple):
-    """A server is killed, and a page of its data is overwritten: that much of the way through the log's file, or
-    through the checkpoint's. Started again after `down_ms`. Never of two servers at a time."""
+    """A server is killed, and one page of its log or checkpoint file is overwritten. It restarts after `down_ms`.
+
+    `place_permille` is the position in the file. Only one server is damaged at a time.
+    """
 
     at_ms: int
     server: int
@@ -98,22 +101,24 @@ class Damage(NamedTuple):
 
 
 class Restart(NamedTuple):
-    """SIGTERM; started again once it has ended."""
+    """A server gets SIGTERM, and restarts once it has exited."""
 
     at_ms: int
     server: int
 
 
 class Rolling(NamedTuple):
-    """SIGTERM for one server after the other; the next one `gap_ms` after the one before."""
+    """A rolling restart, which sends SIGTERM to one server every `gap_ms`."""
 
     at_ms: int
     gap_ms: int
 
 
 class Isolate(NamedTuple):
-    """Packets between a server and all others are lost: those to it (IN), from it (OUT), or BOTH. `clients`: its
-    clients do not reach it either."""
+    """Packets between a server and all its peers are dropped: incoming (IN), outgoing (OUT) or BOTH.
+
+    With `clients`, its clients cannot reach it either.
+    """
 
     at_ms: int
     server: int
@@ -123,7 +128,7 @@ class Isolate(NamedTuple):
 
 
 class Split(NamedTuple):
-    """Packets from one server to one other are lost; `way` is BOTH or OUT."""
+    """Packets from one server to another are dropped. `way` is OUT, or BOTH for both directions."""
 
     at_ms: int
     one: int
@@ -133,7 +138,7 @@ class Split(NamedTuple):
 
 
 class Slow(NamedTuple):
-    """All that a server sends leaves at `kbit_s`."""
+    """A server's outgoing bandwidth is limited to `kbit_s`."""
 
     at_ms: int
     server: int
@@ -142,14 +147,14 @@ class Slow(NamedTuple):
 
 
 class Full(NamedTuple):
-    """The small disk of the last server is full."""
+    """The last server's small disk is full."""
 
     at_ms: int
     for_ms: int
 
 
 class SlowDisk(NamedTuple):
-    """Whenever a server waits for its disk, that takes `sync_ms` longer."""
+    """Each disk sync of a server takes `sync_ms` longer."""
 
     at_ms: int
     server: int
@@ -158,7 +163,7 @@ class SlowDisk(NamedTuple):
 
 
 class ClockStep(NamedTuple):
-    """A server's wall clock jumps by so much, and goes on from there."""
+    """A server's wall clock jumps by `by_ms`, and keeps running from there."""
 
     at_ms: int
     server: int
@@ -166,7 +171,7 @@ class ClockStep(NamedTuple):
 
 
 class Leave(NamedTuple):
-    """The ensemble is asked to go on without a server, and to take it back after `for_ms`. Its process stays."""
+    """A reconfig removes a server, and another adds it back after `for_ms`. Its process keeps running."""
 
     at_ms: int
     server: int
@@ -174,7 +179,7 @@ class Leave(NamedTuple):
 
 
 class Visit(NamedTuple):
-    """One server more: it comes as an observer, is made a voter halfway, and goes after `for_ms`."""
+    """An extra server joins as an observer, becomes a voter halfway, and leaves after `for_ms`."""
 
     at_ms: int
     for_ms: int
@@ -205,13 +210,13 @@ _TYPES: Final[dict[str, Any]] = {kind.__name__: kind for kind in get_args(Fault)
 
 
 def from_json(fields: dict[str, Any]) -> Fault:
-    """What `plans.faults.to_json` made. Raises ValueError for what is no fault."""
+    """Parse the output of `plans.faults.to_json`. Raise ValueError if it is not a valid fault."""
     fault: Fault = faults.read(fields, _TYPES)
     return fault
 
 
 class _FaultDice(Random):
-    """Draws the parts of faults."""
+    """Draws random fault parameters."""
 
     def __init__(self, seed: int, servers: int, pace: FaultPace) -> None:
         super().__init__(f"nemesis {seed}")
@@ -219,21 +224,21 @@ class _FaultDice(Random):
         self._pace = pace
 
     def server(self) -> int:
-        """The server that is hit: often the leader."""
+        """Choose the target server, with a bias towards the leader."""
         if self.servers == 1:
             return 1
         return LEADER if self.random() < 0.4 else self.randrange(1, self.servers + 1)
 
     def hits_all(self) -> bool:
-        """Whether all servers are hit, which is rare."""
+        """Choose whether the fault hits all servers, which is rare."""
         return self.servers > 1 and self.randrange(_ALL_ONE_IN) == 0
 
     def lasts(self) -> int:
-        """How long a fault lasts, in milliseconds."""
+        """Choose how long a fault lasts, in milliseconds."""
         return self.randrange(*self._pace.lasts_ms)
 
     def down(self) -> int:
-        """How long a server stays down."""
+        """Choose how long a server stays down, in milliseconds."""
         return self.randrange(*self._pace.down_ms)
 
 
@@ -268,7 +273,7 @@ def _flap(dice: _FaultDice, at_ms: int) -> Fault:
 
 
 def _members(dice: _FaultDice, at_ms: int) -> Fault:
-    for_ms = 2_000 + 2 * dice.lasts()  # A change of the members takes a while.
+    for_ms = 2_000 + 2 * dice.lasts()  # A reconfig takes a while.
     return Leave(at_ms, dice.server(), for_ms) if dice.random() < 0.6 else Visit(at_ms, for_ms)
 
 
@@ -276,9 +281,9 @@ class FaultKind(NamedTuple):
     """A row of `KINDS`.
 
     Attributes:
-        draw: makes a fault of this kind for a time in a plan.
-        by_signal: the signal that does it to any process, where one does.
-        word: what a report calls a process that got that signal.
+        draw: returns a random fault of this kind for the given time.
+        by_signal: the signal that causes this fault in any process, if there is one.
+        word: how a report describes a process that got that signal.
     """
 
     draw: Callable[[_FaultDice, int], Fault]
@@ -305,22 +310,22 @@ KINDS: Final = {
 OF_A_PROCESS: Final = tuple(name for name, kind in KINDS.items() if kind.by_signal)
 OF_THE_NETWORK: Final = frozenset({"partition", "flap", "slow"})
 OF_SEVERAL: Final = OF_THE_NETWORK | {"members", "damage"}
-"""Kinds that cannot happen to a server alone."""
+"""The kinds that need an ensemble."""
 
 
 def kinds_in(text: str) -> tuple[str, ...]:
-    """The names in a comma-separated flag."""
+    """Split the value of a comma-separated flag."""
     return tuple(kind.strip() for kind in text.split(",") if kind.strip())
 
 
 def refuse_unknown(kinds: Sequence[str]) -> None:
-    """Raises ConfigError for a name that is not in `KINDS`."""
+    """Raise ConfigError if a name is not in `KINDS`."""
     if unknown := set(kinds) - set(KINDS):
         raise ConfigError(f"there is no kind {min(unknown)!r}; choose from {', '.join(KINDS)}")
 
 
 def plan(seed: int, servers: int, for_ms: int, kinds: Sequence[str], pace: FaultPace | None = None) -> list[Fault]:
-    """Faults of these kinds for so long, the earliest first. Some overlap."""
+    """Return random faults of these kinds for a run of `for_ms`, in time order. They may overlap."""
     pace = pace or FaultPace()
     dice = _FaultDice(seed, servers, pace)
     planned: list[Fault] = []
@@ -332,20 +337,20 @@ def plan(seed: int, servers: int, for_ms: int, kinds: Sequence[str], pace: Fault
 
 
 class Victim(Protocol):
-    """A server of any program, as far as `strike` needs it."""
+    """What `inject` needs from a zkstore or Apache server."""
 
     def send(self, number: Signals) -> None:
-        """Send its process a signal."""
+        """Send a signal to the process."""
 
     def wait(self) -> None:
-        """Wait until its process has ended."""
+        """Wait until the process has exited."""
 
     def start(self) -> None:
-        """Start it again."""
+        """Restart the server."""
 
 
 async def strike(victim: Victim, kind: str, for_s: float) -> None:
-    """Do a fault of `OF_A_PROCESS` to a server, and undo it after so long."""
+    """Inject a fault that a signal can cause, and resume or restart the server after `for_s`."""
     number = KINDS[kind].by_signal
     assert number is not None, f"no signal does {kind}"
     victim.send(number)

@@ -1,7 +1,7 @@
-"""The loads that zkstore's own client puts on real servers. `LOADS` is the table that each proof chooses from.
+"""The loads that zkstore's own client puts on real servers. Each test chooses from the table `LOADS`.
 
-These loads need nothing of a server but its client port, so they also work on Apache's. A proof that reads the servers'
-logs uses `engine.run` instead, with the simulator's recorded clients.
+These loads need only a client port, so they also work on Apache's servers. A test that reads the servers' transaction
+logs uses `run.RecordedRun` instead, with the simulator's recording clients.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ _QUEUE: Final = f"{ROOT}/lock"
 _GUARDED: Final = f"{ROOT}/guarded"
 
 _SESSION_MS: Final = 15_000
-"""More than a busy machine stands still for."""
+"""The session timeout. It is longer than any pause of a busy machine."""
 
 _START_MS_MAX: Final = 60_000
 _PAUSE_S: Final = 0.01
 _NEXT_IN_LINE_S: Final = 0.5
-"""How long a client waits for the lock before it looks again whether the work is over."""
+"""How long a client waits for the lock before it checks again whether to stop."""
 
 _SHOWN_MAX: Final = 5
 _SHORT_SESSION_MS: Final = 4_000
@@ -62,7 +62,7 @@ _ZNODE_KINDS: Final[Sequence[dict[str, Any]]] = (
 
 
 class LockHold(NamedTuple):
-    """A client knew that it held the lock during this time."""
+    """An interval in which a client knew that it held the lock."""
 
     since_s: float
     until_s: float
@@ -71,16 +71,16 @@ class LockHold(NamedTuple):
 
 @dataclass
 class AcknowledgedWrites:
-    """What is known of the tree from answers alone.
+    """What the clients know about the tree from their replies.
 
     Attributes:
-        may_hold: what each znode may contain, None if it may be missing. One value where the last write was answered;
-            also that of before where the connection was lost first.
-        counts: the client that was told so, for each value of the counter.
-        ephemerals: the session that owns each ephemeral znode which must be there while its client lives.
-        answered_s: when writes were answered.
-        holds: when the lock was held, but for a hold that has not ended.
-        problems: what no client should ever have seen.
+        may_hold: each znode's possible values, where None means missing. There is one value if the last write was
+            acknowledged. If the connection was lost first, the previous value is possible too.
+        counts: for each value of the counter, the client whose increment to it was acknowledged.
+        ephemerals: the owner of each ephemeral znode that must exist while its client lives.
+        answered_s: when writes were acknowledged.
+        holds: the completed intervals in which the lock was held.
+        problems: the anomalies that clients have seen.
     """
 
     may_hold: dict[str, set[bytes | None]] = field(default_factory=dict)
@@ -91,7 +91,7 @@ class AcknowledgedWrites:
     problems: list[str] = field(default_factory=list)
 
     async def write(self, path: str, value: bytes | None, request: Awaitable[T]) -> T:
-        """Note what a request does to a znode that only one client writes; before it is answered, it may have."""
+        """Await and record a write to a znode that has one writer. Until the reply, the old value is possible too."""
         values = self.may_hold.setdefault(path, {None})
         values.add(value)
         reply = await request
@@ -100,25 +100,25 @@ class AcknowledgedWrites:
         return reply
 
     def answered(self) -> None:
-        """A write of any kind was acknowledged."""
+        """Record that a write was acknowledged."""
         self.answered_s.append(trio.current_time())
 
     def counted(self, value: int, name: str) -> None:
-        """The counter went to `value` by this client's write alone."""
+        """Record that this client's write incremented the counter to `value`."""
         self.answered()
         if value in self.counts:
             self.problems.append(f"{self.counts[value]} and {name} were both told that they had counted to {value}")
         self.counts[value] = name
 
     def standstill_s(self, since_s: float, until_s: float) -> float:
-        """The longest time between two answers to any clients, of which some part lies between these moments."""
+        """Return the longest gap between acknowledged writes that overlaps the given interval."""
         times = [*sorted(self.answered_s), until_s]
         return max(
             (later - earlier for earlier, later in pairwise(times) if later >= since_s), default=until_s - since_s
         )
 
     def contested(self) -> list[str]:
-        """A sentence for each time that two held the lock at once."""
+        """Describe the first few times that two clients held the lock at once."""
         return [
             f"{one.name} and {other.name} held the lock at once, for {1000 * (one.until_s - other.since_s):.1f} ms"
             for one, other in pairwise(sorted(self.holds))
@@ -127,13 +127,13 @@ class AcknowledgedWrites:
 
 
 class LoadClient:
-    """One session with an ephemeral znode, and a step that it does again and again.
+    """A session with an ephemeral znode, which repeats one step in a loop.
 
-    After a lost connection it goes on with the next step: it never repeats a write whose outcome is unknown.
+    After a connection loss it continues with the next step. It never retries a write whose outcome is unknown.
 
     Attributes:
-        name: in records, and of its ephemeral znode.
-        client: its session, once it has one.
+        name: identifies the client in records, and names its ephemeral znode.
+        client: its session, once connected.
     """
 
     def __init__(self, name: str, load: ClientLoad, random: Random) -> None:
@@ -146,7 +146,7 @@ class LoadClient:
         self._is_at_rest = trio.Event()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Work until `rest`; the session lives until this is cancelled."""
+        """Run steps until `rest` is called, and keep the session alive until cancelled."""
         session = connect(
             hosts(self._load.servers),
             timeout_ms=_SESSION_MS,
@@ -168,7 +168,7 @@ class LoadClient:
             self._is_at_rest.set()
 
     async def rest(self) -> None:
-        """Have it ask for nothing more, and wait until all that it asked for is answered."""
+        """Stop sending requests, and wait for the current step to finish."""
         self._rests.set()
         await self._is_at_rest.wait()
 
@@ -185,7 +185,7 @@ class LoadClient:
 
 
 class PlainWriter(LoadClient):
-    """Creates znodes, changes some and deletes some."""
+    """Creates znodes, and changes or deletes some of them."""
 
     _written = 0
 
@@ -202,7 +202,7 @@ class PlainWriter(LoadClient):
 
 
 class CountingClient(LoadClient):
-    """Adds one to a counter that others count on, too. Its data is the number of its changes, which tells of a loss."""
+    """Increments a shared counter. Its value must equal its version, so a lost update shows."""
 
     async def _step(self, client: Client) -> None:
         data, stat = await client.get(COUNTER)
@@ -216,16 +216,16 @@ class CountingClient(LoadClient):
 
 
 class LockingClient(LoadClient):
-    """Takes the lock by the recipe of ephemeral sequential znodes, writes something, and gives it back."""
+    """Takes a lock with ephemeral sequential znodes, writes a value, and releases the lock."""
 
     _since_s: float | None = None
 
     async def _step(self, client: Client) -> None:
-        await client.sync(_QUEUE)  # the last request may have been done, though nobody said so
+        await client.sync(_QUEUE)  # the last request may have been applied without a reply
         line = sorted(await client.children(_QUEUE), key=lambda name: name[-10:])
         mine = [name for name in line if name.startswith(f"{self.name}-")]
         if self._since_s is not None and mine[:1] != line[:1]:
-            self._record.problems.append(f"{self.name} lost the lock while its session lived; the line is {line}")
+            self._record.problems.append(f"{self.name} lost the lock while its session lived; the queue is {line}")
             self._since_s = None
         if not mine:
             await client.create(f"{_QUEUE}/{self.name}-", ephemeral=True, sequential=True)
@@ -251,16 +251,16 @@ class LockingClient(LoadClient):
 
 
 class WatchingClient(LoadClient):
-    """Reads the counter whenever a watch tells that it has changed.
+    """Reads the counter whenever its watch fires.
 
     Attributes:
-        seen: the counter's version that was read last.
+        seen: the counter's version at the last read.
     """
 
     seen = -1
 
     async def _work(self, client: Client) -> None:
-        self._is_at_rest.set()  # it only listens
+        self._is_at_rest.set()  # it has no writes to finish
         while True:
             try:
                 with Watch() as watch:
@@ -276,7 +276,7 @@ class WatchingClient(LoadClient):
 
 
 class MixedWriter(LoadClient):
-    """Writes all kinds of txns below a few znodes, so that many requests fail, in one short session after another."""
+    """Sends all kinds of writes in short sessions. It uses few znodes, so that many requests fail."""
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Write until cancelled."""
@@ -292,7 +292,7 @@ class MixedWriter(LoadClient):
                     await self._work(client)
 
     async def _work(self, client: Client) -> None:
-        """Requests one after the other, till the session is lost or has done enough."""
+        """Send a random number of requests one at a time, or fewer if the connection is lost."""
         writes = (self._create, self._create, self._set, self._set, self._delete, self._set_acl, self._transact)
         for _ in range(self._random.randrange(_SESSION_REQUESTS_MAX)):
             await self._load.goes_on.wait()
@@ -308,7 +308,7 @@ class MixedWriter(LoadClient):
                 return
 
     async def _vanish(self, server: Address) -> None:
-        """A session that leaves an ephemeral znode behind and never says goodbye."""
+        """Create an ephemeral znode, and abandon its session without closing it."""
         with trio.move_on_after(_PATIENCE_S), suppress(OSError, trio.BrokenResourceError):
             async with await trio.open_tcp_stream(*server) as stream:
                 await stream.send_all(connect_request(_VANISHING_MS))
@@ -322,7 +322,7 @@ class MixedWriter(LoadClient):
         return f"{ROOT}/{self._random.randrange(_PLACES)}"
 
     def _path(self) -> str:
-        """Of a znode that may be there, and may have one below it."""
+        """Return a random path from a small set, which has parents and children."""
         path = f"{self._place()}/{self._random.choice('abcdefgh')}"
         return path if self._random.random() < 0.7 else f"{path}/ü{self._random.randrange(4)}"
 
@@ -363,7 +363,7 @@ class MixedWriter(LoadClient):
 
 
 class ValueWriter(LoadClient):
-    """Writes short and long values, now and then in a multi, and ends. It needs no `prepare`."""
+    """Writes short and long values, some of them in a multi, and then exits. It does not need `prepare`."""
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Write `ClientLoad.values` times."""
@@ -391,12 +391,12 @@ LOADS: Final[dict[str, type[LoadClient]]] = {
 
 @dataclass
 class ClientLoad:
-    """The clients of one run, and what they share.
+    """The clients of one run, and their shared state.
 
     Attributes:
-        values: how many writes each client of "values" does.
-        outcomes: how the requests of "mixed" ended, counted by error.
-        goes_on: clients of "mixed" begin a request only while this is set.
+        values: the number of writes of each "values" client.
+        outcomes: counts the results of the "mixed" clients' requests, by error.
+        goes_on: the "mixed" clients start a request only while this is set.
     """
 
     servers: Sequence[Address]
@@ -407,7 +407,7 @@ class ClientLoad:
     goes_on: trio.Event = field(default_factory=trio.Event)
 
     async def start(self, tasks: trio.Nursery, random: Random, **counts: int) -> None:
-        """Start so many clients of each of these `LOADS`."""
+        """Start clients. `counts` maps names in `LOADS` to their number of clients."""
         self.goes_on.set()
         for name in Counter(counts).elements():
             self.clients.append(LOADS[name](f"{name}{len(self.clients) + 1}", self, Random(random.random())))
@@ -415,14 +415,14 @@ class ClientLoad:
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        """Hold the clients of "mixed" back during the block."""
+        """Pause the "mixed" clients during the block."""
         self.goes_on = trio.Event()
         yield
         self.goes_on.set()
 
 
 def hosts(servers: Sequence[Address]) -> str:
-    """Addresses as a connect string."""
+    """Format addresses as a connect string."""
     return ",".join(f"{host}:{port}" for host, port in servers)
 
 

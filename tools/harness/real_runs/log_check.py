@@ -1,8 +1,8 @@
-"""Reads the servers' disks and compares them with what the clients were told.
+"""Reads the servers' transaction logs from disk, and checks them against what the clients received.
 
-The logs are read when their servers have ended: of an ensemble at the end, of a server alone whenever it has been
-ended, for it may drop its history. So when a segment was applied is known only by its txns' own times, which are those
-of the wall clock of the leader then, and by when a client was shown it.
+A log is read only while its server is down. An ensemble's logs are read at the end. A standalone server's log is read
+after every stop, because it may purge its history. The time when a segment was applied therefore has to be estimated
+from its txns' timestamps, which come from the leader's wall clock, and from when a client first saw it.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from zkstore.storage.store import Store
 
 
 class SessionMove(NamedTuple):
-    """A session that had begun at one server only was given back by another, at that time."""
+    """A session that started as local was resumed on another server at `at_us`."""
 
     session_id: int
     server_id: int
@@ -35,7 +35,7 @@ class SessionMove(NamedTuple):
 
 
 class LateHistory(RunHistory):
-    """A history that is told late which local sessions had been made known to all."""
+    """A history that learns only after the run which local sessions were upgraded."""
 
     def __init__(self, *, report_us: int, local_sessions: bool = False, upgrades: bool = False) -> None:
         super().__init__(report_us=report_us, local_sessions=local_sessions, upgrades=upgrades)
@@ -44,7 +44,7 @@ class LateHistory(RunHistory):
     def welcomed(
         self, session_id: int, timeout_us: int, password: bytes, server_id: int, asked_us: int, now_us: int
     ) -> Channel:
-        """See `RunHistory`; whether another server may know the session is judged at the end."""
+        """Record a handshake as `RunHistory` does, but defer the check of a moved session to `check_moves`."""
         life = self.lives.get(session_id)
         has_moved = life is not None and life.is_local and life.channels[0].server_id != server_id
         if life is not None and has_moved:
@@ -56,11 +56,11 @@ class LateHistory(RunHistory):
         return channel
 
     def judge_moves(self, margin_us: int) -> None:
-        """Call once all logs are read: a session that moved must have been known to all by then, within a margin."""
+        """Check that each moved session had been upgraded by then, within a margin. Call this after reading all logs."""
         for move in self._moves:
             life = self.lives[move.session_id]
             if life.created_us < 0 or life.created_us > move.at_us + margin_us:
-                text = f"server {move.server_id} gave back session {move.session_id:#x} of another at {move.at_us} us"
+                text = f"server {move.server_id} resumed the local session {move.session_id:#x} at {move.at_us} us"
                 self.complain("sessions", 0, text)
 
 
@@ -69,15 +69,15 @@ _SOUND: Final = (ClockOffset(0, 0),)
 
 
 class Shelf:
-    """The servers' logs, as far as they have been read from disk.
+    """The servers' transaction logs, as far as they have been read from disk.
 
     Attributes:
         logs: each server's segments, oldest first.
-        findings: what is wrong with them.
-        damaged: servers that were damaged; what is damaged and nobody has needed since may still lie there.
-        earlier: numbers of the logs that were put away.
-        has_gap: a server has dropped history that had not been read, so nobody can judge what clients were told.
-        dropped_zxid: the highest zxid up to which a log had been dropped when it was read.
+        findings: the problems found in the logs.
+        damaged: the servers whose files were corrupted on purpose. Corruption that was never read may remain.
+        earlier: the keys in `logs` of the archived logs.
+        has_gap: whether a server purged history before it was read, which makes the replies impossible to check.
+        dropped_zxid: the highest zxid up to which any log had been purged when it was read.
     """
 
     def __init__(self) -> None:
@@ -89,9 +89,9 @@ class Shelf:
         self.damaged: set[int] = set()
 
     def take(self, server_id: int, directory: Path) -> None:
-        """Read what is new in the log of a server that has no process. What was read before must still be there."""
+        """Read the new part of a stopped server's log, and check that it continues the part read before."""
         if not (locate(directory).log / "data.mdb").exists():
-            return  # It was ended before it had made one.
+            return  # The server was stopped before it created its log.
         known = self.logs.setdefault(server_id, [])
         try:
             log = Log(locate(directory).log, read_only=True)
@@ -126,16 +126,16 @@ class Shelf:
             log.close()
 
     def put_away(self, server_id: int) -> None:
-        """Keep a server's log as that of an earlier life, under a number of its own: it is about to be damaged."""
+        """Archive a server's log under a negative key, because its files are about to be corrupted."""
         self.damaged.add(server_id)
         log = self.logs.pop(server_id, [])
         self.logs[-1 - len(self.earlier)] = log
         self.earlier.append(-1 - len(self.earlier))
 
     def trim(self, server_id: int) -> None:
-        """Leave away what stands at the end of this log only.
+        """Drop the tail of this log that no other log has.
 
-        That may never have been agreed on: a server that has left, or has begun anew, is not told so.
+        That tail may never have been committed. A server that was removed or lost its data is not told to truncate it.
         """
         agreed = {(one.first_zxid, one.crc) for other, log in self.logs.items() if other != server_id for one in log}
         log = self.logs.get(server_id, [])
@@ -144,12 +144,12 @@ class Shelf:
 
 
 class Clocks(NamedTuple):
-    """What the servers' wall clocks said.
+    """What is needed to convert txn timestamps to the run's time.
 
     Attributes:
-        began_ms: the time of day when the run began, milliseconds since 1970.
-        leaders: server id by the epoch that it led; a server alone is number 1 in any.
-        steps: how each server's clock was moved.
+        began_ms: the start of the run, in milliseconds since the Unix epoch.
+        leaders: the leader's id for each epoch. A standalone server is number 1 in every epoch.
+        steps: the steps of each server's wall clock.
     """
 
     began_ms: float
@@ -158,7 +158,7 @@ class Clocks(NamedTuple):
 
 
 class _Times:
-    """When segments were applied."""
+    """Estimates when segments were applied."""
 
     def __init__(self, history: RunHistory, clocks: Clocks) -> None:
         self._clocks = clocks
@@ -174,7 +174,7 @@ class _Times:
         self._ended_us = history.ended_us
 
     def of(self, segment: Segment) -> int:
-        """Before anybody was shown it; and when its leader's clock says."""
+        """Return the segment's timestamp in true time, or when a client first saw it if no timestamp fits before that."""
         index = bisect_left(self._zxids, segment.first_zxid)
         shown_us = self._times_us[index] if index < len(self._zxids) else self._ended_us
         clocks = self._clocks
@@ -192,9 +192,9 @@ class _Times:
 def judge(
     history: RunHistory, shelf: Shelf, directories: Mapping[int, Path], clocks: Clocks, allowances: Allowances
 ) -> tuple[Verdict, list[str]]:
-    """The checkers' verdict, and what is wrong with the directories themselves. No server may run any more.
+    """Return the checkers' verdict, and the problems in the data directories. All servers must be stopped.
 
-    `directories` are those of the members; `shelf` has the logs of all servers.
+    `directories` are those of the members, and `shelf` has the logs of all servers.
     """
     findings = list(shelf.findings)
     for server_id, directory in directories.items():
@@ -208,7 +208,7 @@ def judge(
     for number in shelf.earlier:
         shelf.trim(number)
     logs, times = shelf.logs, _Times(history, clocks)
-    # A server with the whole history comes first: others may have got a tree instead of its beginning.
+    # Start with a server that has the whole history. Others may have received a snapshot instead of its beginning.
     for server_id in sorted(logs, key=lambda each: logs[each][0].prev_zxid if logs[each] else 1 << 63):
         _tell(history, server_id, logs[server_id], times)
     if isinstance(history, LateHistory):
@@ -230,7 +230,7 @@ def _tell(history: RunHistory, server_id: int, log: list[Segment], times: _Times
 
 
 def _final(directory: Path) -> tuple[int, int]:
-    """The zxid and digest of the tree that a start would arrive at."""
+    """Recover the directory, and return the zxid and digest of its tree."""
     store = Store.open(directory)
     try:
         tree = store.recover().tree
@@ -240,9 +240,9 @@ def _final(directory: Path) -> tuple[int, int]:
 
 
 def _as_known_then(closing: Closing, history: RunHistory) -> Closing:
-    """What its client had been told when a session ended: at the end of the run that is known of every request.
+    """Recompute a closed session's last activity from the replies that its client had received before it closed.
 
-    What was answered at a later zxid was answered later, whatever the clocks say.
+    A reply with a later zxid came later, whatever the clocks say.
     """
     life: ClientSession = history.lives[closing.session_id]
     until_us = closing.applied_us - _SHOWN_MARGIN_US

@@ -1,4 +1,4 @@
-"""A recorded run: real servers under the simulator's clients, up to the verdict. A proof adds what hurts them."""
+"""Runs the simulator's recording clients against real servers, and checks the history. Subclasses add the faults."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _FAREWELL_US: Final = 2_000_000
 
 
 class RecordedRun:
-    """The servers, their clients' sockets, and what is recorded of both. A subclass makes `_workload`."""
+    """The servers, the clients' sockets and the recorded history of one run. A subclass must set `_workload`."""
 
     _workload: Workload
 
@@ -33,7 +33,7 @@ class RecordedRun:
         self._history.disturbed(self._sockets.now_us)
 
     def _ended(self, server: EnsembleServer) -> None:
-        """Call before a server starts again. A server alone may drop history then, so its log is read now."""
+        """Call this before a server restarts. A standalone server may then purge history, so its log is read now."""
         self._history.forgot(server.server_id, self._sockets.now_us)
         if len(self.servers) == 1:
             self._take(server)
@@ -45,7 +45,7 @@ class RecordedRun:
         return sum(call.returned_us >= 0 for channel in self._history.channels for call in channel.calls)
 
     def _go_on(self, for_us: int) -> None:
-        """Let the clients work for so long."""
+        """Run the clients for `for_us`."""
         self._sockets.run(self._sockets.now_us + for_us)
         self._ensemble.follow_logs(self._sockets.now_us)
 
@@ -55,7 +55,7 @@ class RecordedRun:
             self._go_on(_STEP_US)
 
     def _let_clients_rest(self, timeout_ms: int, served_us_max: int) -> None:
-        """End the recording: abandoned sessions have the time to expire, and the clients take a last look."""
+        """End the recording: wait for abandoned sessions to expire, and send a final read from each client."""
         self._workload.rest()
         self._go_on(2 * timeout_ms * 1000 + 4 * self._tick_us + 2 * self._sockets.late_us)
         self._go_on_until(served_us_max, self._workload.is_everybody_served)
@@ -76,7 +76,7 @@ class RecordedRun:
             self._shelf.trim(server.server_id)
 
     def _verdict(self, allowances: Allowances) -> tuple[Verdict, list[str]]:
-        """After `_read_disks`: the checkers' verdict, and what is wrong with the voters' directories."""
+        """Return the checkers' verdict, and the problems in the voters' directories. Call `_read_disks` first."""
         directories = {voter: self.servers[voter].directory for voter in self._ensemble.voters}
         steps = {server_id: server.clock for server_id, server in self.servers.items()}
         clocks = Clocks(self._sockets.began_ms, self._ensemble.leaders(), steps)

@@ -1,6 +1,6 @@
-"""Real time and real connections for the simulator's clients: a `clients.ClientWorld` on the system's sockets.
+"""Runs the simulator's clients in real time on real sockets, by implementing `clients.client.ClientWorld`.
 
-One loop in one thread does everything, so that the order of what is recorded is the order in which it happened.
+A single event loop in one thread does everything, so events are recorded in the order in which they happen.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _UNSENT_BYTES_MAX: Final = 16 << 20
 
 
 class SocketTransport:
-    """One connection to a server: a `clients.ClientSocket`."""
+    """A non-blocking connection to a server. It implements `clients.client.Transport`."""
 
     def __init__(self, sockets: Sockets, address: tuple[str, int], ear: Ear) -> None:
         self._sockets = sockets
@@ -41,7 +41,7 @@ class SocketTransport:
         self._is_doomed = code not in (0, errno.EINPROGRESS)
 
     def send(self, data: bytes) -> None:
-        """See `clients.ClientSocket`, also for what follows."""
+        """Buffer the bytes, and send as much as the socket accepts."""
         if not self.is_open:
             return
         self._unsent += data
@@ -49,7 +49,7 @@ class SocketTransport:
             self._flush()
 
     def close(self) -> None:
-        """What is unsent goes out as far as the system takes it at once; the rest is lost."""
+        """Try once to send the buffered bytes, drop the rest, and close the socket."""
         if self.is_open:
             self.is_open = False
             with suppress(OSError):
@@ -58,7 +58,7 @@ class SocketTransport:
             self.socket.close()
 
     def ready(self, events: int) -> None:
-        """Something can be read or written."""
+        """Handle a socket that is readable or writable."""
         if self._is_connecting:
             if self._is_doomed or self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
                 self._broke()
@@ -97,18 +97,18 @@ class SocketTransport:
                 self._sockets.selector.modify(self.socket, interest, self)
 
     def _broke(self) -> None:
-        """Close it. The client hears of that a moment later: it expects no callback from within `send`."""
+        """Close the socket, and notify the client later, because it expects no callback from within `send`."""
         self._unsent.clear()
         self.close()
         self._sockets.call_at(self._sockets.now_us, self.ear.closed)
 
 
 class Sockets:
-    """The world of the clients. Time counts from its making.
+    """The clients' event loop. Its time starts at 0 when it is created.
 
     Attributes:
-        began_ms: the time of day when it began, in milliseconds since 1970.
-        late_us: the most that anything was called too late, which tells how busy the machine is.
+        began_ms: its creation time, in milliseconds since the Unix epoch.
+        late_us: the greatest delay of any timer, which shows how busy the machine is.
     """
 
     def __init__(self, addresses: Mapping[int, tuple[str, int]]) -> None:
@@ -122,7 +122,7 @@ class Sockets:
 
     @property
     def now_us(self) -> int:
-        """See `clients.ClientWorld`, also for what follows."""
+        """The time since the loop was created."""
         return (time.monotonic_ns() - self._began_ns) // 1000
 
     def connect(self, server_id: int, ear: Ear) -> SocketTransport:
@@ -133,7 +133,7 @@ class Sockets:
         heapq.heappush(self._agenda, (time_us, self._number, action))
 
     def run(self, until_us: int) -> None:
-        """Let everything happen until then."""
+        """Run the event loop until `until_us`."""
         while (now_us := self.now_us) < until_us:
             due_us = min(self._agenda[0][0], until_us) if self._agenda else until_us
             for key, events in self.selector.select(max(0, due_us - now_us) / 1_000_000):

@@ -1,4 +1,4 @@
-"""All znodes as servers show them to clients, at a moment when nothing changes, and how two servers differ."""
+"""Reads all znodes from servers while no writes happen, and reports how two servers differ."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from zkstore.client import Acl, Client, Stat, connect
 from zkstore.errors import ConnectionLossError, NoNodeError, SessionLostError
 
 USER: Final = ("digest", b"writer:secret")
-"""The user that may read all that the loads write."""
+"""The user that may read everything that the loads write."""
 
 _SESSION_MS: Final = 30_000
 _ASK_AGAIN_S: Final = 0.2
 _EACH_SERVERS_OWN: Final = "/zookeeper/config"
-"""Apache's servers write it at each start, from their own files."""
+"""This znode is skipped, because each Apache server rewrites it from its own files at startup."""
 
 
 class SeenZnode(NamedTuple):
-    """All that a client can learn of a znode."""
+    """Everything that a client can read of a znode."""
 
     data: bytes | None
     acl: tuple[Acl, ...]
@@ -31,7 +31,7 @@ class SeenZnode(NamedTuple):
 
 
 async def seen_at_rest(servers: Sequence[Address]) -> list[dict[str, SeenZnode]]:
-    """What each server shows while all stand at the same zxid; waits for that for as long as it takes."""
+    """Return each server's tree, read while all servers stay at the same zxid. Retry until that succeeds."""
     while True:
         try:
             async with AsyncExitStack() as stack:
@@ -48,7 +48,7 @@ async def seen_at_rest(servers: Sequence[Address]) -> list[dict[str, SeenZnode]]
 
 
 async def zxids(servers: Sequence[Address]) -> list[str | None]:
-    """The newest that each server has applied; None where it does not serve."""
+    """Return each server's last applied zxid, or None if it is not serving."""
     return [await trio.to_thread.run_sync(srvr_line, server, "Zxid") for server in servers]
 
 
@@ -58,7 +58,7 @@ def _connected(server: Address) -> Client:
 
 
 async def _read(client: Client) -> dict[str, SeenZnode] | None:
-    """The whole tree; None if it changes meanwhile, or the connection is lost."""
+    """Read the whole tree. Return None if a znode is deleted meanwhile, or the connection is lost."""
     found: dict[str, SeenZnode] | None = {}
 
     async def visit(path: str) -> None:
@@ -82,7 +82,7 @@ async def _read(client: Client) -> dict[str, SeenZnode] | None:
 
 
 def differences(theirs: Mapping[str, SeenZnode], ours: Mapping[str, SeenZnode]) -> Iterator[str]:
-    """A sentence for each znode that is not the same at the observer."""
+    """Describe each znode that differs between the ensemble (`theirs`) and the observer (`ours`)."""
     for path in sorted(theirs.keys() | ours.keys()):
         if path not in ours:
             yield f"{path} is missing at the observer"

@@ -1,4 +1,4 @@
-"""Data directories for Apache's servers that hold many znodes from the start, which takes seconds and not minutes."""
+"""Writes Apache data directories that already hold many znodes. Creating them through a client would take minutes."""
 
 from __future__ import annotations
 
@@ -23,32 +23,32 @@ _EPOCH: Final = 1
 
 @dataclass(frozen=True, slots=True)
 class TreeContent:
-    """A tree in memory as what an export reads."""
+    """Adapts an in-memory tree to the interface that an export reads."""
 
     tree: Tree
 
     @property
     def zxid(self) -> int:
-        """Of the last txn in it."""
+        """The zxid of the tree's last txn."""
         return self.tree.zxid
 
     @property
     def digest(self) -> int:
-        """Of all its znodes and sessions."""
+        """The digest of the tree's znodes and sessions."""
         return self.tree.digest
 
     @property
     def sessions(self) -> dict[int, SessionRecord]:
-        """By session id."""
+        """The sessions by id."""
         return self.tree.sessions
 
     def znodes(self) -> Iterator[tuple[bytes, bytes]]:
-        """Every znode as (path, record), in the order of paths."""
+        """Yield every znode as (path, record), sorted by path."""
         return iter(sorted(self.tree.records.items()))
 
 
 def write(data_dirs: Sequence[Path], nodes: Nodes, size: int) -> None:
-    """Give each of some new servers a snapshot with the znodes of a load, each of `size` bytes."""
+    """Write a snapshot with a load's znodes, each of `size` bytes, to each new data directory."""
     tree, now_ms = Tree.new(), int(time.time() * 1000)
     everything = chain(((path, b"") for path in nodes.ancestors()), _leaves(nodes, b"x" * size))
     txns = [CreateTxn(CREATE, 0, 0, now_ms, path, data, None, 0) for path, data in everything]

@@ -1,16 +1,16 @@
-"""Three servers of Apache ZooKeeper on the loopback, small and quick to start, for what has to stand beside them.
+"""Runs three Apache ZooKeeper servers on loopback, tuned for a small footprint and a fast start.
 
     python tools/apaches.py
 
-runs them until Ctrl-C and prints where they are. In a program:
+runs them until Ctrl-C, and prints their addresses. In a program:
 
     with ensemble(home) as apaches:
         leader = apaches.wait_until_serving()
         apaches.kill(leader, signal.SIGKILL)  # SIGSTOP and SIGCONT pause it
-        apaches.wait_for_end(leader)
+        apaches.wait_for_exit(leader)
         apaches.start(leader)
 
-They end with the block, and with this process, however that ends.
+The servers are killed when the block ends, or when this process exits for any reason.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from tools.harness.servers.under_test import BRIEF_JAVA, Contestant, ContestantE
 
 TICK_MS: Final = 500
 SYNC_LIMIT: Final = 4
-"""Ticks. Together 2 s: the JVMs of a busy machine stand still for as long as one."""
+"""In ticks, which makes 2 s. On a busy machine a JVM can pause for as long as a second."""
 
 _JAVA_OPTIONS: Final = (*BRIEF_JAVA, "-Xms16m", "-Dznode.container.checkIntervalMs=2000")
 _HEAP_MIB: Final = 256
@@ -41,21 +41,21 @@ _SETTINGS: Final = {
     "syncLimit": str(SYNC_LIMIT),
     "maxSessionTimeout": "60000",
     "extendedTypesEnabled": "true",
-    "forceSync": "no",  # no power cut ends a test
+    "forceSync": "no",  # these tests cut no power
     "preAllocSize": "64",
     "admin.enableServer": "false",
 }
 
 
 def contestant(command: str | None = None, heap_mib: int = _HEAP_MIB) -> Contestant | None:
-    """Debian's server, or what `command` starts when a zoo.cfg is appended; None where neither is installed."""
+    """Return Debian's server, or the one that `command` starts with a zoo.cfg appended. Return None if neither exists."""
     if command is None:
         installed = under_test.apache()
         if installed is None:
             return None
         command = shlex.join(installed.command)
     options = f"JAVA_TOOL_OPTIONS={' '.join(_JAVA_OPTIONS)} -Xmx{heap_mib}m"
-    # If the process that starts the servers is killed, the kernel ends them.
+    # The kernel kills the servers if their parent process dies.
     guarded = ["setpriv", "--pdeathsig", "KILL", "--", "env", options, "sh", "-c", f'exec {command} "$0"']
     return Contestant("Apache", guarded, _SETTINGS)
 
@@ -63,7 +63,7 @@ def contestant(command: str | None = None, heap_mib: int = _HEAP_MIB) -> Contest
 def ensemble(
     home: Path, command: str | None = None, settings: dict[str, str] | None = None, *, heap_mib: int = _HEAP_MIB
 ) -> ContestingEnsemble:
-    """Three of them with their data below `home`, to be used as a context manager."""
+    """Return a three-server ensemble with its data under `home`. Use it as a context manager."""
     found = contestant(command, heap_mib)
     if found is None:
         raise ContestantError("Apache ZooKeeper is not installed; Debian's package zookeeper has it")
@@ -71,7 +71,7 @@ def ensemble(
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run three until Ctrl-C or SIGTERM; 2 if that cannot be."""
+    """Run the ensemble until Ctrl-C or SIGTERM. Return 2 if it cannot start."""
     parser = argparse.ArgumentParser(description="Run three servers of Apache ZooKeeper on this machine until Ctrl-C.")
     add_version_command(parser)
     options = parser.parse_args(arguments)
@@ -89,9 +89,9 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def add_version_command(parser: argparse.ArgumentParser) -> None:
-    """Let a program's user name another version."""
+    """Add the `--version-command` flag, which selects another Apache version."""
     parser.add_argument(
         "--version-command",
         metavar="COMMAND",
-        help="starts a server of another version when a zoo.cfg is appended (default: the one that Debian installed)",
+        help="command that starts another Apache version when a zoo.cfg is appended (default: Debian's server)",
     )

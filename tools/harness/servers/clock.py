@@ -1,9 +1,9 @@
-"""The wall clock of a server under test, which jumps when it is told to.
+"""Runs zkstore with a wall clock that a test can step.
 
     python -m tools.harness.servers.clock FILE serve ...
 
-runs zkstore's command line in a process whose wall clock is the system's plus what FILE says at the moment. Nothing
-else of the process is moved: sessions' time is kept by a clock that does not jump, on a real machine, too.
+runs zkstore's command line with a wall clock that is the system's plus the offset currently stored in FILE. The
+monotonic clock, which times sessions, is unaffected, as it is when a real machine's clock is set.
 """
 
 from __future__ import annotations
@@ -21,21 +21,21 @@ _OFFSET: Final = Struct("<q")  # nanoseconds
 
 
 class ClockOffset(NamedTuple):
-    """From then on a server's wall clock was off by so much."""
+    """From `time_us` on, a server's wall clock was off by `offset_us`."""
 
     time_us: int
     offset_us: int
 
 
 def write(path: Path, offset_ms: int) -> None:
-    """Set how far off the wall clock is in every process that runs with this file."""
+    """Set the wall-clock offset of every process that uses this file."""
     path.touch()
     with path.open("r+b") as file:
         file.write(_OFFSET.pack(offset_ms * 1_000_000))
 
 
 def wear(path: Path) -> None:
-    """Let this process's wall clock be off by what the file says, now and later."""
+    """Patch this process's wall clock to follow the offset in the file."""
     with path.open("rb") as file:
         offset = mmap.mmap(file.fileno(), _OFFSET.size, prot=mmap.PROT_READ)
     true_ns = time.time_ns
@@ -49,7 +49,7 @@ def wear(path: Path) -> None:
 
 
 def main(arguments: Sequence[str]) -> None:
-    """The command line under such a clock."""
+    """Run zkstore's command line with the patched clock."""
     path, *rest = arguments
     wear(Path(path))
     sys.argv[1:] = rest

@@ -27,11 +27,11 @@ _FOLLOWS: Final = ("this server follows ", "this server observes ")
 _LOOKS: Final = "no clients are served until there is a leader"
 _SET_ASIDE: Final = "It was set aside, nothing is deleted"
 _HEARS_US: Final = 200_000
-"""So long after it first logs a role, a server surely handles SIGTERM."""
+"""How long after it first logs a role a server is certain to handle SIGTERM."""
 
 
 class ServerPorts(NamedTuple):
-    """Where a server listens. The election port is only named in the configuration."""
+    """A server's ports. The election port appears only in the configuration."""
 
     client: int
     peer: int
@@ -39,7 +39,7 @@ class ServerPorts(NamedTuple):
 
 
 class ServerNetwork:
-    """Where the servers of a run are: all at 127.0.0.1, each with free ports. The nemesis has one that can fail."""
+    """The servers' addresses: free ports on 127.0.0.1. The nemesis has a subclass that can inject network faults."""
 
     def __init__(self, ids: Sequence[int]) -> None:
         free = iter(free_ports(3 * len(ids)))
@@ -47,34 +47,34 @@ class ServerNetwork:
         self.ports = {server_id: ServerPorts(next(free), next(free), next(free)) for server_id in ids}
 
     def prefix(self, server_id: int) -> list[str]:
-        """What a command line begins with to run at that server's place."""
+        """Return the command prefix that runs a process in this server's network."""
         return []
 
     def line(self, server_id: int) -> str:
-        """A server's line in zoo.cfg, without role and client address."""
+        """Return a server's line in zoo.cfg, without its role and client address."""
         ports = self.ports[server_id]
         return f"server.{server_id}={self.hosts[server_id]}:{ports.peer}:{ports.election}"
 
 
 class RoleChange(NamedTuple):
-    """When a server's log was seen to name a new role. `epoch` is 0 unless the server leads."""
+    """A role change, with the time when it was read from the log. `epoch` is 0 unless the server leads."""
 
     time_us: int
     epoch: int
 
 
 class EnsembleServer(ServerProcess):
-    """`zkstore serve` in a recorded run, with a wall clock that can jump. Its files lie in `root`.
+    """`zkstore serve` in a recorded run, with a wall clock that can jump. Its files are stored in `root`.
 
     Attributes:
-        directory: of its data.
-        address: where it serves clients.
-        is_wanted: it was started, and the run has not ended it since.
-        is_meant: it is to run, now or after a while.
-        began_anew: how often it found its data damaged and set it aside.
-        may_break_off: it got SIGTERM before it could handle that signal.
-        roles: oldest first, as of the last `follow_log`.
-        clock: how its wall clock was moved, oldest first.
+        directory: its data directory.
+        address: its client address.
+        is_wanted: it was started and the run has not stopped it since, so an exit is unexpected.
+        is_meant: it should be running, now or after a planned restart.
+        began_anew: how often it found its data corrupt and set it aside.
+        may_break_off: it got SIGTERM before it was certain to handle that signal.
+        roles: its role changes up to the last `follow_log`, oldest first.
+        clock: the steps of its wall clock, oldest first.
     """
 
     def __init__(
@@ -111,7 +111,7 @@ class EnsembleServer(ServerProcess):
         )
 
     def start(self, armed: str = "", flags: Sequence[str] = ()) -> None:
-        """Start it; what its last process logged does not count for the new one."""
+        """Start the server. The roles that its previous process logged do not count for the new one."""
         self.follow_log(self._followed_us)
         super().start(armed, flags)
         self.is_wanted = self.is_meant = True
@@ -123,23 +123,23 @@ class EnsembleServer(ServerProcess):
         return self.is_running and self._has_leader
 
     def kill(self) -> None:
-        """Send SIGKILL and wait; this end is no finding."""
+        """Send SIGKILL and wait. This exit is expected."""
         self.is_wanted = False
         super().kill()
 
     def terminate(self, now_us: int) -> None:
-        """Send SIGTERM without waiting; this end is no finding."""
+        """Send SIGTERM without waiting. This exit is expected."""
         self.is_wanted = False
         self.may_break_off = self._first_role_us < 0 or now_us < self._first_role_us + _HEARS_US
         self.send(signal.SIGTERM)
 
     def step_clock(self, by_ms: int, now_us: int) -> None:
-        """Let its wall clock jump."""
+        """Step the server's wall clock."""
         self.clock.append(ClockOffset(now_us, self.clock[-1].offset_us + by_ms * 1000))
         clock.write(self._clock_file, self.clock[-1].offset_us // 1000)
 
     def follow_log(self, now_us: int) -> None:
-        """Note the roles in the lines that are new in its log."""
+        """Read the new lines of the log, and record the role changes in them."""
         whole = self.log(self._followed_bytes).rpartition(b"\n")[0]
         self._followed_bytes += len(whole) + 1 if whole else 0
         self._followed_us = now_us
@@ -159,7 +159,7 @@ class EnsembleServer(ServerProcess):
 
 
 class RealEnsemble:
-    """All servers of a recorded run, by id. A single voter stands alone; other servers come as observers."""
+    """All servers of a recorded run, by id. A single voter runs standalone, and non-voters start as observers."""
 
     def __init__(
         self,
@@ -174,7 +174,7 @@ class RealEnsemble:
         nursery: Nursery | None = None,
         kind: type[EnsembleServer] = EnsembleServer,
     ) -> None:
-        """There is a server for each key of `flags`. Their data lies below `root`, unless `directories` say where."""
+        """Create a server for each key of `flags`. Their data goes under `root`, unless `directories` is given."""
         self.tick_ms = tick_ms
         self.voters = range(1, voters + 1)
         self.network = network = network or ServerNetwork(list(flags))
@@ -191,34 +191,34 @@ class RealEnsemble:
             )
 
     def line(self, server_id: int, role: str) -> str:
-        """A server as a reconfiguration names it."""
+        """Return a server's line for a reconfig request."""
         host, port = self.servers[server_id].address
         return f"{self.network.line(server_id)}:{role};{host}:{port}"
 
     def visitors(self) -> list[EnsembleServer]:
-        """The servers that do not vote when a run begins and when it ends."""
+        """Return the servers that are not voters at the start and at the end of a run."""
         return [server for server_id, server in self.servers.items() if server_id not in self.voters]
 
     def follow_logs(self, now_us: int) -> None:
-        """Read what is new in all logs."""
+        """Read the new lines of all logs."""
         for server in self.servers.values():
             server.follow_log(now_us)
 
     def leader(self) -> EnsembleServer | None:
-        """The running server that leads the highest epoch, by the logs; None if none leads."""
+        """Return the running server that leads the highest epoch according to the logs, or None."""
         leading = [one for one in self.servers.values() if one.is_running and one.roles and one.roles[-1].epoch]
         return max(leading, key=lambda server: server.roles[-1].epoch, default=None)
 
     def leaders(self) -> dict[int, int]:
-        """The id of the server that led each epoch."""
+        """Return the leader's id for each epoch."""
         return {role.epoch: one.server_id for one in self.servers.values() for role in one.roles if role.epoch}
 
     def unexpected_ends(self) -> list[EnsembleServer]:
-        """The servers that have ended by themselves."""
+        """Return the servers that exited without being stopped."""
         return [server for server in self.servers.values() if server.is_wanted and not server.is_running]
 
     def kill(self) -> None:
-        """Kill all servers, as nearly at once as can be."""
+        """Kill all servers, as close to simultaneously as possible."""
         for server in self.servers.values():
             server.send(signal.SIGKILL)
         for server in self.servers.values():

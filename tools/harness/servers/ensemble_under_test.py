@@ -1,4 +1,4 @@
-"""Three servers of one program that keep one history between them: how the benchmark starts, asks and hurts them."""
+"""A three-server ensemble of zkstore or Apache ZooKeeper, which a benchmark can start, query and signal."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ SERVERS = 3
 SERVING_S_MAX = 120.0
 ASK_AGAIN_S = 0.02
 WRITE_S_MAX = 0.7
-"""How long a new connection may leave a write without an answer until another server is tried."""
+"""How long to wait for a write on a new connection before trying another server."""
 
 TRY_AGAIN_S = 0.005
 
 
 class ContestingEnsemble:
-    """Three servers, numbered from 0; use as a context manager, which stops them."""
+    """Three servers, numbered from 0. As a context manager, it starts them and kills them at the end."""
 
     def __init__(self, contestant: Contestant, home: Path, settings: dict[str, str] | None = None) -> None:
         self.contestant = contestant
@@ -59,20 +59,20 @@ class ContestingEnsemble:
 
     @property
     def addresses(self) -> list[load.Address]:
-        """The client ports of all servers."""
+        """The client addresses of all servers."""
         return [("127.0.0.1", port) for port in self._ports]
 
     @property
     def quorum_addresses(self) -> list[load.Address]:
-        """Where the servers talk to each other."""
+        """The addresses of the servers' quorum ports."""
         return [("127.0.0.1", port) for port in self._peers]
 
     def data_dir(self, number: int) -> Path:
-        """Where one server keeps its data."""
+        """Return a server's data directory."""
         return self._home / str(number + 1) / "data"
 
     def start(self, number: int) -> None:
-        """Start one server, on the data that it has."""
+        """Start one server on its existing data."""
         data_dir = self.data_dir(number)
         data_dir.mkdir(parents=True, exist_ok=True)
         (data_dir / "myid").write_text(f"{number + 1}\n")
@@ -80,28 +80,28 @@ class ContestingEnsemble:
         self._servers[number] = RunningServer(self.contestant, data_dir.parent, port=port, settings=self._settings)
 
     def kill(self, number: int, signal_number: signal.Signals) -> None:
-        """Send one server a signal; `wait_for_end` before it is started again."""
+        """Send a signal to one server. Call `wait_for_exit` before restarting it."""
         self._servers[number].kill(signal_number)
 
     def pid(self, number: int) -> int:
-        """The process of one server that was started."""
+        """Return the pid of a started server."""
         return self._servers[number].pid
 
     def wait_for_end(self, number: int) -> None:
-        """Wait until a server that was told to end has ended."""
+        """Wait for a server to exit after it was signalled."""
         self._servers.pop(number).stop()
 
     def leader(self) -> int | None:
-        """The number of the server that says it leads; None while there is none."""
+        """Return the number of the server that reports itself as leader, or None."""
         return next((number for number in range(SERVERS) if self.ask(number, "Mode") == "leader"), None)
 
     def memory(self) -> Memory:
-        """What the three hold together."""
+        """Return the total memory of the three servers."""
         all_of_them = [server.memory() for server in self._servers.values()]
         return Memory(sum(one.resident_mib for one in all_of_them), sum(one.anonymous_mib for one in all_of_them))
 
     def wait_until_serving(self) -> int:
-        """Wait for one leader and two followers; the leader's number."""
+        """Wait for one leader and two followers, and return the leader's number."""
         give_up_s = time.monotonic() + SERVING_S_MAX
         while time.monotonic() < give_up_s:
             modes = [self.ask(number, "Mode") for number in range(SERVERS)]
@@ -111,16 +111,16 @@ class ContestingEnsemble:
         raise ContestantError(f"three servers of {self.contestant.name} are {modes} after {SERVING_S_MAX:.0f} s")
 
     def wait_until_idle(self) -> None:
-        """Wait until each of the three has finished its work in the background."""
+        """Wait until all servers have finished their background work."""
         for server in self._servers.values():
             server.wait_until_idle()
 
     def ask(self, number: int, name: str, patience_s: float = PROBE_S) -> str | None:
-        """One line of a server's `srvr`; None where it does not serve."""
+        """Return one field of a server's `srvr` output, or None if it is not serving."""
         return srvr_line(self.addresses[number], name, patience_s)
 
     def wait_for_a_write(self, *, but: int) -> None:
-        """Return once a write is acknowledged to a new connection to any server but one, which is gone."""
+        """Wait until any server other than `but` acknowledges a write on a new connection."""
         give_up_s = time.monotonic() + SERVING_S_MAX
         while time.monotonic() < give_up_s:
             for number, address in enumerate(self.addresses):
@@ -131,7 +131,7 @@ class ContestingEnsemble:
 
 
 class ContestingServer(NamedTuple):
-    """One of the three, with the methods that a fault needs of any server."""
+    """One server of the ensemble, with the methods that fault injection needs."""
 
     ensemble: ContestingEnsemble
     number: int
@@ -147,7 +147,7 @@ class ContestingServer(NamedTuple):
 
 
 def srvr_line(address: load.Address, name: str, patience_s: float = ANSWER_S) -> str | None:
-    """The value of one line in a server's answer to `srvr`; None where it does not serve."""
+    """Return one field of a server's `srvr` output, or None if it is not serving."""
     try:
         words = four_letter_word(address, b"srvr", patience_s).decode()
     except OSError:
@@ -157,7 +157,7 @@ def srvr_line(address: load.Address, name: str, patience_s: float = ANSWER_S) ->
 
 
 def takes_a_write(address: load.Address) -> bool:
-    """Whether a new session at this server has a write acknowledged soon."""
+    """Return whether the server promptly acknowledges a write in a new session."""
     try:
         with socket.create_connection(address, timeout=WRITE_S_MAX) as sock:
             load.open_sessions([sock])

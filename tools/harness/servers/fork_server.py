@@ -1,12 +1,12 @@
-"""Server processes that begin as copies of one which has imported all they need, so that a start is a fork.
+"""Starts server processes by forking one that has already imported zkstore.
 
-Importing is what a start of a small server mostly is: without it, on the same machine, a server can be killed and
-started again several times as often. What a process does from its first look at its settings on is the same.
+Imports take most of a small server's startup time, so forking lets a test restart servers several times as often. From
+reading its settings on, a forked server behaves like any other.
 
     python -m tools.harness.servers.fork_server DESCRIPTOR [MODULE ...]
 
-is the process that others are copied from. It reads requests from a socket, one JSON object a line, and writes back
-the pid of each process that it made, and how each has ended. When the socket is closed it kills them all.
+runs the fork server. It reads requests from a socket, one JSON object per line. It writes back the pid of each child
+that it forks, and later its exit code. When the socket closes, it kills all its children.
 """
 
 from __future__ import annotations
@@ -33,34 +33,34 @@ _PRELOADED: Final = ("zkstore.cli.main", "zkstore.cli.serve.program", "zkstore.c
 
 
 class Child:
-    """A process of the nursery's, with as much of `subprocess.Popen` as a test needs."""
+    """A child of the fork server, with the subset of `subprocess.Popen` that tests need."""
 
     def __init__(self, nursery: Nursery, pid: int) -> None:
         self._nursery = nursery
         self.pid = pid
 
     def poll(self) -> int | None:
-        """How it has ended: minus the number of a signal, or its exit code; None while it runs."""
+        """Return the exit code (negative for a signal), or None while the process runs."""
         return self._nursery.code_of(self.pid)
 
     def wait(self) -> int:
-        """Wait for its end; the same code as `poll` gives."""
+        """Wait for the process to exit, and return its exit code."""
         while (code := self._nursery.code_of(self.pid, waits=True)) is None:
             pass
         return code
 
     def send_signal(self, number: signal.Signals) -> None:
-        """Send a signal, unless the process has ended."""
+        """Send a signal, unless the process has exited."""
         if self.poll() is None:
             with suppress(ProcessLookupError):
                 os.kill(self.pid, number)
 
 
 class Nursery:
-    """A handle on the process that others are forked from. Threads may share it. Close it in the end."""
+    """A handle to the fork server process. It is thread-safe, and must be closed."""
 
     def __init__(self, environ: Mapping[str, str] | None = None, preloaded: Sequence[str] = ()) -> None:
-        """`environ` says which code is imported: this zkstore by default. `preloaded` names further modules."""
+        """`environ` selects which zkstore is imported, by default this one. `preloaded` names more modules to import."""
         self._socket, theirs = socket.socketpair()
         command = [sys.executable, "-m", __name__, str(theirs.fileno()), *preloaded]
         self._process = subprocess.Popen(
@@ -82,7 +82,7 @@ class Nursery:
         stdout: Path | None = None,
         open_files_max: int | None = None,
     ) -> Child:
-        """A process that runs a module with these arguments; its output is appended to the log, or to `stdout`."""
+        """Fork a process that runs `module`. Its output is appended to the log, unless `stdout` redirects stdout."""
         request = {
             "module": module,
             "arguments": list(arguments),
@@ -100,14 +100,14 @@ class Nursery:
             return Child(self, next(reversed(self._codes)))
 
     def code_of(self, pid: int, *, waits: bool = False) -> int | None:
-        """How a process of the nursery's has ended; None if it has not. If it `waits`, it does for the next news."""
+        """Return a child's exit code, or None while it runs. With `waits`, first block for the next message."""
         with self._lock:
             if self._codes[pid] is None:
                 self._hear(waits=waits)
             return self._codes[pid]
 
     def close(self) -> None:
-        """Kill all processes that are left. Closing twice is harmless."""
+        """Kill all remaining children. Closing twice is harmless."""
         self._socket.close()
         self._process.wait()
 
@@ -117,21 +117,21 @@ class Nursery:
         except BlockingIOError:
             return
         if not received:
-            raise ConnectionError("the process that servers are copied from has ended")
+            raise ConnectionError("the fork server has exited")
         *lines, self._unread = (self._unread + received).split(b"\n")
         for line in lines:
             pid, code = json.loads(line)
             if code is None:
-                self._codes.pop(pid, None)  # a number that is given away again counts as the newest
+                self._codes.pop(pid, None)  # a reused pid must become the dict's newest entry
             self._codes[pid] = code
 
 
 def serve(descriptor: int, preloaded: Sequence[str]) -> None:
-    """Make processes until the socket is closed."""
+    """Fork processes on request until the socket closes."""
     gc.disable()
     for name in (*_PRELOADED, *preloaded):
         __import__(name)
-    gc.freeze()  # A collection in a copy would write to these objects, and so copy their pages.
+    gc.freeze()  # A collection in a child would write to these objects, and so copy their pages.
     gc.enable()
     asked = socket.socket(fileno=descriptor)
     selector = selectors.DefaultSelector()
@@ -147,7 +147,7 @@ def serve(descriptor: int, preloaded: Sequence[str]) -> None:
                 continue
             try:
                 received = asked.recv(1 << 16)
-            except ConnectionResetError:  # the parent has gone without reading the last message
+            except ConnectionResetError:  # the parent exited without reading the last message
                 received = b""
             if not received:
                 _kill([other.data for other in selector.get_map().values() if other.data is not None])
@@ -160,7 +160,7 @@ def serve(descriptor: int, preloaded: Sequence[str]) -> None:
 
 
 def _tell(asked: socket.socket, pid: int, code: int | None) -> None:
-    with suppress(OSError):  # nobody hears, and that is found where it asks
+    with suppress(OSError):  # if the parent has exited, the next receive detects it
         asked.sendall(json.dumps([pid, code]).encode() + b"\n")
 
 
@@ -173,7 +173,7 @@ def _kill(pids: Sequence[int]) -> None:
 
 def _copied(request: Mapping[str, Any], descriptors: Sequence[int]) -> int:
     outputs = [os.open(request[name], os.O_WRONLY | os.O_APPEND | os.O_CREAT) for name in ("stdout", "log")]
-    pid = os.fork()  # The files are there as soon as the process is.
+    pid = os.fork()  # The output files exist as soon as the process does.
     if pid == 0:
         _run(request, outputs, descriptors)
     for output in outputs:
@@ -182,7 +182,7 @@ def _copied(request: Mapping[str, Any], descriptors: Sequence[int]) -> int:
 
 
 def _run(request: Mapping[str, Any], outputs: Sequence[int], descriptors: Sequence[int]) -> NoReturn:
-    """In the copy: become the server."""
+    """Run the requested module in the forked child."""
     code = 1
     try:
         for descriptor in descriptors:
@@ -208,6 +208,6 @@ def _run(request: Mapping[str, Any], outputs: Sequence[int], descriptors: Sequen
 
 
 if __name__ == "__main__":
-    # The parent handles Ctrl-C, and closes the socket then.
+    # The parent handles Ctrl-C, and then closes the socket.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     serve(int(sys.argv[1]), sys.argv[2:])

@@ -29,13 +29,13 @@ _TRACEBACK: Final = "Traceback (most recent call last)"
 
 
 class ServerProcess:
-    """A process and its log, over any number of starts. As a context manager it runs during the block.
+    """A server process and its log, across any number of restarts. As a context manager, it runs during the block.
 
     Attributes:
         program: the Python module to run, or None if the arguments are a whole command line.
-        pid: of the newest process; 0 before the first start.
+        pid: the pid of the newest process, or 0 before the first start.
         starts: how often it was started.
-        is_armed: it was started with failpoints.
+        is_armed: whether it was started with failpoints.
     """
 
     def __init__(
@@ -52,8 +52,8 @@ class ServerProcess:
     ) -> None:
         """Prepare the process without starting it.
 
-        With a `nursery`, it is forked from that, and `fork_options` go to `Nursery.start`. Without one, it is executed
-        in `cwd`, with `prefix` in front of its command line.
+        With a `nursery`, it is forked from that fork server, and `fork_options` go to `ForkServer.start`. Otherwise it
+        is executed in `cwd`, with `prefix` in front of its command line.
         """
         self.log_path = log_path
         self.program = program
@@ -76,7 +76,7 @@ class ServerProcess:
         self.kill()
 
     def start(self, armed: str = "", flags: Sequence[str] = ()) -> None:
-        """Start it without waiting. `armed` names failpoints (`name=crash@N`); `flags` override its own."""
+        """Start the process without waiting. `armed` names failpoints (`name=crash@N`); `flags` override arguments."""
         environ = self.environ()
         if armed:
             environ[VARIABLE] = armed
@@ -96,17 +96,17 @@ class ServerProcess:
         self.starts += 1
 
     def environ(self) -> dict[str, str]:
-        """The environment of the next process, which decides what code it imports."""
+        """Return the environment for the next start, which selects the code that it imports."""
         return environment.for_servers() if self._environ is None else dict(self._environ)
 
     @property
     def is_running(self) -> bool:
-        """Whether there is a process, paused or not."""
+        """Whether the process is alive, even if paused."""
         return self._process is not None and self._process.poll() is None
 
     @property
     def exit_code(self) -> int | None:
-        """Of a process that has ended; minus the signal's number if a signal ended it."""
+        """The exit code (negative for a signal), or None if the process has not exited."""
         return None if self._process is None else self._process.poll()
 
     def send(self, number: signal.Signals) -> None:
@@ -116,17 +116,17 @@ class ServerProcess:
                 self._process.send_signal(number)
 
     def wait(self) -> None:
-        """Wait until the process has ended."""
+        """Wait for the process to exit."""
         if self._process is not None:
             self._process.wait()
 
     def kill(self) -> None:
-        """Send SIGKILL, and wait for the end."""
+        """Send SIGKILL, and wait for the process to exit."""
         self.send(signal.SIGKILL)
         self.wait()
 
     def stop(self) -> None:
-        """Send SIGTERM and wait for the end; kill a process that takes too long."""
+        """Send SIGTERM, and wait for the process to exit. Kill it if that takes too long."""
         self.send(signal.SIGTERM)
         give_up_s = time.monotonic() + _STOP_S_MAX
         while self.is_running and time.monotonic() < give_up_s:
@@ -134,7 +134,7 @@ class ServerProcess:
         self.kill()
 
     def wait_for_port(self) -> int | None:
-        """The loopback port at which it says that it serves; None if it ends before that, or takes too long."""
+        """Wait for the server to log its loopback client port, and return it. Return None on exit or timeout."""
         give_up_s = time.monotonic() + START_S_MAX
         while (line := _PORT.search(self.log_since_start())) is None:
             if not self.is_running or time.monotonic() > give_up_s:
@@ -144,11 +144,11 @@ class ServerProcess:
 
     @property
     def is_ready(self) -> bool:
-        """Whether the running process has said that it serves clients."""
+        """Whether the running process has logged that it serves clients."""
         return self.is_running and _READY in self.log_since_start()
 
     def log(self, from_bytes: int = 0) -> bytes:
-        """The output of all its processes, from that offset on."""
+        """Return the output of all starts, from this offset on."""
         if not self.log_path.exists():
             return b""
         with self.log_path.open("rb") as log:
@@ -156,22 +156,22 @@ class ServerProcess:
             return log.read()
 
     def log_since_start(self) -> bytes:
-        """The output of its newest process."""
+        """Return the output since the last start."""
         return self.log(self._started_at_bytes)
 
     def last_words(self, lines: int = 5) -> str:
-        """The end of its log."""
+        """Return the last lines of the log."""
         return "\n".join(self.log().decode(errors="replace").splitlines()[-lines:])
 
     def tracebacks(self) -> list[str]:
-        """Exceptions that it has logged, or else one that Python printed."""
+        """Return the logged exceptions, or else a traceback that Python printed."""
         logged = [str(record["exception"]) for record in records(self.log()) if "exception" in record]
         _, head, rest = self.log().decode(errors="replace").partition(_TRACEBACK)
         return logged or ([(head + rest)[-2_000:]] if head else [])
 
 
 def records(log: bytes) -> Iterator[dict[str, Any]]:
-    """The JSON records among some lines of a log."""
+    """Yield the JSON records in a log, skipping other lines."""
     for line in log.splitlines():
         if line.startswith(b"{"):
             with suppress(ValueError):

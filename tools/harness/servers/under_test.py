@@ -1,6 +1,6 @@
-"""The servers that the benchmark measures: how each is configured, started, watched and stopped.
+"""Configures, starts, monitors and stops the servers that the benchmarks measure.
 
-Both read the same zoo.cfg and keep their data below the same directory; fsync stays on in both.
+zkstore and Apache read the same zoo.cfg, keep their data under the same directory, and both run with fsync on.
 """
 
 from __future__ import annotations
@@ -31,34 +31,34 @@ SUPER_CREDENTIAL = b"super:secret"
 """The super user's login, on servers where a test has to read or delete znodes regardless of their ACLs."""
 
 POLL_S = 0.002
-"""How often a starting server is asked: the error of a start's time."""
+"""How often a starting server is polled. This is the resolution of a measured startup time."""
 
 PROBE_S = 0.05
-"""When a starting server that does not answer is asked again, on a new connection."""
+"""How long to wait for a starting server's response before retrying on a new connection."""
 
 ANSWER_S = 3.0
-"""How long a server that is well may take to answer a four-letter word."""
+"""How long a healthy server may take to respond to a four-letter word."""
 
 IDLE_S, IDLE_SHARE, IDLE_LOOKS_MAX = 0.5, 0.1, 60
-"""A server is idle once it has used less than this share of a processor for so long."""
+"""A server is idle once it has used less than IDLE_SHARE of a CPU for IDLE_S."""
 
 BRIEF_JAVA = (
     *("-XX:-UsePerfData", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"),
     *("-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"),
     *("-XX:Tier3InvocationThreshold=1000", "-XX:Tier3MinInvocationThreshold=500", "-XX:Tier3CompileThreshold=6000"),
 )
-"""Java's options where nobody measures: it begins sooner, and leaves nothing in /tmp when it is killed."""
+"""JVM options for runs that are not measured. The JVM starts faster, and leaves nothing in /tmp when it is killed."""
 
 
 class ContestantError(Exception):
-    """A server did not start, or died; the message names its log."""
+    """A server under test did not start, or failed during a measurement."""
 
 
 @dataclass(frozen=True, slots=True)
 class Contestant:
-    """A server program: its name in the table, the command that a zoo.cfg is appended to, settings of its own.
+    """A server program: its name in reports, its command (to which a zoo.cfg is appended), and its extra settings.
 
-    `environment` holds variables of its own. `code` is the folder from which it imports zkstore.
+    `environment` holds extra variables, and `code` is the directory from which it imports zkstore.
     """
 
     name: str
@@ -70,41 +70,41 @@ class Contestant:
 
 @dataclass(frozen=True, slots=True)
 class Match:
-    """The two programs that are compared; `theirs` is None where Apache ZooKeeper is not installed, or not wanted."""
+    """The two programs to compare. `theirs` is None if Apache ZooKeeper is not installed or not wanted."""
 
     ours: Contestant
     theirs: Contestant | None
 
     def contenders(self) -> list[Contestant]:
-        """Ours first."""
+        """Return the programs, with `ours` first."""
         return [self.ours, *([self.theirs] if self.theirs else [])]
 
 
 @dataclass(frozen=True, slots=True)
 class Memory:
-    """What a process holds, in MiB: all resident pages, and those that are no file's."""
+    """A process's memory in MiB: all resident pages, and those that are not backed by a file."""
 
     resident_mib: float
     anonymous_mib: float
 
 
 def zkstore(command: list[str] | None = None, *, is_pure: bool = False) -> Contestant:
-    """This checkout's server, or whatever `command` starts; without the compiled passes if it `is_pure`."""
+    """Return this checkout's server, or the one that `command` starts. `is_pure` disables the C extension."""
     environment = {"ZKSTORE_COMPILED": "false"} if is_pure else {}
     return Contestant("zkstore", command or [sys.executable, "-m", "zkstore", "serve"], environment=environment)
 
 
 def release(commit: str, kept: Path) -> Contestant:
-    """The server of an earlier commit, unpacked below `kept`. It runs in Python alone. Raises NoHistoryError."""
+    """Return an earlier commit's server, unpacked under `kept`, without the C extension. May raise NoHistoryError."""
     code = old_releases.code_of(commit, kept)
-    compileall.compile_dir(code, quiet=1)  # Its first start would otherwise be slower and heavier than a user's.
+    compileall.compile_dir(code, quiet=1)  # Otherwise its first start would take more time and memory than a user's.
     return Contestant("release", zkstore().command, code=code)
 
 
 def apache(command: str | None = None) -> Contestant | None:
-    """Debian's Apache ZooKeeper with the Java options of its own start script; None where it is not installed.
+    """Return Debian's Apache ZooKeeper with its start script's JVM options, or None if it is not installed.
 
-    Or what `command` starts, as a shell reads it, when a zoo.cfg is appended.
+    If `command` is given, return the server that this shell command starts when a zoo.cfg is appended.
     """
     settings = {"admin.enableServer": "false"}
     if command is not None:
@@ -122,7 +122,7 @@ def apache(command: str | None = None) -> Contestant | None:
 
 
 def zoo_cfg(data_dir: Path, port: int, snap_count: int, settings: dict[str, str]) -> str:
-    """The text of the configuration that all contestants share, and `settings` after it."""
+    """Return a zoo.cfg with the settings that all servers under test share, overridden by `settings`."""
     lines = {
         "dataDir": str(data_dir),
         "clientPort": str(port),
@@ -137,27 +137,27 @@ def zoo_cfg(data_dir: Path, port: int, snap_count: int, settings: dict[str, str]
 
 
 def parse_memory(status: str) -> Memory:
-    """The figures of a `/proc/PID/status` text."""
+    """Parse the memory fields of `/proc/PID/status`."""
     fields = dict(line.split(":", 1) for line in status.splitlines() if ":" in line)
     resident, anonymous = (int(fields[key].split()[0]) / 1024 for key in ("VmRSS", "RssAnon"))
     return Memory(resident, anonymous)
 
 
 def processor_s(pid: int) -> float:
-    """What a process has used of the processors, all of its threads together."""
+    """Return the CPU time that a process has used, across all its threads."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def four_letter_word(address: tuple[str, int], word: bytes, patience_s: float = ANSWER_S) -> bytes:
-    """A server's whole answer to a four-letter word. Raises OSError if it does not come so soon."""
+    """Return a server's whole response to a four-letter word. Raise OSError on failure or timeout."""
     with socket.create_connection(address, timeout=patience_s) as sock:
         sock.sendall(word)
         return b"".join(iter(lambda: sock.recv(4096), b""))
 
 
 def is_serving(address: tuple[str, int]) -> bool:
-    """Whether a server says at once that it serves; to be asked again and again while it starts."""
+    """Return whether a server promptly reports that it is serving. Use this to poll a starting server."""
     try:
         return b"Mode:" in four_letter_word(address, b"srvr", PROBE_S)
     except OSError:
@@ -166,7 +166,7 @@ def is_serving(address: tuple[str, int]) -> bool:
 
 @contextmanager
 def scratch(parent: Path | None) -> Iterator[Path]:
-    """A directory for servers' data, removed afterwards; below `parent`, which is made where it is missing."""
+    """Yield a temporary directory for server data. It is created under `parent`, which is created if missing."""
     if parent is not None:
         parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="zkstore-measured-", dir=parent, ignore_cleanup_errors=True) as path:
@@ -174,7 +174,7 @@ def scratch(parent: Path | None) -> Iterator[Path]:
 
 
 class RunningServer:
-    """One running server; use as a context manager, which stops it."""
+    """A server that starts when this object is created. Use it as a context manager, which stops it."""
 
     def __init__(
         self,
@@ -193,7 +193,7 @@ class RunningServer:
         config.write_text(zoo_cfg(data_dir, self.address[1], snap_count, {**contestant.settings, **(settings or {})}))
         python_path = filter(None, [str(contestant.code), os.environ.get("PYTHONPATH")])
         environment = {**os.environ, **contestant.environment, "PYTHONPATH": os.pathsep.join(python_path)}
-        environment.pop("PYTHONDONTWRITEBYTECODE", None)  # An installed package is compiled.
+        environment.pop("PYTHONDONTWRITEBYTECODE", None)  # An installed package has its bytecode cached.
         command = [*contestant.command, str(config)]
         self._process = ServerProcess(
             command, home / "server.log", program=None, environ=environment, prefix=(), cwd=home
@@ -203,7 +203,7 @@ class RunningServer:
 
     @property
     def addresses(self) -> list[load.Address]:
-        """Its one address, as an ensemble has several."""
+        """The client address as a list, to match the interface of an ensemble."""
         return [self.address]
 
     def __enter__(self) -> RunningServer:
@@ -213,10 +213,10 @@ class RunningServer:
         self.stop()
 
     def wait_until_answers(self, path: bytes = b"/", poll_s: float = POLL_S) -> float:
-        """Wait for the first answer to a getData of `path`; seconds since the process was started.
+        """Wait for the first reply to a getData of `path`, and return the seconds since the process started.
 
-        A session is opened only when `srvr` names a mode: an Apache server accepts connections before it
-        serves, and leaves some of those without an answer for good.
+        A session is opened only once `srvr` reports a mode. An Apache server accepts connections before it serves, and
+        never responds on some of them.
         """
         while True:
             try:
@@ -234,7 +234,7 @@ class RunningServer:
             return seconds
 
     def wait_until_idle(self) -> None:
-        """Wait until it has finished its work in the background, or for half a minute."""
+        """Wait until the server has finished its background work, for at most half a minute."""
         for _ in range(IDLE_LOOKS_MAX):
             before_s = self.processor_s()
             time.sleep(IDLE_S)
@@ -250,32 +250,32 @@ class RunningServer:
             raise ContestantError(f"{self.contestant.name} did not answer within {START_S_MAX:.0f} s")
 
     def memory(self) -> Memory:
-        """What the process holds now."""
+        """Return the process's current memory."""
         return parse_memory(Path(f"/proc/{self._process.pid}/status").read_text())
 
     def peak_mib(self) -> float:
-        """The most that the process has ever held, its files' pages included."""
+        """Return the process's peak resident memory, including file-backed pages."""
         status = Path(f"/proc/{self._process.pid}/status").read_text()
         return int(status.partition("VmHWM:")[2].split()[0]) / 1024
 
     @property
     def pid(self) -> int:
-        """Of its process."""
+        """The id of the server's process."""
         return self._process.pid
 
     def processor_s(self) -> float:
-        """What the process has used of the processors, all of its threads together."""
+        """Return the CPU time that the process has used, across all its threads."""
         return processor_s(self._process.pid)
 
     def written_bytes(self) -> int:
-        """What the process has had written to disks since its start."""
+        """Return the number of bytes that the process has written to disk."""
         fields = dict(line.split(": ") for line in Path(f"/proc/{self._process.pid}/io").read_text().splitlines())
         return int(fields["write_bytes"])
 
     def kill(self, signal_number: signal.Signals = signal.SIGKILL) -> None:
-        """Send a signal, and do not wait."""
+        """Send a signal without waiting."""
         self._process.send(signal_number)
 
     def stop(self) -> None:
-        """Stop in order (SIGTERM), or at once if that takes too long."""
+        """Stop the server with SIGTERM, and kill it if that takes too long."""
         self._process.stop()

@@ -1,4 +1,4 @@
-"""Stories in which all is right but for one thing, which breaks a rule of the checkers."""
+"""Handwritten histories, each with one defect that breaks a rule of the checkers."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ DELETE_A = Op(Opcode.DELETE, DeleteRequest(b"/a", -1))
 Tell = Callable[[Story, Teller, Teller], None]
 
 STORIES: list[tuple[str, Tell]] = []
-"""(the rule, what breaks it): told in a story in which two clients have a session, and the znode /x exists."""
+"""Pairs of (rule, function that breaks it). Each starts from a story with two sessions and the znode /x."""
 
 
 def breaks(rule: str) -> Callable[[Tell], Tell]:
-    """The story breaks this rule; it may break others, too."""
+    """Register a story that breaks this rule. It may break others too."""
 
     def note(tell: Tell) -> Tell:
         STORIES.append((rule, tell))

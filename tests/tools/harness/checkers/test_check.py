@@ -1,4 +1,4 @@
-"""The checkers: what is right passes, and each rule is broken at least once and notices it."""
+"""The checkers accept a correct history, and detect a violation of each rule."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from zkstore.protocol.opcodes import AddWatchMode, CreateMode, Opcode
 from zkstore.protocol.records import DeleteRequest, SetDataRequest
 
 
-def test_a_story_in_which_all_is_right_breaks_no_rule_and_looks_at_each() -> None:
+def test_a_correct_history_passes_and_exercises_every_rule() -> None:
     story = Story()
     writer, watcher = story.session(), story.session(server_id=2)
     writer.create(b"/x")
@@ -50,7 +50,7 @@ def test_a_story_in_which_all_is_right_breaks_no_rule_and_looks_at_each() -> Non
 
 
 @pytest.mark.parametrize(("rule", "tell"), STORIES, ids=lambda value: getattr(value, "__name__", value))
-def test_what_breaks_a_rule_is_found(rule: str, tell: Tell) -> None:
+def test_each_violation_is_detected(rule: str, tell: Tell) -> None:
     story = Story()
     one, two = story.session(), story.session()
     one.create(b"/x")
@@ -63,7 +63,7 @@ def test_every_rule_is_broken_by_some_story() -> None:
     assert {rule for rule, _ in STORIES} == set(RULES)
 
 
-def test_nobody_need_be_served_who_does_not_ask() -> None:
+def test_no_service_is_required_while_no_client_sends_requests() -> None:
     story = Story()
     story.session()
     story.history.disturbed(story.pass_time())
@@ -72,7 +72,7 @@ def test_nobody_need_be_served_who_does_not_ask() -> None:
     assert story.verdict().violations == []
 
 
-def test_a_write_without_an_answer_may_come_to_pass_or_not() -> None:
+def test_a_write_without_a_reply_may_or_may_not_be_applied() -> None:
     story = Story()
     one, two = story.session(), story.session()
     one.create(b"/x", answered=False)
@@ -83,7 +83,7 @@ def test_a_write_without_an_answer_may_come_to_pass_or_not() -> None:
     assert story.verdict().violations == []
 
 
-def test_a_silent_client_of_a_server_out_of_touch_may_lose_its_session() -> None:
+def test_a_client_of_an_isolated_server_may_lose_its_session() -> None:
     story = Story()
     one, _ = story.session(), story.session()
     story.pass_time(TIMEOUT_US // 2)
@@ -106,7 +106,7 @@ def test_a_txn_that_does_not_fit_the_tree_ends_the_replay_with_a_violation() -> 
     assert "does not fit the tree" in str(story.verdict().violations[-1])
 
 
-def test_a_session_may_be_served_where_its_beginning_is_not_known_yet() -> None:
+def test_a_lagging_server_may_serve_a_session_before_applying_its_creation() -> None:
     story = Story()
     zxid = story.tree.zxid
     one = story.session()
@@ -114,7 +114,7 @@ def test_a_session_may_be_served_where_its_beginning_is_not_known_yet() -> None:
     assert story.verdict().violations == []
 
 
-def test_a_session_may_be_refused_whose_client_has_asked_for_its_end() -> None:
+def test_a_reconnect_may_be_refused_after_the_client_closed_its_session() -> None:
     story = Story()
     one = story.session()
     one.ask(Opcode.CLOSE_SESSION, None)
@@ -122,7 +122,7 @@ def test_a_session_may_be_refused_whose_client_has_asked_for_its_end() -> None:
     assert story.verdict().violations == []
 
 
-def test_a_write_that_found_the_disk_full_did_not_happen() -> None:
+def test_a_write_that_failed_on_a_full_disk_is_not_applied() -> None:
     story = Story()
     one = story.session()
     one.answer(one.ask(Opcode.SET_DATA, SetDataRequest(b"/x", b"", -1)), story.tree.zxid, -1)

@@ -1,4 +1,4 @@
-"""The observer sees what is wrong: one broken promise a test, and none where all is well."""
+"""The invariant checker detects a violation of each invariant, and accepts a correct run."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ BEHIND = segment(make(2, 1), end(TWO))
 
 
 class Stage:
-    """Three servers; the first leads epoch 1, and all have promised and adopted it."""
+    """Three servers. The first leads epoch 1, which all have promised and adopted."""
 
     def __init__(self) -> None:
         self.observer = Observer(members(1, 2, 3))
@@ -86,7 +86,7 @@ def stage() -> Stage:
     return Stage()
 
 
-def test_a_disk_that_was_wiped_may_begin_anew_and_does_not_stand_in_the_way(stage: Stage) -> None:
+def test_a_wiped_server_may_start_over_without_a_violation(stage: Stage) -> None:
     observer = stage.observer
     stage.propose(ONE, TWO)
     stage.log(ONE, on=(1, 2, 3))
@@ -96,7 +96,7 @@ def test_a_disk_that_was_wiped_may_begin_anew_and_does_not_stand_in_the_way(stag
     stage.disks[2].promised_epoch = stage.disks[2].adopted_epoch = 0
     stage.disks[2].log.restart(BEGINNING)
     observer.wiped(2)
-    stage.apply(TWO, on=(1,))  # Its acknowledgement was under way.
+    stage.apply(TWO, on=(1,))  # Its acknowledgement was in flight.
     observer.booted(2, 0, 0)
     observer.said(2, Vote(VOTE, 2, LOOKING, 1, 2, 1, TWO.last_zxid, 0))  # Others remember what it had.
     stage.disks[2].promised_epoch = 1
@@ -109,7 +109,7 @@ def test_a_disk_that_was_wiped_may_begin_anew_and_does_not_stand_in_the_way(stag
     assert stage.broken() == ["I18"]
 
 
-def test_a_sound_run_breaks_nothing(stage: Stage) -> None:
+def test_a_correct_run_violates_nothing(stage: Stage) -> None:
     stage.propose(ONE, TWO)
     stage.log(ONE, TWO)
     stage.observer.said(2, Ack(messages.ACK, TWO.last_zxid))
@@ -129,38 +129,40 @@ def test_a_sound_run_breaks_nothing(stage: Stage) -> None:
     assert stage.observer.committed == [BEGINNING, end(ONE), end(TWO), end(BEHIND)]
 
 
-def test_two_leaders_of_one_epoch_are_seen(stage: Stage) -> None:
+def test_two_leaders_of_one_epoch_are_detected(stage: Stage) -> None:
     stage.observer.led(2, 1)
     assert "I1" in stage.broken()
 
 
-def test_a_leader_without_a_quorum_that_has_adopted_is_seen(stage: Stage) -> None:
+def test_a_leader_whose_epoch_no_quorum_has_adopted_is_detected(stage: Stage) -> None:
     stage.disks[2].promised_epoch = stage.disks[2].adopted_epoch = 2
     stage.observer.led(2, 2)
     assert stage.broken() == ["I1"]
 
 
 @pytest.mark.parametrize(("promised", "adopted"), [(0, 0), (1, 0), (1, 2)])
-def test_epochs_that_go_back_or_are_adopted_unpromised_are_seen(stage: Stage, promised: int, adopted: int) -> None:
+def test_epochs_that_decrease_or_are_adopted_without_a_promise_are_detected(
+    stage: Stage, promised: int, adopted: int
+) -> None:
     stage.disks[3].promised_epoch, stage.disks[3].adopted_epoch = promised, adopted
     stage.observer.disk_changed(3, ())
     assert stage.broken() == ["I2"]
 
 
-def test_a_log_of_an_epoch_that_was_never_promised_is_seen(stage: Stage) -> None:
+def test_a_log_in_an_epoch_that_was_never_promised_is_detected(stage: Stage) -> None:
     stage.disks[3].log.append(segment(make(2, 1)))
     stage.observer.disk_changed(3, ())
     assert stage.broken() == ["I2"]
 
 
-def test_another_transaction_of_the_same_zxid_is_seen(stage: Stage) -> None:
+def test_two_txns_with_the_same_zxid_are_detected(stage: Stage) -> None:
     stage.propose(ONE, TWO)
     stage.log(ONE, on=(3,))
     stage.log(FORK, on=(3,))
     assert stage.broken() == ["I3"]
 
 
-def test_a_leader_without_what_was_committed_is_seen(stage: Stage) -> None:
+def test_a_leader_that_lacks_a_committed_segment_is_detected(stage: Stage) -> None:
     stage.propose(ONE)
     stage.log(ONE, on=(1, 2))
     stage.apply(ONE)
@@ -170,7 +172,7 @@ def test_a_leader_without_what_was_committed_is_seen(stage: Stage) -> None:
     assert stage.broken() == ["I4"]
 
 
-def test_servers_that_apply_different_things_are_seen(stage: Stage) -> None:
+def test_servers_that_apply_different_segments_are_detected(stage: Stage) -> None:
     stage.propose(ONE, TWO)
     stage.log(ONE, TWO)
     stage.apply(ONE, TWO)
@@ -178,7 +180,7 @@ def test_servers_that_apply_different_things_are_seen(stage: Stage) -> None:
     assert stage.broken() == ["I5"]
 
 
-def test_a_server_that_skips_something_is_seen(stage: Stage) -> None:
+def test_a_server_that_skips_a_segment_is_detected(stage: Stage) -> None:
     stage.propose(ONE, TWO)
     stage.log(ONE, TWO)
     stage.apply(ONE, TWO)
@@ -186,14 +188,14 @@ def test_a_server_that_skips_something_is_seen(stage: Stage) -> None:
     assert "I5" in stage.broken()
 
 
-def test_applying_what_nobody_proposed_is_seen(stage: Stage) -> None:
+def test_applying_a_segment_that_was_never_proposed_is_detected(stage: Stage) -> None:
     for disk in stage.disks.values():
         disk.log.append(ONE)
     stage.apply(ONE)
     assert stage.broken() == ["I6"]
 
 
-def test_a_gap_within_an_epoch_is_seen(stage: Stage) -> None:
+def test_a_gap_within_an_epoch_is_detected(stage: Stage) -> None:
     stage.propose(ONE, SKIPPED)
     assert stage.broken() == ["I8"]
     stage.log(ONE, SKIPPED)
@@ -201,9 +203,9 @@ def test_a_gap_within_an_epoch_is_seen(stage: Stage) -> None:
     assert stage.broken() == ["I8", "I8"]
 
 
-def test_a_lower_epoch_after_a_higher_one_is_seen(stage: Stage) -> None:
+def test_a_lower_epoch_after_a_higher_one_is_detected(stage: Stage) -> None:
     higher = segment(make(2, 1))
-    # No code of ours would make it.
+    # zkstore's own code would never build this segment.
     lower = replace(ONE, prev_zxid=higher.last_zxid, prev_crc=higher.crc)
     for disk in stage.disks.values():
         disk.log.append(higher)
@@ -226,12 +228,14 @@ def test_a_lower_epoch_after_a_higher_one_is_seen(stage: Stage) -> None:
         (Vote(VOTE, 3, LOOKING, 1, 3, 2, 0, 0), "R6"),
     ],
 )
-def test_saying_more_than_is_on_disk_is_seen(stage: Stage, message: LinkMessage | Vote, invariant: str) -> None:
+def test_a_message_that_claims_more_than_is_on_disk_is_detected(
+    stage: Stage, message: LinkMessage | Vote, invariant: str
+) -> None:
     stage.observer.said(3, message)
     assert stage.broken() == [invariant]
 
 
-def test_an_epoch_that_is_answered_twice_is_seen(stage: Stage) -> None:
+def test_an_epoch_that_is_acknowledged_twice_is_detected(stage: Stage) -> None:
     reply = EpochAck(messages.EPOCH_ACK, 1, 1, 0, 0)
     stage.observer.said(3, reply)
     stage.observer.said(3, reply._replace(adopted_epoch=-1))
@@ -240,20 +244,20 @@ def test_an_epoch_that_is_answered_twice_is_seen(stage: Stage) -> None:
     assert stage.broken() == ["I1"]
 
 
-def test_standing_for_an_epoch_that_was_not_adopted_is_seen(stage: Stage) -> None:
+def test_a_vote_with_an_epoch_that_was_not_adopted_is_detected(stage: Stage) -> None:
     stage.disks[3].promised_epoch = 2
     stage.disks[3].log.append(segment(make(2, 1)))
     stage.observer.said(3, Vote(VOTE, 3, LOOKING, 1, 3, 1, make(2, 1), 0))
     assert stage.broken() == ["R3"]
 
 
-def test_following_or_proposing_without_a_leader_is_seen(stage: Stage) -> None:
+def test_following_or_proposing_without_a_leader_is_detected(stage: Stage) -> None:
     stage.observer.followed(2, 1, 3)
     stage.propose(ONE, server_id=2)
     assert stage.broken() == ["I13", "I13"]
 
 
-def test_cutting_off_what_was_committed_is_seen(stage: Stage) -> None:
+def test_truncating_a_committed_segment_is_detected(stage: Stage) -> None:
     stage.propose(ONE, TWO)
     stage.log(ONE, TWO)
     stage.apply(ONE)
@@ -263,13 +267,13 @@ def test_cutting_off_what_was_committed_is_seen(stage: Stage) -> None:
     assert stage.broken() == ["I14"]
 
 
-def test_another_digest_is_seen(stage: Stage) -> None:
+def test_a_different_digest_is_detected(stage: Stage) -> None:
     stage.observer.digest(1, 5, 77)
     stage.observer.digest(2, 5, 78)
     assert stage.broken() == ["I15"]
 
 
-def test_forgetting_what_was_acknowledged_is_seen_at_the_start(stage: Stage) -> None:
+def test_losing_an_acknowledged_segment_is_detected_at_startup(stage: Stage) -> None:
     stage.propose(ONE, TWO)
     stage.log(ONE, TWO)
     stage.observer.said(3, Ack(messages.ACK, TWO.last_zxid))
@@ -278,20 +282,20 @@ def test_forgetting_what_was_acknowledged_is_seen_at_the_start(stage: Stage) -> 
     assert stage.broken() == ["I16"]
 
 
-def test_a_state_that_never_was_is_seen(stage: Stage) -> None:
+def test_a_state_that_was_never_committed_is_detected(stage: Stage) -> None:
     stage.observer.booted(3, make(1, 7), 1)
     stage.observer.installed(2, make(1, 7), 1)
     assert stage.broken() == ["I16", "I5"]
 
 
-def test_a_commit_without_a_quorum_is_seen(stage: Stage) -> None:
+def test_a_commit_without_a_quorum_is_detected(stage: Stage) -> None:
     stage.propose(ONE)
     stage.log(ONE, on=(1,))
     stage.apply(ONE)
     assert stage.broken() == ["I18"]
 
 
-def test_a_commit_counting_servers_that_have_not_adopted_the_epoch_is_seen(stage: Stage) -> None:
+def test_a_commit_that_counts_servers_without_the_epoch_is_detected(stage: Stage) -> None:
     stage.propose(ONE)
     stage.log(ONE)
     stage.disks[2].promised_epoch = stage.disks[2].adopted_epoch = 2
@@ -307,12 +311,12 @@ def test_a_reconfiguration_needs_both_quorums(stage: Stage) -> None:
     assert stage.observer.config.voters == {1, 4, 5}
 
 
-def test_telling_clients_of_what_is_not_committed_is_seen(stage: Stage) -> None:
+def test_showing_clients_an_uncommitted_write_is_detected(stage: Stage) -> None:
     stage.observer.acknowledged(1, make(1, 1))
     assert stage.broken() == ["I4"]
 
 
-def test_a_deposed_leader_that_is_confirmed_is_seen(stage: Stage) -> None:
+def test_a_deposed_leader_that_is_confirmed_is_detected(stage: Stage) -> None:
     stage.propose(ONE)
     stage.log(ONE)
     stage.apply(ONE, on=(2,))
@@ -322,14 +326,14 @@ def test_a_deposed_leader_that_is_confirmed_is_seen(stage: Stage) -> None:
     assert stage.broken() == ["R17"]
 
 
-def test_what_was_asked_in_a_role_that_is_over_is_forgotten(stage: Stage) -> None:
+def test_pending_confirmations_are_discarded_when_a_role_ends(stage: Stage) -> None:
     stage.observer.confirm_asked(1, 1, 5)
     stage.observer.forget_asked(1)
     stage.observer.confirmed(1, 1, 5)
     assert stage.observer.counts["R17"] == 0
 
 
-def test_violations_say_what_is_broken_where(stage: Stage) -> None:
+def test_a_violation_names_its_invariant_and_location(stage: Stage) -> None:
     stage.observer.violate("I3", 2, 0x100000001, "something")
     assert str(stage.observer.violations[0]) == f"I3 at server 2, zxid 0x100000001: something [{INVARIANTS['I3']}]"
     for _ in range(100):
@@ -338,7 +342,7 @@ def test_violations_say_what_is_broken_where(stage: Stage) -> None:
     assert str(stage.observer.violations[-1]).startswith("reads: a client's view [a read equals")
 
 
-def test_a_server_alone_needs_no_epochs() -> None:
+def test_a_standalone_server_needs_no_epochs() -> None:
     observer = Observer(members(1))
     disk = FakeDisk()
     observer.watch(1, disk)

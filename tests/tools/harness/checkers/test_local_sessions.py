@@ -1,4 +1,4 @@
-"""Sessions that one server alone knows: what the checkers allow them, and what not."""
+"""What the checkers allow and forbid for local sessions."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SESSION, PASSWORD = 77, bytes(16)
 
 
 class Story:
-    """One client with a local session at server 1, and what becomes of it."""
+    """The history of one client with a local session on server 1."""
 
     def __init__(self, *, upgrades: bool = True) -> None:
         self.history = RunHistory(report_us=1_000_000, local_sessions=True, upgrades=upgrades)
@@ -36,7 +36,7 @@ class Story:
         return self.history.lives[SESSION]
 
     def welcome(self, server_id: int) -> None:
-        """It was asked for a millisecond ago."""
+        """Record a handshake that was requested a millisecond ago."""
         asked_us = self.now_us - 1_000
         self.channel = self.history.welcomed(SESSION, TIMEOUT_US, PASSWORD, server_id, asked_us, self.now_us)
 
@@ -51,7 +51,7 @@ class Story:
         return self._zxid
 
     def create(self, path: bytes, *, flags: int = 0, code: int = 0) -> None:
-        """A create that is asked, applied and answered."""
+        """Record a create: its request, its txn and its reply."""
         xid = len(self.channel.calls) + 1
         asked = CreateRequest(path, b"", OPEN_ACL, flags)
         call = self.history.called(self.channel, xid, Opcode.CREATE, asked, self.now_us)
@@ -62,7 +62,7 @@ class Story:
         self.history.answered(call, zxid, code, b"" if code else jute.buffer(path), self.now_us)
 
     def close(self) -> None:
-        """As the server answers it that alone knows the session."""
+        """Record the reply of the only server that knows the session."""
         call = self.history.called(self.channel, len(self.channel.calls) + 1, Opcode.CLOSE_SESSION, None, self.now_us)
         self.history.answered(call, self._zxid, 0, b"", self.now_us)
 
@@ -138,7 +138,7 @@ def _ends_in_time(story: Story) -> None:
         _ends_in_time,
     ],
 )
-def test_what_may_happen_to_a_local_session(happens: Callable[[Story], None]) -> None:
+def test_valid_histories_of_a_local_session_pass(happens: Callable[[Story], None]) -> None:
     story = Story()
     happens(story)
     assert broken(story) == set()
@@ -157,7 +157,7 @@ def _is_given_back_elsewhere(story: Story) -> None:
 
 
 def _is_refused_at_home(story: Story) -> None:
-    story.history.forgot(HOME, story.now_us - 2_000)  # before it was asked for
+    story.history.forgot(HOME, story.now_us - 2_000)  # before the session was requested
     story.refuse(HOME, TIMEOUT_US // 2)
 
 
@@ -177,13 +177,13 @@ def _never_ends(story: Story) -> None:
         (_never_ends, "expiry at last"),
     ],
 )
-def test_what_may_not_happen_to_a_local_session(happens: Callable[[Story], None], rule: str) -> None:
+def test_invalid_histories_of_a_local_session_fail(happens: Callable[[Story], None], rule: str) -> None:
     story = Story()
     happens(story)
     assert rule in broken(story)
 
 
-def test_an_ephemeral_is_refused_where_sessions_are_not_upgraded_and_only_there() -> None:
+def test_an_ephemeral_is_refused_only_if_sessions_are_not_upgraded() -> None:
     story = Story(upgrades=False)
     story.create(b"/e", flags=1, code=-120)
     assert broken(story) == set()

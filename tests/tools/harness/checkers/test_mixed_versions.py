@@ -1,4 +1,4 @@
-"""The checks of servers of different releases: they find what they are for, and nothing else."""
+"""The checks of mixed-release ensembles detect their violations, and nothing else."""
 
 from __future__ import annotations
 
@@ -38,33 +38,33 @@ def broken(releases: Releases) -> list[str]:
         (MultiTxn(MULTI, 1, 1, 0, (PLAIN, LATER)), 6),
     ],
 )
-def test_a_segment_is_of_the_latest_version_that_is_in_it(releases: Releases, txn: Txn, version: int) -> None:
+def test_a_segment_has_the_highest_version_of_its_txns(releases: Releases, txn: Txn, version: int) -> None:
     assert releases.version_of(holding(PLAIN, txn)) == version
 
 
-def test_what_all_know_may_be_anywhere(releases: Releases) -> None:
+def test_a_version_that_all_servers_support_may_be_anywhere(releases: Releases) -> None:
     releases.on_disk(1, holding(PLAIN), noted=5, most=5)
     releases.on_disk(1, holding(LATER), noted=6, most=6)
     releases.takes_part(1, 6, most=6)
     assert broken(releases) == []
 
 
-def test_a_disk_has_to_say_what_is_on_it(releases: Releases) -> None:
+def test_a_disk_must_record_the_version_of_its_data(releases: Releases) -> None:
     releases.on_disk(1, holding(LATER), noted=5, most=6)
     assert broken(releases) == ["V2"]
 
 
-def test_nobody_may_find_what_only_others_know(releases: Releases) -> None:
+def test_a_server_must_not_find_data_of_an_unsupported_version(releases: Releases) -> None:
     releases.found(1, [holding(PLAIN), holding(LATER)], most=5)
     assert broken(releases) == ["V3"]
 
 
-def test_nobody_belongs_to_an_ensemble_that_says_more_than_they_know(releases: Releases) -> None:
+def test_a_member_must_support_its_ensembles_version(releases: Releases) -> None:
     releases.takes_part(1, 6, most=5)
     assert broken(releases) == ["V1"]
 
 
-def test_nobody_may_wait_for_a_write_for_more_than_a_second(releases: Releases) -> None:
+def test_no_write_may_wait_for_more_than_a_second(releases: Releases) -> None:
     history = RunHistory(report_us=0)
     channel = history.welcomed(1, 4_000_000, b"p" * 16, 1, 0, 0)
     for xid, (called_us, returned_us) in enumerate([(0, 1_000), (2_500_000, 2_600_000), (2_700_000, 3_900_000)], 1):

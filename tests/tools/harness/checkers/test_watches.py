@@ -1,4 +1,4 @@
-"""The plain statement of watches agrees with the server's quick one."""
+"""The model of watches agrees with the server's optimized implementation."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ steps = st.lists(
 
 
 @given(steps)
-def test_both_tell_the_same(taken: list[tuple[str | WatchKind, bytes]]) -> None:
+def test_the_model_and_the_server_fire_the_same_events(taken: list[tuple[str | WatchKind, bytes]]) -> None:
     watches: Watches[str] = Watches()
     watcher = Watcher(())
     told: list[tuple[int, int, bytes]] = []
@@ -65,7 +65,7 @@ def _leave(watches: Watches[str], watcher: Watcher, kind: str, path: bytes) -> N
         (watcher.recursive if kind == "recursive" else watcher.persistent).add(path)
 
 
-def test_who_may_not_read_is_told_nothing_and_has_no_watch_any_more() -> None:
+def test_a_client_without_read_permission_gets_no_event_and_loses_its_watch() -> None:
     watcher = Watcher(())
     watcher.data.add(b"/a")
     watcher.changed(1, b"/a", (Acl(31, "digest", "alice:x"),))
@@ -74,7 +74,7 @@ def test_who_may_not_read_is_told_nothing_and_has_no_watch_any_more() -> None:
 
 
 def _tree() -> Tree:
-    """/old was changed at zxid 5, /new at zxid 9, and each has got a child then."""
+    """Return a tree in which /old changed at zxid 5 and /new at zxid 9. Each got a child at that zxid."""
     tree = Tree.new()
     for path, zxid in ((b"/old", 5), (b"/new", 9)):
         tree.add(path, b"/", bytes(4) + _stat_bytes(zxid))
@@ -85,7 +85,7 @@ def _stat_bytes(zxid: int) -> bytes:
     return STAT.pack(*Stat(1, zxid, 0, 0, 0, 0, 0, 0, 0, 0, zxid))
 
 
-def test_what_was_missed_is_told_and_the_rest_is_watched() -> None:
+def test_set_watches_fires_missed_events_and_registers_the_rest() -> None:
     every = (b"/old", b"/new", b"/gone")
     watcher = Watcher(())
     missed = watcher.restore(_tree(), SetWatches2(7, every, every, every, (b"/p",), (b"/r",)))

@@ -1,4 +1,4 @@
-"""A simulated client against a server that a test plays by hand."""
+"""A simulated client against a server that the test scripts by hand."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ PASSWORD = bytes(range(16))
 
 
 class Server:
-    """One connection's other end."""
+    """The server's end of one connection."""
 
     def __init__(self, server_id: int, ear: Ear) -> None:
         self.server_id = server_id
@@ -60,7 +60,7 @@ class Server:
         return ConnectRequest.decode(Reader(frame))
 
     def requests(self) -> list[tuple[int, int, bytes]]:
-        """xid, opcode, body."""
+        """Return the next request as (xid, opcode, body)."""
         return [(*RequestHeader.decode(Reader(frame)), frame[8:]) for frame in self.frames()]
 
     def welcome(self, timeout_ms: int = TIMEOUT_MS, session_id: int = 5) -> None:
@@ -117,7 +117,7 @@ class User:
 
 
 class Stage:
-    """A client, its user, and its server."""
+    """A client, its listener and its server."""
 
     def __init__(self, credential: bytes | None = None) -> None:
         self.world, self.user = World(), User()
@@ -143,7 +143,7 @@ class Stage:
         return self.server
 
     def next_server(self) -> Server:
-        """After the connection was lost."""
+        """Complete the handshake after a lost connection."""
         count = len(self.world.servers)
         self.world.pass_time(500)
         assert len(self.world.servers) == count + 1
@@ -167,7 +167,7 @@ def test_the_first_connection_asks_for_a_new_session(stage: Stage) -> None:
     assert stage.server.requests() == []
 
 
-def test_the_next_one_asks_another_server_for_the_same_session(stage: Stage) -> None:
+def test_a_reconnect_asks_another_server_for_the_same_session(stage: Stage) -> None:
     first = stage.welcome()
     call = stage.client.request(Opcode.SYNC, PathRequest(b"/"))
     first.answer(call.xid, 77)
@@ -178,7 +178,7 @@ def test_the_next_one_asks_another_server_for_the_same_session(stage: Stage) -> 
     assert second.greeting() == ConnectRequest(0, 77, TIMEOUT_MS, 5, PASSWORD, False)
 
 
-def test_pings_and_events_do_not_count_as_seen(stage: Stage) -> None:
+def test_pings_and_events_do_not_advance_the_last_seen_zxid(stage: Stage) -> None:
     server = stage.welcome()
     stage.client.ping()
     server.answer(XID_PING, 99)
@@ -187,7 +187,7 @@ def test_pings_and_events_do_not_count_as_seen(stage: Stage) -> None:
     assert stage.next_server().greeting().last_zxid_seen == 0
 
 
-def test_an_identity_is_proved_before_anything_else() -> None:
+def test_authentication_precedes_all_other_requests() -> None:
     stage = Stage(credential=b"alice:a")
     server = stage.welcome()
     ((xid, opcode, body),) = server.requests()
@@ -198,7 +198,7 @@ def test_an_identity_is_proved_before_anything_else() -> None:
     assert [identity.scheme for identity in stage.history.channels[0].identities] == ["digest"]
 
 
-def test_a_refused_identity_is_a_complaint() -> None:
+def test_a_refused_authentication_is_a_violation() -> None:
     stage = Stage(credential=b"alice:a")
     stage.welcome().answer(XID_AUTH, 0, -115)
     assert not stage.client.is_at_work
@@ -211,21 +211,21 @@ def test_a_silent_client_pings_after_a_third_of_its_timeout(stage: Stage) -> Non
     assert [request[:2] for request in server.requests()] == [(XID_PING, Opcode.PING)]
 
 
-def test_a_server_that_is_silent_for_two_thirds_of_the_timeout_is_left(stage: Stage) -> None:
+def test_the_client_leaves_a_server_that_is_silent_for_two_thirds_of_the_timeout(stage: Stage) -> None:
     server = stage.welcome()
     stage.world.pass_time(TIMEOUT_MS)
     assert server.is_closed
     assert stage.user.heard == ["connected", "lost"]
 
 
-def test_a_server_that_does_not_greet_is_left(stage: Stage) -> None:
+def test_the_client_leaves_a_server_that_does_not_complete_the_handshake(stage: Stage) -> None:
     stage.world.pass_time(3_000)
     assert stage.world.servers[0].is_closed
     assert len(stage.world.servers) == 2
     assert stage.user.heard == []
 
 
-def test_a_refused_session_is_the_end_of_its_client(stage: Stage) -> None:
+def test_a_refused_session_ends_its_client(stage: Stage) -> None:
     stage.welcome().ear.closed()
     stage.next_server().welcome(timeout_ms=0, session_id=0)
     assert stage.client.state == ClientState.GONE
@@ -235,7 +235,7 @@ def test_a_refused_session_is_the_end_of_its_client(stage: Stage) -> None:
     assert len(stage.world.servers) == 2
 
 
-def test_the_answer_to_a_close_is_the_end_of_its_client(stage: Stage) -> None:
+def test_the_reply_to_close_session_ends_the_client(stage: Stage) -> None:
     server = stage.welcome()
     call = stage.client.request(Opcode.CLOSE_SESSION, None)
     server.answer(call.xid, 3)
@@ -243,7 +243,7 @@ def test_the_answer_to_a_close_is_the_end_of_its_client(stage: Stage) -> None:
     assert server.is_closed
 
 
-def test_a_client_that_stops_says_nothing_more(stage: Stage) -> None:
+def test_a_stopped_client_sends_nothing_more(stage: Stage) -> None:
     server = stage.welcome()
     stage.client.stop()
     stage.world.pass_time(TIMEOUT_MS)
@@ -252,7 +252,7 @@ def test_a_client_that_stops_says_nothing_more(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("quietly", [False, True])
-def test_a_client_that_hops_is_at_the_next_server_soon(stage: Stage, quietly: bool) -> None:
+def test_a_client_that_hops_soon_connects_to_the_next_server(stage: Stage, quietly: bool) -> None:
     first = stage.welcome()
     stage.client.hop(quietly)
     assert first.is_closed is not quietly
@@ -262,7 +262,7 @@ def test_a_client_that_hops_is_at_the_next_server_soon(stage: Stage, quietly: bo
     assert stage.client.state == ClientState.GREETING
 
 
-def test_answers_may_come_in_pieces(stage: Stage) -> None:
+def test_replies_may_arrive_in_pieces(stage: Stage) -> None:
     server = stage.welcome()
     calls = [stage.client.request(Opcode.SYNC, PathRequest(b"/")) for _ in range(2)]
     replies = b"".join(jute.buffer(ReplyHeader(call.xid, 4, 0).encode() + b"body") for call in calls)
@@ -273,7 +273,7 @@ def test_answers_may_come_in_pieces(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("xid", [2, 7, XID_PING])
-def test_an_answer_that_is_not_the_next_one_is_a_complaint(stage: Stage, xid: int) -> None:
+def test_a_reply_out_of_order_is_a_violation(stage: Stage, xid: int) -> None:
     server = stage.welcome()
     for _ in range(2):
         stage.client.request(Opcode.SYNC, PathRequest(b"/"))
@@ -282,14 +282,14 @@ def test_an_answer_that_is_not_the_next_one_is_a_complaint(stage: Stage, xid: in
     assert server.is_closed
 
 
-def test_bytes_that_make_no_sense_are_a_complaint(stage: Stage) -> None:
+def test_a_malformed_frame_is_a_violation(stage: Stage) -> None:
     server = stage.welcome()
     server.ear.received(jute.buffer(b"short"))
     assert [complaint.rule for complaint in stage.history.complaints] == ["answer order"]
 
 
 def _restored(stage: Stage) -> SetWatches2 | None:
-    """What a client watches, as it says to the next server."""
+    """Return the setWatches2 that the client sends to the next server."""
     stage.server.ear.closed()
     server = stage.next_server()
     server.frames()

@@ -1,4 +1,4 @@
-"""Changes of the members by clients: they come to pass, and the checkers see one that is not as it was asked for."""
+"""The reconfig recipe changes the members, and the checkers detect a result that differs from the request."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def members(*roles: bool) -> Membership:
     return memberships.parse("\n".join(f"server.{n}={spec(n, is_voter=role)}" for n, role in enumerate(roles, 1)))
 
 
-def test_an_operator_adds_observers_gives_them_a_vote_and_takes_members_out() -> None:
+def test_an_operator_adds_promotes_and_removes_members() -> None:
     planned = planning.make(4, 3)
     case = replace(
         planned,
@@ -62,7 +62,7 @@ def test_an_operator_adds_observers_gives_them_a_vote_and_takes_members_out() ->
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_members_are_regrouped_in_ways_that_there_are(seed: int) -> None:
+def test_regrouping_produces_valid_memberships(seed: int) -> None:
     before = members(True, True, False, True, True)
     wanted = regrouped(before, Random(seed))
     after = reconfiguration.apply_bulk(wanted, version=7)
@@ -70,7 +70,7 @@ def test_members_are_regrouped_in_ways_that_there_are(seed: int) -> None:
     assert unlike(after, ReconfigRequest(None, None, wanted, -1)) == ""
 
 
-def test_what_is_not_as_it_was_asked_for_is_named() -> None:
+def test_differences_from_the_request_are_named() -> None:
     three = members(True, True, True)
     assert unlike(three, ReconfigRequest(f"server.3={spec(3, is_voter=True)}", None, None, -1)) == ""
     assert unlike(three, ADD_THREE) == f"server.3={spec(3, is_voter=False)}"
@@ -81,7 +81,7 @@ def test_what_is_not_as_it_was_asked_for_is_named() -> None:
 
 
 def reconfigured(story: Story, teller: Teller, wrong: str = "") -> None:
-    """Server 3 is added; with `wrong`, something is wrong with that."""
+    """Add server 3. `wrong` selects a defect to introduce."""
     if wrong != "by anybody":
         teller.channel.identities = (*teller.channel.identities, IDENTITY)
     call: Call = teller.ask(Opcode.RECONFIG, ADD_THREE)
@@ -102,10 +102,10 @@ def rules_broken(tell: Callable[[Story, Teller], None]) -> set[str]:
     return {violation.rule for violation in story.verdict().violations}
 
 
-def test_a_change_as_it_was_asked_for_breaks_no_rule() -> None:
+def test_a_correct_reconfig_breaks_no_rule() -> None:
     assert rules_broken(reconfigured) == set()
 
 
 @pytest.mark.parametrize("wrong", ["by anybody", "denied", "another role", "another version"])
-def test_a_change_that_should_not_be_so_is_seen(wrong: str) -> None:
+def test_an_incorrect_reconfig_is_detected(wrong: str) -> None:
     assert rules_broken(lambda story, teller: reconfigured(story, teller, wrong)) == {"writes"}

@@ -1,4 +1,4 @@
-"""A whole run against one real server, without an ensemble: nothing is wrong, and everything is looked at."""
+"""Whole runs against one standalone replica: they break no rule, and exercise every rule."""
 
 from __future__ import annotations
 
@@ -23,22 +23,22 @@ def runs() -> list[tuple[MiniWorld, Verdict]]:
     return [(world, check(world.history, ALLOWANCES)) for world in worlds]
 
 
-def test_a_server_alone_breaks_no_rule(runs: list[tuple[MiniWorld, Verdict]]) -> None:
+def test_a_standalone_server_breaks_no_rule(runs: list[tuple[MiniWorld, Verdict]]) -> None:
     assert [str(violation) for _, verdict in runs for violation in verdict.violations] == []
 
 
-def test_clients_are_there_at_the_end(runs: list[tuple[MiniWorld, Verdict]]) -> None:
+def test_clients_are_connected_at_the_end(runs: list[tuple[MiniWorld, Verdict]]) -> None:
     assert min(world.attending for world, _ in runs) > 0
 
 
-def test_every_rule_is_looked_at(runs: list[tuple[MiniWorld, Verdict]]) -> None:
+def test_every_rule_is_exercised(runs: list[tuple[MiniWorld, Verdict]]) -> None:
     counts: Counter[str] = Counter()
     for _, verdict in runs:
         counts.update(verdict.counts)
     assert [rule for rule, count in counts.items() if not count] == []
 
 
-def test_the_clients_meet_all_that_there_is_to_meet(runs: list[tuple[MiniWorld, Verdict]]) -> None:
+def test_the_workload_covers_all_kinds_of_replies_txns_and_events(runs: list[tuple[MiniWorld, Verdict]]) -> None:
     seen = Counter[str]()
     for _, verdict in runs:
         seen += verdict.seen
@@ -81,7 +81,7 @@ def _broken(world: MiniWorld) -> set[str]:
     return {violation.rule for violation in check(world.history, ALLOWANCES).violations}
 
 
-def test_one_event_less_is_noticed() -> None:
+def test_a_missing_event_is_detected() -> None:
     world = play(1, for_s=10, clients=6, faults=0, think_us=40_000)
     channel = max(
         world.history.channels, key=lambda one: sum(isinstance(item, SeenNotification) for item in one.received)
@@ -91,7 +91,7 @@ def test_one_event_less_is_noticed() -> None:
     assert "watch events" in _broken(world)
 
 
-def test_one_flipped_bit_in_a_read_is_noticed() -> None:
+def test_a_flipped_bit_in_a_read_is_detected() -> None:
     world = play(1, for_s=5, clients=6, faults=0)
     reads = [
         item
@@ -105,7 +105,7 @@ def test_one_flipped_bit_in_a_read_is_noticed() -> None:
     assert "reads" in _broken(world)
 
 
-def test_an_answer_at_another_zxid_is_noticed() -> None:
+def test_a_reply_with_a_wrong_zxid_is_detected() -> None:
     world = play(1, for_s=5, clients=6, faults=0)
     writes = [
         item

@@ -10,7 +10,7 @@ from tools.harness.plans import plan as planning
 from tools.harness.plans.case import Case
 
 
-def test_a_seed_makes_one_case() -> None:
+def test_a_seed_determines_its_case() -> None:
     assert planning.make(7) == planning.make(7)
     assert planning.make(7) != planning.make(8)
 
@@ -21,7 +21,7 @@ def test_a_case_survives_json() -> None:
         assert Case.from_json(json.loads(json.dumps(case.to_json()))) == case
 
 
-def test_plans_hold_every_kind_of_fault_in_the_order_of_time() -> None:
+def test_plans_cover_every_kind_of_fault_in_time_order() -> None:
     cases = [planning.make(seed) for seed in range(200)]
     planned = {type(fault) for case in cases for fault in case.faults}
     assert planned == set(get_args(fx.Fault))
@@ -47,7 +47,7 @@ def test_a_bare_case_has_no_clients() -> None:
     assert not any(isinstance(fault, fx.ClientsCut | fx.ClientsBlocked) for fault in case.faults)
 
 
-def test_the_number_of_voters_can_be_asked_for() -> None:
+def test_the_number_of_voters_can_be_chosen() -> None:
     for count in (3, 5, 7):
         assert planning.make(1, count).voters == tuple(range(1, count + 1))
 
@@ -67,22 +67,22 @@ def test_plans_are_printed_in_full() -> None:
         (fx.Partition(20, 30, (1, -2)), "0.020 s  Partition(for=30 ms, servers={s1, other #2})"),
     ],
 )
-def test_faults_are_shown_as_people_read_them(fault: fx.Fault, shown: str) -> None:
+def test_faults_are_formatted_readably(fault: fx.Fault, shown: str) -> None:
     assert fx.describe(fault).strip().startswith(shown)
 
 
 @pytest.mark.parametrize("fields", [{}, {"fault": "Fire", "at_ms": 1}, {"fault": "HandOver"}])
-def test_what_is_no_fault_is_refused(fields: dict[str, object]) -> None:
+def test_an_invalid_fault_is_refused(fields: dict[str, object]) -> None:
     with pytest.raises(ValueError, match="is no fault; the kinds are Crash"):
         fx.from_json(fields)
 
 
-def test_what_is_no_case_is_refused() -> None:
+def test_an_invalid_case_is_refused() -> None:
     with pytest.raises(ValueError, match="this is no case"):
         Case.from_json({"format": 99})
 
 
-def test_a_case_of_another_shape_is_refused() -> None:
+def test_a_case_with_other_fields_is_refused() -> None:
     fields = planning.make(1).to_json()
     with pytest.raises(ValueError, match="other fields than this version"):
         Case.from_json({**fields, "weather": "bad"})

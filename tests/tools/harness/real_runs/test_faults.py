@@ -1,4 +1,4 @@
-"""Plans of faults: what a seed fixes, and what may be in them."""
+"""Fault plans for real servers: what a seed determines, and what a plan may contain."""
 
 from __future__ import annotations
 
@@ -23,25 +23,25 @@ from tools.harness.real_runs.faults import (
 )
 
 
-def test_a_seed_is_a_plan() -> None:
+def test_a_seed_determines_its_plan() -> None:
     everything = tuple(KINDS)
     assert plan(7, 3, 60_000, everything) == plan(7, 3, 60_000, everything)
     assert plan(7, 3, 60_000, everything) != plan(8, 3, 60_000, everything)
 
 
-def test_faults_come_in_order_and_within_the_time() -> None:
+def test_faults_are_sorted_and_within_the_run() -> None:
     times_ms = [fault.at_ms for fault in plan(1, 5, 30_000, tuple(KINDS))]
     assert len(times_ms) > 5
     assert times_ms == sorted(times_ms)
     assert times_ms[-1] < 30_000
 
 
-def test_a_pace_says_how_fast_they_come() -> None:
+def test_the_pace_sets_the_gaps_between_faults() -> None:
     slow, fast = (plan(1, 3, 60_000, ("kill",), FaultPace(gap_ms=(gap_ms, gap_ms + 1))) for gap_ms in (1_000, 100))
     assert len(fast) > 9 * len(slow)
 
 
-def test_only_what_was_asked_for_comes() -> None:
+def test_a_plan_has_only_the_requested_kinds() -> None:
     assert {type(fault) for fault in plan(3, 3, 120_000, ("kill", "pause"))} == {Kill, KillAll, Pause}
 
 
@@ -50,7 +50,7 @@ def test_the_leader_and_every_server_are_hit_sooner_or_later() -> None:
     assert hit == {LEADER, 1, 2, 3}
 
 
-def test_a_server_alone_is_hit_by_its_number() -> None:
+def test_a_standalone_server_is_targeted_by_its_id() -> None:
     faults = plan(4, 1, 120_000, tuple(kind for kind in KINDS if kind not in OF_SEVERAL))
     assert {fault.server for fault in faults if isinstance(fault, Kill | Pause)} == {1}
     assert not any(isinstance(fault, KillAll) for fault in faults)
@@ -62,7 +62,7 @@ def test_two_different_servers_are_split() -> None:
     assert all(fault.one != fault.other for fault in splits)
 
 
-def test_servers_leave_and_others_visit() -> None:
+def test_servers_leave_and_extra_servers_join() -> None:
     assert {type(fault) for fault in plan(5, 3, 300_000, ("members",))} == {Leave, Visit}
 
 
@@ -75,6 +75,6 @@ def test_every_kind_can_be_printed_and_written_to_a_file(kind: str) -> None:
 
 
 @pytest.mark.parametrize("fields", [{}, {"fault": "Plague", "at_ms": 1}, {"fault": "Kill", "at_ms": 1}])
-def test_what_is_no_fault_is_refused(fields: dict[str, object]) -> None:
+def test_an_invalid_fault_is_refused(fields: dict[str, object]) -> None:
     with pytest.raises(ValueError, match="is no fault; the kinds are Kill, "):
         from_json(fields)

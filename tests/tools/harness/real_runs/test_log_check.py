@@ -1,4 +1,4 @@
-"""What lies on disks is held against what was told: a small history in real directories, sound and otherwise."""
+"""Checks of on-disk logs against the clients' history, with small intact and defective data directories."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def rules(history: LateHistory, directories: dict[int, Path]) -> set[str]:
     return {violation.rule for violation in verdict.violations}
 
 
-def test_servers_with_the_same_log_are_sound(tmp_path: Path) -> None:
+def test_servers_with_the_same_log_pass(tmp_path: Path) -> None:
     segments = leader().segments
     assert rules(recording(), {n: write(tmp_path / str(n), segments) for n in (1, 2, 3)}) == set()
 
@@ -91,13 +91,13 @@ def test_an_acknowledged_write_that_no_log_holds_is_found(tmp_path: Path) -> Non
     assert "survival" in rules(history, {1: write(tmp_path / "1", segments)})
 
 
-def test_what_nobody_asked_for_is_found(tmp_path: Path) -> None:
+def test_a_txn_that_no_client_requested_is_found(tmp_path: Path) -> None:
     made = leader()
     made.add(make(b"/asked-by-nobody", xid=7))
     assert rules(recording(), {1: write(tmp_path / "1", made.segments)}) == {"at most once"}
 
 
-def test_damage_is_told_with_the_server_that_has_it(tmp_path: Path) -> None:
+def test_corruption_is_reported_with_its_server(tmp_path: Path) -> None:
     segments = leader().segments
     directory = write(tmp_path / "2", segments)
     rewrite_segment(directory / "log", 3, None)
@@ -106,10 +106,10 @@ def test_damage_is_told_with_the_server_that_has_it(tmp_path: Path) -> None:
     assert all(finding.startswith("server 2") for finding in findings)
 
 
-# --- logs that are read again and again -----------------------------------------------------------
+# --- logs that are read repeatedly ----------------------------------------------------------------
 
 
-def test_a_log_that_grows_is_read_on(tmp_path: Path) -> None:
+def test_a_growing_log_is_read_incrementally(tmp_path: Path) -> None:
     made, shelf = leader(), Shelf()
     shelf.take(1, write(tmp_path, made.segments))
     known = len(made.segments)
@@ -122,12 +122,12 @@ def test_a_log_that_grows_is_read_on(tmp_path: Path) -> None:
 def test_a_server_that_has_not_made_a_log_yet_has_none(tmp_path: Path) -> None:
     shelf = Shelf()
     shelf.take(1, tmp_path / "nothing")
-    (tmp_path / "begun" / "log").mkdir(parents=True)  # It was ended while it made one.
+    (tmp_path / "begun" / "log").mkdir(parents=True)  # It was stopped while creating its log.
     shelf.take(2, tmp_path / "begun")
     assert (shelf.logs, shelf.findings) == ({}, [])
 
 
-def test_history_that_was_dropped_before_it_was_read_leaves_a_gap_and_is_no_damage(tmp_path: Path) -> None:
+def test_history_that_was_purged_before_it_was_read_is_a_gap_and_not_corruption(tmp_path: Path) -> None:
     made, shelf = leader(), Shelf()
     shelf.take(1, write(tmp_path, made.segments[:3]))
     store = Store.open(tmp_path)
@@ -146,7 +146,7 @@ def test_a_log_that_has_lost_its_end_is_found(tmp_path: Path) -> None:
     assert finding.startswith("server 1: its log ends at")
 
 
-def test_a_log_whose_end_has_become_another_is_found(tmp_path: Path) -> None:
+def test_a_log_whose_end_was_replaced_is_found(tmp_path: Path) -> None:
     one, other, shelf = leader(), leader(), Shelf()
     one.add(make(b"/one"))
     for path in (b"/other", b"/and", b"/more"):
@@ -157,7 +157,7 @@ def test_a_log_whose_end_has_become_another_is_found(tmp_path: Path) -> None:
     assert "another history than it had before" in finding
 
 
-def test_what_only_a_visitor_has_at_the_end_of_its_log_was_never_agreed_on(tmp_path: Path) -> None:
+def test_a_tail_that_only_a_temporary_member_has_counts_as_uncommitted(tmp_path: Path) -> None:
     made, shelf = leader(), Shelf()
     agreed = list(made.segments)
     shelf.take(1, write(tmp_path / "1", agreed))
@@ -170,7 +170,7 @@ def test_what_only_a_visitor_has_at_the_end_of_its_log_was_never_agreed_on(tmp_p
 # --- clocks ---------------------------------------------------------------------------------------
 
 
-def test_when_a_segment_was_applied_follows_from_its_leaders_clock_however_that_jumped(tmp_path: Path) -> None:
+def test_a_segments_time_is_derived_from_its_leaders_clock_despite_jumps(tmp_path: Path) -> None:
     def closed_us(steps: list[ClockOffset]) -> int:
         made = Leader()
         made.add(open_session())
@@ -183,13 +183,13 @@ def test_when_a_segment_was_applied_follows_from_its_leaders_clock_however_that_
         (closing,) = history.closings
         return closing.applied_us
 
-    # A clock that is a minute slow since two seconds after the beginning says 55 s before it, 5 s after it.
+    # This clock is a minute slow from 2 s into the run, so at 5 s into the run it shows 55 s before the start.
     assert closed_us([ClockOffset(0, 0), ClockOffset(2_000_000, -60_000_000)]) == 5_000_000
-    # A time that no clock can have shown says nothing: it was before the end, where nobody was shown it.
+    # A timestamp that no clock can have shown is ignored. No client saw the segment, so the end of the run is used.
     assert closed_us([ClockOffset(0, 0)]) == 60_000_000
 
 
-def test_a_server_that_is_about_to_be_damaged_is_read_before(tmp_path: Path) -> None:
+def test_a_log_is_read_before_its_server_is_corrupted(tmp_path: Path) -> None:
     made, shelf = leader(), Shelf()
     first, last = made.segments[:-1], made.segments[-1]
     shelf.take(1, write(tmp_path / "1", [*first, last]))
@@ -197,7 +197,7 @@ def test_a_server_that_is_about_to_be_damaged_is_read_before(tmp_path: Path) -> 
     shelf.take(2, write(tmp_path / "2", first))
     verdict, findings = judge(recording(), shelf, {2: tmp_path / "2"}, SOUND, ALLOWANCES)
     assert findings == []
-    assert not verdict.violations  # What only the damaged server had may never have been agreed on.
+    assert not verdict.violations  # What only the corrupted server had may never have been committed.
     assert verdict.counts["agreement"] == 2 * len(first)
 
 
@@ -205,7 +205,7 @@ MOVED_US, MARGIN_US = 5_000_000, 50_000
 
 
 def moved(created_us: int) -> LateHistory:
-    """A session that began at server 1 and came back at server 2; all were told of it at `created_us`, or never."""
+    """Return a history in which a local session moved from server 1 to 2. It was upgraded at `created_us`, or never."""
     recording = LateHistory(report_us=0, local_sessions=True, upgrades=True)
     for server_id, now_us in ((1, 0), (1, 1_000_000), (2, MOVED_US), (2, MOVED_US + 1)):
         recording.welcomed(SESSION, 4_000_000, b"p", server_id, now_us, now_us)
@@ -218,11 +218,11 @@ def moved(created_us: int) -> LateHistory:
 
 
 @pytest.mark.parametrize("created_us", [1, MOVED_US, MOVED_US + MARGIN_US])
-def test_a_session_that_all_knew_may_move(created_us: int) -> None:
+def test_an_upgraded_session_may_move(created_us: int) -> None:
     assert moved(created_us).complaints == []
 
 
 @pytest.mark.parametrize("created_us", [-1, MOVED_US + MARGIN_US + 2])
-def test_a_session_that_one_server_knew_must_not_move(created_us: int) -> None:
+def test_a_local_session_must_not_move(created_us: int) -> None:
     (first, *_) = moved(created_us).complaints
     assert first.text.startswith("server 2 gave back session")

@@ -14,7 +14,7 @@ PATIENCE_US = 5_000_000
 
 
 class Listening:
-    """An ear that remembers."""
+    """A `ConnectionHandler` that records its callbacks."""
 
     def __init__(self) -> None:
         self.data = b""
@@ -47,9 +47,7 @@ def run_until_told(sockets: Sockets, ear: Listening, size: int = 0) -> None:
         sockets.run(sockets.now_us + 10_000)
 
 
-def test_bytes_go_there_and_back_whether_the_connection_stands_yet_or_not(
-    sockets: Sockets, server: socket.socket
-) -> None:
+def test_bytes_are_delivered_whether_sent_before_or_after_connecting(sockets: Sockets, server: socket.socket) -> None:
     ear = Listening()
     wire = sockets.connect(1, ear)
     wire.send(b"early")
@@ -64,7 +62,7 @@ def test_bytes_go_there_and_back_whether_the_connection_stands_yet_or_not(
     assert ear.data == b"answer"
 
 
-def test_a_client_is_told_of_the_end_once(sockets: Sockets, server: socket.socket) -> None:
+def test_a_client_is_notified_once_of_a_closed_connection(sockets: Sockets, server: socket.socket) -> None:
     ear = Listening()
     sockets.connect(1, ear)
     server.accept()[0].close()
@@ -73,7 +71,7 @@ def test_a_client_is_told_of_the_end_once(sockets: Sockets, server: socket.socke
     assert ear.closed_count == 1
 
 
-def test_a_client_is_told_that_nobody_listens(sockets: Sockets, server: socket.socket) -> None:
+def test_a_client_is_notified_of_a_refused_connection(sockets: Sockets, server: socket.socket) -> None:
     server.close()
     ear = Listening()
     sockets.connect(1, ear)
@@ -81,7 +79,7 @@ def test_a_client_is_told_that_nobody_listens(sockets: Sockets, server: socket.s
     assert ear.closed_count == 1
 
 
-def test_who_closes_is_told_nothing(sockets: Sockets, server: socket.socket) -> None:
+def test_a_client_that_closes_its_connection_gets_no_callback(sockets: Sockets, server: socket.socket) -> None:
     ear = Listening()
     wire = sockets.connect(1, ear)
     accepted, _ = server.accept()
@@ -96,7 +94,7 @@ def test_who_closes_is_told_nothing(sockets: Sockets, server: socket.socket) -> 
     assert ear.closed_count == 0
 
 
-def test_what_is_due_first_is_called_first(sockets: Sockets) -> None:
+def test_timers_fire_in_time_order(sockets: Sockets) -> None:
     called: list[str] = []
     now_us = sockets.now_us
     sockets.call_at(now_us + 2_000, lambda: called.append("second"))

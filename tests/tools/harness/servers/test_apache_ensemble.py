@@ -1,4 +1,4 @@
-"""Three of Apache's servers for tests: quick to start, easy to hurt, and gone in the end."""
+"""The Apache ensemble for tests starts, takes signals, and leaves no process behind."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_a_server_ends_with_the_process_that_started_it(tmp_path: Path) -> None:
 
 @pytest.mark.heavy
 @pytest.mark.interop
-def test_they_elect_another_leader_while_one_is_paused_and_take_it_back(tmp_path: Path) -> None:
+def test_the_ensemble_replaces_a_paused_leader_and_lets_it_rejoin(tmp_path: Path) -> None:
     require_apache()
     with apache_ensemble.ensemble(tmp_path) as servers:
         first = servers.wait_until_serving()

@@ -1,4 +1,4 @@
-"""A wall clock that jumps, in a process of its own, and nothing else that moves."""
+"""A process's wall clock can be stepped without affecting its monotonic clock."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ for _ in sys.stdin:
 NEAR_MS = 30_000
 
 
-def test_the_wall_clock_jumps_and_the_other_one_does_not(tmp_path: Path) -> None:
+def test_the_wall_clock_jumps_and_the_monotonic_clock_does_not(tmp_path: Path) -> None:
     path = tmp_path / "clock"
     clock.write(path, 0)
     command = [sys.executable, "-c", PROGRAM, str(path)]
@@ -39,7 +39,7 @@ def test_the_wall_clock_jumps_and_the_other_one_does_not(tmp_path: Path) -> None
         process.stdin.close()
 
 
-def test_a_command_runs_under_such_a_clock(tmp_path: Path) -> None:
+def test_a_command_runs_with_the_patched_clock(tmp_path: Path) -> None:
     path = tmp_path / "clock"
     clock.write(path, 5)
     command = [sys.executable, "-m", clock.__name__, str(path), "--version"]

@@ -1,4 +1,4 @@
-"""Processes that are copies of another one: what they run, what they say, and how they are seen to end."""
+"""The fork server's children: what they run, where their output goes, and how their exit is reported."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def serve(nursery: Nursery, root: Path) -> Child:
     return child
 
 
-def test_a_server_runs_until_it_is_told_to_stop_or_is_killed(nursery: Nursery, tmp_path: Path) -> None:
+def test_a_server_runs_until_it_is_stopped_or_killed(nursery: Nursery, tmp_path: Path) -> None:
     first = serve(nursery, tmp_path)
     first.send_signal(signal.SIGKILL)
     assert first.wait() == first.poll() == -signal.SIGKILL
@@ -46,19 +46,19 @@ def test_a_server_runs_until_it_is_told_to_stop_or_is_killed(nursery: Nursery, t
     second.send_signal(signal.SIGTERM)  # which is harmless by now
 
 
-def test_a_command_that_fails_has_its_exit_code_and_its_words(nursery: Nursery, tmp_path: Path) -> None:
+def test_a_failing_command_has_its_exit_code_and_its_message(nursery: Nursery, tmp_path: Path) -> None:
     child = start(nursery, tmp_path, "serve", "--client-port", "no number")
     assert child.wait() == 2
     assert "client_port" in (tmp_path / "log").read_text().replace("-", "_")
 
 
-def test_what_a_process_says_stands_after_what_others_said(nursery: Nursery, tmp_path: Path) -> None:
+def test_output_is_appended_to_the_log(nursery: Nursery, tmp_path: Path) -> None:
     (tmp_path / "log").write_text("before\n")
     assert start(nursery, tmp_path, "--version").wait() == 0
     assert (tmp_path / "log").read_text().startswith("before\nzkstore ")
 
 
-def test_whoever_is_left_is_killed_in_the_end(tmp_path: Path) -> None:
+def test_closing_kills_the_remaining_children(tmp_path: Path) -> None:
     nursery = Nursery()
     child = serve(nursery, tmp_path)
     nursery.close()
@@ -67,7 +67,7 @@ def test_whoever_is_left_is_killed_in_the_end(tmp_path: Path) -> None:
     nursery.close()
 
 
-def test_a_nursery_that_has_ended_is_missed_and_not_waited_for(tmp_path: Path) -> None:
+def test_a_dead_fork_server_raises_an_error_instead_of_hanging(tmp_path: Path) -> None:
     nursery = Nursery()
     child = serve(nursery, tmp_path)
     nursery._process.kill()
@@ -77,7 +77,7 @@ def test_a_nursery_that_has_ended_is_missed_and_not_waited_for(tmp_path: Path) -
     nursery.close()
 
 
-def test_who_was_begun_is_not_taken_for_another_that_has_ended_meanwhile(
+def test_a_new_child_is_not_confused_with_one_that_exited_meanwhile(
     nursery: Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ours, theirs = socket.socketpair()

@@ -1,4 +1,4 @@
-"""How the measured servers are configured and watched."""
+"""How the servers under test are configured and monitored."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_this_checkouts_server_is_the_default() -> None:
     assert zkstore(["other"]).command == ["other"]
 
 
-def test_a_server_that_ends_while_starting_is_reported_with_its_words(tmp_path: Path) -> None:
+def test_a_server_that_exits_while_starting_is_reported_with_its_log(tmp_path: Path) -> None:
     contestant = Contestant("toy", shlex.split("sh -c 'echo no room left; exit 3'"))
     with (
         RunningServer(contestant, tmp_path) as server,
