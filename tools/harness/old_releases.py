@@ -20,6 +20,8 @@ SAMPLES: Final = ROOT / "data" / "samples" / "released"
 
 RELEASES: Final = ("82d0f0f", "be0b7510", "735a9d00")
 """The released commits, oldest first."""
+_EXTENSION_PACKAGES: Final = ("native", "quick")
+"""The package of the C extension. Release 735a9d00 has it under the second name."""
 
 
 class NoHistoryError(LookupError):
@@ -58,6 +60,6 @@ def code_of(release: str, kept: Path) -> Path:
 def importing(code: Path) -> dict[str, str]:
     """Return an environment that imports zkstore from `code`, not the working directory, and `tools` from here."""
     found = {**environment.for_servers(), "PYTHONPATH": f"{code}{os.pathsep}{ROOT}", "PYTHONSAFEPATH": "1"}
-    if not (code / "zkstore/native").is_dir():
+    if not any((code / "zkstore" / name).is_dir() for name in _EXTENSION_PACKAGES):
         found.pop("ZKSTORE_COMPILED", None)  # A release without the C extension would warn of an unknown setting.
     return found

@@ -170,7 +170,7 @@ class Comparison:
             verdict.violate("survival", call.zxid, f"{call!r}: the history has it at {applied and hex(applied[0])}")
             return
         expected = self.answers.pop(call, None)
-        if expected not None and (call.code, call.body) != expected:
+        if expected is not None and (call.code, call.body) != expected:
             rule = "multi" if call.opcode == Opcode.MULTI else "writes"
             verdict.violate(rule, call.zxid, f"{call!r} with {call.body!r}; expected {expected!r}")
 

@@ -29,7 +29,7 @@ from typing import Any, Final, NoReturn
 
 from zkstore.testing import environment
 
-_PRELOADED: Final = ("zkstore.cli.main", "zkstore.cli.serve.program", "zkstore.cli.shell")
+_PRELOADED: Final = ("zkstore.cli.main", "zkstore.cli.serve", "zkstore.cli.shell")
 
 
 class Child:
@@ -131,6 +131,8 @@ def serve(descriptor: int, preloaded: Sequence[str]) -> None:
     gc.disable()
     for name in (*_PRELOADED, *preloaded):
         __import__(name)
+    if hasattr(sys.modules["zkstore.cli.serve"], "__path__"):  # Up to release 735a9d00 it is a single module.
+        __import__("zkstore.cli.serve.program")
     gc.freeze()  # A collection in a child would write to these objects, and so copy their pages.
     gc.enable()
     asked = socket.socket(fileno=descriptor)
