@@ -1,4 +1,4 @@
-"""Events of the past: those that a persistent recursive watch was told when they happened."""
+"""Events replayed from the log match those that a persistent recursive watch received at the time."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ def world() -> World:
     return World()
 
 
-def live_and_past(world: World, path: bytes) -> tuple[list[Told], list[Told]]:
-    """What a watcher of `path` hears of a life, and what the log tells of it afterwards."""
+def live_and_replayed(world: World, path: bytes) -> tuple[list[Told], list[Told]]:
+    """Return the events that a watcher of `path` receives live, and those replayed from the log afterwards."""
     watcher, client = world.client(), world.client()
     watcher.add_watch(path, AddWatchMode.PERSISTENT_RECURSIVE)
     begin = world.tree.zxid
@@ -48,27 +48,27 @@ def live_and_past(world: World, path: bytes) -> tuple[list[Told], list[Told]]:
     return live, [Told(kind, where, zxid) for zxid, _, kind, where in found]
 
 
-def test_the_past_tells_what_a_watch_of_a_subtree_told(world: World) -> None:
-    live, past = live_and_past(world, b"/a")
+def test_replayed_events_match_a_watch_on_a_subtree(world: World) -> None:
+    live, past = live_and_replayed(world, b"/a")
     assert len(live) == 10
     assert past == live
 
 
-def test_the_past_tells_what_a_watch_of_everything_told(world: World) -> None:
-    live, past = live_and_past(world, b"/")
+def test_replayed_events_match_a_watch_on_the_root(world: World) -> None:
+    live, past = live_and_replayed(world, b"/")
     assert len(live) == 13
     assert past == live
 
 
-def heard(world: World, after: int, before: dict[bytes, bytes], path: bytes = b"/") -> list[tuple[int, bytes]]:
-    """What somebody from here is told; `before` are records as they were where the log begins."""
+def visible_events(world: World, after: int, before: dict[bytes, bytes], path: bytes = b"/") -> list[tuple[int, bytes]]:
+    """Return the events that a local client may see. `before` holds the records as of the start of the log."""
     access = HistoryAccess((ip_identity("127.0.0.1"),))
     hearing = walk.ForwardEventFilter(access, path, world.tree.records.get, before.get)
     found, _, _ = walk.events(world.segments, after, world.tree.zxid, path, hearing, 1 << 20)
     return [(kind, path) for _, _, kind, path in found]
 
 
-def test_what_is_closed_today_or_gone_is_not_told_though_it_was_open(world: World) -> None:
+def test_events_of_a_znode_that_is_now_restricted_or_deleted_are_hidden(world: World) -> None:
     client = world.client()
     client.create(b"/open")
     client.create(b"/closed", acl=CLOSED)
@@ -77,10 +77,10 @@ def test_what_is_closed_today_or_gone_is_not_told_though_it_was_open(world: Worl
     client.set_acl(b"/closes", CLOSED)
     client.create(b"/goes")
     client.delete(b"/goes")
-    assert heard(world, 0, {}) == [(EventType.NODE_CREATED, b"/open")]
+    assert visible_events(world, 0, {}) == [(EventType.NODE_CREATED, b"/open")]
 
 
-def test_what_was_closed_then_is_not_told_though_it_is_open_today(world: World) -> None:
+def test_events_of_a_znode_that_was_restricted_at_the_time_are_hidden(world: World) -> None:
     client = world.client()
     client.create(b"/a", acl=HERE)
     client.set_acl(b"/a", CLOSED_TO_READERS)
@@ -94,34 +94,35 @@ def test_what_was_closed_then_is_not_told_though_it_is_open_today(world: World) 
         (EventType.NODE_DATA_CHANGED, b"/a"),
         (EventType.NODE_CREATED, b"/a/shown"),
     ]
-    assert heard(world, 0, {}) == told
-    assert heard(world, 0, {}, b"/a") == told
+    assert visible_events(world, 0, {}) == told
+    assert visible_events(world, 0, {}, b"/a") == told
 
 
-def test_an_earlier_life_is_not_told_even_where_it_ends_in_the_same_txn(world: World) -> None:
+def test_events_of_an_earlier_incarnation_are_hidden_even_if_it_ends_in_the_same_txn(world: World) -> None:
     client, ops = world.client(), world.ops
     client.create(b"/a")
     client.create(b"/b", b"first")
     client.multi(ops.set_data(b"/b", b"last words"), ops.delete(b"/b"), ops.create(b"/b"), ops.set_data(b"/b", b"new"))
     client.set_data(b"/b", b"newer")
-    assert heard(world, 0, {}, b"/b") == [
+    assert visible_events(world, 0, {}, b"/b") == [
         (EventType.NODE_CREATED, b"/b"),
         (EventType.NODE_DATA_CHANGED, b"/b"),
         (EventType.NODE_DATA_CHANGED, b"/b"),
     ]
 
 
-def test_the_names_of_open_znodes_below_a_closed_one_are_not_told(world: World) -> None:
+def test_the_names_of_open_znodes_below_a_restricted_one_are_hidden(world: World) -> None:
     client = world.client()
     client.create(b"/a")
     client.create(b"/a/b")
     client.create(b"/a/b/c")
     client.set_acl(b"/a/b", CLOSED)
-    assert heard(world, 0, {}) == [(EventType.NODE_CREATED, b"/a")]
-    assert heard(world, 0, {}, b"/a/b/c") == [(EventType.NODE_CREATED, b"/a/b/c")]  # who names it may read it
+    assert visible_events(world, 0, {}) == [(EventType.NODE_CREATED, b"/a")]
+    # A caller that knows the path may read it.
+    assert visible_events(world, 0, {}, b"/a/b/c") == [(EventType.NODE_CREATED, b"/a/b/c")]
 
 
-def test_a_znode_from_before_has_the_acl_that_it_had_then(world: World) -> None:
+def test_a_znode_older_than_the_log_is_checked_by_its_acl_at_the_time(world: World) -> None:
     client = world.client()
     for path in (b"/a", b"/b"):
         client.create(path, acl=HERE)
@@ -131,11 +132,11 @@ def test_a_znode_from_before_has_the_acl_that_it_had_then(world: World) -> None:
     client.set_data(b"/a", b"1")
     client.set_data(b"/b", b"1")
     client.set_acl(b"/a", HERE)
-    assert heard(world, begin, before) == [(EventType.NODE_DATA_CHANGED, b"/b")]
+    assert visible_events(world, begin, before) == [(EventType.NODE_DATA_CHANGED, b"/b")]
 
 
-def test_long_answers_are_cut_between_txns_and_nothing_is_lost(world: World) -> None:
-    live, past = live_and_past(world, b"/")
+def test_long_replies_are_split_between_txns_and_nothing_is_lost(world: World) -> None:
+    live, past = live_and_replayed(world, b"/")
     begin, end = live[0].zxid - 1, world.tree.zxid
     pieces: list[Told] = []
     looked_to, calls = begin, 0
@@ -147,7 +148,7 @@ def test_long_answers_are_cut_between_txns_and_nothing_is_lost(world: World) -> 
     assert calls > 5
 
 
-def test_nothing_after_the_end_is_told(world: World) -> None:
+def test_no_event_after_the_end_zxid_is_returned(world: World) -> None:
     client = world.client()
     client.create(b"/a")
     end = world.tree.zxid
@@ -158,17 +159,17 @@ def test_nothing_after_the_end_is_told(world: World) -> None:
 
 
 @pytest.mark.parametrize("path", [b"/", b"/zookeeper", b"/zookeeper/config"])
-def test_a_reconfiguration_is_told_as_new_data_though_its_txn_names_no_path(path: bytes) -> None:
+def test_a_reconfiguration_is_reported_as_a_data_change_though_its_txn_names_no_path(path: bytes) -> None:
     txn = ReconfigTxn(RECONFIG, 0, 0, 5, b"server.1=a:1:2:participant")
     segment = encode([txn], prev_zxid=6, first_zxid=7, digest_zxid=6, digest=0, prev_crc=0)
     found, _, _ = walk.events([segment], 6, 7, path, None, 1 << 20)
     assert found == [(7, 5, EventType.NODE_DATA_CHANGED, b"/zookeeper/config")]
 
 
-def test_where_an_answer_ends_does_not_tell_what_closed_znodes_hold(
+def test_where_a_reply_ends_reveals_nothing_about_restricted_znodes(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(walk, "_LOOKED_AT_BYTES_MAX", 1)
+    monkeypatch.setattr(walk, "_SCAN_BYTES_MAX", 1)
     client = world.client()
     client.create(b"/closed", b"/right-guess", acl=CLOSED)
     client.create(b"/later")

@@ -1,4 +1,4 @@
-"""Versions that are forgotten: gone from every file, with all else as it was, whatever happens meanwhile."""
+"""`forget` erases old versions from every file and changes nothing else, even if it is interrupted."""
 
 from __future__ import annotations
 
@@ -34,16 +34,18 @@ pytestmark = pytest.mark.thorough
 SECRET = b"hunter2!"
 LONG_SECRET = bytes(range(1, 251)) * 40
 PATH = b"/app/db"
-MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None  # where nobody waits for syncs
+MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None  # Syncs cost nothing there.
 
 
-def order(path: bytes = PATH, *, with_subtree: bool = False) -> ForgetRequest:
+def forget_request(path: bytes = PATH, *, with_subtree: bool = False) -> ForgetRequest:
     return ForgetRequest(ForgetTarget(path, with_subtree), "a test", 1_700_000_000_000)
 
 
 def make(root: Path, *steps: Txn | str) -> History:
-    """A store stopped in order: each txn a segment, "checkpoint" and "snapshot" what they say, "drop" drops the log
-    before the oldest snapshot."""
+    """Make a cleanly closed store with one segment per txn.
+
+    The steps "checkpoint" and "snapshot" write one, and "drop" purges the log before the oldest snapshot.
+    """
     history, store = History(), Store.open(root)
     store.recover()
     for step in steps:
@@ -60,7 +62,7 @@ def make(root: Path, *steps: Txn | str) -> History:
 
 
 def usual(root: Path) -> History:
-    """A secret that was there when a snapshot was taken, was overwritten, and some life since."""
+    """Make a store with a secret that is in a snapshot and was overwritten later, followed by other txns."""
     return make(
         root,
         open_session(),
@@ -79,11 +81,11 @@ def usual(root: Path) -> History:
 
 
 def holding(root: Path, secret: bytes) -> list[str]:
-    """The files that hold a part of it, wherever pages and sectors may have cut it."""
+    """Return the files that hold any part of the secret, however pages and sectors have split it."""
     parts = [secret[at : at + 8] for at in range(0, len(secret) - 7, 100)]
     found = []
     for file in root.rglob("*"):
-        with suppress(FileNotFoundError, IsADirectoryError):  # a running server's small files come and go
+        with suppress(FileNotFoundError, IsADirectoryError):  # A running server creates and removes small files.
             content = file.read_bytes()
             if any(part in content for part in parts):
                 found.append(str(file.relative_to(root)))
@@ -91,7 +93,7 @@ def holding(root: Path, secret: bytes) -> list[str]:
 
 
 def trees(root: Path) -> dict[int, dict[bytes, bytes]]:
-    """The records at each end of a segment that can be seen."""
+    """Return the records at the end of each segment that is still readable."""
     store = Store.open(root)
     store.recover()
     found = {}
@@ -104,7 +106,7 @@ def trees(root: Path) -> dict[int, dict[bytes, bytes]]:
 
 
 def findings(root: Path) -> list[str]:
-    """Of both ways to look for damage."""
+    """Return the findings of both kinds of check."""
     found = [finding.message for finding in verify(root).findings]
     with open_source(root) as source:
         return found + check(source, lambda _: None).findings
@@ -116,7 +118,7 @@ def test_no_file_holds_what_was_forgotten_and_the_rest_of_history_stays(tmp_path
     assert holding(root, SECRET)
     assert holding(root, LONG_SECRET)
     before = trees(root)
-    done = forget_offline(root, None, order())
+    done = forget_offline(root, None, forget_request())
     assert (done.versions, done.is_hidden, done.still_there, done.copies) == (3, True, [], [])
     assert holding(root, SECRET) == holding(root, LONG_SECRET) == []
     assert findings(root) == []
@@ -130,10 +132,10 @@ def test_no_file_holds_what_was_forgotten_and_the_rest_of_history_stays(tmp_path
     assert after[max(after)][b"/end"] == history.tree.records[b"/end"]
 
 
-def test_it_is_noted_who_forgot_what_and_when_and_once(tmp_path: Path) -> None:
+def test_who_erased_what_and_when_is_recorded_once(tmp_path: Path) -> None:
     usual(tmp_path / "data")
-    forget_offline(tmp_path / "data", None, order())
-    again = forget_offline(tmp_path / "data", None, order())
+    forget_offline(tmp_path / "data", None, forget_request())
+    again = forget_offline(tmp_path / "data", None, forget_request())
     assert again.versions == 0
     store = Store.open(tmp_path / "data")
     store.recover()
@@ -157,22 +159,22 @@ def test_a_secret_from_before_the_log_begins_is_forgotten_too(tmp_path: Path) ->
         create(b"/y"),
         "snapshot",
     )
-    assert forget_offline(root, None, order()).versions == 1
+    assert forget_offline(root, None, forget_request()).versions == 1
     assert holding(root, SECRET) == []
     assert findings(root) == []
-    assert forget_offline(root, None, order()).versions == 0
+    assert forget_offline(root, None, forget_request()).versions == 0
 
 
-def test_what_a_znode_holds_today_stays_and_is_said_if_it_was_there_before(tmp_path: Path) -> None:
+def test_the_current_value_stays_and_is_reported_if_it_occurred_earlier(tmp_path: Path) -> None:
     root = tmp_path / "data"
     make(root, create(b"/app"), create(PATH, SECRET), set_data(PATH, b"x", 1), set_data(PATH, SECRET, 2), "checkpoint")
-    assert forget_offline(root, None, order()).still_there == ["/app/db"]
+    assert forget_offline(root, None, forget_request()).still_there == ["/app/db"]
     store = Store.open(root)
     assert records_.data_of(store.recover().tree.records[PATH]) == SECRET
     store.close()
 
 
-def test_earlier_lives_and_what_is_below_and_parts_of_a_multi(tmp_path: Path) -> None:
+def test_earlier_incarnations_descendants_and_parts_of_a_multi_are_erased(tmp_path: Path) -> None:
     root = tmp_path / "data"
     multi = MultiTxn(MULTI, SESSION, 1, 0, (set_data(b"/app", b"secret 1", 1), set_data(b"/app", b"today 01", 2)))
     make(
@@ -190,7 +192,7 @@ def test_earlier_lives_and_what_is_below_and_parts_of_a_multi(tmp_path: Path) ->
         CloseSessionTxn(CLOSE_SESSION, SESSION, 0, 0, (b"/app/e",)),
         "snapshot",
     )
-    forget_offline(root, None, order(b"/app", with_subtree=True))
+    forget_offline(root, None, forget_request(b"/app", with_subtree=True))
     assert [number for number in range(5) if holding(root, b"secret %d" % number)] == [4]
     assert [number for number in range(5) if holding(root, b"today %02d" % number)] == [1, 2, 4]
     assert findings(root) == []
@@ -201,7 +203,7 @@ def test_copies_of_damaged_data_are_named_and_left_alone(tmp_path: Path) -> None
     usual(root)
     shutil.copytree(root / "tree", root / "damaged-2026-01-01T00-00-00-tree")
     (root / "broken-empty").mkdir()
-    assert forget_offline(root, None, order()).copies == [str(root / "damaged-2026-01-01T00-00-00-tree")]
+    assert forget_offline(root, None, forget_request()).copies == [str(root / "damaged-2026-01-01T00-00-00-tree")]
 
 
 def test_a_member_of_an_ensemble_writes_nothing_of_its_own(tmp_path: Path) -> None:
@@ -211,7 +213,7 @@ def test_a_member_of_an_ensemble_writes_nothing_of_its_own(tmp_path: Path) -> No
     log.set_ensemble_id(b"e" * 16)
     end = log.end
     log.close()
-    done = forget_offline(root, None, order())
+    done = forget_offline(root, None, forget_request())
     assert (done.versions, done.is_hidden) == (3, False)
     assert holding(root, SECRET) == []
     assert findings(root) == []
@@ -227,7 +229,7 @@ def test_a_member_that_stopped_right_after_the_change_refuses(tmp_path: Path) ->
     log.set_ensemble_id(b"e" * 16)
     log.close()
     with pytest.raises(StorageError, match="cannot tell what is past"):
-        forget_offline(root, None, order())
+        forget_offline(root, None, forget_request())
 
 
 def test_a_snapshot_that_is_being_sent_is_left_until_the_next_attempt(tmp_path: Path) -> None:
@@ -236,7 +238,7 @@ def test_a_snapshot_that_is_being_sent_is_left_until_the_next_attempt(tmp_path: 
     store = Store.open(root)
     store.recover()
     history.checkpoint(store)
-    told = order()._replace(zxid=history.tree.zxid - 1)
+    told = forget_request()._replace(zxid=history.tree.zxid - 1)
     outgoing = store.open_outgoing()
     assert outgoing is not None
     with pytest.raises(StorageError):
@@ -251,16 +253,16 @@ def test_a_snapshot_that_is_being_sent_is_left_until_the_next_attempt(tmp_path: 
     assert findings(root) == []
 
 
-def test_it_ends_soon_when_it_may_not_go_on_and_too_early_it_does_nothing(tmp_path: Path) -> None:
+def test_forget_stops_promptly_when_cancelled_and_does_nothing_if_it_is_too_early(tmp_path: Path) -> None:
     root = tmp_path / "data"
     history = usual(root)
     store = Store.open(root)
     store.recover()
-    assert forget(store, order()._replace(zxid=history.tree.zxid)) is None
+    assert forget(store, forget_request()._replace(zxid=history.tree.zxid)) is None
     history.checkpoint(store)
-    assert forget(store, order()._replace(zxid=history.tree.zxid)) is None
+    assert forget(store, forget_request()._replace(zxid=history.tree.zxid)) is None
     with pytest.raises(StorageError, match="the next start continues"):
-        forget(store, order(), may_go_on=lambda: False)
+        forget(store, forget_request(), may_go_on=lambda: False)
     store.close(ShutdownMarker(history.tree.zxid, history.tree.digest, 1))
     assert findings(root) == []
 
@@ -291,7 +293,7 @@ def test_whatever_happened_only_past_data_of_the_wanted_znodes_changes(data: st.
 
 
 def forgotten(record: bytes, today: bytes | None) -> bytes:
-    """The record that stands for one of the past."""
+    """Return the record that replaces a past one."""
     data = records_.data_of(record)
     is_past = today is None or records_.stat_of(today).mzxid != records_.stat_of(record).mzxid
     return records_.with_data_of_same_length(record, placeholder(data)) if data and is_past else record
@@ -299,7 +301,7 @@ def forgotten(record: bytes, today: bytes | None) -> bytes:
 
 @st.composite
 def stories(draw: st.DrawFn) -> list[Txn | str]:
-    """Txns on a few znodes, with data that is never the same, and images now and then."""
+    """Draw txns on a few znodes with unique data, and occasional checkpoints and snapshots."""
     story: list[Txn | str] = [create(b"/z")]
     versions: dict[bytes, int] = {}
     for number in range(draw(st.integers(2, 25))):
@@ -326,8 +328,8 @@ def stories(draw: st.DrawFn) -> list[Txn | str]:
 # --- crashes ------------------------------------------------------------------------------------------------------
 
 
-def moments(folder: Path, monkeypatch: pytest.MonkeyPatch) -> list[Path]:
-    """What a kill -9 leaves at every place where the store could be made to fail, and after every sync."""
+def crash_images(folder: Path, monkeypatch: pytest.MonkeyPatch) -> list[Path]:
+    """Return copies of the directory as a SIGKILL would leave it, at every failpoint and after every sync."""
     root = folder / "data"
     usual(root)
     seen: dict[bytes, Path] = {}
@@ -346,30 +348,30 @@ def moments(folder: Path, monkeypatch: pytest.MonkeyPatch) -> list[Path]:
     with monkeypatch.context() as patch:
         patch.setattr(failpoints, "hit", then_copy(lambda *_: None))
         patch.setattr(os, "fdatasync", then_copy(os.fdatasync))
-        assert forget_offline(root, None, order()).versions == 3
+        assert forget_offline(root, None, forget_request()).versions == 3
     return list(seen.values())
 
 
-def starts_and_can_be_told_again(image: Path) -> None:
+def assert_opens_and_forgets_again(image: Path) -> None:
     store = Store.open(image)
     tree = store.recover().tree
     assert records_.data_of(tree.records[PATH]) == b"clean"
     store.close(ShutdownMarker(tree.zxid, tree.digest, 1))
-    forget_offline(image, None, order())
+    forget_offline(image, None, forget_request())
     assert holding(image, SECRET) == holding(image, LONG_SECRET) == []
     assert findings(image) == []
 
 
-def test_after_a_crash_the_directory_starts_and_the_order_can_be_given_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_after_a_crash_the_store_opens_and_forget_can_be_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
     with TemporaryDirectory(dir=MEMORY) as folder:
-        images = moments(Path(folder), monkeypatch)
+        images = crash_images(Path(folder), monkeypatch)
         assert len(images) > 30
         for image in images[:: len(images) // trials(24)]:
-            starts_and_can_be_told_again(image)
+            assert_opens_and_forgets_again(image)
 
 
 @pytest.mark.long
-def test_after_a_crash_at_any_moment_it_is_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_after_a_crash_at_any_step_the_store_opens_and_forget_can_be_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
     with TemporaryDirectory(dir=MEMORY) as folder:
-        for image in moments(Path(folder), monkeypatch):
-            starts_and_can_be_told_again(image)
+        for image in crash_images(Path(folder), monkeypatch):
+            assert_opens_and_forgets_again(image)

@@ -12,7 +12,7 @@ ticket that could have been computed from a slice of history proves nothing and 
 An error never reveals that a znode once existed, and names only the path that the caller gave. With skipACL no ACL is
 checked, but deleted znodes remain hidden.
 
-The parameters `then` and `today` are a znode's past and current record (`model.record`), or None if it does not exist.
+The parameters `past` and `current` are a znode's records (`model.record`) then and now, or None if it is absent.
 """
 
 from __future__ import annotations
@@ -55,61 +55,63 @@ class HistoryAccess(NamedTuple):
             acls.allows(acl, permission, self.identities, self.any_sasl_user) for acl in acls_
         )
 
-    def check_readable(self, path: bytes, today: bytes | None) -> None:
+    def check_readable(self, path: bytes, current: bytes | None) -> None:
         """Raise NoAuthError if the znode exists now and the caller may not read it."""
-        if today is not None and not self.has_permission(acls.READ, acl_of(today)):
+        if current is not None and not self.has_permission(acls.READ, acl_of(current)):
             raise NoAuthError(path)
 
     # --- values -------------------------------------------------------------------------------------
 
-    def visibility(self, zxid: int, then: bytes | None, today: bytes | None) -> Visibility:
+    def visibility(self, zxid: int, past: bytes | None, current: bytes | None) -> Visibility:
         """Return how a znode that the caller has named appears to it at `zxid`."""
         if self.is_super:
-            return Visibility.ABSENT if then is None else Visibility.VISIBLE
-        if today is None:
+            return Visibility.ABSENT if past is None else Visibility.VISIBLE
+        if current is None:
             return Visibility.ABSENT
-        if not self.has_permission(acls.READ, acl_of(today)):
+        if not self.has_permission(acls.READ, acl_of(current)):
             # This also covers a znode created after `zxid`, so that the reply reveals nothing about an earlier one.
             return Visibility.FORBIDDEN
-        if then is None or not has_existed_since(zxid, today):
+        if past is None or not has_existed_since(zxid, current):
             return Visibility.ABSENT
-        return Visibility.VISIBLE if self.has_permission(acls.READ, acl_of(then)) else Visibility.FORBIDDEN
+        return Visibility.VISIBLE if self.has_permission(acls.READ, acl_of(past)) else Visibility.FORBIDDEN
 
-    def visible_record(self, path: bytes, zxid: int, then: bytes | None, today: bytes | None) -> bytes:
-        """Return `then` if the caller may see it. Otherwise raise NoAuthError or NoNodeError."""
-        sight = self.visibility(zxid, then, today)
-        if sight is Visibility.FORBIDDEN:
+    def visible_record(self, path: bytes, zxid: int, past: bytes | None, current: bytes | None) -> bytes:
+        """Return `past` if the caller may see it. Otherwise raise NoAuthError or NoNodeError."""
+        visibility = self.visibility(zxid, past, current)
+        if visibility is Visibility.FORBIDDEN:
             raise NoAuthError(path)
-        if sight is Visibility.ABSENT or then is None:
+        if visibility is Visibility.ABSENT or past is None:
             raise NoNodeError(path)
-        return then
+        return past
 
-    def read_record(self, tree: TreeAt, path: bytes, today_of: RecordOf) -> bytes:
+    def read_record(self, tree: TreeAt, path: bytes, current_of: RecordOf) -> bytes:
         """Like `visible_record`, but read the record from `tree`, which may be the current tree."""
         record = tree.get(path)
         if not tree.is_now:
-            return self.visible_record(path, tree.zxid, record, today_of(path))
+            return self.visible_record(path, tree.zxid, record, current_of(path))
         if record is None:
             raise NoNodeError(path)
         self.check_readable(path, record)
         return record
 
-    def may_see_version(self, czxid: int, today: bytes | None, *acls_then: tuple[Acl, ...]) -> bool:
+    def may_see_version(self, czxid: int, current: bytes | None, *past_acls: tuple[Acl, ...]) -> bool:
         """Return whether a past version is visible, given only its czxid and its ACLs."""
         if self.is_super:
             return True
         return (
-            today is not None and czxid_of(today) == czxid and self.has_permission(acls.READ, acl_of(today), *acls_then)
+            current is not None
+            and czxid_of(current) == czxid
+            and self.has_permission(acls.READ, acl_of(current), *past_acls)
         )
 
-    def may_see_change(self, before: bytes | None, after: bytes | None, today: bytes | None) -> bool:
+    def may_see_change(self, before: bytes | None, after: bytes | None, current: bytes | None) -> bool:
         """Return whether the caller may see the znode both before and after a change, as far as it existed."""
         sides = (record for record in (before, after) if record is not None)
-        return self.is_super or all(self.may_see_version(czxid_of(side), today, acl_of(side)) for side in sides)
+        return self.is_super or all(self.may_see_version(czxid_of(side), current, acl_of(side)) for side in sides)
 
-    def may_resume(self, path: bytes, top: bytes, today_of: RecordOf) -> bool:
+    def may_resume(self, path: bytes, top: bytes, current_of: RecordOf) -> bool:
         """Return whether a mirror of `top` may receive a missed value that the past ACLs allowed it to read."""
-        while (today := today_of(path)) is None or self.has_permission(acls.READ, acl_of(today)):
+        while (current := current_of(path)) is None or self.has_permission(acls.READ, acl_of(current)):
             if path in (top, ROOT):
                 return True
             path = parent_of(path)
@@ -117,29 +119,29 @@ class HistoryAccess(NamedTuple):
 
     # --- digests ------------------------------------------------------------------------------------
 
-    def visible_acl(self, then: bytes, today: bytes | None) -> tuple[Acl, ...]:
+    def visible_acl(self, past: bytes, current: bytes | None) -> tuple[Acl, ...]:
         """Return the ACL of a visible znode, with its digests redacted unless the caller may see them."""
-        acl = acl_of(then)
-        return acl if self._has_admin(acl, today) else acls.redact(acl)
+        acl = acl_of(past)
+        return acl if self._has_admin(acl, current) else acls.redact(acl)
 
-    def may_copy(self, zxid: int, then: bytes, today: bytes | None) -> bool:
+    def may_copy(self, zxid: int, past: bytes, current: bytes | None) -> bool:
         """Return whether the caller may see the entire znode, including the digests in its ACL."""
-        if self.visibility(zxid, then, today) is not Visibility.VISIBLE:
+        if self.visibility(zxid, past, current) is not Visibility.VISIBLE:
             return False
-        acl = acl_of(then)
-        return not any(entry.scheme == "digest" for entry in acl) or self._has_admin(acl, today)
+        acl = acl_of(past)
+        return not any(entry.scheme == "digest" for entry in acl) or self._has_admin(acl, current)
 
-    def _has_admin(self, acl_then: tuple[Acl, ...], today: bytes | None) -> bool:
-        return self.is_super or (today is not None and self.has_permission(acls.ADMIN, acl_then, acl_of(today)))
+    def _has_admin(self, past_acl: tuple[Acl, ...], current: bytes | None) -> bool:
+        return self.is_super or (current is not None and self.has_permission(acls.ADMIN, past_acl, acl_of(current)))
 
     # --- names --------------------------------------------------------------------------------------
 
-    def may_list_child(self, zxid: int, today: bytes | None) -> bool:
+    def may_list_child(self, zxid: int, current: bytes | None) -> bool:
         """Return whether a child that existed at `zxid` may be listed under its visible parent."""
-        return self.is_super or has_existed_since(zxid, today)
+        return self.is_super or has_existed_since(zxid, current)
 
     def may_discover(
-        self, tree: TreeAt, path: bytes, today_of: RecordOf, open_parents: dict[bytes, bool], top: bytes = ROOT
+        self, tree: TreeAt, path: bytes, current_of: RecordOf, open_parents: dict[bytes, bool], top: bytes = ROOT
     ) -> bool:
         """Return whether the caller could find `path` by listing children from `top` downwards.
 
@@ -148,7 +150,7 @@ class HistoryAccess(NamedTuple):
         passed: list[bytes] = []  # These parents are readable if all the remaining ancestors are.
         is_found = True
         while is_found and path not in (top, ROOT):
-            if not tree.is_now and not self.may_list_child(tree.zxid, today_of(path)):
+            if not tree.is_now and not self.may_list_child(tree.zxid, current_of(path)):
                 is_found = False
                 break
             path = parent_of(path)
@@ -157,7 +159,7 @@ class HistoryAccess(NamedTuple):
                 break
             passed.append(path)
             try:
-                self.read_record(tree, path, today_of)
+                self.read_record(tree, path, current_of)
             except (NoNodeError, NoAuthError):
                 is_found = False
         open_parents.update(dict.fromkeys(passed, is_found))
@@ -168,30 +170,30 @@ class HistoryAccess(NamedTuple):
         zxid: int,
         path: bytes,
         top: bytes,
-        today_of: RecordOf,
-        acl_then: Callable[[bytes], tuple[Acl, ...] | None],
+        current_of: RecordOf,
+        past_acl: Callable[[bytes], tuple[Acl, ...] | None],
     ) -> bool:
         """Return whether the caller may learn that txn `zxid` changed `path`, which is at or below `top`.
 
-        `acl_then` returns a znode's ACL at that txn, or None if it has not changed since. It may be slow, so it is
+        `past_acl` returns a znode's ACL at that txn, or None if it has not changed since. It may be slow, so it is
         called last.
         """
         if self.is_super:
             return True
-        today = today_of(path)
-        if not has_existed_since(zxid, today):
+        current = current_of(path)
+        if not has_existed_since(zxid, current):
             return False
-        while today is not None and self.has_permission(acls.READ, acl_of(today)):
-            then = acl_then(path) if stat_of(today).aversion else None
-            if then is not None and not self.has_permission(acls.READ, then):
+        while current is not None and self.has_permission(acls.READ, acl_of(current)):
+            past = past_acl(path) if stat_of(current).aversion else None
+            if past is not None and not self.has_permission(acls.READ, past):
                 return False
             if path in (top, ROOT):
                 return True
             path = parent_of(path)
-            today = today_of(path)
+            current = current_of(path)
         return False
 
 
-def has_existed_since(zxid: int, today: bytes | None) -> bool:
+def has_existed_since(zxid: int, current: bytes | None) -> bool:
     """Return whether the current znode already existed at `zxid`, and so has not been re-created since."""
-    return today is not None and czxid_of(today) <= zxid
+    return current is not None and czxid_of(current) <= zxid

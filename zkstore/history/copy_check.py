@@ -24,7 +24,7 @@ _CACHE_SIZE: Final = 16  # The number of results in the cache.
 
 
 class FullTree(Protocol):
-    """The complete tree at one zxid, such as an `storage.inspection.view.View`."""
+    """The complete tree at one zxid, such as a `storage.inspection.view.View`."""
 
     zxid: int
     digest: int
@@ -50,18 +50,18 @@ class _Result(NamedTuple):
 class CopyCheck:
     """Checks whether a caller may copy a tree, and caches the most recent results.
 
-    The first two arguments are methods of `HistoryFiles`. `today` reads the current tree.
+    The first two arguments are methods of `HistoryFiles`. `current_record` reads the current tree.
     """
 
     def __init__(
         self,
         segments: Callable[[int, int], Iterator[Segment]],
         check_intact: Callable[[Any], None],
-        today: RecordOf,
+        current_record: RecordOf,
     ) -> None:
         self._segments = segments
         self._check_intact = check_intact
-        self._today = today
+        self._current_record = current_record
         self._results: dict[tuple[int, HistoryAccess], _Result] = {}
 
     def may_copy_all(self, access: HistoryAccess, view: FullTree, end_zxid: int) -> bool:
@@ -109,5 +109,5 @@ class CopyCheck:
     def _find_obstacle(
         self, access: HistoryAccess, view: FullTree, znodes: Iterable[tuple[bytes, bytes]]
     ) -> bytes | None:
-        today, zxid = self._today, view.zxid
-        return next((path for path, record in znodes if not access.may_copy(zxid, record, today(path))), None)
+        current_record, zxid = self._current_record, view.zxid
+        return next((path for path, record in znodes if not access.may_copy(zxid, record, current_record(path))), None)

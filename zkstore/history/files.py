@@ -127,9 +127,9 @@ class HistoryFiles:
         last = next(source.segments(zxid - 1, zxid), None)
         if last is not None and last.last_zxid == zxid:
             return last.crc
-        facts = source.info
-        images = [image for image in (facts.checkpoint, *facts.snapshots) if image is not None]
-        known = {image.zxid: image.crc for image in images} | {link.zxid: link.crc for link in (facts.start, facts.end)}
+        info = source.info
+        images = [image for image in (info.checkpoint, *info.snapshots) if image is not None]
+        known = {image.zxid: image.crc for image in images} | {link.zxid: link.crc for link in (info.start, info.end)}
         return known.get(zxid, 0)
 
     def segments(self, after_zxid: int, end_zxid: int) -> Iterator[Segment]:

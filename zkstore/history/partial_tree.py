@@ -67,14 +67,14 @@ class PartialTree:
         now: Callable[[], TreeAt],
         whole: Callable[[], TreeAt],
         growth: ChildCreationIndex,
-        trail: ZnodeTracer,
+        tracer: ZnodeTracer,
     ) -> None:
-        """`whole` builds the complete tree at `zxid`, which is slow. `trail` must start at or before `zxid`."""
+        """`whole` builds the complete tree at `zxid`, which is slow. `tracer` must start at or before `zxid`."""
         self.zxid = zxid
         self._now = now
         self._whole = whole
         self._index = growth
-        self._tracer = trail
+        self._tracer = tracer
         self._known: dict[bytes, bytes | None] = {}
         self._grown: set[bytes] = set()
         self._names: dict[bytes, list[bytes]] = {}
@@ -113,14 +113,14 @@ class PartialTree:
 
     def _resolve_by_index(self, paths: Iterable[bytes]) -> list[bytes]:
         """Resolve the paths that `ChildCreationIndex` can, and return the others."""
-        asked = [path for path in paths if path not in self._known]
-        if plain := [path for path in asked if not _is_quota_stats(path)]:
+        missing = [path for path in paths if path not in self._known]
+        if plain := [path for path in missing if not _is_quota_stats(path)]:
             # The tracer's base may have been purged while the whole tree is still available.
             with suppress(StorageError):
                 grown = self._index.records(plain, self.zxid, self._now(), self._tracer.base())
                 self._known.update(grown)
                 self._grown.update(grown)
-        return [path for path in asked if path not in self._known]
+        return [path for path in missing if path not in self._known]
 
     def _names_from_current(self, path: bytes, record: bytes) -> list[bytes] | None:
         """Return the children's names of a znode that has only gained children, or None if some were deleted since."""
@@ -144,15 +144,15 @@ class PartialTree:
             self._known.update((path, whole.get(path)) for path in left)
 
 
-def base_zxid_for(facts: SourceInfo, zxid: int) -> int | None:
+def base_zxid_for(info: SourceInfo, zxid: int) -> int | None:
     """Return the zxid of the latest checkpoint or snapshot from which the log leads to `zxid`.
 
     Return None if the tree at `zxid` is not available.
     """
-    reach = next((reach for reach in facts.reach if reach.first_zxid <= zxid <= reach.last_zxid), None)
+    reach = next((reach for reach in info.reach if reach.first_zxid <= zxid <= reach.last_zxid), None)
     if reach is None:
         return None
-    images = [image.zxid for image in (facts.checkpoint, *facts.snapshots) if image is not None]
+    images = [image.zxid for image in (info.checkpoint, *info.snapshots) if image is not None]
     return max(at for at in (reach.first_zxid, *images) if reach.first_zxid <= at <= zxid)
 
 
@@ -172,9 +172,9 @@ class _ChildCzxids(NamedTuple):
 class ChildCreationIndex:
     """Caches the czxids of some znodes' children, so that only the first query about each parent is slow."""
 
-    def __init__(self, looked_at_max: int) -> None:
-        """A query reads at most `looked_at_max` children, and skips the znodes that would need more."""
-        self._children_max = looked_at_max
+    def __init__(self, children_max: int) -> None:
+        """A query reads at most `children_max` children, and skips the znodes that would need more."""
+        self._children_max = children_max
         self._by_parent: dict[bytes, _ChildCzxids] = {}
         self._size = 0
 
@@ -198,12 +198,12 @@ class ChildCreationIndex:
                     continue
                 left -= len(births)
                 first, end = bisect_right(births, base.zxid), bisect_right(births, zxid)
-                then = stat._replace(
+                past_stat = stat._replace(
                     cversion=start.cversion + end - first,
                     num_children=start.num_children + end - first,
                     pzxid=births[end - 1] if end > first else start.pzxid,
                 )
-                found[path] = records_.with_stat(today, then)
+                found[path] = records_.with_stat(today, past_stat)
         return found
 
     def _child_czxids(self, path: bytes, stat: Stat, zxid: int, now: TreeAt, left: int) -> array[int] | None:

@@ -41,14 +41,14 @@ class TreeAt(Protocol):
         """Yield (path, record) for a znode and its descendants, in batches."""
 
 
-def zxid_of(moment: str, end_zxid: int, source: Callable[[], Source]) -> int:
+def zxid_of(when: str, end_zxid: int, source: Callable[[], Source]) -> int:
     """Resolve a point in time to a zxid, or raise StorageError.
 
     `storage.inspection.time_parsing` defines the syntax. `source` is called only if the point is not a zxid already.
     The result is never after `end_zxid`, because the log of an ensemble member may contain uncommitted txns.
     """
-    zxid = time_parsing.zxid_of(moment)
-    return min(source().resolve(moment), end_zxid) if zxid is None else check_in_history(zxid, end_zxid)
+    zxid = time_parsing.zxid_of(when)
+    return min(source().resolve(when), end_zxid) if zxid is None else check_in_history(zxid, end_zxid)
 
 
 def check_in_history(zxid: int, end_zxid: int) -> int:

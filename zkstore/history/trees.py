@@ -153,7 +153,7 @@ class TreeHistory:
         self._is_stale = False
         self._forgotten: list[ErasureRecord] = []
         self._names_now: dict[bytes, tuple[tuple[int, ...], list[bytes]]] = {}
-        self._names_then: dict[tuple[int, bytes], list[bytes]] = {}
+        self._past_names: dict[tuple[int, bytes], list[bytes]] = {}
         self._partial_trees: dict[int, PartialTree] = {}
         self._tracers: dict[int, ZnodeTracer] = {}
         self._child_index = ChildCreationIndex(_CHILDREN_IN_FILES_MAX if today is None else _CHILDREN_IN_MEMORY_MAX)
@@ -168,42 +168,42 @@ class TreeHistory:
         """Return the newest tree."""
         if self._today is not None:
             return TreeInMemory(self._today(), self._names_now)
-        return TreeInFiles(self._files.view(self.end_zxid), self._names_then, is_now=True)
+        return TreeInFiles(self._files.view(self.end_zxid), self._past_names, is_now=True)
 
-    def at(self, moment: str) -> TreeAt:
+    def at(self, when: str) -> TreeAt:
         """Return the tree at a point in time (see `resolve`), or the newest one for "". Raises StorageError."""
-        if not moment:
+        if not when:
             return self.current()
-        return self._full_tree(self.resolve(moment))
+        return self._full_tree(self.resolve(when))
 
-    def partial_at(self, moment: str) -> TreeAt:
+    def partial_at(self, when: str) -> TreeAt:
         """Like `at`, but much faster if only a few znodes are read. Raises StorageError."""
-        if not moment:
+        if not when:
             return self.current()
-        zxid = self.resolve(moment)
+        zxid = self.resolve(when)
         if zxid not in self._partial_trees:
             base_zxid = base_zxid_for(self.source().info, zxid)
             if base_zxid is None:
                 return self._full_tree(zxid)  # Its error says which zxids are available.
-            trail = self._tracer(base_zxid)
+            tracer = self._tracer(base_zxid)
             self._partial_trees[zxid] = PartialTree(
-                zxid, self.current, lambda: self._full_tree(zxid), self._child_index, trail
+                zxid, self.current, lambda: self._full_tree(zxid), self._child_index, tracer
             )
             while len(self._partial_trees) > _PARTIAL_TREES_MAX:
                 del self._partial_trees[next(iter(self._partial_trees))]
         return self._partial_trees[zxid]
 
     def _tracer(self, base_zxid: int) -> ZnodeTracer:
-        trail = self._tracers.pop(base_zxid, None) or ZnodeTracer(
+        tracer = self._tracers.pop(base_zxid, None) or ZnodeTracer(
             lambda: self._full_tree(base_zxid), self._files.segments
         )
-        self._tracers[base_zxid] = trail
+        self._tracers[base_zxid] = tracer
         while len(self._tracers) > 1 and sum(each.kept_bytes for each in self._tracers.values()) > KEPT_BYTES_MAX:
             del self._tracers[next(iter(self._tracers))]
-        return trail
+        return tracer
 
     def _full_tree(self, zxid: int) -> TreeAt:
-        return TreeInFiles(self._files.view(zxid), self._names_then, is_now=False)
+        return TreeInFiles(self._files.view(zxid), self._past_names, is_now=False)
 
     def current_record(self, path: bytes) -> bytes | None:
         """Return a znode's current record, which decides who may see its history."""
@@ -213,28 +213,28 @@ class TreeHistory:
         """Return a source that reaches at least `end_zxid`."""
         return self._files.source_up_to(0 if self._today is None else self.end_zxid)
 
-    def resolve(self, moment: str) -> int:
+    def resolve(self, when: str) -> int:
         """Convert a point in time to a zxid, or raise StorageError.
 
-        `moment` is a zxid, `@` followed by milliseconds since 1970, or anything else that `zkstore inspect` accepts.
+        `when` is a zxid, `@` followed by milliseconds since 1970, or anything else that `zkstore inspect` accepts.
         """
-        if moment in self._resolved:
-            return self._resolved[moment]
+        if when in self._resolved:
+            return self._resolved[when]
         end = self.end_zxid
-        if _TIME_MS.fullmatch(moment):
+        if _TIME_MS.fullmatch(when):
             if not end:  # Nothing has been written yet, so there are no timestamps.
                 return end
-            found = self.source().zxid_at(int(moment[1:]))
+            found = self.source().zxid_at(int(when[1:]))
             if found is None:
                 found = self.first_zxid
             elif found < end:  # Future txns cannot change this result.
-                self._cache_resolved(moment, found)
+                self._cache_resolved(when, found)
             return min(found, end)
-        return zxid_of(moment, end, self.source)
+        return zxid_of(when, end, self.source)
 
-    def _cache_resolved(self, moment: str, zxid: int) -> None:
+    def _cache_resolved(self, when: str, zxid: int) -> None:
         """Cache a result. The web UI sends several queries per point in time, and searching the log dominates them."""
-        self._resolved[moment] = zxid
+        self._resolved[when] = zxid
         while len(self._resolved) > _PARTIAL_TREES_MAX:
             del self._resolved[next(iter(self._resolved))]
 
@@ -261,7 +261,7 @@ class TreeHistory:
     def close(self) -> None:
         """Close all files, and drop what was cached from them."""
         self._files.close()
-        self._names_then.clear()
+        self._past_names.clear()
         self._partial_trees.clear()
         self._tracers.clear()
         self._resolved.clear()

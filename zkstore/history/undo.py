@@ -47,10 +47,10 @@ def since(source: Source, top: bytes, zxid: int) -> Undo:
 
     This compares two trees, so it needs no log.
     """
-    now, then = source.view(), source.view(zxid)
-    _check_exists(top, now, then, zxid)
+    now, past = source.view(), source.view(zxid)
+    _check_exists(top, now, past, zxid)
     # Compare Stats too: they hold the sequence counters, and reveal the parents of created and deleted znodes.
-    differences = diff.differences(now.slices(top), then.slices(top), has_stats=True, has_ephemerals=True)
+    differences = diff.differences(now.slices(top), past.slices(top), has_stats=True, has_ephemerals=True)
     changes = (RecordChange(each.path, each.before, each.after) for each in differences)
     return Undo(planner.plan(filter(_needs_undo, changes)), zxid)
 
@@ -62,58 +62,58 @@ class LiveUndo(NamedTuple):
     """
 
     trees: TreeHistory
-    asker: HistoryAccess
+    requester: HistoryAccess
     top: bytes
 
-    def of_txn(self, moment: str) -> Undo:
+    def of_txn(self, when: str) -> Undo:
         """Plan to undo one txn."""
-        zxid = self.trees.resolve(moment)
+        zxid = self.trees.resolve(when)
         paths = _paths_of_txn(self.trees.source(), zxid)
         return self._undo(self.trees.at(zxids.text(zxid - 1)), paths)
 
-    def since(self, moment: str) -> Undo:
+    def since(self, when: str) -> Undo:
         """Plan to undo all changes at and below `top`. This reads the log, which is faster than comparing big trees."""
         trees = self.trees
-        now, then = trees.current(), trees.at(moment)
-        if not self.asker.is_super:
-            self.asker.read_record(now, self.top, trees.current_record)
-        _check_exists(self.top, now, then, then.zxid)
-        if then.zxid < trees.source().info.start.zxid:
-            raise StorageError("the log does not reach back to that moment; choose a later moment")
-        paths = walk.touched_paths(trees.source(), self.top, then.zxid, trees.end_zxid)
-        return self._undo(then, paths, {parent_of(path) for path in paths if path != self.top} - paths)
+        now, past = trees.current(), trees.at(when)
+        if not self.requester.is_super:
+            self.requester.read_record(now, self.top, trees.current_record)
+        _check_exists(self.top, now, past, past.zxid)
+        if past.zxid < trees.source().info.start.zxid:
+            raise StorageError("the log does not reach back to that point in time; choose a later one")
+        paths = walk.touched_paths(trees.source(), self.top, past.zxid, trees.end_zxid)
+        return self._undo(past, paths, {parent_of(path) for path in paths if path != self.top} - paths)
 
-    def of_deletion(self, moment: str) -> Undo:
+    def of_deletion(self, when: str) -> Undo:
         """Plan to restore `top` and all its former descendants."""
-        then = self.trees.at(moment)
-        self.asker.read_record(then, self.top, self.trees.current_record)
-        return self._undo(then, [path for rows in then.slices(self.top) for path, _ in rows])
+        past = self.trees.at(when)
+        self.requester.read_record(past, self.top, self.trees.current_record)
+        return self._undo(past, [path for rows in past.slices(self.top) for path, _ in rows])
 
-    def _undo(self, then: TreeAt, paths: Iterable[bytes], parents: Iterable[bytes] = ()) -> Undo:
+    def _undo(self, past: TreeAt, paths: Iterable[bytes], parents: Iterable[bytes] = ()) -> Undo:
         """Plan to restore `paths`. `parents` stay unchanged, but the plan may open their ACLs to write below them."""
         now = self.trees.current()
         changes = {
             path: RecordChange(path, record, record) for path in parents if (record := now.get(path)) is not None
         }
-        undone = _changes(now, then, _with_missing_parents(now, then, paths))
-        if not self.asker.is_super:
-            self._check_visible(now, then, undone)
+        undone = _changes(now, past, _with_missing_parents(now, past, paths))
+        if not self.requester.is_super:
+            self._check_visible(now, past, undone)
         changes.update((change.path, change) for change in undone)
         plan = planner.plan(sorted(changes.values(), key=_order_of_creation))
         planner.check_childless(plan.changes)
-        return Undo(plan, then.zxid)
+        return Undo(plan, past.zxid)
 
-    def _check_visible(self, now: TreeAt, then: TreeAt, changes: list[RecordChange]) -> None:
+    def _check_visible(self, now: TreeAt, past: TreeAt, changes: list[RecordChange]) -> None:
         """Raise NoAuthError unless the caller may see what the plan reveals: names, values and the ACLs it sets."""
-        access = self.asker
+        access = self.requester
         open_parents: dict[bool, dict[bytes, bool]] = {False: {}, True: {}}
         for path, today, old in changes:
-            tree = now if old is None else then
+            tree = now if old is None else past
             sets_acl = old is not None and today is not None and acl_of(old) != acl_of(today)
             if (
                 not access.may_see_change(old, today, today)
                 or not access.may_discover(tree, path, self.trees.current_record, open_parents[tree.is_now], self.top)
-                or (old is not None and sets_acl and not access.may_copy(then.zxid, old, today))
+                or (old is not None and sets_acl and not access.may_copy(past.zxid, old, today))
             ):
                 raise NoAuthError(self.top)
 
@@ -141,13 +141,13 @@ def _paths_of_txn(source: Source, zxid: int) -> list[bytes]:
     return paths
 
 
-def _check_exists(top: bytes, now: TreeAt | View, then: TreeAt | View, zxid: int) -> None:
-    if now.get(top) is None and then.get(top) is None:
+def _check_exists(top: bytes, now: TreeAt | View, past: TreeAt | View, zxid: int) -> None:
+    if now.get(top) is None and past.get(top) is None:
         raise StorageError(f"there is no {text_of(top)}, neither at {zxids.text(zxid)} nor at {zxids.text(now.zxid)}")
 
 
-def _changes(now: TreeAt | View, then: TreeAt | View, paths: Iterable[bytes]) -> list[RecordChange]:
-    return [change for path in paths if _needs_undo(change := RecordChange(path, now.get(path), then.get(path)))]
+def _changes(now: TreeAt | View, past: TreeAt | View, paths: Iterable[bytes]) -> list[RecordChange]:
+    return [change for path in paths if _needs_undo(change := RecordChange(path, now.get(path), past.get(path)))]
 
 
 def _needs_undo(change: RecordChange) -> bool:
@@ -156,11 +156,11 @@ def _needs_undo(change: RecordChange) -> bool:
     return change.now != change.then and not quota_paths.is_exempt_from_undo(change.path, is_there_still=is_there_still)
 
 
-def _with_missing_parents(now: TreeAt, then: TreeAt, paths: Iterable[bytes]) -> set[bytes]:
+def _with_missing_parents(now: TreeAt, past: TreeAt, paths: Iterable[bytes]) -> set[bytes]:
     """Return the paths, plus the missing ancestors of those that are to be restored."""
     wanted = set(paths)
     for path in list(wanted):
-        if then.get(path) is not None:
+        if past.get(path) is not None:
             while (path := parent_of(path)) not in wanted and now.get(path) is None:
                 wanted.add(path)
     return wanted

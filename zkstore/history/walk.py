@@ -51,7 +51,7 @@ EVENT_TYPES: Final[dict[type[Txn], EventType]] = {
 }
 
 _DENY_ALL: Final = (Acl(0, "world", "anyone"),)  # Stands in for an unknown ACL, and grants nothing.
-_LOOKED_AT_BYTES_MAX: Final = 16 << 20  # Bounds how much log one request scans.
+_SCAN_BYTES_MAX: Final = 16 << 20  # Bounds how much log one request scans.
 _EVENT_BYTES: Final = 24  # The estimated size of an event, excluding its path.
 _SEGMENTS_FOR_ORIGINS: Final = 5_000  # How many older segments are searched for origin records.
 
@@ -87,7 +87,7 @@ class ForwardEventFilter:
     """Decides which events at and below `top` a caller may see. `before` reads the tree at the start of the scan."""
 
     def __init__(self, access: HistoryAccess, top: bytes, today: RecordOf, before: RecordOf) -> None:
-        self._asker = access
+        self._access = access
         self._top = top
         self._today = today
         self._before = before
@@ -101,9 +101,9 @@ class ForwardEventFilter:
 
     def is_visible(self, zxid: int, path: bytes) -> bool:
         """Return whether the caller may learn that the current txn changed a znode."""
-        return self._asker.may_see_event(zxid, path, self._top, self._today, self._acl_then)
+        return self._access.may_see_event(zxid, path, self._top, self._today, self._past_acl)
 
-    def _acl_then(self, path: bytes) -> tuple[Acl, ...]:
+    def _past_acl(self, path: bytes) -> tuple[Acl, ...]:
         if path not in self._acls:
             before = self._before(path)
             self._acls[path] = _DENY_ALL if before is None else acl_of(before)
@@ -116,7 +116,7 @@ def events(
     end_zxid: int,
     top: bytes,
     event_filter: ForwardEventFilter | None,
-    answer_bytes: int,
+    reply_bytes_max: int,
 ) -> tuple[list[Event], int, int]:
     """List the events at or below `top` after `after_zxid`, without splitting a txn.
 
@@ -138,9 +138,9 @@ def events(
             for part, path in visible_changes(zxid, watched, event_filter):
                 listed.append((zxid, txn.time_ms, EVENT_TYPES[type(part)], path))
                 size += len(path) + _EVENT_BYTES
-            if size > answer_bytes:
+            if size > reply_bytes_max:
                 return listed, zxid, end_zxid
-        if scanned > _LOOKED_AT_BYTES_MAX:
+        if scanned > _SCAN_BYTES_MAX:
             return listed, min(segment.last_zxid, end_zxid), end_zxid
     return listed, max(after_zxid, end_zxid), end_zxid
 
@@ -193,7 +193,7 @@ class BackwardEventFilter:
     """Decides which events a caller may see anywhere in the tree, in a backward scan that starts at `end_zxid`."""
 
     def __init__(self, access: HistoryAccess, trees: TreeHistory, end_zxid: int) -> None:
-        self._asker = access
+        self._access = access
         self._trees = trees
         self._end_zxid = end_zxid
         self._passed: set[bytes] = set()
@@ -208,16 +208,16 @@ class BackwardEventFilter:
 
     def is_visible(self, zxid: int, path: bytes) -> bool:
         """Return whether the caller may learn that the current txn changed a znode."""
-        return self._asker.may_see_event(zxid, path, ROOT, self._trees.current_record, partial(self._acl_then, zxid))
+        return self._access.may_see_event(zxid, path, ROOT, self._trees.current_record, partial(self._past_acl, zxid))
 
-    def _acl_then(self, zxid: int, path: bytes) -> tuple[Acl, ...] | None:
+    def _past_acl(self, zxid: int, path: bytes) -> tuple[Acl, ...] | None:
         if path not in self._passed and path not in self._acls_set_later:
             return None
         if path not in self._acls:
-            then = None
+            past_record = None
             with suppress(StorageError):  # The log may reach further back than the oldest available tree.
-                then = self._trees.partial_at(zxids.text(zxid)).get(path)
-            self._acls[path] = _DENY_ALL if then is None else acl_of(then)
+                past_record = self._trees.partial_at(zxids.text(zxid)).get(path)
+            self._acls[path] = _DENY_ALL if past_record is None else acl_of(past_record)
         return self._acls[path]
 
     @cached_property

@@ -24,28 +24,28 @@ class ShutdownMarker(NamedTuple):
     time_ms: int
 
 
-def encode(facts: Mapping[str, Any]) -> bytes:
+def encode(fields: Mapping[str, Any]) -> bytes:
     """Return the file's content: the fields and their checksum, on one line."""
-    return json.dumps({**facts, _CHECK: _checksum(facts)}).encode() + b"\n"
+    return json.dumps({**fields, _CHECK: _checksum(fields)}).encode() + b"\n"
 
 
 def decode(content: bytes) -> dict[str, Any]:
     """Return the fields without their checksum. Raises ValueError if the checksum does not match."""
-    facts = json.loads(content)
-    if not isinstance(facts, dict):
+    fields = json.loads(content)
+    if not isinstance(fields, dict):
         raise ValueError("it does not hold the expected fields")
-    if facts.pop(_CHECK, None) != _checksum(facts):
+    if fields.pop(_CHECK, None) != _checksum(fields):
         raise ValueError("its checksum does not match")
-    return facts
+    return fields
 
 
 def read_shutdown_marker(path: Path) -> ShutdownMarker | None:
     """Return the clean-shutdown marker, or None if there is none. Raises DamageError."""
     try:
-        note = ShutdownMarker(**decode(path.read_bytes()))
-        if not all(isinstance(field, int) for field in note):
+        marker = ShutdownMarker(**decode(path.read_bytes()))
+        if not all(isinstance(field, int) for field in marker):
             raise ValueError("its values are not whole numbers")
-        return note
+        return marker
     except FileNotFoundError:
         return None
     except (OSError, ValueError, TypeError) as error:
@@ -53,5 +53,5 @@ def read_shutdown_marker(path: Path) -> ShutdownMarker | None:
         raise DamageError(f"the clean-shutdown marker cannot be read ({reason})", where=path) from error
 
 
-def _checksum(facts: Mapping[str, Any]) -> str:
-    return f"{crc32(json.dumps(facts, sort_keys=True).encode()):08x}"
+def _checksum(fields: Mapping[str, Any]) -> str:
+    return f"{crc32(json.dumps(fields, sort_keys=True).encode()):08x}"

@@ -326,10 +326,10 @@ class Checkpoint:
 
     def _apply_undo(self) -> None:
         with PageFile(self._file) as pages:
-            taken_back, page_bytes = pages.active_undo, pages.page_bytes
-        if taken_back is not None:
+            undo, page_bytes = pages.active_undo, pages.page_bytes
+        if undo is not None:
             with storage_errors(self._file), self._file.open("r+b", buffering=0) as file:
-                os.pwrite(file.fileno(), taken_back.head, taken_back.page * page_bytes)
+                os.pwrite(file.fileno(), undo.head, undo.page * page_bytes)
 
     @contextmanager
     def _opened(self) -> Iterator[Environment]:

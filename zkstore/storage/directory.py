@@ -285,11 +285,11 @@ def _check_not_foreign(root: Path, purpose: str) -> None:
         if (root / "format").exists():
             return
         apache_entry = _find_apache_entry(root)
-        is_draft = (root / IMPORT_TEMP_NAME).exists()
+        is_importing = (root / IMPORT_TEMP_NAME).exists()
         taken = [name for name in _REPLACED_NAMES if _is_foreign(root / name)]
     except OSError as error:
         raise unusable(root, error) from error
-    if is_draft:
+    if is_importing:
         raise DirectoryUnusableError(
             "an import or a restore into this directory is in progress, or was interrupted",
             where=root,

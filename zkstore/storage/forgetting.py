@@ -67,39 +67,39 @@ class ForgetResult(NamedTuple):
 
 
 def forget(
-    store: Store, order: ForgetRequest, past_zxid: int = 0, *, may_go_on: Callable[[], bool] = lambda: True
+    store: Store, request: ForgetRequest, past_zxid: int = 0, *, may_go_on: Callable[[], bool] = lambda: True
 ) -> ForgetResult | None:
     """Erase the requested versions from a store. Appends may continue, but checkpoints and snapshots must not run.
 
     Returns None and changes nothing if the checkpoint is too old for the request's zxid or for `past_zxid`. In that
     case, write another checkpoint and try again. Raises DamageError, DiskFullError and StorageError. It also raises
-    StorageError soon after `may_continue` returns False.
+    StorageError soon after `may_go_on` returns False.
     """
     log, directory = store.log, store.directory
     mark = store.checkpoint.mark()
     if mark is None:
         raise StorageError("there is no checkpoint to start from", where=directory.tree)
     shutil.rmtree(directory.snapshots / REWRITE_TEMP_NAME, ignore_errors=True)
-    as_of_zxid = order.zxid or _known_committed(log, mark.zxid)
+    as_of_zxid = request.zxid or _known_committed(log, mark.zxid)
     joint = _find_joint(log, as_of_zxid)
     if joint is None or joint.zxid > mark.zxid or as_of_zxid < past_zxid:
         return None
-    versions = SupersededVersions(order.wanted, as_of_zxid)
-    for path, record in _znodes_before_log(store, order.wanted):
+    versions = SupersededVersions(request.wanted, as_of_zxid)
+    for path, record in _znodes_before_log(store, request.wanted):
         versions.begin_with(path, record)
     rechaining.collect_versions(versions, log.read(log.start.zxid))
-    go_on = _CancelCheck(may_go_on, directory.root)
-    _rewrite_checkpoint(directory, go_on)
+    check_cancelled = _CancelCheck(may_go_on, directory.root)
+    _rewrite_checkpoint(directory, check_cancelled)
     store.take_snapshot()  # This ensures that there is a fallback for the checkpoint at all times.
-    _rewrite_log(log, versions, joint, order, go_on)
-    damaged = _rewrite_snapshots(store, versions, go_on)
+    _rewrite_log(log, versions, joint, request, check_cancelled)
+    damaged = _rewrite_snapshots(store, versions, check_cancelled)
     return ForgetResult(
         versions.as_of_zxid,
-        versions.count or _erased_earlier(log, order),
+        versions.count or _erased_earlier(log, request),
         versions.ever_existed,
         versions.scratches > 0 or not versions.count,
         [path.decode("utf-8", "replace") for path in versions.still_there],
-        damaged + [str(path) for path in _copies(directory, order.wanted.path)],
+        damaged + [str(path) for path in _copies(directory, request.wanted.path)],
     )
 
 
@@ -123,15 +123,15 @@ def _find_joint(log: Log, as_of_zxid: int) -> SegmentEnd | None:
     return None
 
 
-def _erased_earlier(log: Log, order: ForgetRequest) -> int:
+def _erased_earlier(log: Log, request: ForgetRequest) -> int:
     """Return how many versions earlier runs of the same request have erased."""
-    if not order.zxid:
+    if not request.zxid:
         return 0
-    return sum(note.versions for note in log.forgotten if note.as_of_zxid == order.zxid)
+    return sum(erasure.versions for erasure in log.forgotten if erasure.as_of_zxid == request.zxid)
 
 
 class _CancelCheck:
-    """A callback for long loops. It raises StorageError once `may_continue` returns False."""
+    """A callback for long loops. It raises StorageError once `may_go_on` returns False."""
 
     def __init__(self, may_go_on: Callable[[], bool], where: Path) -> None:
         self._may_go_on = may_go_on
@@ -144,14 +144,14 @@ class _CancelCheck:
             )
 
 
-def forget_offline(directory: Path, log_directory: Path | None, order: ForgetRequest) -> ForgetResult:
+def forget_offline(directory: Path, log_directory: Path | None, request: ForgetRequest) -> ForgetResult:
     """Like `forget`, for a data directory that no server is using. Raises StorageError.
 
     For a standalone server, this writes the request into the tree, as a client would. An ensemble member cannot write
     on its own, so the versions must have been replaced a while before it stopped.
     """
     store = Store.open(directory, log_directory=log_directory)
-    note: ShutdownMarker | None = None
+    marker: ShutdownMarker | None = None
     try:
         was_clean = store.directory.clean.exists()
         is_member = store.log.ensemble_id is not None
@@ -159,13 +159,13 @@ def forget_offline(directory: Path, log_directory: Path | None, order: ForgetReq
         if not tree.zxid:
             raise StorageError("there is nothing in this data directory", where=directory)
         if not is_member:
-            name = _write_request(store, tree, order)
+            name = _write_request(store, tree, request)
             order_zxid = tree.zxid
         if tree.dirty_count or store.checkpoint.mark() is None:
             _write_checkpoint(store, tree)
         if was_clean or not is_member:
-            note = ShutdownMarker(tree.zxid, tree.digest, order.time_ms)
-        done = forget(store, order, _last_change(store.log, order.wanted))
+            marker = ShutdownMarker(tree.zxid, tree.digest, request.time_ms)
+        done = forget(store, request, _last_change(store.log, request.wanted))
         if done is None:
             raise StorageError(
                 "this member of an ensemble stopped so soon after the last change that it cannot tell what is past",
@@ -176,7 +176,7 @@ def forget_offline(directory: Path, log_directory: Path | None, order: ForgetReq
             store.log.set_last_forget_request(LastForgetRequest(order_zxid, name, b""))
         return done
     finally:
-        store.close(note)
+        store.close(marker)
 
 
 def _znodes_before_log(store: Store, wanted: ForgetTarget) -> Iterator[tuple[bytes, bytes]]:
@@ -201,26 +201,30 @@ def _last_change(log: Log, wanted: ForgetTarget) -> int:
     return rechaining.collect_versions(SupersededVersions(wanted, log.end.zxid), log.read(log.start.zxid)).last_zxid
 
 
-def _rewrite_checkpoint(directory: DataDirectory, go_on: Callable[[], None]) -> None:
-    draft = directory.tree / REWRITE_TEMP_NAME
-    rewrite_image(directory.tree, draft, None, lambda _, record: record, go_on)
+def _rewrite_checkpoint(directory: DataDirectory, check_cancelled: Callable[[], None]) -> None:
+    temp_path = directory.tree / REWRITE_TEMP_NAME
+    rewrite_image(directory.tree, temp_path, None, lambda _, record: record, check_cancelled)
     with storage_errors(directory.tree):
-        sync_file(draft / "data.mdb")
-        (draft / "data.mdb").rename(directory.tree / "data.mdb")
+        sync_file(temp_path / "data.mdb")
+        (temp_path / "data.mdb").rename(directory.tree / "data.mdb")
         sync_directory(directory.tree)
-    shutil.rmtree(draft, ignore_errors=True)
+    shutil.rmtree(temp_path, ignore_errors=True)
 
 
 def _rewrite_log(
-    log: Log, versions: SupersededVersions, joint: SegmentEnd, order: ForgetRequest, go_on: Callable[[], None]
+    log: Log,
+    versions: SupersededVersions,
+    joint: SegmentEnd,
+    request: ForgetRequest,
+    check_cancelled: Callable[[], None],
 ) -> None:
     change = Rechainer(versions, joint)
 
     def changed(segment: Segment) -> Segment:
-        go_on()
+        check_cancelled()
         return change(segment)
 
-    def facts() -> dict[bytes, object]:
+    def metadata() -> dict[bytes, object]:
         """Return the metadata entries that the rewritten log gets."""
         found: dict[bytes, object] = {}
         if change.rewritten is not None:
@@ -229,30 +233,30 @@ def _rewrite_log(
                 after, before = min(after, log.rewritten.after_zxid), max(before, log.rewritten.before_zxid)
             found[b"renewed"] = RewrittenRange(after, before)
         if versions.count:
-            path = order.wanted.path.decode("utf-8", "replace")
-            note = ErasureRecord(
-                order.time_ms, order.who, path, order.wanted.with_subtree, versions.as_of_zxid, versions.count
+            path = request.wanted.path.decode("utf-8", "replace")
+            erasure = ErasureRecord(
+                request.time_ms, request.who, path, request.wanted.with_subtree, versions.as_of_zxid, versions.count
             )
-            found[b"forgotten"] = [*log.forgotten, note][-_RECORDS_MAX:]
+            found[b"forgotten"] = [*log.forgotten, erasure][-_RECORDS_MAX:]
         return found
 
-    log.rewrite(changed, facts)
+    log.rewrite(changed, metadata)
 
 
-def _rewrite_snapshots(store: Store, versions: SupersededVersions, go_on: Callable[[], None]) -> list[str]:
+def _rewrite_snapshots(store: Store, versions: SupersededVersions, check_cancelled: Callable[[], None]) -> list[str]:
     """Rewrite all snapshots. Return the paths of the damaged ones, which are left unchanged."""
     damaged = []
-    draft, renewed = store.snapshots.path / REWRITE_TEMP_NAME, store.log.rewritten
+    temp_path, renewed = store.snapshots.path / REWRITE_TEMP_NAME, store.log.rewritten
     for snapshot in store.snapshots.all():
         is_renewed = renewed is not None and renewed.contains(snapshot.zxid)
         try:
             snapshots.check(snapshot)
             crc = store.log.crc_at(snapshot.zxid) if is_renewed else None
-            rewrite_image(snapshot.path, draft, crc, versions.forget_record, go_on)
+            rewrite_image(snapshot.path, temp_path, crc, versions.forget_record, check_cancelled)
         except DamageError:
             damaged.append(str(snapshot.path))
             continue
-        store.snapshots.replace(snapshot.zxid, draft)
+        store.snapshots.replace(snapshot.zxid, temp_path)
     return damaged
 
 
@@ -287,9 +291,9 @@ def _mentions(file: Path, path: bytes) -> bool:
 # --- writing to a stopped standalone server -------------------------------------------------------
 
 
-def _write_request(store: Store, tree: Tree, order: ForgetRequest) -> str:
+def _write_request(store: Store, tree: Tree, request: ForgetRequest) -> str:
     """Log the request, together with its scratch znode of random data, and one more txn. Return its name."""
-    name, time_ms = secrets.token_hex(8), order.time_ms
+    name, time_ms = secrets.token_hex(8), request.time_ms
 
     def create(path: bytes, data: bytes) -> CreateTxn:
         return CreateTxn(CREATE, 0, 0, time_ms, path, data, SUPER_ACL, 0)
@@ -297,7 +301,7 @@ def _write_request(store: Store, tree: Tree, order: ForgetRequest) -> str:
     scratch = forget_requests.scratch_of(name)
     changes: list[Change] = [] if FORGOTTEN in tree.records else [create(FORGOTTEN, b"")]
     changes += [
-        create(forget_requests.path_of(name), forget_requests.encode(order.wanted, order.who)),
+        create(forget_requests.path_of(name), forget_requests.encode(request.wanted, request.who)),
         create(scratch, os.urandom(SCRATCH_BYTES)),
         DeleteTxn(DELETE, 0, 0, time_ms, scratch),
     ]

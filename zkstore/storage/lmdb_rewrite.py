@@ -110,11 +110,11 @@ class LogRewriter:
             raise StorageError("the log was truncated during the rewrite; try again", where=self._env.path.parent)
         return total + size
 
-    def finish(self, source: Environment, facts: dict[bytes, Any]) -> None:
-        """Copy the metadata of `source`, updated with `facts`."""
+    def finish(self, source: Environment, metadata: dict[bytes, Any]) -> None:
+        """Copy the metadata of `source`, and overwrite the entries given in `metadata`."""
         with source.view() as view:
             rows = dict(view.cursor(db=source.databases[b"meta"]).iternext())
-        rows |= {name: msgpack.packb(value) for name, value in facts.items()}
+        rows |= {name: msgpack.packb(value) for name, value in metadata.items()}
 
         def put_all(batch: Any) -> None:
             for name, value in rows.items():
@@ -128,22 +128,26 @@ class LogRewriter:
 
 
 def rewrite_image(
-    path: Path, draft: Path, crc: int | None, forget: Callable[[bytes, bytes], bytes], go_on: Callable[[], None]
+    path: Path,
+    temp_path: Path,
+    crc: int | None,
+    forget: Callable[[bytes, bytes], bytes],
+    check_cancelled: Callable[[], None],
 ) -> None:
-    """Rewrite the tree image at `path` into `draft`, replacing each record by `forget(path, record)`.
+    """Rewrite the tree image at `path` into `temp_path`, replacing each record by `forget(path, record)`.
 
-    `crc` ties the new image to the log; None keeps the old CRC. `retry_all` is called periodically, and may raise to
-    cancel. Raises DamageError, DiskFullError and StorageError.
+    `crc` ties the new image to the log; None keeps the old CRC. `check_cancelled` is called periodically, and may
+    raise to cancel. Raises DamageError, DiskFullError and StorageError.
     """
-    shutil.rmtree(draft, ignore_errors=True)
+    shutil.rmtree(temp_path, ignore_errors=True)
     source = Environment(path, tree_image.DATABASES, read_only=True)
     try:
         mark = tree_image.read_mark(source)
         if mark is None:
             raise DamageError("there is no finished image", where=path)
-        target = Environment(draft, tree_image.DATABASES, map_bytes=MAP_BYTES)
+        target = Environment(temp_path, tree_image.DATABASES, map_bytes=MAP_BYTES)
         try:
-            digest = mark.digest + _copy_znodes(source, target, forget, go_on)
+            digest = mark.digest + _copy_znodes(source, target, forget, check_cancelled)
             _copy_meta(source, target, mark._replace(digest=digest & DIGEST_MASK, crc=mark.crc if crc is None else crc))
         finally:
             target.close()
@@ -154,13 +158,16 @@ def rewrite_image(
 
 
 def _copy_znodes(
-    source: Environment, target: Environment, forget: Callable[[bytes, bytes], bytes], go_on: Callable[[], None]
+    source: Environment,
+    target: Environment,
+    forget: Callable[[bytes, bytes], bytes],
+    check_cancelled: Callable[[], None],
 ) -> int:
     """Copy all znodes, and return the change in the tree's digest."""
     difference = 0
     rows = tree_image.znodes(source)
     while batch := list(islice(rows, _BATCH_ZNODES)):
-        go_on()
+        check_cancelled()
         left: list[tuple[bytes, bytes | None]] = []
         for path, record in batch:
             changed = forget(path, record)

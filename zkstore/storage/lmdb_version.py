@@ -61,9 +61,9 @@ def check_file_format(file: Path) -> None:
             head += content.read(2 * _PAGE_SIZES[-1])
     except OSError:
         return
-    for (at, order), machine in _HEADS.items():
-        version = _format_in(head, at, order)
-        if version is not None and any(_format_in(head, size + at, order) == version for size in _PAGE_SIZES):
+    for (at, byte_order), machine in _HEADS.items():
+        version = _format_in(head, at, byte_order)
+        if version is not None and any(_format_in(head, size + at, byte_order) == version for size in _PAGE_SIZES):
             raise FormatTooNewError(
                 f"this file is intact, but has LMDB's format {version}, written by {machine}; zkstore reads format"
                 f" {_FORMAT}, written by {_HEADS[_SUPPORTED]}",
@@ -73,9 +73,9 @@ def check_file_format(file: Path) -> None:
             )
 
 
-def _format_in(head: bytes, at: int, order: str) -> int | None:
+def _format_in(head: bytes, at: int, byte_order: str) -> int | None:
     """Return the format version that follows the magic number at `at`, or None if there is no magic number."""
-    numbers = Struct(f"{order}II")
+    numbers = Struct(f"{byte_order}II")
     if len(head) < at + numbers.size:
         return None
     magic, version = numbers.unpack_from(head, at)

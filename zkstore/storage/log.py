@@ -257,30 +257,30 @@ class Log:
         self._table.restart(start)
         self.start = self.end = start
 
-    def rewrite(self, change: Callable[[Segment], Segment], facts: Callable[[], dict[bytes, Any]]) -> None:
+    def rewrite(self, change: Callable[[Segment], Segment], metadata: Callable[[], dict[bytes, Any]]) -> None:
         """Rewrite the whole log atomically, replacing each segment by `change(segment)`, oldest first.
 
-        `facts` is called after the last segment, and returns the metadata to update. The chain must end as it did
+        `metadata` is called after the last segment, and returns the metadata to update. The chain must end as it did
         before. The rewrite needs as much free space as the log uses. Other threads may append concurrently, but must
         not purge. Raises DamageError, DiskFullError and StorageError.
         """
-        draft = LogRewriter(self.path / REWRITE_TEMP_NAME, self._table, self.start, change)
+        rewriter = LogRewriter(self.path / REWRITE_TEMP_NAME, self._table, self.start, change)
         try:
-            while draft.catch_up() > SLICE_BYTES:
+            while rewriter.catch_up() > SLICE_BYTES:
                 pass
             with self._journal_lock:
                 self._flush()
                 with self._env.write_lock():
-                    draft.catch_up()
-                    changed = facts()
-                    draft.finish(self._env, changed)
-                    draft.close()
-                    self._env.swap_file(draft.file)
+                    rewriter.catch_up()
+                    changed = metadata()
+                    rewriter.finish(self._env, changed)
+                    rewriter.close()
+                    self._env.swap_file(rewriter.file)
                 self.rewritten = RewrittenRange(*changed[b"renewed"]) if changed.get(b"renewed") else self.rewritten
                 with storage_errors(self._writable_journal.path):
                     self._writable_journal.wipe()
         finally:
-            draft.close()
+            rewriter.close()
             shutil.rmtree(self.path / REWRITE_TEMP_NAME, ignore_errors=True)
 
     def used_bytes(self) -> int:
@@ -337,9 +337,9 @@ class Log:
         value: Sequence[Any] | None = self._get(b"succession")
         return value
 
-    def set_takeover_state(self, note: Sequence[Any] | None) -> None:
+    def set_takeover_state(self, state: Sequence[Any] | None) -> None:
         """Store the state of a takeover. It may be anything that msgpack can encode."""
-        self._put({b"succession": note})
+        self._put({b"succession": state})
 
     def begin_ensemble(self, ensemble_id: bytes, first_zxid: int) -> None:
         """Join, as a voter, a new ensemble whose own history begins at `first_zxid`.
@@ -347,8 +347,8 @@ class Log:
         Its servers have different segments before that zxid, so a learner with an older log gets a snapshot.
         """
         epoch, renewed = epoch_of(first_zxid), RewrittenRange(0, first_zxid)
-        facts = {b"epochs": Epochs(epoch, epoch), b"enrolment": ENROLLED, b"ensemble_id": ensemble_id}
-        self._put({**facts, b"renewed": renewed})
+        metadata = {b"epochs": Epochs(epoch, epoch), b"enrolment": ENROLLED, b"ensemble_id": ensemble_id}
+        self._put({**metadata, b"renewed": renewed})
         self.rewritten = renewed
 
     @property
@@ -390,9 +390,9 @@ class Log:
         """The newest forget request that this server has completed."""
         return LastForgetRequest(*self._get(b"last_order") or (0, "", b""))
 
-    def set_last_forget_request(self, order: LastForgetRequest) -> None:
+    def set_last_forget_request(self, request: LastForgetRequest) -> None:
         """Record that this forget request, and all earlier ones, are complete."""
-        self._put({b"last_order": order})
+        self._put({b"last_order": request})
 
     @property
     def store_id(self) -> bytes | None:

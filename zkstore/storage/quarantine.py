@@ -52,32 +52,32 @@ def resume(directory: DataDirectory) -> QuarantinePaths | None:
     """Resume a quarantine that a crash interrupted before `finish`. Return None if there is none."""
     if not directory.root.exists():
         return None
-    asides = sorted(path.parent for path in directory.root.glob(f"{QUARANTINE_PREFIX}*/{_UNFINISHED}"))
-    if not asides:
+    unfinished = sorted(path.parent for path in directory.root.glob(f"{QUARANTINE_PREFIX}*/{_UNFINISHED}"))
+    if not unfinished:
         return None
     with _locked(directory):
-        return _move(directory, asides[-1])
+        return _move(directory, unfinished[-1])
 
 
-def finish(aside: QuarantinePaths, log: Log) -> None:
+def finish(quarantined: QuarantinePaths, log: Log) -> None:
     """Record in the new log that this server has lost its data. Raises StorageError.
 
     The accepted epoch and the ensemble id are carried over from the old log, if they are still readable.
     """
     accepted, ensemble_id = 0, None
     with suppress(StorageError):
-        lmdb_probe.check_in_subprocess(aside.log / "log")
-        facts = read_log_metadata(aside.log / "log")
-        accepted, ensemble_id = facts.epochs.accepted, facts.ensemble_id
+        lmdb_probe.check_in_subprocess(quarantined.log / "log")
+        metadata = read_log_metadata(quarantined.log / "log")
+        accepted, ensemble_id = metadata.epochs.accepted, metadata.ensemble_id
     log.set_epochs(Epochs(accepted, 0))
     if ensemble_id is not None:
         log.set_ensemble_id(ensemble_id)
     log.set_enrolment(LOST)
     try:
-        (aside.path / _UNFINISHED).unlink()
-        sync_directory(aside.path)
+        (quarantined.path / _UNFINISHED).unlink()
+        sync_directory(quarantined.path)
     except OSError as error:
-        raise to_storage_error(error, aside.path) from error
+        raise to_storage_error(error, quarantined.path) from error
 
 
 def _damaged_part(directory: DataDirectory, damage: DamageError) -> str:

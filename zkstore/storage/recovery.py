@@ -256,19 +256,19 @@ def try_read_shutdown_marker(directory: DataDirectory) -> tuple[ShutdownMarker |
         return None, error
 
 
-def check_shutdown_marker(note: ShutdownMarker, tree: Tree, directory: DataDirectory) -> None:
+def check_shutdown_marker(marker: ShutdownMarker, tree: Tree, directory: DataDirectory) -> None:
     """Raise DamageError if the recovered tree contradicts the clean-shutdown marker."""
-    if tree.zxid < note.zxid:
+    if tree.zxid < marker.zxid:
         raise DamageError(
-            f"the server shut down cleanly at {note.zxid:#x}, but its data ends at {tree.zxid:#x}",
+            f"the server shut down cleanly at {marker.zxid:#x}, but its data ends at {tree.zxid:#x}",
             where=directory.root,
             advice=f"Files were lost or replaced. {ADVICE}",
         )
-    if tree.zxid == note.zxid and tree.digest != note.digest:
+    if tree.zxid == marker.zxid and tree.digest != marker.digest:
         raise DamageError(
-            f"the tree is not the one that the server stopped with (digest {note.digest:016x}; its data make"
+            f"the tree is not the one that the server stopped with (digest {marker.digest:016x}; its data make"
             f" {tree.digest:016x})",
-            zxid=note.zxid,
+            zxid=marker.zxid,
             where=directory.clean,
             advice=f"If `zkstore verify {directory.root}` finds nothing else, only this marker is damaged; remove it",
         )

@@ -81,17 +81,17 @@ class Snapshots:
             directory_moves.finish(self.path)
         if snapshot.path.exists():
             return snapshot
-        draft = self.path / _TEMP_NAME
+        temp_path = self.path / _TEMP_NAME
         self._remove_temporary()  # A crash may have left one.
         try:
             with storage_errors(self.path):
                 failpoints.hit("snapshot.take.before")
-                make_directory(draft)
-                checksum = checkpoint.copy_to(draft / "data.mdb", self.urgency)
+                make_directory(temp_path)
+                checksum = checkpoint.copy_to(temp_path / "data.mdb", self.urgency)
                 failpoints.hit("snapshot.take.before_checksum")
-                replace_file(draft / "checksum", b"%08x\n" % checksum)
+                replace_file(temp_path / "checksum", b"%08x\n" % checksum)
                 failpoints.hit("snapshot.take.before_rename")
-                draft.rename(snapshot.path)
+                temp_path.rename(snapshot.path)
                 failpoints.hit("snapshot.take.after_rename")
                 sync_directory(self.path)
         finally:
@@ -107,18 +107,18 @@ class Snapshots:
         failpoints.hit("snapshot.remove.after_rename")
         self._remove_temporary()
 
-    def replace(self, zxid: int, draft: Path) -> None:
-        """Replace a snapshot by the image in `draft`, which is of the same zxid. Raises StorageError.
+    def replace(self, zxid: int, temp_path: Path) -> None:
+        """Replace a snapshot by the image in `temp_path`, which is of the same zxid. Raises StorageError.
 
         A crash leaves the old one, the new one or neither. In the last case, the server loses only access to that part
         of the history.
         """
-        with storage_errors(draft):
-            sync_file(draft / "data.mdb")  # This syncs the length too, which the checksum depends on.
-        replace_file(draft / "checksum", b"%08x\n" % file_checksum(draft / "data.mdb"))
+        with storage_errors(temp_path):
+            sync_file(temp_path / "data.mdb")  # This syncs the length too, which the checksum depends on.
+        replace_file(temp_path / "checksum", b"%08x\n" % file_checksum(temp_path / "data.mdb"))
         self.remove(zxid)
         with storage_errors(self.path):
-            draft.rename(self.path / f"{zxid:016x}")
+            temp_path.rename(self.path / f"{zxid:016x}")
             sync_directory(self.path)
 
     def finish_removing(self) -> None:

@@ -188,9 +188,9 @@ class Store:
     def _recover(self, committed_only: bool, loaded: tuple[Tree, ImageMark] | None) -> Recovered:
         self._clean_up_incoming()
         self.checkpoint.roll_back()
-        note, unreadable = recovery.try_read_shutdown_marker(self.directory)
+        marker, unreadable = recovery.try_read_shutdown_marker(self.directory)
         newest = self.log.last()
-        committed_zxid = max(0 if newest is None else newest.digest_zxid, 0 if note is None else note.zxid)
+        committed_zxid = max(0 if newest is None else newest.digest_zxid, 0 if marker is None else marker.zxid)
         recovered = recovery.recover(
             self.log,
             self.checkpoint,
@@ -201,13 +201,13 @@ class Store:
             loaded=loaded,
         )
         self._is_suspect = False
-        if note is not None:
-            recovery.check_shutdown_marker(note, recovered.tree, self.directory)
+        if marker is not None:
+            recovery.check_shutdown_marker(marker, recovered.tree, self.directory)
         if unreadable is not None:
             recovered.report.warnings.append(
                 f"{unreadable}. The server starts as it does after a crash, with all the usual checks"
             )
-        if note is not None or unreadable is not None:
+        if marker is not None or unreadable is not None:
             with durable_files.storage_errors(self.directory.clean):
                 failpoints.hit("store.clean.before_remove")
                 self.directory.clean.unlink()
@@ -232,14 +232,14 @@ class Store:
         self.log.truncate_after(zxid)
         return self.recover()
 
-    def close(self, note: ShutdownMarker | None = None) -> None:
-        """Close the store and unlock the directory. Pass the marker `note` on a clean shutdown."""
+    def close(self, marker: ShutdownMarker | None = None) -> None:
+        """Close the store and unlock the directory. Pass `marker` on a clean shutdown."""
         try:
             self.checkpoint.abandon()
             self.log.close()
-            if note is not None:
+            if marker is not None:
                 failpoints.hit("store.clean.before_write")
-                durable_files.replace_file(self.directory.clean, checked_json.encode(note._asdict()))
+                durable_files.replace_file(self.directory.clean, checked_json.encode(marker._asdict()))
         finally:
             self.directory.opening.unlink(missing_ok=True)
             _release(self._locks)
@@ -401,10 +401,10 @@ class Store:
         """
         known = directory_.read_version_state(self.directory)
         overflowed_zxid = max(known.overflowed_zxid, overflowed_zxid)
-        past = self.log, self.snapshots, overflowed_zxid
-        if version == versions.FIRST < known.version and _has_overflowed_history(*past):
+        history = self.log, self.snapshots, overflowed_zxid
+        if version == versions.FIRST < known.version and _has_overflowed_history(*history):
             if is_ending and overflowed_zxid <= self._checkpoint_zxid:
-                _drop_overflowed_history(*past)
+                _drop_overflowed_history(*history)
             else:
                 version = known.version
         wanted = directory_.VersionState(version, overflowed_zxid if version > versions.FIRST else 0)

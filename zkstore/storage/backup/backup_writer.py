@@ -23,7 +23,7 @@ from zkstore.version import VERSION
 
 
 class BackupSource(Protocol):
-    """The source of a backup: an `storage.inspection.source.Source`, or a server that is queried over the network."""
+    """The source of a backup: a `storage.inspection.source.Source`, or a server that is queried over the network."""
 
     @property
     def info(self) -> SourceInfo:
@@ -95,14 +95,14 @@ def write(
     images.append(writer.image(view, crc))
     if source.damage:
         raise source.damage[0]
-    facts = source.info
-    committed_zxid = view.zxid if facts.is_committed else min(view.zxid, facts.committed_zxid)
+    info = source.info
+    committed_zxid = view.zxid if info.is_committed else min(view.zxid, info.committed_zxid)
     index = Index(
         made_ms=time.time_ns() // 1_000_000,
         maker=f"zkstore {VERSION}",
-        store_id=facts.store_id,
-        ensemble_id=bytes.fromhex(facts.ensemble_id) if facts.ensemble_id else None,
-        epochs=(0, 0) if facts.epochs is None else (facts.epochs.accepted, facts.epochs.current),
+        store_id=info.store_id,
+        ensemble_id=bytes.fromhex(info.ensemble_id) if info.ensemble_id else None,
+        epochs=(0, 0) if info.epochs is None else (info.epochs.accepted, info.epochs.current),
         images=tuple(images),
         log=log,
         committed_zxid=committed_zxid,
@@ -127,9 +127,9 @@ def write(
 
 def _crc_at(source: BackupSource, zxid: int) -> int:
     """Return the CRC of the segment that ends at `zxid`, or 0 if it is unknown or no segment ends there."""
-    facts = source.info
-    known = {facts.end.zxid: facts.end.crc, facts.start.zxid: facts.start.crc}
-    for image in (facts.checkpoint, *facts.snapshots):
+    info = source.info
+    known = {info.end.zxid: info.end.crc, info.start.zxid: info.start.crc}
+    for image in (info.checkpoint, *info.snapshots):
         if image is not None:
             known.setdefault(image.zxid, image.crc)
     return known.get(zxid, 0)

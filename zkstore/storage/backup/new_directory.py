@@ -145,7 +145,7 @@ def _build(
     gives_up_later: bool,
 ) -> NewDirectory:
     store = Store.open(temporary)
-    note = None
+    marker = None
     try:
         store.recover()
         incoming = store.begin_incoming()
@@ -174,7 +174,7 @@ def _build(
         incoming.progress = lambda text: progress(f"reading back: {text.replace(' znodes', of_all)}")
         store.checkpoint.progress = lambda text: progress(f"trying a start on it: {text.replace(' znodes', of_all)}")
         store.install(incoming)
-        note = ShutdownMarker(zxid, digest, time.time_ns() // 1_000_000)
+        marker = ShutdownMarker(zxid, digest, time.time_ns() // 1_000_000)
         return NewDirectory(zxid, digest, count, len(sessions))
     finally:
-        store.close(note)
+        store.close(marker)

@@ -44,7 +44,7 @@ def open_backup(path: Path) -> tuple[SourceInfo, list[tuple[int, Opener]], Segme
     for place in index.images:
         images.append((place.zxid, _opener(path, place)))
     log = None if index.log is None else BackupLog(path, index, index.log)
-    return _facts(path, index, version, log), images, log
+    return _source_info(path, index, version, log), images, log
 
 
 class BackupImage:
@@ -171,29 +171,29 @@ def _open(path: Path) -> BinaryIO:
         ) from error
 
 
-def _facts(path: Path, index: Index, version: int, log: BackupLog | None) -> SourceInfo:
+def _source_info(path: Path, index: Index, version: int, log: BackupLog | None) -> SourceInfo:
     size = path.stat().st_size
     sizes = _sizes(index, size)
-    facts = SourceInfo(path, "backup", formats={"backup": version}, store_id=index.store_id)
-    facts.ensemble_id = "" if index.ensemble_id is None else index.ensemble_id.hex()
-    facts.epochs = Epochs(*index.epochs)
-    facts.committed_zxid = index.committed_zxid
-    facts.made_ms = index.made_ms
-    facts.snapshots = [
+    info = SourceInfo(path, "backup", formats={"backup": version}, store_id=index.store_id)
+    info.ensemble_id = "" if index.ensemble_id is None else index.ensemble_id.hex()
+    info.epochs = Epochs(*index.epochs)
+    info.committed_zxid = index.committed_zxid
+    info.made_ms = index.made_ms
+    info.snapshots = [
         ImageInfo("snapshot", path, *(one.zxid, one.digest, one.crc, one.znodes, one.data_bytes, one.ephemerals, each))
         for one, each in zip(index.images, sizes, strict=False)
     ]
     newest = index.images[-1]
-    facts.start = facts.end = SegmentEnd(newest.zxid, newest.crc)
+    info.start = info.end = SegmentEnd(newest.zxid, newest.crc)
     if index.log is not None and log is not None:
-        facts.start, facts.has_segments = log.start, bool(index.log.blocks)
-        facts.log_used_bytes = facts.log_file_bytes = sizes[-1] if facts.has_segments else 0
-        facts.first_time_ms, facts.last_time_ms = index.log.first_time_ms, index.log.last_time_ms
+        info.start, info.has_segments = log.start, bool(index.log.blocks)
+        info.log_used_bytes = info.log_file_bytes = sizes[-1] if info.has_segments else 0
+        info.first_time_ms, info.last_time_ms = index.log.first_time_ms, index.log.last_time_ms
         if log.end.zxid > newest.zxid:  # The last segment extends past the backup's zxid.
-            facts.last_time_ms = time_ms_at(log, newest.zxid)
-    facts.reach = [ZxidRange(facts.start.zxid, facts.end.zxid)]
-    facts.total_bytes = size
-    return facts
+            info.last_time_ms = time_ms_at(log, newest.zxid)
+    info.reach = [ZxidRange(info.start.zxid, info.end.zxid)]
+    info.total_bytes = size
+    return info
 
 
 def _sizes(index: Index, size: int) -> list[int]:

@@ -123,28 +123,28 @@ class _Check:
         self._znodes_seen = self._znodes_expected = 0
 
     def run(self) -> CheckResult:
-        facts = self._source.info
-        for trouble in facts.problems:
-            self._add_message(trouble)
-        images = [image for image in (*facts.snapshots, facts.checkpoint) if image is not None]
-        is_begun = facts.log_path is not None and bool(facts.start.zxid or images)
-        if is_begun and facts.checkpoint is None and not facts.unfinished:
-            self._add_message("there is no checkpoint", facts.path)
+        info = self._source.info
+        for problem in info.problems:
+            self._add_message(problem)
+        images = [image for image in (*info.snapshots, info.checkpoint) if image is not None]
+        is_begun = info.log_path is not None and bool(info.start.zxid or images)
+        if is_begun and info.checkpoint is None and not info.unfinished:
+            self._add_message("there is no checkpoint", info.path)
         for image in images:
             self._check_structure(image.path / "data.mdb")
-        if facts.log_path is not None:
-            self._check_structure(facts.log_path / "data.mdb")
+        if info.log_path is not None:
+            self._check_structure(info.log_path / "data.mdb")
         images = [image for image in images if self._has_valid_checksum(image)]
         self._check_log()
         self._znodes_expected = sum(image.znodes for image in {each.zxid: each for each in images}.values())
         for image in sorted(images, key=lambda each: each.zxid):
             self._check_image(image)
         self._check_replay(images)
-        if facts.clean is not None and facts.clean.zxid > facts.end.zxid:
+        if info.clean is not None and info.clean.zxid > info.end.zxid:
             self._add_message(
-                f"the server shut down cleanly at {facts.clean.zxid:#x}, but its data ends at {facts.end.zxid:#x}:"
+                f"the server shut down cleanly at {info.clean.zxid:#x}, but its data ends at {info.end.zxid:#x}:"
                 " files were lost or replaced",
-                facts.path,
+                info.path,
             )
         for error in self._source.damage:
             self._add(error, self._log_path)
@@ -154,7 +154,7 @@ class _Check:
             self._znodes,
             self._segments,
             self._txns,
-            facts.awaiting,
+            info.awaiting,
             list(self._findings.values())[:_FINDINGS_MAX],
         )
 
@@ -201,8 +201,8 @@ class _Check:
 
     def _check_log(self) -> None:
         """Check the CRCs and the chain, and that each txn can be read."""
-        facts, size = self._source.info, 0
-        for segment in self._source.segments(facts.start.zxid, _LAST_ZXID):
+        info, size = self._source.info, 0
+        for segment in self._source.segments(info.start.zxid, _LAST_ZXID):
             self._segments += 1
             try:
                 self._txns += len(segments_.txns(segment))
@@ -211,7 +211,7 @@ class _Check:
             before, size = size, size + len(segment.data)
             if before >> _PROGRESS_INTERVAL_BITS != size >> _PROGRESS_INTERVAL_BITS:
                 self._progress(
-                    f"step 1/3: {progress_text(size >> 10, facts.log_used_bytes >> 10)} KiB of the log checked"
+                    f"step 1/3: {progress_text(size >> 10, info.log_used_bytes >> 10)} KiB of the log checked"
                 )
 
     def _count_znodes(self, more: int) -> None:
@@ -240,26 +240,26 @@ class _Check:
 
     def _check_replay(self, images: list[ImageInfo]) -> None:
         """Replay the log from each image to the next one, and to its end, and compare the digests."""
-        facts = self._source.info
-        if not facts.has_segments:
+        info = self._source.info
+        if not info.has_segments:
             return
-        images = [image for image in images if image.zxid >= facts.start.zxid]
+        images = [image for image in images if image.zxid >= info.start.zxid]
         expected = {image.zxid: (image.digest, f"the image of {image.zxid:#x}") for image in images}
-        begins = {image.zxid for image in images} | ({0} if facts.start.zxid == 0 else set())
+        begins = {image.zxid for image in images} | ({0} if info.start.zxid == 0 else set())
         if not begins:
             self._add_message(
-                f"the log begins after {facts.start.zxid:#x} and there is no intact image of the tree before",
+                f"the log begins after {info.start.zxid:#x} and there is no intact image of the tree before",
                 self._log_path,
             )
             return
-        if facts.clean is not None:
-            expected.setdefault(facts.clean.zxid, (facts.clean.digest, "the clean-shutdown marker"))
+        if info.clean is not None:
+            expected.setdefault(info.clean.zxid, (info.clean.digest, "the clean-shutdown marker"))
         for image in images:
-            if image.zxid == facts.end.zxid and facts.end.crc not in (0, image.crc):
+            if image.zxid == info.end.zxid and info.end.crc not in (0, image.crc):
                 self._add_message(
                     f"the log ends with another segment than the image of {image.zxid:#x}", self._log_path
                 )
-        stretches = list(pairwise(sorted(begins | {facts.end.zxid})))
+        stretches = list(pairwise(sorted(begins | {info.end.zxid})))
         for done, (begin, end) in enumerate(stretches):
             self._progress(f"step 3/3: {progress_text(done, len(stretches))} stretches of the log replayed")
             try:

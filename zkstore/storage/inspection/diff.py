@@ -52,7 +52,7 @@ def differences(
     hashes in ACLs) if one side does not provide that information.
     """
     for path, old, new in _unequal(iter(before), iter(after)):
-        if old and new and not has_stats and _differ_in_stat_alone(old, new):
+        if old and new and not has_stats and _differ_only_in_stat(old, new):
             continue
         if not has_ephemerals:
             old, new = _unless_ephemeral(old), _unless_ephemeral(new)
@@ -97,7 +97,7 @@ def _after(rows: Rows, path: bytes) -> int:
     return bisect_right(rows, path, key=lambda row: row[0])
 
 
-def _differ_in_stat_alone(old: bytes, new: bytes) -> bool:
+def _differ_only_in_stat(old: bytes, new: bytes) -> bool:
     """Return True if two plain znodes differ at most in their Stats.
 
     This is the fast path for trees that were filled independently, in which every record differs.

@@ -31,46 +31,46 @@ _ATTEMPTS: Final = 100
 def open_image(path: Path) -> SourceParts:
     """Open a single checkpoint or snapshot. Raises StorageError if it cannot be read."""
     kind = "snapshot" if (path / "checksum").exists() else "checkpoint"
-    image_facts = _image_facts(path, kind)
-    facts = SourceInfo(path, kind, formats={"image": image_facts.format_version})
-    facts.start = facts.end = SegmentEnd(image_facts.zxid, image_facts.crc)
+    image_info = _read_image_info(path, kind)
+    info = SourceInfo(path, kind, formats={"image": image_info.format_version})
+    info.start = info.end = SegmentEnd(image_info.zxid, image_info.crc)
     if kind == "snapshot":
-        facts.snapshots = [image_facts]
+        info.snapshots = [image_info]
     else:
-        facts.checkpoint = image_facts
-    facts.total_bytes = durable_files.disk_usage_bytes(path)
-    facts.reach = [ZxidRange(image_facts.zxid, image_facts.zxid)]
-    return facts, [(image_facts.zxid, _opener(path, kind))], None, lambda: None
+        info.checkpoint = image_info
+    info.total_bytes = durable_files.disk_usage_bytes(path)
+    info.reach = [ZxidRange(image_info.zxid, image_info.zxid)]
+    return info, [(image_info.zxid, _opener(path, kind))], None, lambda: None
 
 
 def open_directory(path: Path, log_directory: Path | None) -> SourceParts:
     """Open a data directory. Raises FormatTooNewError, and StorageError if nothing in it can be read."""
     layout = directory_.locate(path, log_directory)
-    facts = SourceInfo(path, "data directory")
-    troubles = facts.problems
+    info = SourceInfo(path, "data directory")
+    problems = info.problems
     try:
         store_id = directory_.store_id(layout)
         if store_id is None:
-            troubles.append(f"{layout.format}: there is no format file")
+            problems.append(f"{layout.format}: there is no format file")
         else:
-            facts.formats["directory"], facts.store_id = directory_.format_version(layout), store_id.hex()
+            info.formats["directory"], info.store_id = directory_.format_version(layout), store_id.hex()
     except FormatTooNewError:
         raise
     except StorageError as error:
-        troubles.append(str(error))
-    images = _images(layout, facts)
-    log = _open_log(layout, facts)  # Open the log last, so that a running server's log covers all the images.
-    if facts.unfinished and (log is None or log.start.zxid or images):  # A server's first checkpoint may be unfinished.
-        troubles.append(facts.unfinished)
+        problems.append(str(error))
+    images = _images(layout, info)
+    log = _open_log(layout, info)  # Open the log last, so that a running server's log covers all the images.
+    if info.unfinished and (log is None or log.start.zxid or images):  # A server's first checkpoint may be unfinished.
+        problems.append(info.unfinished)
     if log is None and not images:
-        raise DamageError(". ".join(["nothing in this data directory can be read", *troubles]), where=path)
-    _read_markers(layout, facts)
+        raise DamageError(". ".join(["nothing in this data directory can be read", *problems]), where=path)
+    _read_markers(layout, info)
     if log is not None:
-        if facts.store_id and log.store_id is not None and log.store_id.hex() != facts.store_id:
-            troubles.append(f"{layout.log}: this log belongs to another data directory")
-        log = _unless_restarted(log, images, facts)
-    _measure(layout, log, images, facts)
-    return facts, images, log, (lambda: None) if log is None else log.close
+        if info.store_id and log.store_id is not None and log.store_id.hex() != info.store_id:
+            problems.append(f"{layout.log}: this log belongs to another data directory")
+        log = _unless_restarted(log, images, info)
+    _measure(layout, log, images, info)
+    return info, images, log, (lambda: None) if log is None else log.close
 
 
 def time_text(time_ms: int) -> str:
@@ -95,33 +95,33 @@ def time_ms_at(log: SegmentLog, zxid: int) -> int | None:
 # --- the parts ------------------------------------------------------------------------------------
 
 
-def _open_log(layout: DataDirectory, facts: SourceInfo) -> StoredLog | None:
+def _open_log(layout: DataDirectory, info: SourceInfo) -> StoredLog | None:
     if not (layout.log / "data.mdb").exists():
-        facts.problems.append(
+        info.problems.append(
             f"{layout.log}: there is no log. If it is kept elsewhere, name that directory with --log-directory"
         )
         return None
-    facts.log_path = layout.log
+    info.log_path = layout.log
     try:
         log = StoredLog(layout.log)
     except FormatTooNewError:
         raise
     except StorageError as error:
-        facts.problems.append(str(error))
+        info.problems.append(str(error))
         return None
-    facts.formats["log"] = log.format_version
-    facts.formats["segment"] = segments_.FORMAT_VERSION
-    facts.epochs = log.epochs
-    facts.ensemble_id = "" if log.ensemble_id is None else log.ensemble_id.hex()
-    facts.start, facts.end = log.start, log.end
-    facts.has_segments, facts.awaiting = log.has_segments, len(log.unflushed)
-    facts.log_used_bytes, facts.log_file_bytes = log.used_bytes, log.size_bytes
-    facts.history_bytes_max, facts.forgotten = log.history_bytes_max, log.forgotten
-    facts.problems += log.problems
+    info.formats["log"] = log.format_version
+    info.formats["segment"] = segments_.FORMAT_VERSION
+    info.epochs = log.epochs
+    info.ensemble_id = "" if log.ensemble_id is None else log.ensemble_id.hex()
+    info.start, info.end = log.start, log.end
+    info.has_segments, info.awaiting = log.has_segments, len(log.unflushed)
+    info.log_used_bytes, info.log_file_bytes = log.used_bytes, log.size_bytes
+    info.history_bytes_max, info.forgotten = log.history_bytes_max, log.forgotten
+    info.problems += log.problems
     return log
 
 
-def _images(layout: DataDirectory, facts: SourceInfo) -> list[tuple[int, Opener]]:
+def _images(layout: DataDirectory, info: SourceInfo) -> list[tuple[int, Opener]]:
     images: list[tuple[int, Opener]] = []
     checkpoint = layout.tree
     if not checkpoint.exists() and (layout.root / f".{checkpoint.name}.doomed").exists():
@@ -131,26 +131,26 @@ def _images(layout: DataDirectory, facts: SourceInfo) -> list[tuple[int, Opener]
         places += [(snapshot.path, "snapshot") for snapshot in Snapshots(layout.snapshots).all()]
     for place, kind in places:
         try:
-            image_facts = _image_facts(place, kind)
+            image_info = _read_image_info(place, kind)
         except FormatTooNewError:
             raise
         except UnfinishedImageError as error:
-            facts.unfinished = str(error)
+            info.unfinished = str(error)
             continue
         except StorageError as error:
             if place.exists():  # Otherwise a running server has just purged it.
-                facts.problems.append(str(error))
+                info.problems.append(str(error))
             continue
         if kind == "checkpoint":
-            facts.checkpoint = image_facts
+            info.checkpoint = image_info
         else:
-            facts.snapshots.append(image_facts)
-        images.append((image_facts.zxid, _opener(place, kind)))
-        facts.formats["image"] = max(image_facts.format_version, facts.formats.get("image", 0))
+            info.snapshots.append(image_info)
+        images.append((image_info.zxid, _opener(place, kind)))
+        info.formats["image"] = max(image_info.format_version, info.formats.get("image", 0))
     return images
 
 
-def _image_facts(path: Path, kind: str) -> ImageInfo:
+def _read_image_info(path: Path, kind: str) -> ImageInfo:
     image = _opened(path, kind)
     try:
         mark, counts = image.mark, image.counts
@@ -195,9 +195,9 @@ def _opener(path: Path, kind: str) -> Opener:
     return opened
 
 
-def _unless_restarted(log: StoredLog, images: list[tuple[int, Opener]], facts: SourceInfo) -> StoredLog | None:
+def _unless_restarted(log: StoredLog, images: list[tuple[int, Opener]], info: SourceInfo) -> StoredLog | None:
     """Return the log, or None if the checkpoint has just been installed from elsewhere and so supersedes it."""
-    checkpoint = facts.checkpoint
+    checkpoint = info.checkpoint
     if checkpoint is None or log.start == (checkpoint.zxid, checkpoint.crc):
         return log
     image = _opened(checkpoint.path, "checkpoint")
@@ -205,39 +205,37 @@ def _unless_restarted(log: StoredLog, images: list[tuple[int, Opener]], facts: S
     if not image.mark.restarts_log:
         return log
     log.close()
-    facts.problems.append(
+    info.problems.append(
         f"the tree came from elsewhere at {checkpoint.zxid:#x}; the log and the snapshots belong to the previous tree,"
         " and are removed at the next start"
     )
     images[:] = [(at, opener) for at, opener in images if at == checkpoint.zxid][:1]
-    facts.start = facts.end = SegmentEnd(checkpoint.zxid, checkpoint.crc)
-    facts.snapshots = []
+    info.start = info.end = SegmentEnd(checkpoint.zxid, checkpoint.crc)
+    info.snapshots = []
     return None
 
 
-def _measure(layout: DataDirectory, log: StoredLog | None, images: list[tuple[int, Opener]], facts: SourceInfo) -> None:
+def _measure(layout: DataDirectory, log: StoredLog | None, images: list[tuple[int, Opener]], info: SourceInfo) -> None:
     """Fill in how far back the history reaches, and its size."""
     newest = max(images, key=lambda image: image[0], default=(0, None))[0]
     if log is None:
-        if facts.end.zxid < newest:
-            facts.start = facts.end = SegmentEnd(newest, 0)
+        if info.end.zxid < newest:
+            info.start = info.end = SegmentEnd(newest, 0)
     else:
         if log.end.zxid < newest:
-            facts.problems.append(
-                f"the log ends at {log.end.zxid:#x}, before the newest image of the tree, {newest:#x}"
-            )
-            facts.end = SegmentEnd(newest, 0)
-        if facts.start.zxid == 0:
+            info.problems.append(f"the log ends at {log.end.zxid:#x}, before the newest image of the tree, {newest:#x}")
+            info.end = SegmentEnd(newest, 0)
+        if info.start.zxid == 0:
             images.append((0, EmptyImage))
-        facts.first_time_ms = _first_time_ms(log)
-        facts.last_time_ms = time_ms_at(log, log.end.zxid)
-        facts.committed_zxid = max(newest, _committed_zxid(log), 0 if facts.clean is None else facts.clean.zxid)
+        info.first_time_ms = _first_time_ms(log)
+        info.last_time_ms = time_ms_at(log, log.end.zxid)
+        info.committed_zxid = max(newest, _committed_zxid(log), 0 if info.clean is None else info.clean.zxid)
     at = sorted({zxid for zxid, _ in images})
-    facts.reach = [ZxidRange(zxid, zxid) for zxid in at if zxid < facts.start.zxid]
-    begin = min((zxid for zxid in at if zxid >= facts.start.zxid), default=None)
+    info.reach = [ZxidRange(zxid, zxid) for zxid in at if zxid < info.start.zxid]
+    begin = min((zxid for zxid in at if zxid >= info.start.zxid), default=None)
     if begin is not None:
-        facts.reach.append(ZxidRange(begin, facts.end.zxid))
-    facts.total_bytes = sum(durable_files.disk_usage_bytes(root) for root in layout.roots)
+        info.reach.append(ZxidRange(begin, info.end.zxid))
+    info.total_bytes = sum(durable_files.disk_usage_bytes(root) for root in layout.roots)
 
 
 def _committed_zxid(log: StoredLog) -> int:
@@ -261,10 +259,10 @@ def _first_time_ms(log: StoredLog) -> int | None:
     return None if segment is None else time_ms_at(log, segment.first_zxid)
 
 
-def _read_markers(layout: DataDirectory, facts: SourceInfo) -> None:
+def _read_markers(layout: DataDirectory, info: SourceInfo) -> None:
     try:
-        facts.clean = read_shutdown_marker(layout.clean)
+        info.clean = read_shutdown_marker(layout.clean)
     except DamageError as error:
-        facts.problems.append(str(error))
-    facts.holder = holder_of(layout.root)
-    facts.pasts = history_archive.copies(layout)
+        info.problems.append(str(error))
+    info.holder = holder_of(layout.root)
+    info.pasts = history_archive.copies(layout)

@@ -48,8 +48,8 @@ def roll_forward(image: TreeImage, log: SegmentLog | None, zxid: int, step_bytes
                     return ReplayResult(step.zxid, step.digest, step.damage)
                 rolled.take(step)
         except sqlite3.Error as error:  # Even a query may write, when SQLite spills its cache.
-            trouble = f"there is no room for temporary files there ({error}); name a directory that has some"
-            raise OSError(errno.ENOSPC, trouble, "TMPDIR") from error
+            message = f"there is no room for temporary files there ({error}); name a directory that has some"
+            raise OSError(errno.ENOSPC, message, "TMPDIR") from error
 
 
 class _RolledImage:
@@ -99,8 +99,8 @@ class _RolledImage:
                 "SELECT path, record FROM changed WHERE path >= ? AND (? IS NULL OR path < ?)", (start, stop, stop)
             )
         )
-        if sound := sorted((path, record) for path, record in records.items() if record is not None):
-            yield sound
+        if present := sorted((path, record) for path, record in records.items() if record is not None):
+            yield present
 
     def close(self) -> None:
         """Close the temporary file. The caller closes the underlying image."""

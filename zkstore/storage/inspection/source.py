@@ -53,8 +53,8 @@ def _open(path: Path, log_directory: Path | None) -> Source:
     if kind is SourceKind.IMAGE:
         return Source(*directory_info.open_image(place))
     if kind is SourceKind.BACKUP:
-        facts, images, log = backup_file.open_backup(place)
-        return Source(facts, images, log, (lambda: None) if log is None else log.close)
+        info, images, log = backup_file.open_backup(place)
+        return Source(info, images, log, (lambda: None) if log is None else log.close)
     return Source(*directory_info.open_directory(place, log_directory))
 
 
@@ -67,9 +67,9 @@ class Source:
     """
 
     def __init__(
-        self, facts: SourceInfo, images: list[tuple[int, Opener]], log: SegmentLog | None, close: Callable[[], None]
+        self, info: SourceInfo, images: list[tuple[int, Opener]], log: SegmentLog | None, close: Callable[[], None]
     ) -> None:
-        self.info = facts
+        self.info = info
         self.damage: list[DamageError] = []
         self._images = sorted(images, key=lambda image: image[0], reverse=True)
         self._log = log
@@ -231,11 +231,11 @@ class Source:
         """
         if text is not None:
             return self.resolve(text)
-        facts, newest = self.info, self.info.end.zxid
-        is_whole = facts.clean is not None and facts.clean.zxid == newest
-        if self._log is None and facts.kind == "data directory" and not is_whole:
+        info, newest = self.info, self.info.end.zxid
+        is_whole = info.clean is not None and info.clean.zxid == newest
+        if self._log is None and info.kind == "data directory" and not is_whole:
             raise StorageError(
-                ". ".join(trouble.rstrip(".") for trouble in facts.problems),
+                ". ".join(problem.rstrip(".") for problem in info.problems),
                 advice=f"To get the newest tree that can be seen without it, name its moment: {zxids.text(newest)}",
             )
         return newest
@@ -278,12 +278,12 @@ class Source:
             raise StorageError(
                 f"{text!r} is {directory_info.time_text(time_ms)}, and that is in the future: it is {now}"
             )
-        zxid_then = self.zxid_at(time_ms)
-        if zxid_then is None and not allows_before_history:
+        zxid_at_time = self.zxid_at(time_ms)
+        if zxid_at_time is None and not allows_before_history:
             raise StorageError(
                 f"{directory_info.time_text(time_ms)} is before the start of the history: {self._reach_text()}"
             )
-        return zxid_then or 0
+        return zxid_at_time or 0
 
     def zxid_at(self, time_ms: int) -> int | None:
         """Return the last zxid at or before a time, by the leaders' clocks, or None if that is before the history."""

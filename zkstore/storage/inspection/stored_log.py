@@ -55,25 +55,25 @@ class StoredLog:
 
     def _open(self) -> None:
         journal_state = self._read_journal()
-        facts: dict[bytes, Any] = {}
+        metadata: dict[bytes, Any] = {}
         for name, value in self._retrying(lambda by_name: [row for rows in by_name[b"meta"].slices() for row in rows]):
             try:
-                facts[name] = msgpack.unpackb(value)
+                metadata[name] = msgpack.unpackb(value)
             except ValueError as error:
                 raise self._file.damage(f"the metadata entry {name!r} cannot be read ({error})") from error
         try:
-            self.format_version: int = facts.get(b"format_version", 0)
-            if b"format_version" in facts:
+            self.format_version: int = metadata.get(b"format_version", 0)
+            if b"format_version" in metadata:
                 check_format_version(self.format_version, FORMAT_VERSION, self.path, oldest=FORMAT_VERSION)
-            self.epochs = Epochs(*facts.get(b"epochs", (0, 0)))
-            self.committed_epoch: int = facts.get(b"settled_epoch", 0)
-            self.start = SegmentEnd(*facts.get(b"start", (0, 0)))
-            self.forgotten = [ErasureRecord(*fields) for fields in facts.get(b"forgotten", ())]
+            self.epochs = Epochs(*metadata.get(b"epochs", (0, 0)))
+            self.committed_epoch: int = metadata.get(b"settled_epoch", 0)
+            self.start = SegmentEnd(*metadata.get(b"start", (0, 0)))
+            self.forgotten = [ErasureRecord(*fields) for fields in metadata.get(b"forgotten", ())]
         except TypeError as error:
             raise self._file.damage(f"the log's metadata cannot be read ({error})") from error
-        self.ensemble_id: bytes | None = facts.get(b"ensemble_id")
-        self.store_id: bytes | None = facts.get(b"store_id")
-        budget = facts.get(b"history_bytes_max")
+        self.ensemble_id: bytes | None = metadata.get(b"ensemble_id")
+        self.store_id: bytes | None = metadata.get(b"store_id")
+        budget = metadata.get(b"history_bytes_max")
         self.history_bytes_max: int | None = budget if type(budget) is int and budget >= 0 else None
         self.used_bytes = self._retrying(self._bytes_of)
         self.has_segments = self._retrying(lambda by_name: by_name[b"segments"].root.entries) > 0

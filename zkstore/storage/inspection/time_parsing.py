@@ -60,14 +60,14 @@ def time_ms_of(text: str, now_ms: int) -> int:
     if lowered == "now":
         return now_ms
     try:
-        moment = (
+        instant = (
             _parse_ago(lowered, now_ms)
             or _parse_clock(lowered, now_ms)
             or _parse_java_date(" ".join(text.split()))
             or _parse_iso(text.strip())
         )
         # A local time that daylight saving time skips is taken as the time one hour later.
-        return round(moment.timestamp() * 1000)
+        return round(instant.timestamp() * 1000)
     except (ValueError, OverflowError, OSError) as error:
         raise _invalid_time(text) from error
 
@@ -85,8 +85,8 @@ def to_absolute(text: str, now_ms: int) -> str:
     lowered = _lowered(text)
     if zxid_of(text) is not None or not (lowered == "now" or _AGO.fullmatch(lowered) or _CLOCK.fullmatch(lowered)):
         return text
-    moment = datetime.fromtimestamp(time_ms_of(text, now_ms) / 1000, UTC)
-    return moment.isoformat(timespec="seconds" if _TO_THE_SECOND.search(text) else "milliseconds")
+    instant = datetime.fromtimestamp(time_ms_of(text, now_ms) / 1000, UTC)
+    return instant.isoformat(timespec="seconds" if _TO_THE_SECOND.search(text) else "milliseconds")
 
 
 def _lowered(text: str) -> str:
@@ -133,9 +133,9 @@ def _parse_java_date(text: str) -> datetime | None:
         return _at(day, match[3], UTC)
     here = _at(day, match[3], None)
     for fold in (0, 1):  # Zone abbreviations are ambiguous, so only those of the local zone are accepted.
-        moment = here.replace(fold=fold).astimezone()
-        if moment.tzname() == match[4]:
-            return moment
+        instant = here.replace(fold=fold).astimezone()
+        if instant.tzname() == match[4]:
+            return instant
     raise ValueError(f"{match[4]} is not this machine's zone")
 
 

@@ -153,11 +153,11 @@ class PageFile:
 
     def metas(self) -> list[Meta | DamageError]:
         """Return a consistent reading of both meta pages, with a DamageError in place of an invalid one."""
-        back = undo_record.read(self.path.parent)  # Read this first: once it is gone, the whole batch is on disk.
+        undo = undo_record.read(self.path.parent)  # Read this first: once it is gone, the whole batch is on disk.
         while (heads := self._heads()) != self._heads():
             pass  # A meta page was being written.
-        is_needed = back is not None and heads[1 - back.page] == back.beside and heads[back.page] != back.head
-        self.active_undo = back if is_needed else None
+        is_needed = undo is not None and heads[1 - undo.page] == undo.beside and heads[undo.page] != undo.head
+        self.active_undo = undo if is_needed else None
         if self.active_undo is not None:
             heads[self.active_undo.page] = self.active_undo.head
         return [self._meta(number, head) for number, head in enumerate(heads)]

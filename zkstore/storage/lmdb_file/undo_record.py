@@ -36,10 +36,10 @@ class UndoRecord(NamedTuple):
     beside: bytes
 
 
-def write(directory: Path, way_back: UndoRecord) -> None:
+def write(directory: Path, record: UndoRecord) -> None:
     """Write the undo record durably. Raises StorageError."""
-    facts = {"page": way_back.page, "head": way_back.head.hex(), "beside": way_back.beside.hex()}
-    replace_file(directory / NAME, checked_json.encode(facts))
+    fields = {"page": record.page, "head": record.head.hex(), "beside": record.beside.hex()}
+    replace_file(directory / NAME, checked_json.encode(fields))
 
 
 def read(directory: Path) -> UndoRecord | None:
@@ -48,8 +48,8 @@ def read(directory: Path) -> UndoRecord | None:
     An unreadable record is ignored, because the record was complete before any batch relied on it.
     """
     try:
-        facts = checked_json.decode((directory / NAME).read_bytes())
-        return UndoRecord(int(facts["page"]), bytes.fromhex(facts["head"]), bytes.fromhex(facts["beside"]))
+        fields = checked_json.decode((directory / NAME).read_bytes())
+        return UndoRecord(int(fields["page"]), bytes.fromhex(fields["head"]), bytes.fromhex(fields["beside"]))
     except (OSError, ValueError, TypeError, KeyError):
         return None
 
