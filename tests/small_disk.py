@@ -1,4 +1,4 @@
-"""A small disk of a test's own, which it can fill."""
+"""Small private file systems that a test can fill up."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 
 @contextmanager
 def small_disk(directory: Path, megabytes: int) -> Iterator[Path]:
-    """A tmpfs below `directory`; the test is skipped where this user may not mount one."""
+    """Mount a tmpfs below `directory`, or skip the test if this user may not mount one."""
     options = ["-t", "tmpfs", "-o", f"size={megabytes}m", "zkstore-test"]
     with _mounted(directory, options) as path:
         yield path
@@ -21,7 +21,7 @@ def small_disk(directory: Path, megabytes: int) -> Iterator[Path]:
 
 @contextmanager
 def disk_of(directory: Path, kind: str, megabytes: int) -> Iterator[Path]:
-    """A file system of that kind in a file; the test is skipped where the machine has no means for it."""
+    """Mount a file system of type `kind` from an image file, or skip the test if this machine cannot."""
     image = directory / f"{kind}.img"
     with image.open("wb") as file:
         file.truncate(megabytes << 20)
@@ -35,7 +35,7 @@ def disk_of(directory: Path, kind: str, megabytes: int) -> Iterator[Path]:
 
 
 def fill(disk: Path) -> Path:
-    """Write to a disk until nothing more fits, and it knows; the file to remove."""
+    """Write to a disk until it reports that it is full. Return the file to remove in order to free the space."""
     assert disk.is_mount(), "it is somebody's own disk"
     ballast = disk / "ballast"
     with ballast.open("wb", buffering=0) as file:

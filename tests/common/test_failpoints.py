@@ -1,4 +1,4 @@
-"""Failpoints: every name at one place in the source, what arms them, and what an armed one does."""
+"""Failpoints: the list of names, how they are armed, and the faults that they inject."""
 
 from __future__ import annotations
 
@@ -40,26 +40,26 @@ def _names_in_source() -> Counter[str]:
 
 
 @pytest.mark.thorough
-def test_every_name_stands_at_one_place_in_the_source_and_every_place_has_a_name_that_is_listed() -> None:
+def test_every_listed_failpoint_occurs_once_in_the_source_and_every_failpoint_is_listed() -> None:
     found = _names_in_source()
     assert set(found) == set(FAILPOINTS)
     assert [name for name, count in found.items() if count > 1] == []
     assert len(FAILPOINTS) >= 60
 
 
-def test_every_error_that_is_listed_is_one_of_the_systems() -> None:
+def test_every_listed_error_is_a_system_error_code() -> None:
     for failpoint in FAILPOINTS.values():
         assert all(isinstance(getattr(errno, name), int) for name in failpoint.errors), failpoint
 
 
-def test_a_place_that_is_not_armed_does_nothing() -> None:
+def test_a_failpoint_that_is_not_armed_does_nothing() -> None:
     failpoints.arm("log.journal.before_sync=fail(EIO)")
     failpoints.hit("log.journal.before_write")
     failpoints.arm("")
     failpoints.hit("log.journal.before_sync")
 
 
-def test_an_armed_place_fails_with_that_error_every_time() -> None:
+def test_an_armed_failpoint_raises_its_error_every_time() -> None:
     failpoints.arm("file.sync=fail(ENOSPC)")
     for _ in range(3):
         with pytest.raises(OSError, match="No space left") as failed:
@@ -67,7 +67,7 @@ def test_an_armed_place_fails_with_that_error_every_time() -> None:
         assert failed.value.errno == errno.ENOSPC
 
 
-def test_the_place_says_what_kind_of_error_is_raised_there() -> None:
+def test_the_call_site_chooses_the_type_of_the_exception() -> None:
     failpoints.arm("log.journal.before_sync=fail(EIO)")
     with pytest.raises(LookupError, match=str(errno.EIO)):
         failpoints.hit("log.journal.before_sync", LookupError)
@@ -77,7 +77,7 @@ def test_the_place_says_what_kind_of_error_is_raised_there() -> None:
     ("when", "strikes"),
     [("", [1, 2, 3, 4, 5]), ("@2", [2]), ("@2-4", [2, 3, 4]), ("@4+", [4, 5])],
 )
-def test_an_armed_place_strikes_when_it_is_told_to(when: str, strikes: list[int]) -> None:
+def test_an_armed_failpoint_fires_on_the_configured_hits(when: str, strikes: list[int]) -> None:
     failpoints.arm(f"file.sync=fail(EIO){when}")
     struck = []
     for number in range(1, 6):
@@ -88,7 +88,7 @@ def test_an_armed_place_strikes_when_it_is_told_to(when: str, strikes: list[int]
     assert struck == strikes
 
 
-def test_a_delay_holds_up_the_thread_that_comes_by() -> None:
+def test_a_delay_blocks_the_calling_thread() -> None:
     failpoints.arm("log.sync = delay(0)".replace("log.sync", "directory.sync") + "; file.sync=delay(30)")
     began_s = time.monotonic()
     failpoints.hit("file.sync")
@@ -104,7 +104,7 @@ def test_a_name_can_be_armed_for_several_times() -> None:
     failpoints.hit("file.sync")
 
 
-def test_a_crash_ends_the_process_on_the_spot() -> None:
+def test_a_crash_ends_the_process_immediately() -> None:
     program = (
         "from zkstore.common import failpoints\n"
         "failpoints.arm('file.sync=crash@2')\n"
@@ -118,7 +118,7 @@ def test_a_crash_ends_the_process_on_the_spot() -> None:
     assert (ended.returncode, ended.stdout) == (-signal.SIGKILL, "once\n")
 
 
-def test_what_strikes_is_said_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_injected_fault_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     failpoints.arm("file.sync=delay(0)@2+")
     with caplog.at_level(logging.WARNING):
         for _ in range(5):
@@ -126,7 +126,7 @@ def test_what_strikes_is_said_once(caplog: pytest.LogCaptureFixture) -> None:
     assert [record.message for record in caplog.records] == ["failpoint file.sync: delay(0) (hit 2)"]
 
 
-def test_what_is_armed_is_said_in_one_warning(caplog: pytest.LogCaptureFixture) -> None:
+def test_all_armed_failpoints_are_logged_in_one_warning(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.WARNING):
         failpoints.arm_from({})
         assert caplog.records == []
@@ -151,7 +151,7 @@ def test_what_is_armed_is_said_in_one_warning(caplog: pytest.LogCaptureFixture) 
         ("file.sync=crash@5-2", "it would begin at 5 and end before, at 2"),
     ],
 )
-def test_a_wrong_name_or_action_is_refused_with_what_would_do(text: str, hint: str) -> None:
+def test_an_invalid_name_or_action_is_refused_with_the_valid_choices(text: str, hint: str) -> None:
     failpoints.arm("")
     with pytest.raises(ConfigError) as refused:
         failpoints.arm(f"lock.taken=delay(1);{text}")

@@ -1,4 +1,4 @@
-"""Interfaces by name and by number."""
+"""Translation of interface names in IPv6 zones to interface numbers."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ ZONED = [f"{address}%{name}" for address in ("::1", "fe80::1", "ff02::1") for _,
 
 
 @pytest.mark.parametrize("host", ["localhost", "::1", "10.0.0.1", "odd%name", "::1%0", "fe80::1%7"])
-def test_what_has_no_interface_by_name_stays_as_it_is(host: str) -> None:
+def test_an_address_without_an_interface_name_is_unchanged(host: str) -> None:
     assert with_numeric_zone(host) == host
 
 
@@ -25,6 +25,6 @@ def test_an_interface_is_found_by_its_name(host: str) -> None:
     assert with_numeric_zone(host).partition("%")[2] == str(socket.if_nametoindex(host.partition("%")[2]))
 
 
-def test_an_interface_that_is_not_there_is_an_error_of_the_system() -> None:
+def test_an_unknown_interface_raises_os_error() -> None:
     with pytest.raises(OSError):
         listeners.listen("::1%no-such-if", 0, None)

@@ -27,7 +27,7 @@ def test_a_value_may_count_for_many() -> None:
     assert summary.quantiles(0) == (2, 2, 40, 40)
 
 
-def test_quantiles_of_nothing_are_no_numbers() -> None:
+def test_quantiles_of_an_empty_summary_are_nan() -> None:
     assert all(map(isnan, Summary().quantiles(0)))
 
 
@@ -50,7 +50,7 @@ def test_small_whole_numbers_are_exact(number: int) -> None:
     assert summary.quantiles(0) == (number,) * 4
 
 
-def test_quantiles_forget_what_was_ten_minutes_ago_and_sums_do_not() -> None:
+def test_quantiles_expire_after_ten_minutes_and_sums_do_not() -> None:
     summary = Summary()
     summary.quantiles(MINUTE_MS * 10)
     summary.add(8)
@@ -60,7 +60,7 @@ def test_quantiles_forget_what_was_ten_minutes_ago_and_sums_do_not() -> None:
     assert (summary.count, summary.sum) == (1, 8)
 
 
-def test_space_is_bounded_whatever_comes() -> None:
+def test_memory_is_bounded_for_any_input() -> None:
     summary = Summary()
     for exponent in range(600):
         summary.add(1.05**exponent)

@@ -1,4 +1,4 @@
-"""The rule of the past, by its laws: over any znode of then, any of today, and anybody who asks."""
+"""Property tests of the access rules for history, over any past record, current record and requester."""
 
 from __future__ import annotations
 
@@ -37,41 +37,43 @@ ZNODES = some.builds(znode, ZXIDS, ACLS)
 
 
 def may_read(access: HistoryAccess, record: bytes) -> bool:
-    """As a server decides it of a znode that is there."""
+    """Check READ as the server does for an existing znode."""
     return access.skips_acls or acls.allows(records.acl_of(record), acls.READ, access.identities)
 
 
 @given(ASKERS, ZXIDS, ZNODES | some.none(), ZNODES | some.none())
-def test_what_is_shown_may_be_read_then_and_today_and_is_the_same_znode(
-    asker: HistoryAccess, zxid: int, then: bytes | None, today: bytes | None
+def test_a_visible_version_is_readable_in_the_past_and_now_and_is_the_same_znode(
+    requester: HistoryAccess, zxid: int, then: bytes | None, today: bytes | None
 ) -> None:
-    is_shown = asker.visibility(zxid, then, today) is Visibility.VISIBLE
+    is_shown = requester.visibility(zxid, then, today) is Visibility.VISIBLE
     if then is None or today is None:
         assert not is_shown
     else:
-        assert is_shown == (may_read(asker, then) and may_read(asker, today) and records.stat_of(today).czxid <= zxid)
+        assert is_shown == (
+            may_read(requester, then) and may_read(requester, today) and records.stat_of(today).czxid <= zxid
+        )
 
 
 @given(ASKERS, ZXIDS, ZNODES, ZNODES | some.none())
-def test_whether_a_hidden_znode_was_ever_there_cannot_be_told(
-    asker: HistoryAccess, zxid: int, then: bytes, today: bytes | None
+def test_whether_a_hidden_znode_ever_existed_is_not_revealed(
+    requester: HistoryAccess, zxid: int, then: bytes, today: bytes | None
 ) -> None:
     if today is None or records.stat_of(today).czxid > zxid:
-        there, never = (asker.visibility(zxid, each, today) for each in (then, None))
+        there, never = (requester.visibility(zxid, each, today) for each in (then, None))
         assert there is never is not Visibility.VISIBLE
-        assert not asker.may_list_child(zxid, today)
+        assert not requester.may_list_child(zxid, today)
 
 
 @given(ASKERS, ZXIDS, ZNODES | some.none(), ZNODES)
 def test_a_caller_that_may_not_read_a_znode_today_is_always_refused_in_the_same_way(
-    asker: HistoryAccess, zxid: int, then: bytes | None, today: bytes
+    requester: HistoryAccess, zxid: int, then: bytes | None, today: bytes
 ) -> None:
-    if not may_read(asker, today):
-        assert asker.visibility(zxid, then, today) is Visibility.FORBIDDEN
+    if not may_read(requester, today):
+        assert requester.visibility(zxid, then, today) is Visibility.FORBIDDEN
 
 
 @given(ZXIDS, ZNODES | some.none(), ZNODES | some.none())
-def test_the_user_super_sees_all_that_was_there(zxid: int, then: bytes | None, today: bytes | None) -> None:
+def test_the_super_user_sees_everything_that_existed(zxid: int, then: bytes | None, today: bytes | None) -> None:
     assert (SUPER_USER.visibility(zxid, then, today) is Visibility.VISIBLE) == (then is not None)
     assert SUPER_USER.may_list_child(zxid, today)
     assert then is None or SUPER_USER.may_copy(zxid, then, today)
@@ -79,34 +81,34 @@ def test_the_user_super_sees_all_that_was_there(zxid: int, then: bytes | None, t
 
 
 @given(ASKERS, ZXIDS, ZNODES, ZNODES | some.none())
-def test_what_may_be_copied_is_shown_and_its_acl_would_be_too(
-    asker: HistoryAccess, zxid: int, then: bytes, today: bytes | None
+def test_a_znode_that_may_be_copied_is_visible_and_so_is_its_acl(
+    requester: HistoryAccess, zxid: int, then: bytes, today: bytes | None
 ) -> None:
-    if asker.may_copy(zxid, then, today):
-        assert asker.visibility(zxid, then, today) is Visibility.VISIBLE
+    if requester.may_copy(zxid, then, today):
+        assert requester.visibility(zxid, then, today) is Visibility.VISIBLE
         acl = records.acl_of(then)
-        may_administer = asker.skips_acls or acls.allows(acl, acls.ADMIN, asker.identities)
+        may_administer = requester.skips_acls or acls.allows(acl, acls.ADMIN, requester.identities)
         assert may_administer or acls.redact(acl) == acl
 
 
 @given(ASKERS, ZXIDS, ZNODES, ACLS, ACLS)
-def test_closing_anything_on_the_way_to_a_znode_ends_what_is_heard_of_it(
-    asker: HistoryAccess, zxid: int, today: bytes, before: tuple[Acl, ...], now: tuple[Acl, ...]
+def test_restricting_a_znode_or_an_ancestor_hides_its_events(
+    requester: HistoryAccess, zxid: int, today: bytes, before: tuple[Acl, ...], now: tuple[Acl, ...]
 ) -> None:
     closed = (Acl(acls.READ, "digest", "nobody:x"),)
     parent = records.with_stat(znode(0, now), records.stat_of(znode(0, now))._replace(aversion=1))
 
     def hears(parent_today: bytes, parent_then: tuple[Acl, ...], child: bytes = today) -> bool:
         tree = {b"/a": parent_today, b"/a/b": child}
-        return asker.may_see_event(zxid, b"/a/b", b"/a", tree.get, {b"/a": parent_then}.get)
+        return requester.may_see_event(zxid, b"/a/b", b"/a", tree.get, {b"/a": parent_then}.get)
 
     closed_parent = records.make(b"", records.stat_of(parent), closed)
-    assert asker.skips_acls or not (hears(parent, closed) or hears(closed_parent, before))
-    assert asker.skips_acls or not hears(znode(0, OPEN_ACL), OPEN_ACL, znode(0, closed))
-    assert hears(znode(0, OPEN_ACL), OPEN_ACL) == (has_existed_since(zxid, today) and may_read(asker, today))
+    assert requester.skips_acls or not (hears(parent, closed) or hears(closed_parent, before))
+    assert requester.skips_acls or not hears(znode(0, OPEN_ACL), OPEN_ACL, znode(0, closed))
+    assert hears(znode(0, OPEN_ACL), OPEN_ACL) == (has_existed_since(zxid, today) and may_read(requester, today))
 
 
-def test_where_no_acls_are_checked_what_is_gone_stays_gone() -> None:
+def test_deleted_znodes_stay_hidden_when_acls_are_not_checked() -> None:
     anybody = HistoryAccess((HERE,), skips_acls=True)
     closed = znode(1, (Acl(acls.ALL, "digest", "alice:x"),))
     assert anybody.visibility(1, closed, closed) is Visibility.VISIBLE

@@ -1,4 +1,4 @@
-"""What the past is read from while it is asked for."""
+"""The files that history queries keep open."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def test_between_two_epochs_the_tree_is_as_it_was_before(tmp_path: Path) -> None
         files.close()
 
 
-def test_history_that_is_dropped_while_it_is_read_does_not_seem_to_have_ended(
+def test_history_that_is_purged_during_a_read_is_not_mistaken_for_the_end_of_the_log(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     made = make(tmp_path / "data")
@@ -39,7 +39,7 @@ def test_history_that_is_dropped_while_it_is_read_does_not_seem_to_have_ended(
         files.close()
 
 
-def test_a_client_that_looks_too_far_back_learns_no_paths_of_the_server(tmp_path: Path) -> None:
+def test_an_error_about_purged_history_reveals_no_file_paths_of_the_server(tmp_path: Path) -> None:
     made = make(tmp_path / "data", purges=True)
     (made.root / "past-2026-11-24T20-45-12").mkdir()
     files = HistoryFiles(made.root, None)

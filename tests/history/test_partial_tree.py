@@ -1,4 +1,4 @@
-"""A few znodes of the past, found without the whole tree, are what the whole tree has."""
+"""A partial tree finds a few past znodes without rebuilding the full tree, and must agree with the full tree."""
 
 from __future__ import annotations
 
@@ -25,61 +25,61 @@ NAMES = ("a", "b", "c")
 PATHS = ["/" + "/".join(names) for names in [(one,) for one in NAMES] + [(one, two) for one in NAMES for two in NAMES]]
 
 
-async def change(client: Client, luck: random.Random) -> None:
-    """One write, which may be refused."""
-    path = luck.choice(PATHS)
-    match luck.randrange(6):
+async def change(client: Client, rng: random.Random) -> None:
+    """Make one random write, which may be refused."""
+    path = rng.choice(PATHS)
+    match rng.randrange(6):
         case 0 | 1:
-            await client.create(path, b"new", ephemeral="/" in path[1:] and luck.random() < 0.3)
+            await client.create(path, b"new", ephemeral="/" in path[1:] and rng.random() < 0.3)
         case 2:
-            await client.set(path, luck.randbytes(3))
+            await client.set(path, rng.randbytes(3))
         case 3:
             await client.delete(path)
         case 4:
-            await client.set_acl(path, (Acl(luck.randrange(16, 32), "world", "anyone"),))
+            await client.set_acl(path, (Acl(rng.randrange(16, 32), "world", "anyone"),))
         case _:
             await client.transaction().create(path).create(f"{path}/a", b"below").set(path, b"twice").commit()
 
 
 async def fill(directory: Path, rounds: int = 25) -> None:
-    """Some hundred changes by sessions that end, and a second server that leads on from the first one's checkpoint."""
-    luck = random.Random(7)
+    """Write a few hundred changes in sessions that end, then continue with a second server from the checkpoint."""
+    rng = random.Random(7)
     for _ in range(2):
         async with live_page(directory) as live:
             for _ in range(4):
                 async with connect(f"127.0.0.1:{live.port}") as client:
                     for _ in range(rounds):
                         try:
-                            await change(client, luck)
+                            await change(client, rng)
                         except RequestError:
                             continue
 
 
 def refuse() -> TreeAt:
-    """In place of the whole tree."""
+    """Fail the test, in place of building the full tree."""
     raise AssertionError("the whole tree was asked for")
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("children_max", [0, 1000])
-async def test_a_quick_tree_is_what_the_whole_tree_has(
+async def test_a_partial_tree_agrees_with_the_full_tree(
     children_max: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    luck = random.Random(8)
+    rng = random.Random(8)
     await fill(tmp_path / "data")
     trees, files = TreeHistory(tmp_path / "data", None, None), HistoryFiles(tmp_path / "data", None)
     growth, trails = ChildCreationIndex(children_max), {}
     try:
         found = 0
         zxids = list(range(1, trees.end_zxid, 3))
-        luck.shuffle(zxids)
+        rng.shuffle(zxids)
         for zxid in zxids:
             base_zxid = base_zxid_for(trees.source().info, zxid)
             base = trees.at(f"{base_zxid:#x}")
             trail = trails.setdefault(base_zxid, ZnodeTracer(lambda base=base: base, files.segments))
             whole, quick = trees.at(f"{zxid:#x}"), PartialTree(zxid, trees.current, refuse, growth, trail)
-            for path in luck.sample([b"/", *map(str.encode, PATHS)], 6):
-                if luck.random() < 0.5:
+            for path in rng.sample([b"/", *map(str.encode, PATHS)], 6):
+                if rng.random() < 0.5:
                     assert quick.get(path) == whole.get(path), (zxid, path)
                 assert quick.names(path) == whole.names(path), (zxid, path)
                 assert quick.get(path) == whole.get(path), (zxid, path)
@@ -90,7 +90,7 @@ async def test_a_quick_tree_is_what_the_whole_tree_has(
         trees.close()
 
 
-async def test_the_past_of_a_quota_is_not_what_is_counted_today(tmp_path: Path) -> None:
+async def test_past_quota_stats_are_not_the_current_ones(tmp_path: Path) -> None:
     stats = "/zookeeper/quota/app/zookeeper_stats"
     async with live_page(tmp_path / "data") as live, connect(f"127.0.0.1:{live.port}") as client:
         for path in ("/app", "/zookeeper/quota/app", "/zookeeper/quota/app/zookeeper_limits"):
@@ -110,7 +110,7 @@ async def test_the_past_of_a_quota_is_not_what_is_counted_today(tmp_path: Path) 
 
 
 async def with_two_children(live: Live) -> str:
-    """The moment at which /app has `one` and `two`; `three` comes later."""
+    """Return the point in time at which /app has the children `one` and `two`. `three` is created later."""
     for path in ("/app", "/app/one", "/app/two"):
         await live.client.create(path)
     then = f"{live.opened.page.trees.end_zxid:#x}"
@@ -118,7 +118,7 @@ async def with_two_children(live: Live) -> str:
     return then
 
 
-async def test_what_is_deleted_while_somebody_looks_at_the_past_stays_in_it(tmp_path: Path) -> None:
+async def test_a_znode_deleted_during_a_query_stays_in_the_past_tree(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         then, trees = await with_two_children(live), live.opened.page.trees
         assert records.stat_of(trees.partial_at(then).get(b"/app")).num_children == 2
@@ -126,7 +126,7 @@ async def test_what_is_deleted_while_somebody_looks_at_the_past_stays_in_it(tmp_
         assert trees.partial_at(then).names(b"/app") == [b"one", b"two"]
 
 
-async def test_children_that_go_while_they_are_counted_are_counted(
+async def test_children_deleted_while_they_are_counted_are_still_counted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with live_page(tmp_path / "data") as live:
@@ -160,7 +160,7 @@ async def test_a_trail_begins_anew_after_the_log_could_not_be_read(tmp_path: Pat
         files.close()
 
 
-async def test_where_history_was_dropped_meanwhile_the_whole_tree_is_asked(
+async def test_the_full_tree_is_used_if_history_was_purged_meanwhile(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with live_page(tmp_path / "data", checkpoint_txns=10, history_bytes_max=0) as live:
@@ -176,7 +176,7 @@ async def test_where_history_was_dropped_meanwhile_the_whole_tree_is_asked(
 
         whole, kept = trees.at(then), trees.at(f"{trees.first_zxid:#x}")
         for number, base in enumerate((unreadable, lambda: dropped, lambda: kept)):
-            if number == 2:  # its end goes while the log is read
+            if number == 2:  # The end of the history is purged while the log is read.
                 monkeypatch.setattr(Source, "segments", lambda *_: ())
             trail = ZnodeTracer(base, files.segments)
             quick = PartialTree(whole.zxid, trees.current, lambda: whole, ChildCreationIndex(0), trail)

@@ -1,4 +1,4 @@
-"""What would take back a txn or a moment's changes: from the tree as it is to the one before."""
+"""The writes that undo a txn, or all changes since a point in time."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Made:
     return make(tmp_path_factory.mktemp("undo") / "data")
 
 
-def test_a_txn_is_taken_back_by_what_its_znodes_were_before(made: Made) -> None:
+def test_undoing_a_txn_restores_the_previous_state_of_its_znodes(made: Made) -> None:
     with open_source(made.root) as source:
         for zxid, txn in [*source.txns()][::9]:
             paths = [path for path in paths_of(txn) if not path.startswith(b"/zookeeper")]
@@ -35,14 +35,14 @@ def test_a_txn_is_taken_back_by_what_its_znodes_were_before(made: Made) -> None:
             assert found.back_to_zxid == zxid - 1
 
 
-def test_a_multi_is_taken_back_whole(made: Made) -> None:
+def test_a_multi_is_undone_as_a_whole(made: Made) -> None:
     with open_source(made.root) as source:
         zxid = next(zxid for zxid, txn in source.txns() if isinstance(txn, MultiTxn))
         found = undo.of_txn(source, zxid)
     assert [(each.path, each.then is None) for each in found.plan.changes] == [(b"/app/a", False), (b"/new", True)]
 
 
-def test_a_subtree_is_taken_back_to_a_moment_without_its_ephemerals(made: Made) -> None:
+def test_a_subtree_is_restored_to_a_point_in_time_without_its_ephemerals(made: Made) -> None:
     with open_source(made.root) as source:
         found = undo.since(source, b"/app", EPOCH + 6)
     plan = found.plan
@@ -56,17 +56,17 @@ def test_a_subtree_is_taken_back_to_a_moment_without_its_ephemerals(made: Made) 
 @pytest.mark.parametrize(
     ("zxid", "words"), [(EPOCH + 1, "is a txn of kind createSession"), (0x900000001, "the log holds 0x1 to 0x2000000")]
 )
-def test_what_cannot_be_taken_back_is_told(made: Made, zxid: int, words: str) -> None:
+def test_what_cannot_be_undone_is_reported(made: Made, zxid: int, words: str) -> None:
     with open_source(made.root) as source, pytest.raises(StorageError, match=words):
         undo.of_txn(source, zxid)
 
 
-def test_without_a_log_it_says_where_one_is(made: Made) -> None:
+def test_without_a_log_the_error_says_where_to_find_one(made: Made) -> None:
     snapshot = next((made.root / "snapshots").iterdir())
     with open_source(snapshot) as source, pytest.raises(StorageError, match=r"there is no log here.*--history"):
         undo.of_txn(source, EPOCH + 1)
 
 
-def test_a_subtree_that_never_was_is_told(made: Made) -> None:
+def test_a_subtree_that_never_existed_is_reported(made: Made) -> None:
     with open_source(made.root) as source, pytest.raises(StorageError, match="there is no /nowhere, neither at"):
         undo.since(source, b"/nowhere", EPOCH + 6)

@@ -1,4 +1,4 @@
-"""An upgrade is undone: three servers of a release become today's, go over to the newest version, go back."""
+"""Rolls back an upgrade: three servers of a release are upgraded, switch to the newest version, and are downgraded."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ pytestmark = [pytest.mark.heavy, pytest.mark.first]
 
 SUPER = "super:who may all"
 IDS = (1, 2, 3)
-HASTE = "from zkstore import limits\nlimits.GO_OVER_MS = 200\n"
-"""What today's servers import first: they do not wait for a minute before they go over."""
+NO_DELAY = "from zkstore import limits\nlimits.GO_OVER_MS = 200\n"
+"""Code that the current servers import first, so that they switch versions without the usual minute's delay."""
 
 
 class Servers:
-    """Three processes, each of a release or of today's code."""
+    """Three server processes, each running a release or the current code."""
 
     def __init__(self, home: Path, released: Path) -> None:
-        (home / "sitecustomize.py").write_text(HASTE)
+        (home / "sitecustomize.py").write_text(NO_DELAY)
         self._home = home
         self._codes = {"released": released, "today": Path(f"{home}{os.pathsep}{old_releases.ROOT}")}
         self._ports = free_ports(9)
@@ -44,7 +44,7 @@ class Servers:
         self._running: dict[int, subprocess.Popen[bytes]] = {}
 
     def start(self, number: int, release: str) -> None:
-        """On the data that is there; does not wait."""
+        """Start a server on its existing data, without waiting for it."""
         places = ["--data-dir", str(self._home / str(number)), "--my-id", str(number), str(self._home / "zoo.cfg")]
         with (self._home / f"log{number}").open("ab") as log:
             self._running[number] = subprocess.Popen(
@@ -55,22 +55,22 @@ class Servers:
             )
 
     def replace(self, number: int, release: str, how: signal.Signals = signal.SIGTERM) -> None:
-        """End one, and start it as another release; returns when it serves."""
+        """Stop a server, restart it as another release, and wait until it serves."""
         self._running[number].send_signal(how)
         self._running[number].wait(DEADLINE_S)
         self.start(number, release)
         self.wait_for(number)
 
     def wait_for(self, number: int) -> None:
-        """Until it serves."""
+        """Wait until the server serves."""
         wait_until(lambda: "Mode: " in self._srvr(number))
 
     def leader_last(self) -> list[int]:
-        """All of them in that order."""
+        """Replace all servers, in the given order."""
         return sorted(IDS, key=lambda number: "Mode: leader" in self._srvr(number))
 
     def close(self) -> None:
-        """End all."""
+        """Stop all servers."""
         for process in self._running.values():
             process.kill()
             process.wait()
@@ -85,14 +85,14 @@ class Servers:
 @pytest.mark.parametrize(
     ("how", "release"),
     [
-        # CI tries each release and each way once.
+        # CI runs each release and each method once.
         pytest.param(how, release, marks=() if (age + way) % 2 else pytest.mark.long)
         for age, release in enumerate(old_releases.RELEASES)
         for way, how in enumerate((signal.SIGTERM, signal.SIGKILL))
     ],
     ids=lambda value: getattr(value, "name", None),
 )
-def test_an_ensemble_that_has_gone_over_goes_back_to_a_release(
+def test_an_ensemble_that_has_switched_versions_can_be_downgraded_to_a_release(
     tmp_path: Path,
     released_code: Callable[[str], Path],
     monkeypatch: pytest.MonkeyPatch,
@@ -117,7 +117,7 @@ def test_an_ensemble_that_has_gone_over_goes_back_to_a_release(
             servers.replace(number, "today")
         wait_until(lambda: status() == (6, False))
         assert zkstore(["shell", "--server", servers.hosts, "create", "/kept", "by all"]) == 0
-        if release == old_releases.RELEASES[0]:  # The later ones speak version 6.
+        if release == old_releases.RELEASES[0]:  # Later releases speak version 6.
             assert zkstore(["downgrade", servers.hosts, "--timeout", "30000"]) == 0
             wait_until(lambda: status() == (5, True))
         for number in servers.leader_last():

@@ -1,5 +1,7 @@
-"""A queue whose sequence numbers have passed 2147483647: it goes on however it is opened, and the first release says
-that a newer one is needed."""
+"""Sample data of a queue whose sequence numbers have passed 2147483647.
+
+The queue continues however the data is opened, and the first release reports that it needs a newer one.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +29,7 @@ EVERY_WAY = {
 
 @pytest.fixture
 def home(tmp_path: Path) -> Path:
-    """Everything unpacked."""
+    """A directory with all samples unpacked."""
     for archive in OVERFLOWED.glob("*.tar.gz"):
         with tarfile.open(archive) as packed:
             old_releases.unpack(packed, tmp_path)
@@ -35,7 +37,7 @@ def home(tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize("way", EVERY_WAY)
-def test_a_queue_goes_on_where_it_was(home: Path, way: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_queue_continues_where_it_was(home: Path, way: str, capsys: pytest.CaptureFixture[str]) -> None:
     data = home / way
     if command := EVERY_WAY[way].format(kept=OVERFLOWED, home=home).split():
         assert zkstore([*command, str(data)]) == 0
@@ -45,7 +47,7 @@ def test_a_queue_goes_on_where_it_was(home: Path, way: str, capsys: pytest.Captu
             assert f"Created {QUEUE}/n-{expected}\n" in capsys.readouterr().err
 
 
-def test_its_past_can_be_seen(home: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_history_of_the_queue_can_be_read(home: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for source in (home / "stopped", OVERFLOWED / "history.zkb"):
         for zxid, last in (("0x12", "2147483646"), ("0x1b", "-2147483647")):
             assert zkstore(["inspect", str(source), "--at", zxid, "ls", QUEUE]) == 0

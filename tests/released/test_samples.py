@@ -1,4 +1,4 @@
-"""What every release has stored, opened by every way in: it is what its clients saw."""
+"""Opens the sample data of every release in every supported way, and compares it with what its clients saw."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ every_release = pytest.mark.parametrize("release", RELEASED, ids=lambda path: pa
 
 
 def unpacked(release: Path, name: str, home: Path) -> tuple[Path, dict[str, Any]]:
-    """A data directory, and what clients saw there."""
+    """Return an unpacked data directory, and what clients saw in it."""
     with tarfile.open(release / f"{name}.tar.gz") as archive:
         old_releases.unpack(archive, home)
     return home / name, json.loads((release / f"{name}.json").read_text())
@@ -39,7 +39,7 @@ def test_no_release_with_samples_is_left_out() -> None:
 
 @every_release
 @pytest.mark.parametrize("name", ["crashed", "stopped"])
-def test_a_server_serves_it(tmp_path: Path, release: Path, name: str) -> None:
+def test_a_server_serves_the_sample(tmp_path: Path, release: Path, name: str) -> None:
     data, seen = unpacked(release, name, tmp_path)
     with Server(data, super_digest=SUPER_DIGEST) as server:
         assert sorted(server.sessions) == sorted(seen["sessions"])
@@ -48,11 +48,11 @@ def test_a_server_serves_it(tmp_path: Path, release: Path, name: str) -> None:
 
 @pytest.mark.heavy
 @every_release
-def test_three_servers_serve_it(tmp_path: Path, release: Path) -> None:
+def test_three_servers_serve_the_sample(tmp_path: Path, release: Path) -> None:
     data, seen = unpacked(release, "ensemble", tmp_path)
     with Ensemble(3, data, super_digest=SUPER_DIGEST) as ensemble:
         served = {path: as_json(znode) for path, znode in everything(ensemble.leader().address).items()}
-    config = CONFIG.decode()  # names the ports of today's servers
+    config = CONFIG.decode()  # This znode lists the ports of the current servers.
     assert served.pop(config)
     assert served == {path: znode for path, znode in seen["znodes"].items() if path != config}
 
@@ -60,7 +60,7 @@ def test_three_servers_serve_it(tmp_path: Path, release: Path) -> None:
 @pytest.mark.thorough
 @every_release
 @pytest.mark.parametrize("name", ["crashed", "stopped", "ensemble", "history"])
-def test_inspection_sees_its_past(tmp_path: Path, release: Path, name: str) -> None:
+def test_inspection_reads_the_history_of_the_sample(tmp_path: Path, release: Path, name: str) -> None:
     if name == "history":
         data, seen = release / "history.zkb", json.loads((release / "stopped.json").read_text())
     else:
@@ -68,7 +68,7 @@ def test_inspection_sees_its_past(tmp_path: Path, release: Path, name: str) -> N
     with open_source(data / "1" if name == "ensemble" else data) as source:
         for path, znode in seen["znodes"].items():
             czxid, mzxid = znode["stat"][:2]
-            if not czxid or path.endswith("/zookeeper_stats"):  # a server counts there without a txn
+            if not czxid or path.endswith("/zookeeper_stats"):  # A server updates quota stats without a txn.
                 continue
             with closing(source.view(czxid - 1)) as before:
                 assert before.get(path.encode()) is None
@@ -81,7 +81,7 @@ def test_inspection_sees_its_past(tmp_path: Path, release: Path, name: str) -> N
 
 @every_release
 @pytest.mark.parametrize("command", ["restore plain.zkb", "restore history.zkb", "restore DATA", "import tree.jsonl"])
-def test_new_directories_are_made_of_it(tmp_path: Path, release: Path, command: str) -> None:
+def test_new_directories_can_be_made_from_the_sample(tmp_path: Path, release: Path, command: str) -> None:
     data, seen = unpacked(release, "stopped", tmp_path)
     name, source = command.split()
     assert zkstore([name, str(data if source == "DATA" else release / source), str(tmp_path / "new")]) == 0
@@ -93,7 +93,9 @@ def test_new_directories_are_made_of_it(tmp_path: Path, release: Path, command: 
 
 
 @every_release
-def test_a_backup_brings_back_an_old_moment(tmp_path: Path, release: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_backup_restores_an_earlier_point_in_time(
+    tmp_path: Path, release: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert zkstore(["restore", str(release / "history.zkb"), str(tmp_path / "new"), "--at", "3"]) == 0
     capsys.readouterr()
     assert zkstore(["inspect", str(tmp_path / "new"), "get", "/app"]) == 0

@@ -1,4 +1,4 @@
-"""What programs and scripts of every release hold on to is there still."""
+"""The public interface of every release still exists."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def test_nothing_that_was_released_is_gone(release: Path) -> None:
     assert missing(before, surface(release / "stopped.tar.gz")) == []
 
 
-def test_what_is_gone_is_named() -> None:
+def test_a_removed_name_is_reported() -> None:
     before: Surface = {
         "flags": {"serve": ["--port", "--host"], "gone": ["--help"]},
         "names": {"connect": ["servers", "timeout=", "*auth="], "Server.stop": ["self"], "VERSION": None},

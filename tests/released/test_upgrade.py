@@ -1,7 +1,7 @@
-"""The released code itself beside today's: an ensemble is upgraded and goes back, server by server, while it serves.
+"""Rolling upgrades and downgrades between the released code and the current code, under load.
 
-What the clients see is recorded, and judged with the servers' logs by all the rules of `tools.harness.checkers`. How
-long writes stand still meanwhile depends on the machine: `tools/upgrades.py` says it.
+The clients' operations are recorded, and `tools.harness.checkers` checks them together with the servers' logs. How long
+writes stall depends on the machine; `tools/upgrades.py` measures it.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ pytestmark = [pytest.mark.heavy, pytest.mark.first]
 ORDERS = list(permutations((1, 2, 3)))
 STANDSTILL_US_MAX = 1_000_000
 SLACK = 20
-"""On a machine that lets clients wait, writes may stand still so many times longer in the long run."""
+"""The factor by which writes may stall for longer in the long run, on a machine that keeps clients waiting."""
 
 
 def check(root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]]) -> Upgraded:
-    """In each round all three servers are replaced by those of the other release; nobody may see anything wrong."""
+    """In each round, replace all three servers with those of the other release. No client may see an anomaly."""
     upgraded = upgrade(root, code, seed, rounds, print)
     outcome, servers = upgraded
     assert outcome.problems == []
@@ -38,7 +38,7 @@ def check(root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]]) ->
 
 
 @pytest.mark.parametrize("release", old_releases.RELEASES)
-def test_servers_are_upgraded_and_go_back_one_by_one_while_clients_write(
+def test_servers_are_upgraded_and_downgraded_one_by_one_while_clients_write(
     tmp_path: Path, released_code: Callable[[str], Path], release: str
 ) -> None:
     check(tmp_path, released_code(release), 1, [ORDERS[3], ORDERS[4]])
@@ -47,7 +47,7 @@ def test_servers_are_upgraded_and_go_back_one_by_one_while_clients_write(
 @pytest.mark.long
 @pytest.mark.parametrize("release", old_releases.RELEASES)
 @pytest.mark.parametrize(("seed", "first"), list(enumerate(ORDERS)))
-def test_every_order_will_do_again_and_again(
+def test_servers_can_be_replaced_repeatedly_in_any_order(
     tmp_path: Path, released_code: Callable[[str], Path], release: str, seed: int, first: tuple[int, ...]
 ) -> None:
     rounds = [order for pair in product([first], ORDERS) for order in pair]

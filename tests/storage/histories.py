@@ -1,4 +1,4 @@
-"""Shared makers of the storage tests: a server's history of txns, and damage."""
+"""Shared helpers of the storage tests, which build txn histories and corrupt files."""
 
 from __future__ import annotations
 
@@ -55,14 +55,14 @@ def open_session(session_id: int = SESSION) -> CreateSessionTxn:
 
 
 class History:
-    """A leader's side of a log: makes segments that continue each other, and keeps the tree they lead to."""
+    """Acts as a leader: builds a chain of segments, and keeps the tree that they produce."""
 
     def __init__(self) -> None:
         self.tree = Tree.new()
         self.segments: list[Segment] = []
 
     def add(self, *txns: Txn, epoch: int = 1, wrong_digest: bool = False, notes: Sequence[OriginNote] = ()) -> Segment:
-        """The next segment, with these txns."""
+        """Append a segment with these txns, and return it."""
         last = self.segments[-1] if self.segments else None
         first_zxid = max(self.tree.zxid, epoch << 32) + 1
         segment = segments_.encode(
@@ -79,23 +79,23 @@ class History:
         return segment
 
     def fill(self, count: int, data: bytes = b"data") -> list[Segment]:
-        """`count` segments of one new znode each; the new ones."""
+        """Append `count` segments that each create one znode, and return them."""
         before = len(self.segments)
         return [self.add(create(b"/n%d" % (before + index), data)) for index in range(count)]
 
     def checkpoint(self, store: Store) -> None:
-        """Bring the store's checkpoint to where the history is, as the server does."""
+        """Bring the store's checkpoint up to date with this history, as the server does."""
         sample_store.checkpoint(self.tree, store)
 
 
 def same(tree: Tree, other: Tree) -> bool:
-    """Whether two trees hold the same, without trust in the digest."""
+    """Return whether two trees have the same content, without relying on the digest."""
     return (tree.records, tree.sessions, tree.zxid) == (other.records, other.sessions, other.zxid)
 
 
 @st.composite
 def txn_lists(draw: st.DrawFn) -> list[list[Txn]]:
-    """Segments' worth of txns that fit an empty tree: znodes with short, long and null values come, change and go."""
+    """Draw lists of txns, one per segment, that create, change and delete znodes with short, long and null values."""
     segments: list[list[Txn]] = []
     versions: dict[bytes, int] = {}
     sessions: set[int] = set()
@@ -129,7 +129,7 @@ def _txn(draw: st.DrawFn, versions: dict[bytes, int], sessions: set[int]) -> Txn
 
 
 def rewrite_segment(path: Path, number: int, data: bytes | None) -> None:
-    """Replace the log's `number`-th segment, behind the store's back; None removes it."""
+    """Replace the log's `number`-th segment, bypassing the store. None removes it."""
     env = lmdb.open(str(path), max_dbs=4)
     with env.begin(write=True, db=env.open_db(b"segments")) as batch:
         rows = list(batch.cursor().iternext(values=False))
@@ -143,12 +143,12 @@ def rewrite_segment(path: Path, number: int, data: bytes | None) -> None:
 
 
 def flip(data: bytes, at: int) -> bytes:
-    """The same bytes but for one bit."""
+    """Return `data` with one bit flipped."""
     return data[:at] + bytes([data[at] ^ 4]) + data[at + 1 :]
 
 
 def flip_in_file(file: Path, content: bytes) -> None:
-    """Change one bit in the middle of some stored bytes, wherever in the file they lie."""
+    """Flip one bit in the middle of `content`, wherever it occurs in the file."""
     whole = file.read_bytes()
     assert content in whole
     for piece in _places(whole, content):
@@ -157,7 +157,7 @@ def flip_in_file(file: Path, content: bytes) -> None:
 
 
 def zero_page(file: Path, content: bytes) -> None:
-    """Blank the pages that hold some content, as a disk does that loses a write."""
+    """Zero the pages that hold `content`, like a disk that loses a write."""
     whole = bytearray(file.read_bytes())
     for place in list(_places(bytes(whole), content)):
         whole[place & ~4095 : (place & ~4095) + 4096] = bytes(4096)
@@ -172,12 +172,12 @@ def _places(whole: bytes, content: bytes) -> Iterable[int]:
 
 
 def log_zxids(log: Log, after_zxid: int = 0) -> list[int]:
-    """The first zxids of all segments after `after_zxid`."""
+    """Return the first zxid of each segment after `after_zxid`."""
     return [segment.first_zxid for segment in log.read(after_zxid)]
 
 
 def send(leader: History, incoming: Checkpoint) -> ImageMark:
-    """A leader's tree, to a server that is to install it."""
+    """Copy a leader's tree into the incoming checkpoint of a learner."""
     incoming.put(list(leader.tree.records.items()))
     mark = ImageMark(leader.tree.zxid, leader.tree.digest, leader.segments[-1].crc, restarts_log=True)
     incoming.finish(mark, leader.tree.sessions)
@@ -185,7 +185,7 @@ def send(leader: History, incoming: Checkpoint) -> ImageMark:
 
 
 def tree_at(store: Store, zxid: int) -> Tree:
-    """What recovery makes of a store's history up to a zxid. Raises StorageError where it does not reach so far."""
+    """Recover the tree at a zxid. Raises StorageError if the store's history does not cover it."""
     for snapshot in reversed(store.snapshots.all()):
         if store.log.start.zxid <= snapshot.zxid <= zxid:
             tree, mark = snapshots.load(snapshot)

@@ -1,4 +1,4 @@
-"""The log as a leader's learners are fed from it."""
+"""The view of the log from which a leader syncs its learners."""
 
 from __future__ import annotations
 
@@ -61,11 +61,11 @@ def test_nothing_is_known_before_the_start_of_a_log_that_was_purged(log: Log, hi
     assert found.end_at_or_before(EPOCH + 3) == found.start
 
 
-def test_what_is_purged_while_it_is_read_is_history_that_is_not_there(log: Log, history: History) -> None:
+def test_segments_purged_during_a_read_count_as_missing_history(log: Log, history: History) -> None:
     found = CatchUpLog(log, fail)
     before = log.start
     log.drop_before(EPOCH + 3, 100)
-    log.start = before  # as another thread sees it until the purging one has come back from the disk
+    log.start = before  # Another thread sees this until the purge has returned from the disk.
     assert found.read(EPOCH + 2, 1 << 20) == []
     assert found.end_at_or_before(EPOCH + 1) is None
     assert found.read(EPOCH + 3, 0)[0].prev_zxid == EPOCH + 3
@@ -79,7 +79,7 @@ def test_at_least_one_segment_is_read_and_then_as_many_as_fit(
     assert CatchUpLog(log, fail).read(log.end.zxid, bytes_max) == []
 
 
-def test_what_is_damaged_counts_as_purged_with_all_before_it_and_is_complained_of_once(
+def test_a_damaged_segment_and_all_before_it_count_as_purged_and_are_logged_once(
     tmp_path: Path, history: History
 ) -> None:
     log = Log(tmp_path)
@@ -102,7 +102,7 @@ def test_what_is_damaged_counts_as_purged_with_all_before_it_and_is_complained_o
     log.close()
 
 
-def test_an_end_that_is_damaged_is_none(tmp_path: Path, history: History) -> None:
+def test_the_end_of_a_damaged_segment_is_not_found(tmp_path: Path, history: History) -> None:
     log = Log(tmp_path)
     log.append(history.segments)
     log.close()

@@ -1,4 +1,4 @@
-"""The checkpoint: exact, sparse, all or nothing."""
+"""The checkpoint is exact, incremental and atomic."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ STAT = Stat(1, 1, 5, 5, 0, 0, 0, 0, 0, 0, 1)
 
 
 def changed(tree: Tree, znodes: dict[bytes, bytes | None], zxid: int) -> list[tuple[bytes, bytes | None]]:
-    """Change a tree in memory and say what a capture would."""
+    """Change a tree in memory, and return the changes as a capture would."""
     for path, record in znodes.items():
         if record is None:
             tree.remove(path, b"/")
@@ -106,7 +106,7 @@ def test_an_abandoned_checkpoint_leaves_the_one_before(tmp_path: Path) -> None:
     assert checkpoint.mark() == ImageMark(1, loaded(checkpoint).digest, 7)
 
 
-def test_a_checkpoint_that_was_never_finished_is_none(tmp_path: Path) -> None:
+def test_an_unfinished_checkpoint_counts_as_missing(tmp_path: Path) -> None:
     checkpoint = Checkpoint(tmp_path)
     checkpoint.begin()
     checkpoint.put([(b"/a", record(b"1"))])
@@ -115,7 +115,7 @@ def test_a_checkpoint_that_was_never_finished_is_none(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("made", ["the file", "the environment"])
-def test_a_checkpoint_whose_making_was_cut_short_is_none(tmp_path: Path, made: str) -> None:
+def test_a_checkpoint_whose_creation_was_interrupted_counts_as_missing(tmp_path: Path, made: str) -> None:
     checkpoint = Checkpoint(tmp_path / "tree")
     checkpoint.path.mkdir()
     if made == "the file":
@@ -171,7 +171,7 @@ def test_a_changed_record_is_found_by_the_digest(tmp_path: Path) -> None:
     assert caught.value.zxid == 5
 
 
-def test_a_spoilt_file_is_damage(tmp_path: Path) -> None:
+def test_a_corrupt_file_is_damage(tmp_path: Path) -> None:
     checkpoint = Checkpoint(tmp_path)
     write(checkpoint, Tree.new(), [])
     (tmp_path / "data.mdb").write_bytes(b"not LMDB's" * 2_000)
@@ -194,7 +194,7 @@ def test_a_newer_format_is_refused(tmp_path: Path) -> None:
 
 
 def before_many_changes(path: Path) -> tuple[Checkpoint, Tree, dict[bytes, bytes], list[tuple[bytes, bytes | None]]]:
-    """A checkpoint whose batches may take 1 MiB, its records, and changes of 4 MB."""
+    """Return a checkpoint with a batch limit of 1 MiB, its tree and records, and 4 MB of changes."""
     tree, checkpoint = Tree.new(), Checkpoint(path, map_bytes=1 << 20)
     checkpoint.batch_bytes_max = 1 << 20
     write(checkpoint, tree, changed(tree, {b"/n%d" % number: record(b"1") for number in range(300)}, 1))

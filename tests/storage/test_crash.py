@@ -1,4 +1,4 @@
-"""Crashes: a process killed at any moment loses nothing that it was told is on disk."""
+"""A process that is killed at any time loses no acknowledged write."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from zkstore.storage import lmdb_probe
 from zkstore.storage.inspection.checking import verify
 from zkstore.storage.store import Store
 
-# Appends, checkpoints, takes snapshots and purges without end; says what is on disk.
+# Appends, checkpoints, takes snapshots and purges forever, and prints what is on disk.
 WRITER = """
 import sys
 from pathlib import Path
@@ -43,7 +43,7 @@ def test_every_acknowledged_segment_survives_a_kill(tmp_path: Path, acknowledged
     assert writer.stdout is not None
     lines = [writer.stdout.readline() for _ in range(acknowledged)]
     writer.kill()
-    lines += writer.stdout.readlines()  # said before it died
+    lines += writer.stdout.readlines()  # printed before it died
     writer.wait()
     writer.stdout.close()
     last_zxid = int([line for line in lines if line.endswith("\n")][-1])
@@ -52,13 +52,13 @@ def test_every_acknowledged_segment_survives_a_kill(tmp_path: Path, acknowledged
     store = Store.open(root)
     tree = store.recover().tree
     store.close()
-    assert tree.zxid in (last_zxid, last_zxid + 1)  # the one on disk but not yet told may be there, too
+    assert tree.zxid in (last_zxid, last_zxid + 1)  # One more segment may be on disk without having been acknowledged.
     history = History()
     history.fill(tree.zxid & 0xFFFFFFFF, bytes(500))
     assert (tree.records, tree.digest) == (history.tree.records, history.tree.digest)
 
 
-def test_a_page_that_would_end_the_process_is_found_before_lmdb_sees_it(tmp_path: Path) -> None:
+def test_a_page_that_would_crash_the_process_is_found_before_lmdb_sees_it(tmp_path: Path) -> None:
     history = History()
     store = Store.open(tmp_path)
     store.recover()
@@ -67,7 +67,7 @@ def test_a_page_that_would_end_the_process_is_found_before_lmdb_sees_it(tmp_path
     store.close()
     zero_page(tmp_path / "tree" / "data.mdb", b"/n150")
 
-    with pytest.raises(DamageError, match="LMDB crashed while reading the file"):  # which ends the process that tries
+    with pytest.raises(DamageError, match="LMDB crashed while reading the file"):  # The probing subprocess crashes.
         lmdb_probe.check_in_subprocess(tmp_path / "tree")
 
     store = Store.open(tmp_path)

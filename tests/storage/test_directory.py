@@ -1,4 +1,4 @@
-"""The data directory: made safely, recognised, and refused where it is not ours."""
+"""The data directory is created safely and recognized later, and foreign directories are refused."""
 
 from __future__ import annotations
 
@@ -25,16 +25,14 @@ from zkstore.storage.lock import DirectoryLock, holder_of
 from zkstore.storage.store import Store
 
 
-def test_a_new_directory_is_for_its_owner_alone(tmp_path: Path) -> None:
+def test_a_new_directory_is_accessible_to_its_owner_only(tmp_path: Path) -> None:
     root = tmp_path / "deep" / "data"
     Store.open(root).close()
     for path in (root.parent, root, root / "log"):
         assert path.stat().st_mode & 0o777 == 0o700
 
 
-def test_on_a_disk_that_is_mounted_for_reading_only_it_does_not_matter_who_owns_what(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_read_only_mount_gives_no_advice_about_ownership(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object, **__: object) -> NoReturn:
         raise OSError(errno.EROFS, os.strerror(errno.EROFS))
 
@@ -114,7 +112,7 @@ def test_rotated_logs_of_other_programs_are_no_apache_directory(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("link", ["data", "data/version-2", "disk"])
-def test_a_link_to_a_disk_that_is_not_mounted_is_told_and_left_alone(tmp_path: Path, link: str) -> None:
+def test_a_link_to_an_unmounted_disk_is_reported_and_left_alone(tmp_path: Path, link: str) -> None:
     (tmp_path / link).parent.mkdir(exist_ok=True)
     (tmp_path / link).symlink_to("/nowhere/zookeeper")
     root = tmp_path / ("disk/data" if link == "disk" else "data")
@@ -132,7 +130,7 @@ def test_directories_of_others_stay_as_they_are_beside_ours(tmp_path: Path, name
 
 
 @pytest.mark.parametrize("name", ["tree", "tree.incoming", "tree.damaged", "snapshots"])
-def test_what_others_have_in_the_place_of_what_is_replaced_is_left_alone(tmp_path: Path, name: str) -> None:
+def test_foreign_data_under_one_of_our_names_is_left_alone(tmp_path: Path, name: str) -> None:
     (tmp_path / name).mkdir()
     (tmp_path / name / "oak").write_text("a tree")
     with pytest.raises(DirectoryUnusableError, match=rf"a directory {name} here.*\. Name an empty or a new directory"):
@@ -147,7 +145,7 @@ def test_the_root_directory_is_refused() -> None:
 
 @pytest.mark.parametrize("made", [True, False])
 @pytest.mark.parametrize("below", ["log", "txlog", "deep/er/logs"])
-def test_the_log_directory_may_lie_in_the_data_directory(tmp_path: Path, below: str, made: bool) -> None:
+def test_the_log_directory_may_be_inside_the_data_directory(tmp_path: Path, below: str, made: bool) -> None:
     if made:
         (tmp_path / below).mkdir(parents=True)
     for _ in range(2):
@@ -169,7 +167,7 @@ def test_naming_the_log_that_is_there_changes_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["tree", "tree.incoming", "snapshots"])
-def test_a_file_in_the_place_of_what_is_replaced_is_left_alone(tmp_path: Path, name: str) -> None:
+def test_a_foreign_file_under_one_of_our_names_is_left_alone(tmp_path: Path, name: str) -> None:
     (tmp_path / name).write_text("mine")
     (tmp_path / name).chmod(0o644)
     with pytest.raises(DirectoryUnusableError, match=f"a file {name} here that is not zkstore's"):
@@ -227,7 +225,7 @@ def test_a_format_file_without_its_checksum_is_damage(tmp_path: Path) -> None:
         Store.open(tmp_path)
 
 
-def test_a_format_file_that_cannot_be_read_is_damage_and_no_matter_of_rights(
+def test_an_unreadable_format_file_is_damage_and_not_a_permission_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     Store.open(tmp_path).close()
@@ -240,14 +238,14 @@ def test_a_format_file_that_cannot_be_read_is_damage_and_no_matter_of_rights(
         Store.open(tmp_path)
 
 
-def test_a_spoilt_format_file_is_damage(tmp_path: Path) -> None:
+def test_a_corrupt_format_file_is_damage(tmp_path: Path) -> None:
     Store.open(tmp_path).close()
     (tmp_path / "format").write_text("{}")
     with pytest.raises(DamageError, match="format file"):
         Store.open(tmp_path)
 
 
-def test_a_second_opener_is_refused_and_told_who_holds_it(tmp_path: Path) -> None:
+def test_a_second_opener_is_refused_and_the_error_names_the_lock_holder(tmp_path: Path) -> None:
     store = Store.open(tmp_path)
     script = f"from pathlib import Path\nfrom zkstore.storage.store import Store\nStore.open(Path({str(tmp_path)!r}))"
     second = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=False)
@@ -258,7 +256,7 @@ def test_a_second_opener_is_refused_and_told_who_holds_it(tmp_path: Path) -> Non
     Store.open(tmp_path).close()
 
 
-def test_a_log_directory_is_owned_as_well(tmp_path: Path) -> None:
+def test_a_log_directory_is_locked_too(tmp_path: Path) -> None:
     store = Store.open(tmp_path / "one", log_directory=tmp_path / "logs")
     with pytest.raises(DirectoryInUseError):
         Store.open(tmp_path / "two", log_directory=tmp_path / "logs")
@@ -271,7 +269,7 @@ def test_an_ended_holder_leaves_no_lock_behind(tmp_path: Path) -> None:
     DirectoryLock(tmp_path).release()
 
 
-def test_who_looks_for_a_holder_finds_one_whatever_proc_lists_and_keeps_nobody_from_starting(
+def test_probing_finds_the_lock_holder_whatever_proc_lists_and_blocks_no_start(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert holder_of(tmp_path) == ""
@@ -288,12 +286,12 @@ def test_who_looks_for_a_holder_finds_one_whatever_proc_lists_and_keeps_nobody_f
 
 @pytest.fixture(params=[errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL])
 def _lockless(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A disk that knows no locks."""
+    """Imitate a file system that does not support locks."""
     monkeypatch.setattr(fcntl, "flock", refusing(request.param))
 
 
 def refusing(code: int) -> Callable[..., None]:
-    """A call that the system answers by that error."""
+    """Return a function that fails with this error code."""
 
     def refuse(*_: object) -> None:
         raise OSError(code, os.strerror(code))
@@ -309,7 +307,7 @@ def test_a_disk_without_locks_is_warned_of_and_used(tmp_path: Path, caplog: pyte
 
 
 @pytest.mark.usefixtures("_lockless")
-def test_there_a_server_on_this_machine_is_seen_all_the_same(tmp_path: Path) -> None:
+def test_without_locks_a_server_on_the_same_machine_is_still_detected(tmp_path: Path) -> None:
     lock = tmp_path / "lock"
     holding = "import sys; file = open(sys.argv[1], 'wb'); print(flush=True); sys.stdin.read()"
     with subprocess.Popen(
@@ -335,7 +333,7 @@ def test_there_a_server_on_this_machine_is_seen_all_the_same(tmp_path: Path) -> 
         (errno.ESTALE, DirectoryUnusableError, "cannot be locked: Stale file handle"),
     ],
 )
-def test_what_else_a_disk_says_of_a_lock_is_a_sentence(
+def test_any_other_lock_error_gives_a_clear_message(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int, kind: type[StorageError], message: str
 ) -> None:
     monkeypatch.setattr(fcntl, "flock", refusing(code))
@@ -357,7 +355,7 @@ def test_a_disk_that_syncs_no_directories_is_used(tmp_path: Path, monkeypatch: p
     Store.open(tmp_path / "data").close()
 
 
-def test_a_disk_that_fails_to_sync_a_directory_is_not(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_disk_that_fails_to_sync_a_directory_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "fsync", refusing(errno.EIO))
     with pytest.raises(DirectoryUnusableError, match="Input/output error"):
         Store.open(tmp_path / "data")
@@ -371,7 +369,7 @@ def test_a_replaced_file_has_all_of_its_new_content(tmp_path: Path) -> None:
     assert [entry.name for entry in tmp_path.iterdir()] == ["note"]
 
 
-def test_a_file_that_this_user_may_not_use_is_no_fault_of_the_disk(tmp_path: Path) -> None:
+def test_a_permission_error_is_not_blamed_on_the_disk(tmp_path: Path) -> None:
     error = durable_files.to_storage_error(PermissionError(errno.EACCES, "Permission denied"), tmp_path / "log.1")
     assert str(error).endswith(
         "log.1: cannot be used: Permission denied. Run this as its owner, or give this user access to it"

@@ -1,4 +1,4 @@
-"""Directories that cannot be renamed, as those of a container's image, and old snapshots that cannot be removed."""
+"""Directories that cannot be renamed, such as those in a container image, and old snapshots that cannot be removed."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from zkstore.storage.store import Store
 
 
 class Crash(BaseException):
-    """The process dies."""
+    """Simulates the death of the process."""
 
 
 def opened(root: Path) -> Store:
@@ -39,7 +39,7 @@ def snap(store: Store, history: History) -> None:
 
 
 def built(root: Path) -> History:
-    """A data directory with two snapshots."""
+    """Make a data directory with two snapshots."""
     history, store = History(), opened(root)
     snap(store, history)
     snap(store, history)
@@ -48,7 +48,7 @@ def built(root: Path) -> History:
 
 
 def as_image(patch: pytest.MonkeyPatch, root: Path, crash_at: int = -1) -> None:
-    """Refuse to rename the directories that exist now. From step `crash_at` on, no name changes any more."""
+    """Refuse to rename the directories that exist now. From step `crash_at` on, no directory entry changes any more."""
     lower, steps, rename = {path for path in root.rglob("*") if path.is_dir()}, count(), os.rename
 
     def refusing(source: Path, target: Path) -> None:
@@ -83,7 +83,7 @@ def contents(root: Path) -> dict[str, bytes]:
     return {str(path.relative_to(root)): path.read_bytes() for path in root.rglob("*") if path.is_file()}
 
 
-def test_no_half_of_a_snapshot_is_seen_wherever_its_removal_crashes(tmp_path: Path) -> None:
+def test_no_partial_snapshot_is_visible_wherever_its_removal_crashes(tmp_path: Path) -> None:
     for step in count():
         history = built(root := tmp_path / str(step))
         store = opened(root)
@@ -101,7 +101,7 @@ def test_no_half_of_a_snapshot_is_seen_wherever_its_removal_crashes(tmp_path: Pa
     assert step > 4
 
 
-def test_a_leader_s_tree_replaces_all_or_nothing_wherever_that_crashes(tmp_path: Path) -> None:
+def test_installing_a_leaders_tree_is_atomic_wherever_it_crashes(tmp_path: Path) -> None:
     leader = History()
     leader.fill(20, b"the leader's")
     for step in count():
@@ -120,7 +120,7 @@ def test_a_leader_s_tree_replaces_all_or_nothing_wherever_that_crashes(tmp_path:
     assert step > 10
 
 
-def test_damaged_data_is_set_aside_whole_wherever_that_crashes(tmp_path: Path) -> None:
+def test_damaged_data_is_quarantined_completely_wherever_that_crashes(tmp_path: Path) -> None:
     built(tmp_path / "model")
     before = contents(tmp_path / "model")
     del before["lock"]

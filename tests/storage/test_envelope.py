@@ -1,4 +1,4 @@
-"""The envelope: gives back its segment, and tells where the next row begins."""
+"""An envelope returns its segment and the offset of the next row."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from zkstore.storage import envelope
 KEY = b"k" * 16
 
 
-def test_rows_that_stand_one_after_another_give_back_their_segments() -> None:
+def test_consecutive_rows_give_back_their_segments() -> None:
     segments = History().fill(4)
     rows = b"".join(envelope.wrap(segment, KEY) for segment in segments)
     at, found = 0, []

@@ -1,4 +1,4 @@
-"""Where a tree from elsewhere begins anew, the past stays beside it, as a data directory of its own."""
+"""When the log is not continued, the old history is archived as a data directory of its own."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def newest_data(root: Path) -> bytes:
 
 
 @pytest.mark.parametrize("log_directory", [None, "log-disk"])
-def test_a_server_that_runs_has_its_past_copied(tmp_path: Path, log_directory: str | None) -> None:
+def test_the_history_of_a_running_server_can_be_copied(tmp_path: Path, log_directory: str | None) -> None:
     log_root = None if log_directory is None else tmp_path / log_directory
     store = begin(tmp_path / "data", log_root)
 
@@ -60,7 +60,7 @@ def test_every_file_and_directory_of_a_copy_is_synced(tmp_path: Path, monkeypatc
     assert set(synced) == {kept, *kept.rglob("*")}
 
 
-def test_the_oldest_copies_go_where_all_take_more_than_history_may(
+def test_the_oldest_copies_are_removed_to_fit_the_history_budget(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     days = iter("12345")
@@ -75,7 +75,9 @@ def test_the_oldest_copies_go_where_all_take_more_than_history_may(
     store.close()
 
 
-def test_what_was_kept_in_the_same_second_stays_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_archives_made_in_the_same_second_do_not_overwrite_each_other(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(history_archive.time, "strftime", lambda _: "now")
     store = begin(tmp_path)
     copies = [history_archive.copy(store.directory, HISTORY_BYTES_MAX) for _ in range(3)]
@@ -89,7 +91,7 @@ def test_what_was_kept_in_the_same_second_stays_whole(tmp_path: Path, monkeypatc
 
 
 @pytest.mark.parametrize("log_directory", [None, "log-disk"])
-def test_what_is_to_begin_anew_leaves_an_empty_directory(tmp_path: Path, log_directory: str | None) -> None:
+def test_a_move_leaves_an_empty_data_directory(tmp_path: Path, log_directory: str | None) -> None:
     log_root = None if log_directory is None else tmp_path / log_directory
     begin(tmp_path / "data", log_root).close()
     directory = locate(tmp_path / "data", log_root)
@@ -104,7 +106,7 @@ def test_what_is_to_begin_anew_leaves_an_empty_directory(tmp_path: Path, log_dir
     store.close()
 
 
-def test_nothing_is_moved_under_a_server_that_runs(tmp_path: Path) -> None:
+def test_nothing_is_moved_while_a_server_runs(tmp_path: Path) -> None:
     store = begin(tmp_path)
     with pytest.raises(DirectoryInUseError):
         history_archive.move(store.directory)

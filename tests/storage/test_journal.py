@@ -1,4 +1,4 @@
-"""The journal: gives back whole records after the table's end, and tells damage from what a crash has cut short."""
+"""The journal returns the complete records after the table's end, and distinguishes damage from a torn write."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def rows(segments: list[Segment], key: bytes = NOW.key) -> bytes:
 
 
 def written(path: Path, *records: list[Segment]) -> bytes:
-    """What a new journal holds after these."""
+    """Return the content of a new journal after these records are written."""
     made = Journal(path)
     made.begin(NOW.number)
     for record in records:
@@ -80,7 +80,7 @@ def test_what_is_left_of_earlier_records_after_the_newest_is_no_damage(tmp_path:
     made.begin(NOW.number)
     for segment in segments[:4]:
         made.write(NOW.key, rows([segment]))
-    made.rewind()  # The table has four.
+    made.rewind()  # The table has four segments.
     made.write(NOW.key, rows([segments[4]]))
     made.close()
     assert found(journal.read(tmp_path / "journal"), segments[3]) == segments[4:5]
@@ -141,7 +141,7 @@ def is_direct(descriptor: int) -> bool:
 
 
 class Crash(NamedTuple):
-    """The journal before and after its newest record was written, and the sectors that this has changed."""
+    """The journal before and after its newest record was written, and the sectors that differ."""
 
     acknowledged: list[Segment]
     written: list[Segment]
@@ -179,7 +179,7 @@ def test_whatever_sectors_of_the_newest_record_a_crash_keeps_it_is_there_whole_o
 
 
 def test_records_after_a_gap_are_damage(tmp_path: Path, segments: list[Segment]) -> None:
-    """As where a disk has lost a write that it had confirmed."""
+    """This happens if a disk loses a write that it has confirmed."""
     content = written(tmp_path / "journal", segments[:1], segments[1:2])
     at = 2 * 4096
     with pytest.raises(DamageError, match="follows a gap at zxid 0x1"):
@@ -209,7 +209,7 @@ def test_a_journal_of_another_length_stays_as_long_as_it_is(tmp_path: Path, segm
 
 
 @pytest.mark.parametrize("size", [0, 512, 4096])
-def test_a_journal_that_was_emptied_after_a_stop_is_made_anew(tmp_path: Path, size: int) -> None:
+def test_a_journal_that_was_emptied_after_a_shutdown_is_recreated(tmp_path: Path, size: int) -> None:
     path = tmp_path / "journal"
     path.write_bytes(bytes(size))
     journal = Journal(path)

@@ -1,4 +1,4 @@
-"""The generation: a new key each time, durable, and never half of one."""
+"""Each journal generation has a new key, and is stored durably and atomically."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_each_generation_has_a_key_of_its_own_and_is_read_again(path: Path) -> N
 
 
 @pytest.mark.parametrize("replaced", [1, 2])
-def test_a_slot_that_was_written_by_half_leaves_the_one_before(path: Path, replaced: int) -> None:
+def test_a_half_written_slot_leaves_the_previous_generation(path: Path, replaced: int) -> None:
     file = GenerationFile(path)
     before = file.current
     for _ in range(replaced):

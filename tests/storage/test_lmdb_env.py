@@ -1,4 +1,4 @@
-"""An environment's file: pages at its end that were never written, pages that are missing, and a file that is gone."""
+"""An LMDB environment's file: unwritten pages at its end, missing pages, a removed file, and read views."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ DATABASE = b"rows"
 
 
 def put_and_delete(path: Path, *, is_lengthened: bool) -> tuple[int, int]:
-    """Make an environment whose last pages were taken and freed by one batch; its file's bytes, and its pages'."""
+    """Make an environment whose last pages one batch allocated and freed. Return the file's and the pages' sizes."""
     env = Environment(path, (DATABASE,))
     random = Random(5)
     for _ in range(60):
@@ -32,12 +32,12 @@ def put_and_delete(path: Path, *, is_lengthened: bool) -> tuple[int, int]:
             break
     env.close()
     if not is_lengthened:
-        os.truncate(path / "data.mdb", found)  # as a crash before the end leaves it
+        os.truncate(path / "data.mdb", found)  # A crash before the end leaves this.
     return found, needed
 
 
 def change(batch: Any, database: Any, random: Random) -> None:
-    """Much comes, and now and then all of it goes again."""
+    """Insert many rows, and occasionally delete them all again."""
     keys = [b"%05d" % random.randrange(800) for _ in range(random.randrange(1, 600))]
     for key in keys:
         if random.random() < 0.5:
@@ -103,7 +103,7 @@ def env(tmp_path: Path) -> Iterator[Environment]:
 
 
 def put(env: Environment, number: int) -> None:
-    """One batch that writes every row anew, so that all pages of the one before are free."""
+    """Rewrite every row in one batch, which frees all pages of the previous batch."""
 
     def put_all(batch: Any) -> None:
         for key in KEYS:
@@ -154,7 +154,7 @@ def test_a_batch_waits_only_for_views_of_before_the_last_one(env: Environment) -
 
 
 def test_nothing_is_mapped_that_others_could_write_to(env: Environment, tmp_path: Path) -> None:
-    """A full disk that copies on write would end the process at the next touch."""
+    """On a full copy-on-write file system, the next access would kill the process."""
     put(env, 1)
     assert [file.name for file in tmp_path.iterdir()] == ["data.mdb"]
     mapped = [line for line in Path("/proc/self/maps").read_text().splitlines() if str(tmp_path) in line]

@@ -1,4 +1,4 @@
-"""What a child process that looks at a file proves by its end, and what it does not."""
+"""Which exits of the probing subprocess prove that a file is damaged, and which do not."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ def environment(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def ends(number: int, said: str = "", begun: str = "begun\n") -> subprocess.CompletedProcess[str]:
-    return subprocess.CompletedProcess([], -number, begun, said)
+def ends(number: int, output: str = "", begun: str = "begun\n") -> subprocess.CompletedProcess[str]:
+    return subprocess.CompletedProcess([], -number, begun, output)
 
 
 def let_end(monkeypatch: pytest.MonkeyPatch, *ends: subprocess.CompletedProcess[str] | OSError) -> list[Any]:
-    """The children end like that, one after the other; what is left over is for those that were not needed."""
+    """Make successive subprocesses end with these results. Return the list of results that are still unused."""
     left = list(ends)
 
     def run(*arguments: object, **settings: object) -> subprocess.CompletedProcess[str]:
@@ -38,7 +38,7 @@ def let_end(monkeypatch: pytest.MonkeyPatch, *ends: subprocess.CompletedProcess[
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGXCPU])
-def test_a_child_that_was_ended_from_outside_has_found_nothing(
+def test_a_child_that_was_killed_from_outside_proves_no_damage(
     environment: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, number: int
 ) -> None:
     left = let_end(monkeypatch, *[ends(number)] * 4)
@@ -55,14 +55,14 @@ def test_a_child_that_was_ended_from_outside_has_found_nothing(
         ends(signal.SIGSEGV, begun=""),
     ],
 )
-def test_nor_has_one_that_got_no_memory(
+def test_a_child_that_ran_out_of_memory_proves_no_damage(
     environment: Path, monkeypatch: pytest.MonkeyPatch, end: subprocess.CompletedProcess[str] | OSError
 ) -> None:
     let_end(monkeypatch, *[end] * 4)
     lmdb_probe.check_in_subprocess(environment)
 
 
-def test_one_fault_is_no_proof_and_the_same_again_is(environment: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_a_repeated_fault_proves_damage(environment: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     left = let_end(monkeypatch, ends(signal.SIGBUS), ends(0))
     lmdb_probe.check_in_subprocess(environment)
     assert left == []

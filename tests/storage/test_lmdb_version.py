@@ -1,4 +1,4 @@
-"""The format of LMDB's files: ours is chosen, whatever py-lmdb prefers, and another one is no damage."""
+"""zkstore chooses LMDB's file format regardless of py-lmdb's default, and does not treat another format as damage."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def forgotten_choice() -> Iterator[None]:
 
 
 def rewrite(file: Path) -> None:
-    """The file as LMDB 1.0 would have written it."""
+    """Rewrite the file as LMDB 1.0 would have written it."""
     new = file.with_name("new")
     old = lmdb.open(str(file), subdir=False, readonly=True, lock=False, max_dbs=4)
     with (
@@ -58,7 +58,7 @@ def rewrite(file: Path) -> None:
 
 
 def write_store(root: Path) -> History:
-    """A store with a checkpoint, a snapshot, and a log that goes on after them."""
+    """Make a store with a checkpoint, a snapshot, and a log that continues after them."""
     history = History()
     store = Store.open(root)
     store.recover()
@@ -152,17 +152,18 @@ def test_where_it_cannot_be_converted_it_stays_as_it_is(
 
 
 @pytest.mark.parametrize(
-    ("at", "order", "machine"), [(12, "<", "32 bits"), (16, ">", "big-endian"), (12, ">", "big-endian machine of 32")]
+    ("at", "byte_order", "machine"),
+    [(12, "<", "32 bits"), (16, ">", "big-endian"), (12, ">", "big-endian machine of 32")],
 )
-def test_a_file_of_another_kind_of_machine_is_named(tmp_path: Path, at: int, order: str, machine: str) -> None:
+def test_a_file_of_another_kind_of_machine_is_named(tmp_path: Path, at: int, byte_order: str, machine: str) -> None:
     file = tmp_path / "data.mdb"
-    head = (bytes(at) + pack(f"{order}II", 0xBEEFC0DE, 1)).ljust(4096, b"\0")
+    head = (bytes(at) + pack(f"{byte_order}II", 0xBEEFC0DE, 1)).ljust(4096, b"\0")
     file.write_bytes(head * 2)
     with pytest.raises(FormatTooNewError, match=machine):
         structure.check(file)
 
 
-def first_page_alone(content: bytes) -> bytes:
+def first_page_only(content: bytes) -> bytes:
     return content[:20] + b"\3" + content[21:]
 
 
@@ -170,11 +171,11 @@ def no_magic(content: bytes) -> bytes:
     return bytes(32) + content[32:]
 
 
-@pytest.mark.parametrize("spoil", [first_page_alone, no_magic])
-def test_one_spoilt_page_is_damage_all_the_same(tmp_path: Path, spoil: Callable[[bytes], bytes]) -> None:
+@pytest.mark.parametrize("corrupt", [first_page_only, no_magic])
+def test_one_corrupt_page_is_still_damage(tmp_path: Path, corrupt: Callable[[bytes], bytes]) -> None:
     Environment(tmp_path, (b"rows",)).close()
     file = tmp_path / "data.mdb"
-    file.write_bytes(spoil(file.read_bytes()))
+    file.write_bytes(corrupt(file.read_bytes()))
     with pytest.raises(DamageError, match="page 0"):
         structure.check(file)
 

@@ -1,4 +1,4 @@
-"""The log: a chain of segments that survives, and says where it is broken."""
+"""The log is a durable chain of segments, and reports where that chain is broken."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_reading_begins_after_the_zxid_named(tmp_path: Path, history: History) -
         EPOCH + 1,
         EPOCH + 3,
         EPOCH + 4,
-    ]  # the segment that holds EPOCH + 2 comes whole
+    ]  # The segment that contains EPOCH + 2 is returned in full.
     assert log_zxids(log, EPOCH + 4) == []
     log.close()
 
@@ -109,7 +109,7 @@ def test_a_reader_misses_nothing_that_the_table_takes_meanwhile(tmp_path: Path, 
     log.append(history.fill(50))
     reader = log.read(0)
     first = [next(reader) for _ in range(10)]
-    log.append(history.fill(1, bytes(300_000)))  # which takes all with it to the table
+    log.append(history.fill(1, bytes(300_000)))  # This flushes the whole journal to the table.
     log.append(history.fill(3))
     assert log.unflushed == history.segments[-3:]
     assert first + list(reader) == history.segments
@@ -226,7 +226,7 @@ def test_the_crc_at_an_end_is_found(tmp_path: Path, history: History) -> None:
 # --- facts --------------------------------------------------------------------------------------------------
 
 
-def test_promises_and_identity_are_kept(tmp_path: Path) -> None:
+def test_epochs_and_ensemble_id_are_persisted(tmp_path: Path) -> None:
     log = Log(tmp_path)
     assert (log.epochs, log.ensemble_id) == (Epochs(0, 0), None)
     log.set_epochs(Epochs(accepted=3, current=2))
@@ -323,7 +323,7 @@ def test_a_file_cut_short_is_found_before_it_is_touched(tmp_path: Path, history:
         Log(tmp_path)
 
 
-def test_a_log_whose_making_was_cut_short_is_named_and_made_by_the_next_start(tmp_path: Path) -> None:
+def test_a_log_whose_creation_was_interrupted_is_reported_and_created_by_the_next_start(tmp_path: Path) -> None:
     Log(tmp_path).close()
     (tmp_path / "data.mdb").unlink()
     lmdb.open(str(tmp_path)).close()

@@ -1,4 +1,4 @@
-"""Large files that spare the disk while nobody waits for them."""
+"""Large files are written and synced with pauses that spare the disk, unless they are urgent."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from zkstore.storage import paced_io
 CONTENT = os.urandom(1 << 16) * 40 + b"and the rest"
 
 
-class Haste(paced_io.Urgency):
-    """Counts the pauses, and makes none."""
+class CountingUrgency(paced_io.Urgency):
+    """Counts the pauses instead of sleeping."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -29,7 +29,7 @@ class Haste(paced_io.Urgency):
         return self.is_set()
 
 
-def write(file: Path, haste: Haste) -> int:
+def write(file: Path, urgency: CountingUrgency) -> int:
     source, sink = os.pipe()
 
     def send() -> None:
@@ -39,31 +39,29 @@ def write(file: Path, haste: Haste) -> int:
     sender = Thread(target=send)
     sender.start()
     try:
-        return paced_io.write(source, file, len(CONTENT), haste)
+        return paced_io.write(source, file, len(CONTENT), urgency)
     finally:
         os.close(source)
         sender.join()
 
 
-@pytest.mark.parametrize("in_haste", [False, True])
-def test_all_of_it_arrives_with_a_pause_after_each_whole_piece_unless_somebody_waits(
-    tmp_path: Path, in_haste: bool
-) -> None:
-    haste = Haste()
-    if in_haste:
-        haste.set()
-    checksum = write(tmp_path / "new", haste)
+@pytest.mark.parametrize("is_urgent", [False, True])
+def test_a_write_pauses_after_each_full_piece_unless_it_is_urgent(tmp_path: Path, is_urgent: bool) -> None:
+    urgency = CountingUrgency()
+    if is_urgent:
+        urgency.set()
+    checksum = write(tmp_path / "new", urgency)
     assert (tmp_path / "new").read_bytes() == CONTENT
     assert checksum == crc32(CONTENT)
-    assert haste.pauses == (0 if in_haste else 2)
+    assert urgency.pauses == (0 if is_urgent else 2)
 
 
-def test_a_file_that_is_there_stays(tmp_path: Path) -> None:
+def test_an_existing_file_is_not_overwritten(tmp_path: Path) -> None:
     (tmp_path / "old").write_bytes(b"old")
     source, sink = os.pipe()
     os.close(sink)
     with pytest.raises(FileExistsError):
-        paced_io.write(source, tmp_path / "old", 0, Haste())
+        paced_io.write(source, tmp_path / "old", 0, CountingUrgency())
     os.close(source)
     assert (tmp_path / "old").read_bytes() == b"old"
 
@@ -76,13 +74,13 @@ def test_what_was_written_is_synced_to_the_last_byte_and_the_whole_file_at_the_e
     with (tmp_path / "large").open("wb") as file:
         file.write(CONTENT * 3)
         file.flush()
-        paced_io.sync(file.fileno(), tmp_path / "large", Haste())
+        paced_io.sync(file.fileno(), tmp_path / "large", CountingUrgency())
         assert synced == [file.fileno()]
 
 
-@pytest.mark.parametrize("in_haste", [False, True])
-def test_a_sync_pauses_between_its_pieces_unless_somebody_waits(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_haste: bool
+@pytest.mark.parametrize("is_urgent", [False, True])
+def test_a_sync_pauses_between_its_pieces_unless_it_is_urgent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_urgent: bool
 ) -> None:
     pieces: list[tuple[int, int]] = []
 
@@ -91,23 +89,23 @@ def test_a_sync_pauses_between_its_pieces_unless_somebody_waits(
         return True
 
     monkeypatch.setattr(system, "write_back", sync_range)
-    haste = Haste()
-    if in_haste:
-        haste.set()
+    urgency = CountingUrgency()
+    if is_urgent:
+        urgency.set()
     with (tmp_path / "large").open("wb") as file:
         file.truncate(len(CONTENT))
-        paced_io.sync(file.fileno(), tmp_path / "large", haste)
+        paced_io.sync(file.fileno(), tmp_path / "large", urgency)
     assert pieces == [(0, 1 << 20), (1 << 20, 1 << 20), (2 << 20, 1 << 20)]
-    assert haste.pauses == (0 if in_haste else 2)
+    assert urgency.pauses == (0 if is_urgent else 2)
 
 
-def test_a_sync_that_nobody_waits_for_any_more_is_given_up(tmp_path: Path) -> None:
-    haste = Haste()
-    haste.until_s = 0.0
+def test_a_sync_that_is_no_longer_needed_is_abandoned(tmp_path: Path) -> None:
+    urgency = CountingUrgency()
+    urgency.until_s = 0.0
     with (tmp_path / "large").open("wb") as file, pytest.raises(GivenUpError):
         file.write(CONTENT)
         file.flush()
-        paced_io.sync(file.fileno(), tmp_path / "large", haste)
+        paced_io.sync(file.fileno(), tmp_path / "large", urgency)
 
 
 def test_a_disk_may_begin_before_all_is_written(tmp_path: Path) -> None:
@@ -115,5 +113,5 @@ def test_a_disk_may_begin_before_all_is_written(tmp_path: Path) -> None:
         file.write(CONTENT)
         file.flush()
         system.begin_writeback(file.fileno())
-        paced_io.sync(file.fileno(), tmp_path / "large", Haste())
+        paced_io.sync(file.fileno(), tmp_path / "large", CountingUrgency())
     assert (tmp_path / "large").read_bytes() == CONTENT

@@ -1,4 +1,4 @@
-"""Power cuts: an acknowledged segment is there whatever the disk kept; what was refused or cut off never comes back."""
+"""After a power cut, every acknowledged segment is present, and no refused or truncated segment comes back."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.storage.histories import History, create
-from tests.storage.power import content, cut, referenced, restarted, torn
+from tests.storage.power_cuts import content, cut, referenced, restarted, torn
 from tests.trials import trials
 from zkstore.errors import DamageError, DiskFullError, StorageError
 from zkstore.protocol import segment as segments_
@@ -31,7 +31,7 @@ VALUE_BYTES = st.sampled_from([10, 400, 1_500, 3_000, 9_000])
 
 
 class Draw(Protocol):
-    """How hypothesis draws."""
+    """The type of Hypothesis's `draw`."""
 
     def __call__(self, strategy: st.SearchStrategy[T]) -> T: ...
 
@@ -46,7 +46,7 @@ def history() -> History:
 
 
 def file_of(descriptor: int) -> str:
-    """The name of an open file."""
+    """Return the name of an open file."""
     return Path(f"/proc/self/fd/{descriptor}").readlink().name
 
 
@@ -54,7 +54,7 @@ def file_of(descriptor: int) -> str:
 
 
 @pytest.mark.parametrize("value_bytes", [10, 1_500, 9_000, 300_000])
-def test_whatever_was_appended_is_there_without_another_word(
+def test_every_appended_segment_survives_without_a_further_call(
     tmp_path: Path, history: History, value_bytes: int
 ) -> None:
     path = tmp_path / "log"
@@ -68,7 +68,7 @@ def test_whatever_was_appended_is_there_without_another_word(
 
 
 class Model:
-    """A log that steps are taken on, and what it must hold: `chain`, but for those before `start` that were dropped."""
+    """A log under test, and what it must hold: `chain`, except for the dropped segments before `start`."""
 
     def __init__(self, path: Path, draw: Draw) -> None:
         self.log = Log(path, map_bytes=1 << 17)
@@ -79,7 +79,7 @@ class Model:
         self._made = 0
 
     def step(self, kinds: list[str]) -> str:
-        """One call that writes; its kind."""
+        """Make one call that writes, and return its kind."""
         kind = self._draw(st.sampled_from(kinds))
         if kind == "append":
             new = self._segments(self._draw(st.integers(1, 3)), self._draw(VALUE_BYTES))
@@ -99,7 +99,7 @@ class Model:
         return kind
 
     def _segments(self, count: int, value_bytes: int) -> list[Segment]:
-        """New ones, which differ from all others made before."""
+        """Return new segments, which differ from all earlier ones."""
         chain = self.chain[-1:]
         for _ in range(count):
             self._made += 1
@@ -141,7 +141,7 @@ def power_cut(*_: object, **__: object) -> None:
     raise PowerCutError("the power went")
 
 
-def test_after_an_orderly_stop_the_journal_is_not_needed(tmp_path: Path, history: History) -> None:
+def test_after_a_clean_shutdown_the_journal_is_not_needed(tmp_path: Path, history: History) -> None:
     path = tmp_path / "log"
     log = Log(path)
     log.append(history.fill(5))
@@ -151,7 +151,7 @@ def test_after_an_orderly_stop_the_journal_is_not_needed(tmp_path: Path, history
     assert restarted(path) == history.segments
 
 
-def test_a_log_that_was_not_stopped_in_order_misses_its_journal(tmp_path: Path, history: History) -> None:
+def test_after_an_unclean_shutdown_a_missing_journal_is_noticed(tmp_path: Path, history: History) -> None:
     path = tmp_path / "log"
     log = Log(path)
     log.append(history.fill(5))
@@ -167,7 +167,7 @@ def test_a_log_that_was_not_stopped_in_order_misses_its_journal(tmp_path: Path, 
 def test_what_the_journal_had_no_space_for_never_comes_back(
     tmp_path: Path, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Disks whose files are never overwritten in place can be too full for that."""
+    """This can happen on a file system that never overwrites in place."""
     path = tmp_path / "log"
     log = Log(path)
     log.append(history.fill(3))
@@ -227,7 +227,7 @@ def test_a_log_starts_on_a_full_disk_and_takes_more_once_there_is_space(small_di
 def test_a_full_disk_that_copies_on_write_costs_appends_and_no_more(
     tmp_path: Path, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """There even the journal cannot be written to, which has all of its length."""
+    """There, even writes to the preallocated journal fail."""
     path = tmp_path / "log"
     log = Log(path)
     log.append(history.fill(3))
@@ -256,7 +256,7 @@ def test_a_full_disk_that_copies_on_write_costs_appends_and_no_more(
 
 
 class Full:
-    """`os.pwrite` where so many bytes more fit, in whole pages."""
+    """An `os.pwrite` that accepts only a limited number of further bytes, in whole pages."""
 
     def __init__(self, free_bytes: int) -> None:
         self._free_bytes = free_bytes // 4096 * 4096
@@ -309,7 +309,7 @@ def test_a_power_cut_in_the_middle_of_cutting_off_leaves_all_or_nothing_cut(tmp_
 def test_an_append_waits_once_for_the_journal_and_generations_end_where_segments_may_not_come_back(
     tmp_path: Path, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """LMDB's own syncs, two for each commit, do not come by here."""
+    """LMDB's own syncs, two per commit, are not counted here."""
     log = Log(tmp_path)
     synced: list[str] = []
     monkeypatch.setattr(os, "fdatasync", lambda descriptor: synced.append(file_of(descriptor)))
@@ -365,7 +365,7 @@ def test_a_disk_that_did_not_keep_an_append_stops_the_server(
 
 
 def stops(log: Log, history: History) -> None:
-    """Nothing more is written."""
+    """Assert that the log refuses further writes."""
     with pytest.raises(StorageError, match="because the disk failed"):
         log.append(history.segments[1:2])
     with pytest.raises(StorageError, match="because the disk failed"):
@@ -374,7 +374,7 @@ def stops(log: Log, history: History) -> None:
 
 
 def fails_for(file: str, sync: Callable[[int], None], *, times: int, code: int = errno.ENOSPC) -> Callable[[int], None]:
-    """A sync that fails so often for a file of that name."""
+    """Return a sync function that fails `times` times for the file of that name."""
     left = [times]
 
     def synced(descriptor: int) -> None:

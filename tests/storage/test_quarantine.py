@@ -1,4 +1,4 @@
-"""Damaged data goes out of the way, whole, and whatever crash comes in between."""
+"""Damaged data is moved into quarantine completely, even if a crash interrupts the move."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ ID = b"i" * 16
 
 
 def make_data(root: Path, log_root: Path | None = None) -> DataDirectory:
-    """A server's data that was in an ensemble, with a hole in the log."""
+    """Make the data directory of an ensemble member, with a corrupt segment in its log."""
     store = Store.open(root, log_directory=log_root)
     store.recover()
     history = History()
@@ -31,15 +31,15 @@ def make_data(root: Path, log_root: Path | None = None) -> DataDirectory:
     return directory
 
 
-def begin_anew(directory: DataDirectory) -> Path:
-    """As a member of an ensemble does it at its start."""
+def quarantine_and_restart(directory: DataDirectory) -> Path:
+    """Quarantine the data and start empty, as a member of an ensemble does at startup."""
     with pytest.raises(DamageError) as raised:
         open_and_recover(directory)
-    set_aside = quarantine.begin(directory, raised.value)
+    quarantined = quarantine.begin(directory, raised.value)
     store = open_and_recover(directory)
-    quarantine.finish(set_aside, store.log)
+    quarantine.finish(quarantined, store.log)
     store.close()
-    return set_aside.path
+    return quarantined.path
 
 
 def open_and_recover(directory: DataDirectory) -> Store:
@@ -52,11 +52,11 @@ def open_and_recover(directory: DataDirectory) -> Store:
     return store
 
 
-def test_damaged_data_is_moved_and_what_was_promised_is_kept(tmp_path: Path) -> None:
+def test_damaged_data_is_moved_and_the_accepted_epoch_is_kept(tmp_path: Path) -> None:
     directory = make_data(tmp_path / "data")
     (directory.root / "myid").write_text("2\n")
     before = (directory.log / "data.mdb").read_bytes()
-    path = begin_anew(directory)
+    path = quarantine_and_restart(directory)
     assert path.parent == directory.root and path.name.startswith("damaged-2") and path.name.endswith("-log")
     assert (path / "log" / "data.mdb").read_bytes() == before
     assert "zxid" in (path / "why").read_text()
@@ -91,15 +91,15 @@ def test_the_label_names_the_damaged_part_wherever_the_data_directory_is(
 
 def test_a_log_directory_of_its_own_keeps_its_damaged_log(tmp_path: Path) -> None:
     directory = make_data(tmp_path / "data", tmp_path / "log")
-    path = begin_anew(directory)
+    path = quarantine_and_restart(directory)
     assert (path / "format").exists() and not (path / "log").exists()
     assert (tmp_path / "log" / path.name / "log" / "data.mdb").exists()
 
 
-def test_a_log_that_cannot_be_read_at_all_costs_the_promises_too(tmp_path: Path) -> None:
+def test_an_unreadable_log_loses_the_accepted_epoch_too(tmp_path: Path) -> None:
     directory = make_data(tmp_path / "data")
     (directory.log / "data.mdb").write_bytes(b"\xff" * 8192)
-    begin_anew(directory)
+    quarantine_and_restart(directory)
     store = open_and_recover(directory)
     assert (store.log.epochs, store.log.ensemble_id, store.log.enrolment) == (Epochs(0, 0), None, LOST)
     store.close()
@@ -128,19 +128,19 @@ def test_a_crash_in_between_is_finished_by_the_next_start(
                 quarantine.begin(directory, raised.value)
         else:
             quarantine.begin(directory, raised.value)
-            open_and_recover(directory).close()  # and the crash comes before it says that something is lost
-    set_aside = quarantine.resume(directory)
-    assert set_aside is not None
+            open_and_recover(directory).close()  # The crash comes before the loss is recorded.
+    quarantined = quarantine.resume(directory)
+    assert quarantined is not None
     store = open_and_recover(directory)
     assert store.log.enrolment == FRESH
-    quarantine.finish(set_aside, store.log)
+    quarantine.finish(quarantined, store.log)
     assert (store.log.epochs, store.log.enrolment) == (Epochs(7, 0), LOST)
     store.close()
     assert quarantine.resume(directory) is None
-    assert (set_aside.path / "log" / "data.mdb").exists()
+    assert (quarantined.path / "log" / "data.mdb").exists()
 
 
-def test_nothing_is_unfinished_where_nothing_is(tmp_path: Path) -> None:
+def test_a_missing_directory_has_nothing_to_resume(tmp_path: Path) -> None:
     assert quarantine.resume(locate(tmp_path / "nowhere")) is None
 
 

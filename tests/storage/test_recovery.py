@@ -1,4 +1,4 @@
-"""Recovery: the tree exactly as it was, or a refusal that names the place."""
+"""Recovery rebuilds the exact tree, or fails with an error that locates the damage."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ EPOCH = 1 << 32
 
 
 def recovered(root: Path) -> Recovered:
-    """Open, recover, close."""
+    """Open the store, recover its tree, and close it."""
     store = Store.open(root)
     try:
         return store.recover()
@@ -41,8 +41,8 @@ def recovered(root: Path) -> Recovered:
         store.close()
 
 
-def stop_in_order(root: Path, history: History) -> None:
-    """A new directory with three segments, and the note."""
+def shut_down_cleanly(root: Path, history: History) -> None:
+    """Make a new directory with three segments and a clean-shutdown marker."""
     store = Store.open(root)
     store.recover()
     store.append(history.fill(3))
@@ -55,7 +55,7 @@ def history() -> History:
 
 
 def grow(root: Path, history: History, *, snapshots: int = 0, checkpoint: bool = True) -> None:
-    """A closed store: 5 segments before each snapshot, 5 before a checkpoint, and 5 after all that."""
+    """Make a closed store with 5 segments before each snapshot, 5 before a checkpoint, and 5 after that."""
     store = Store.open(root)
     store.recover()
     store.append([history.add(open_session())])
@@ -197,7 +197,7 @@ def test_an_unusable_checkpoint_without_snapshots_is_made_again_from_the_whole_l
     assert same(recovered(tmp_path).tree, history.tree)
 
 
-def test_a_damaged_snapshot_is_passed_over_for_an_older_one(tmp_path: Path, history: History) -> None:
+def test_a_damaged_snapshot_is_skipped_for_an_older_one(tmp_path: Path, history: History) -> None:
     grow(tmp_path, history, snapshots=3)
     damage_tree(tmp_path, "missing")
     newest = max((tmp_path / "snapshots").iterdir())
@@ -217,7 +217,7 @@ def refusal(root: Path) -> DamageError:
     return caught.value
 
 
-def test_without_any_way_back_recovery_refuses_and_says_why(tmp_path: Path, history: History) -> None:
+def test_without_a_usable_image_recovery_refuses_and_says_why(tmp_path: Path, history: History) -> None:
     grow(tmp_path, history, snapshots=1)
     store = Store.open(tmp_path)
     store.log.drop_before(EPOCH + 10, at_most=100)
@@ -275,7 +275,7 @@ def test_a_txn_that_does_not_fit_the_tree_is_refused(tmp_path: Path, history: Hi
     store.recover()
     store.append(history.fill(2))
     history.tree.add(b"/ghost", b"/", history.tree.records[b"/n0"])
-    history.tree.touched.clear()  # only this tree has the znode, and its digest does not know
+    history.tree.touched.clear()  # Only this tree has the znode, and its digest does not include it.
     store.append([history.add(delete(b"/ghost"))])
     store.close()
     error = refusal(tmp_path)
@@ -295,24 +295,24 @@ def test_a_checkpoint_of_another_history_is_refused(tmp_path: Path, history: His
     assert "the tree is of" in str(refusal(tmp_path / "one"))
 
 
-# --- the note of an orderly stop ------------------------------------------------------------------------------------
+# --- the clean-shutdown marker ----------------------------------------------------------------------------------------
 
 
-def test_an_orderly_stop_leaves_a_note_that_the_next_start_takes_away(tmp_path: Path, history: History) -> None:
-    stop_in_order(tmp_path, history)
+def test_a_clean_shutdown_leaves_a_marker_that_the_next_start_removes(tmp_path: Path, history: History) -> None:
+    shut_down_cleanly(tmp_path, history)
     assert (tmp_path / "clean").exists()
     recovered(tmp_path)
     assert not (tmp_path / "clean").exists()
 
 
-def test_a_tail_lost_after_an_orderly_stop_is_found_at_every_start(tmp_path: Path, history: History) -> None:
-    stop_in_order(tmp_path, history)
+def test_a_tail_lost_after_a_clean_shutdown_is_found_at_every_start(tmp_path: Path, history: History) -> None:
+    shut_down_cleanly(tmp_path, history)
     rewrite_segment(tmp_path / "log", 2, None)
     for _ in range(2):
         assert "shut down cleanly at 0x100000003" in str(refusal(tmp_path))
 
 
-def test_another_tree_than_the_one_stopped_with_is_found(tmp_path: Path, history: History) -> None:
+def test_a_tree_that_differs_from_the_one_at_shutdown_is_found(tmp_path: Path, history: History) -> None:
     store = Store.open(tmp_path)
     store.recover()
     store.append(history.fill(3))
@@ -323,10 +323,8 @@ def test_another_tree_than_the_one_stopped_with_is_found(tmp_path: Path, history
 @pytest.mark.parametrize(
     "content", [b"", b"{}", b"[1, 2, 3]", b"not a note", b'{"zxid": 1, "digest": "2", "time_ms": 3}']
 )
-def test_a_note_that_is_damaged_itself_costs_a_warning_and_no_start(
-    tmp_path: Path, history: History, content: bytes
-) -> None:
-    stop_in_order(tmp_path, history)
+def test_a_damaged_marker_causes_only_a_warning(tmp_path: Path, history: History, content: bytes) -> None:
+    shut_down_cleanly(tmp_path, history)
     (tmp_path / "clean").write_bytes(content)
     store = Store.open(tmp_path)
     found = store.recover()
@@ -337,13 +335,13 @@ def test_a_note_that_is_damaged_itself_costs_a_warning_and_no_start(
     assert not (tmp_path / "clean").exists()
 
 
-def test_no_flipped_bit_of_the_note_keeps_a_server_from_starting(tmp_path: Path, history: History) -> None:
-    stop_in_order(tmp_path, history)
-    note = (tmp_path / "clean").read_bytes()
-    for at in range(len(note)):
-        spoilt = bytearray(note)
-        spoilt[at] ^= 1
-        (tmp_path / "clean").write_bytes(spoilt)
+def test_no_flipped_bit_of_the_marker_keeps_a_server_from_starting(tmp_path: Path, history: History) -> None:
+    shut_down_cleanly(tmp_path, history)
+    marker = (tmp_path / "clean").read_bytes()
+    for at in range(len(marker)):
+        corrupted = bytearray(marker)
+        corrupted[at] ^= 1
+        (tmp_path / "clean").write_bytes(corrupted)
         assert same(recovered(tmp_path).tree, history.tree)
 
 
@@ -354,7 +352,7 @@ def test_no_flipped_bit_of_the_note_keeps_a_server_from_starting(tmp_path: Path,
 def test_an_older_log_beside_a_newer_snapshot_is_refused(
     tmp_path: Path, history: History, has_checkpoint: bool
 ) -> None:
-    """Else what was acknowledged since would be gone without a word."""
+    """Otherwise the writes acknowledged since then would be lost silently."""
     root, older = tmp_path / "data", tmp_path / "older"
     store = Store.open(root)
     store.recover()

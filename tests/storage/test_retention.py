@@ -1,4 +1,4 @@
-"""History's budget: the oldest goes first, and never the last way back."""
+"""Retention purges the oldest history first, and always keeps what recovery needs."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_the_newest_snapshot_and_the_log_after_it_stay_whatever_the_budget() -> 
     assert drop([(50, 5)], start=50, log_bytes=90, budget=0) is None
 
 
-def test_without_a_snapshot_the_log_is_the_only_way_back_and_stays() -> None:
+def test_without_a_snapshot_the_whole_log_stays() -> None:
     assert drop([], start=0, log_bytes=90, budget=0) is None
 
 
@@ -59,12 +59,13 @@ def test_the_snapshot_that_the_log_begins_with_stays_while_there_is_room() -> No
     snapshots = [(10, 5), (50, 5), (80, 5), (90, 5)]
     assert drop(snapshots, start=10, log_bytes=90, budget=1000, kept=3) == DropSnapshot(50)
     assert drop([(10, 5), *snapshots[2:]], start=10, log_bytes=90, budget=1000, kept=2) == DropSnapshot(80)
-    assert drop(snapshots, start=20, log_bytes=90, budget=1000, kept=3) == DropSnapshot(10)  # nothing leads on from it
+    # The log does not continue that snapshot.
+    assert drop(snapshots, start=20, log_bytes=90, budget=1000, kept=3) == DropSnapshot(10)
     assert drop(snapshots[2:], start=80, log_bytes=90, budget=1000, kept=1) == DropSnapshot(80)
 
 
 def test_few_snapshots_show_most_of_what_the_log_has() -> None:
-    """Under load one comes every minute, and the log has hours."""
+    """Under load, a snapshot is taken every minute, while the log covers hours."""
     snapshots, start, end = [(EPOCH, 10)], EPOCH, EPOCH
     reaches = []
     for _ in range(400):
@@ -88,7 +89,7 @@ def test_few_snapshots_show_most_of_what_the_log_has() -> None:
     budget=st.integers(0, 60),
     kept=st.integers(0, 6),
 )
-def test_planning_ends_with_a_way_back(zxids: list[int], start: int, budget: int, kept: int) -> None:
+def test_purging_always_keeps_what_recovery_needs(zxids: list[int], start: int, budget: int, kept: int) -> None:
     """Followed to its end, the plan keeps the newest snapshot and an unbroken log from there."""
     start = min(start, zxids[0])
     snapshots = [(zxid, 7) for zxid in zxids]
@@ -107,7 +108,7 @@ def test_planning_ends_with_a_way_back(zxids: list[int], start: int, budget: int
 
 
 def grown(root: Path, history_bytes_max: int, snapshots_kept: int = 9) -> tuple[Store, LogHistory]:
-    """A store with 5 snapshots and 100 segments between any two."""
+    """Make a store with 5 snapshots, 100 segments apart."""
     store = Store.open(root, history_bytes_max=history_bytes_max, snapshots_kept=snapshots_kept)
     store.recover()
     history = LogHistory()
@@ -131,7 +132,7 @@ def test_purging_comes_down_to_the_budget_in_steps(tmp_path: Path) -> None:
     store.close()
 
 
-def test_the_past_since_a_tree_came_from_elsewhere_can_be_seen_while_there_is_room(tmp_path: Path) -> None:
+def test_history_since_an_installed_tree_stays_readable_within_the_budget(tmp_path: Path) -> None:
     history = LogHistory()
     history.fill(50)
     store = Store.open(tmp_path)
@@ -151,7 +152,7 @@ def test_the_past_since_a_tree_came_from_elsewhere_can_be_seen_while_there_is_ro
     store.close()
 
 
-def test_what_is_kept_is_told_in_bytes_zxid_and_time(tmp_path: Path) -> None:
+def test_retained_history_is_reported_in_bytes_zxid_and_time(tmp_path: Path) -> None:
     store, history = grown(tmp_path, history_bytes_max=650_000)
     keeping = HistoryGauge(store)
     kept = keeping.measure()
@@ -168,7 +169,7 @@ def test_what_is_kept_is_told_in_bytes_zxid_and_time(tmp_path: Path) -> None:
     store.close()
 
 
-def test_of_a_new_store_no_time_is_told(tmp_path: Path) -> None:
+def test_a_new_store_reports_no_time(tmp_path: Path) -> None:
     with_store = Store.open(tmp_path)
     with_store.recover()
     kept = HistoryGauge(with_store).measure()
@@ -176,7 +177,7 @@ def test_of_a_new_store_no_time_is_told(tmp_path: Path) -> None:
     with_store.close()
 
 
-def test_the_budget_is_noted_for_whoever_looks_without_a_server(tmp_path: Path) -> None:
+def test_the_budget_is_recorded_for_offline_inspection(tmp_path: Path) -> None:
     for budget in (5_000_000, 6_000_000):
         store = Store.open(tmp_path, history_bytes_max=budget)
         store.recover()
@@ -185,7 +186,7 @@ def test_the_budget_is_noted_for_whoever_looks_without_a_server(tmp_path: Path) 
             assert source.info.history_bytes_max == budget
 
 
-def test_after_the_hardest_purge_both_ways_back_still_work(tmp_path: Path) -> None:
+def test_after_the_hardest_purge_both_checkpoint_and_snapshot_can_be_recovered_from(tmp_path: Path) -> None:
     store, history = grown(tmp_path, history_bytes_max=0)
     assert not store.purge()
     assert [snapshot.zxid for snapshot in store.snapshots.all()] == [EPOCH + 500]

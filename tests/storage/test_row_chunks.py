@@ -1,4 +1,4 @@
-"""Long rows of the log's table: cut, put together again, and found from everywhere."""
+"""Long rows of the log's table are split into chunks, reassembled, and found from any zxid."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def history() -> History:
 
 
 @given(st.dictionaries(st.integers(0, 2**64 - 1), st.integers(0, 3 * CHUNK_BYTES), max_size=5))
-def test_rows_that_were_cut_are_put_together_again(lengths: dict[int, int]) -> None:
+def test_split_rows_are_reassembled(lengths: dict[int, int]) -> None:
     rows = {zxid: (b"%d," % zxid * length)[:length] for zxid, length in lengths.items()}
     cut = [piece for zxid in sorted(rows) for piece in row_chunks.split(zxid, rows[zxid])]
     assert cut == sorted(cut)

@@ -1,4 +1,4 @@
-"""Snapshots: complete in themselves, named by zxid, never half there."""
+"""Snapshots are self-contained, named by zxid, and created atomically."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def store(tmp_path: Path) -> Store:
 
 
 def snap(store: Store, history: History, count: int, data: bytes = b"data") -> None:
-    """Some more history, a checkpoint and a snapshot."""
+    """Append more history, then write a checkpoint and a snapshot."""
     store.append(history.fill(count, data))
     history.checkpoint(store)
     store.take_snapshot()
@@ -75,12 +75,12 @@ def test_a_removed_snapshot_is_gone(store: Store) -> None:
 
 
 def test_what_a_crash_left_is_neither_seen_nor_kept(store: Store) -> None:
-    draft = store.directory.snapshots / ".draft"
-    draft.mkdir(parents=True)
-    (draft / "data.mdb").write_bytes(b"half")
+    temp_path = store.directory.snapshots / ".draft"
+    temp_path.mkdir(parents=True)
+    (temp_path / "data.mdb").write_bytes(b"half")
     assert store.snapshots.all() == []
     snap(store, History(), 1)
-    assert not draft.exists()
+    assert not temp_path.exists()
     store.close()
 
 
@@ -113,7 +113,7 @@ def test_a_missing_checksum_is_damage(store: Store) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"f0e1 ?\n", b"\xff\xfe\x00\x00\n"])
-def test_a_checksum_that_is_none_is_told_in_plain_words(store: Store, content: bytes) -> None:
+def test_a_malformed_checksum_gives_a_clear_error(store: Store, content: bytes) -> None:
     snap(store, History(), 1)
     (snapshot,) = store.snapshots.all()
     (snapshot.path / "checksum").write_bytes(content)
@@ -183,7 +183,7 @@ def test_a_tree_travels_row_by_row_into_another_store(tmp_path: Path, history: H
     learner.close()
 
 
-def test_rows_that_were_put_for_good_count_for_nothing_without_a_mark(tmp_path: Path, history: History) -> None:
+def test_committed_rows_are_ignored_without_a_mark(tmp_path: Path, history: History) -> None:
     store = opened(tmp_path)
     store.append(history.fill(3))
     incoming = store.begin_incoming()
@@ -195,7 +195,7 @@ def test_rows_that_were_put_for_good_count_for_nothing_without_a_mark(tmp_path: 
     store.close()
 
 
-def test_a_tree_that_arrives_for_good_may_outgrow_the_map(tmp_path: Path, history: History) -> None:
+def test_an_incoming_tree_that_is_committed_in_batches_may_outgrow_the_map(tmp_path: Path, history: History) -> None:
     store = Store.open(tmp_path, map_bytes=1 << 17)
     store.recover()
     history.fill(300, b"x" * 4000)
@@ -210,7 +210,7 @@ def test_a_tree_that_arrives_for_good_may_outgrow_the_map(tmp_path: Path, histor
 
 
 def test_a_tree_arrives_whatever_the_last_page_of_the_map_is_taken_by(tmp_path: Path, history: History) -> None:
-    """A commit needs pages of its own: it may be what the map is too small for."""
+    """A commit needs pages of its own, so it may be the step that overflows the map."""
     history.fill(600, b"x" * 100)
     rows = list(history.tree.records.items())
     for pages in range(26, 40):
@@ -224,7 +224,7 @@ def test_a_tree_arrives_whatever_the_last_page_of_the_map_is_taken_by(tmp_path: 
         assert same(found[0], history.tree)
 
 
-def test_a_tree_that_somebody_has_in_memory_is_not_read_back(tmp_path: Path, history: History) -> None:
+def test_a_tree_that_the_caller_has_in_memory_is_not_read_back(tmp_path: Path, history: History) -> None:
     store = opened(tmp_path)
     history.fill(300)
     rows = list(history.tree.records.items())
@@ -269,7 +269,7 @@ def test_one_that_is_sent_to_its_end_is_not_closed_under_the_next_one(
     def read_mark(
         env: Environment, read_mark: Callable[[Environment], ImageMark | None] = tree_image.read_mark
     ) -> ImageMark | None:
-        """As another thread does, at the worst moment."""
+        """Imitate another thread that acts at the worst time."""
         first.close()
         return read_mark(env)
 

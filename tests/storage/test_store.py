@@ -1,4 +1,4 @@
-"""The store: the whole life of a data directory."""
+"""The store through the whole life cycle of a data directory."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def opened(root: Path, *, log_directory: Path | None = None) -> Store:
     return store
 
 
-def test_a_server_s_life(tmp_path: Path, history: History) -> None:
+def test_the_life_cycle_of_a_store(tmp_path: Path, history: History) -> None:
     """Start, write, checkpoint, snapshot, purge, stop, and start again where it was."""
     store = opened(tmp_path)
     for _ in range(3):
@@ -71,7 +71,7 @@ def test_closing_in_the_middle_of_a_checkpoint_abandons_it(tmp_path: Path, histo
     store.close()
 
 
-def test_a_checkpoint_between_segment_ends_is_our_own_mistake(tmp_path: Path, history: History) -> None:
+def test_a_checkpoint_inside_a_segment_is_a_programming_error(tmp_path: Path, history: History) -> None:
     store = opened(tmp_path)
     store.append([history.add(create(b"/a"), create(b"/b"))])
     store.begin_checkpoint()
@@ -80,7 +80,7 @@ def test_a_checkpoint_between_segment_ends_is_our_own_mistake(tmp_path: Path, hi
     store.close()
 
 
-def test_the_past_can_be_seen(tmp_path: Path, history: History) -> None:
+def test_earlier_trees_can_be_read(tmp_path: Path, history: History) -> None:
     store = opened(tmp_path)
     pasts = {}
     for _ in range(6):
@@ -114,7 +114,7 @@ def test_sizes_add_up(tmp_path: Path, history: History) -> None:
 # --- the log's own directory ----------------------------------------------------------------------------------------
 
 
-def test_the_log_may_lie_elsewhere(tmp_path: Path, history: History) -> None:
+def test_the_log_may_be_stored_elsewhere(tmp_path: Path, history: History) -> None:
     store = opened(tmp_path / "data", log_directory=tmp_path / "logs")
     store.append(history.fill(3))
     store.close()
@@ -135,7 +135,7 @@ def test_a_forgotten_log_directory_is_noticed(tmp_path: Path, history: History) 
 
 
 @pytest.mark.parametrize(("file", "text"), [("log/data.mdb", "the file is "), ("format", "there is a log beside it")])
-def test_a_part_of_a_store_that_is_gone_is_damage_which_others_may_heal(
+def test_a_missing_part_of_a_store_is_damage_which_peers_may_repair(
     tmp_path: Path, history: History, file: str, text: str
 ) -> None:
     store = opened(tmp_path)
@@ -182,7 +182,7 @@ def test_making_a_directory_may_be_interrupted_before_its_format_file(tmp_path: 
 # --- cutting, and a tree from elsewhere -------------------------------------------------------------------------------
 
 
-def test_a_cut_takes_the_tree_back(tmp_path: Path, history: History) -> None:
+def test_a_truncation_rolls_the_tree_back(tmp_path: Path, history: History) -> None:
     store = opened(tmp_path)
     store.append(history.fill(3))
     history.checkpoint(store)
@@ -204,7 +204,7 @@ def leader_with(count: int) -> History:
 
 
 @pytest.mark.parametrize("leader_count", [2, 9])
-def test_a_tree_from_elsewhere_replaces_what_was_here(tmp_path: Path, history: History, leader_count: int) -> None:
+def test_an_installed_tree_replaces_the_local_one(tmp_path: Path, history: History, leader_count: int) -> None:
     store = opened(tmp_path)
     store.append(history.fill(5))
     history.checkpoint(store)
@@ -224,7 +224,7 @@ def test_a_tree_from_elsewhere_replaces_what_was_here(tmp_path: Path, history: H
     store.close()
 
 
-def test_a_tree_that_arrived_by_half_is_forgotten(tmp_path: Path, history: History) -> None:
+def test_a_partly_received_tree_is_discarded(tmp_path: Path, history: History) -> None:
     store = opened(tmp_path)
     store.append(history.fill(5))
     incoming = store.begin_incoming()
@@ -238,7 +238,7 @@ def test_a_tree_that_arrived_by_half_is_forgotten(tmp_path: Path, history: Histo
 
 
 @pytest.mark.parametrize("moment", ["old one aside", "new one in place", "old one removed"])
-def test_a_crash_while_a_tree_is_put_in_place_is_made_good(tmp_path: Path, history: History, moment: str) -> None:
+def test_a_crash_while_a_tree_is_installed_is_recovered_from(tmp_path: Path, history: History, moment: str) -> None:
     store = opened(tmp_path)
     store.append(history.fill(5))
     history.checkpoint(store)
@@ -295,7 +295,7 @@ def test_a_member_recovers_what_is_known_to_be_committed_and_the_tail_after_it(
     store.close()
 
 
-def test_what_a_checkpoint_or_an_orderly_stop_vouches_for_is_committed(tmp_path: Path, history: History) -> None:
+def test_what_a_checkpoint_or_a_clean_shutdown_covers_is_committed(tmp_path: Path, history: History) -> None:
     store = opened(tmp_path)
     store.append(history.fill(4))
     history.checkpoint(store)
@@ -311,7 +311,7 @@ def test_what_a_checkpoint_or_an_orderly_stop_vouches_for_is_committed(tmp_path:
     store.close()
 
 
-def test_damage_that_cannot_be_healed_comes_with_the_command_that_brings_the_newest_sound_snapshot_back(
+def test_unrecoverable_damage_suggests_the_command_that_restores_the_newest_intact_snapshot(
     tmp_path: Path,
 ) -> None:
     history = History()
@@ -323,8 +323,8 @@ def test_damage_that_cannot_be_healed_comes_with_the_command_that_brings_the_new
         store.take_snapshot()
     store.close()
     older, newest = store.snapshots.all()
-    with (newest.path / "data.mdb").open("r+b") as spoilt:
-        spoilt.write(b"spoilt")
+    with (newest.path / "data.mdb").open("r+b") as corrupted:
+        corrupted.write(b"spoilt")
     (tmp_path / "log" / "generation").unlink()
     with pytest.raises(DamageError) as refused:
         Store.open(tmp_path)

@@ -1,4 +1,4 @@
-"""What an image says of itself: how much it is, and that an older zkstore's are read without it."""
+"""The counts that a tree image stores about itself, and images of older versions that have none."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from zkstore.storage.tree_image import ImageMark, TreeCounts
 
 
 def written(path: Path, history: History, counts: TreeCounts | None) -> ImageMark:
-    """A checkpoint of the history's tree, or of what changed since the last one."""
+    """Write a checkpoint of the history's tree, or of its changes since the last checkpoint."""
     capture = history.tree.begin_capture()
     checkpoint = Checkpoint(path)
     checkpoint.begin()
@@ -37,7 +37,7 @@ def counts_in(path: Path, mark: ImageMark) -> TreeCounts | None:
         return tree_image.decode_counts(tables(file, file.newest())[b"meta"].get(b"counts"), mark)
 
 
-def test_a_capture_knows_how_much_the_tree_is(tmp_path: Path) -> None:
+def test_a_capture_knows_the_size_of_the_tree(tmp_path: Path) -> None:
     history = History()
     history.add(create(b"/a", b"12345"), create(b"/a/e", b"1", owner=77))
     capture = history.tree.begin_capture()
@@ -57,12 +57,12 @@ def test_counts_are_written_with_the_mark(tmp_path: Path) -> None:
     env.close()
 
 
-def test_counts_of_an_earlier_mark_count_for_nothing(tmp_path: Path) -> None:
+def test_counts_of_an_earlier_mark_are_ignored(tmp_path: Path) -> None:
     history = History()
     history.add(create(b"/a"))
     written(tmp_path, history, TreeCounts(5, 100, 0))
     history.add(create(b"/b"))
-    mark = written(tmp_path, history, None)  # as a zkstore does that knows no counts
+    mark = written(tmp_path, history, None)  # Older versions write no counts.
     assert counts_in(tmp_path, mark) is None
 
 
@@ -115,7 +115,7 @@ def test_a_counter_below_zero_makes_it_an_image_that_the_first_release_refuses(t
 
 @pytest.mark.own_process
 def test_a_loaded_znode_takes_little_more_than_its_path_and_data(tmp_path: Path) -> None:
-    """It has one path, one record with its Stat, and an entry in two dicts. A second copy of its path would show."""
+    """A znode has one path, one record with its Stat, and entries in two dicts. A copy of its path would show."""
     count, data = 5_000, bytes(100)
     paths = [b"/parent/child-%06d" % number for number in range(count)]
     history = History()

@@ -1,4 +1,4 @@
-"""What `system` promises everywhere. `test_other_pythons` runs this file again without what only Linux has."""
+"""The guarantees of `common.system`. `test_other_pythons` runs this file again without Linux's features."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from zkstore.net.listeners import listen, listen_again, listen_instead
 from zkstore.testing.ports import HeldPort, free_ports
 
 
-def test_a_poller_reports_what_is_asked_and_can_be_waited_for() -> None:
+def test_a_poller_reports_the_requested_events_and_can_be_waited_for() -> None:
     near, far = socket.socketpair()
     with near, far, closing(system.new_poller()) as poller:
         far.send(b"x")
@@ -54,7 +54,7 @@ def test_a_wakeup_is_readable_until_it_is_cleared_however_often_it_was_set() -> 
 
 
 @pytest.mark.parametrize(("code", "calls"), [(0, ["full"]), (errno.ENOTSUP, ["full", "fsync"]), (errno.EIO, None)])
-def test_a_sync_on_macos_empties_the_disk_s_cache(
+def test_a_sync_on_macos_flushes_the_disk_cache(
     monkeypatch: pytest.MonkeyPatch, code: int, calls: list[str] | None
 ) -> None:
     made: list[str] = []
@@ -74,7 +74,7 @@ def test_a_sync_on_macos_empties_the_disk_s_cache(
         assert made == calls
 
 
-def test_a_secret_file_can_be_read_twice_by_its_user_alone_and_is_gone_afterwards() -> None:
+def test_a_secret_file_can_be_read_twice_by_its_owner_only_and_is_removed_afterwards() -> None:
     with system.secret_file(b"key") as name:
         assert Path(name).read_bytes() == Path(name).read_bytes() == b"key"
         status = Path(name).stat()
@@ -88,7 +88,7 @@ def test_unsent_bytes_are_limited_though_python_has_no_name_for_that() -> None:
         assert connected.getsockopt(socket.IPPROTO_TCP, 25) == 4096
 
 
-def test_questions_about_a_live_connection_never_fail() -> None:
+def test_queries_about_a_live_connection_never_fail() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as connected:
         system.keep_alive(connected, idle_s=1, interval_s=1, probes=3)
         system.limit_retransmission(connected, pause_ms=1000, timeout_ms=5000)
@@ -128,26 +128,26 @@ def test_a_name_has_one_holder_and_leaves_nothing() -> None:
     assert not Path("/tmp", name).exists()
 
 
-def test_nobody_is_told_that_nothing_listens_where_that_is_unknown() -> None:
+def test_a_port_is_not_reported_as_unused_when_that_is_unknown() -> None:
     [port] = free_ports(1)
     assert bool(connect_errors.no_listener_hint(f"127.0.0.1:{port}")) == local_sockets.is_visible()
     with socket.create_server(("127.0.0.1", port)):
         assert connect_errors.no_listener_hint(f"127.0.0.1:{port}") == ""
 
 
-def test_the_process_has_a_start_and_open_files() -> None:
+def test_the_process_reports_its_start_time_and_open_files() -> None:
     assert 0 < system.started_s() == system.started_s() < time.time() + 1
     assert (system.open_files_count() or 0) >= 3
 
 
 @pytest.mark.parametrize(("platform", "peak_bytes"), [("linux", 2048), ("darwin", 2)])
-def test_the_peak_of_memory_is_in_bytes(monkeypatch: pytest.MonkeyPatch, platform: str, peak_bytes: int) -> None:
+def test_peak_memory_is_reported_in_bytes(monkeypatch: pytest.MonkeyPatch, platform: str, peak_bytes: int) -> None:
     monkeypatch.setattr(system, "sys", SimpleNamespace(platform=platform))
     monkeypatch.setattr(resource, "getrusage", lambda _: SimpleNamespace(ru_maxrss=2))
     assert system.peak_resident_bytes() == peak_bytes
 
 
-def test_an_unlimited_number_of_open_files_is_asked_for_as_a_finite_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unlimited_number_of_open_files_is_requested_as_a_finite_one(monkeypatch: pytest.MonkeyPatch) -> None:
     granted: list[tuple[int, int]] = []
 
     def grant(_: int, limits: tuple[int, int]) -> None:

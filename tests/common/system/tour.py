@@ -1,4 +1,4 @@
-"""What a developer does, for `test_other_pythons` to run under pytest in a Python that lacks something."""
+"""A developer's typical tasks, which `test_other_pythons` runs under pytest in a restricted Python."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_the_ensemble_fixture(zk_ensemble: Ensemble) -> None:
 
 @pytest.fixture
 def run(capfd: pytest.CaptureFixture[str]) -> Callable[..., str]:
-    """Runs a command, and returns what it has printed."""
+    """Return a function that runs a command and returns its output."""
 
     def run(*words: object, code: int = 0) -> str:
         assert main([str(word) for word in words]) == code, capfd.readouterr()

@@ -1,4 +1,4 @@
-"""An Apache ZooKeeper server of the tests' own: started on a directory, stopped, or killed in the middle of things."""
+"""A real Apache ZooKeeper server that tests can start on a directory, stop, or kill."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ class ApacheServer:
         return f"127.0.0.1:{self.port}"
 
     def start(self) -> None:
-        """Start, and wait until it serves."""
+        """Start the server, and wait until it serves."""
         self.launch()
         self.wait_until_serves()
 
     def launch(self) -> None:
-        """Start, and do not wait: a member of an ensemble needs others to serve."""
+        """Start the server without waiting, because a member of an ensemble cannot serve without its peers."""
         contestant = reference()
         assert contestant is not None, "Apache ZooKeeper is not installed"
         self.data_dir.mkdir(parents=True, exist_ok=True)
@@ -50,7 +50,7 @@ class ApacheServer:
         self._process.start()
 
     def wait_until_serves(self) -> None:
-        """Wait until clients are answered."""
+        """Wait until the server replies to clients."""
         wait_until(self._serves)
 
     def _serves(self) -> bool:
@@ -59,22 +59,22 @@ class ApacheServer:
         return under_test.is_serving(("127.0.0.1", self.port))
 
     def stats(self) -> str:
-        """Its answer to mntr."""
+        """Return the server's response to `mntr`."""
         with socket.create_connection(("127.0.0.1", self.port), timeout=DEADLINE_S) as asking:
             asking.sendall(b"mntr")
             return b"".join(iter(lambda: asking.recv(4096), b"")).decode()
 
     def kill(self) -> None:
-        """kill -9; harmless where it does not run."""
+        """Send SIGKILL, if the server is running."""
         if self._process is not None:
             self._process.kill()
 
     def log_text(self) -> str:
-        """All that it has logged."""
+        """Return everything that the server has logged."""
         return (self.home / "server.log").read_text(errors="replace")
 
 
 def require_apache() -> None:
-    """Skip, but on the machine that runs all tests, where there is no Apache ZooKeeper."""
+    """Skip the test if Apache ZooKeeper is not installed, except on the machine that must run all tests."""
     if reference() is None:
         missing("Apache ZooKeeper is not installed")

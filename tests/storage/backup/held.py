@@ -1,4 +1,4 @@
-"""Trees in memory: to be exported, and compared with what clients saw."""
+"""Helpers that build in-memory trees for export, and compare trees with what clients saw."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from zkstore.model.tree import SessionRecord, Tree
 
 
 def loaded(records: dict[bytes, bytes], sessions: dict[int, SessionRecord], zxid: int) -> Tree:
-    """A tree of these, whatever its digest is."""
+    """Return a tree with these records and sessions, without checking a digest."""
     tree = Tree()
     for path, record in records.items():
         tree.put(path, record)
@@ -24,7 +24,7 @@ def loaded(records: dict[bytes, bytes], sessions: dict[int, SessionRecord], zxid
 
 
 def check_znodes(tree: Tree, seen: Mapping[str, Any]) -> None:
-    """Whether the tree is what clients saw, as samples have it."""
+    """Assert that the tree matches what clients saw, given in the format of the samples."""
     assert {path.encode() for path in seen} == set(tree.records)
     for path, znode in seen.items():
         raw = path.encode()

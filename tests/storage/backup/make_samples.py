@@ -1,8 +1,8 @@
-"""Makes data/samples/apache-3.8.0/ anew with the Apache ZooKeeper that is installed here:
+"""Regenerates data/samples/apache-3.8.0/ with the locally installed Apache ZooKeeper.
 
     python -m tests.storage.backup.make_samples
 
-Each sample is a dataDir, and beside it seen.json: all that a client saw on the server before it was killed.
+Each sample is a dataDir and a file seen.json, which holds everything that a client saw before the server was killed.
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ SMALL = {"preAllocSize": "4"}
 
 
 def main() -> None:
-    """All of them."""
+    """Generate all samples."""
     with tempfile.TemporaryDirectory() as scratch:
         home = Path(scratch)
         for name, method in (("plain", ""), ("gz", "gz"), ("snappy", "snappy")):
-            keep(name, *alone(home / name, method))
+            keep(name, *standalone(home / name, method))
         keep("ensemble", *member(home / "ensemble"))
 
 
-def alone(home: Path, method: str) -> tuple[Path, dict[str, Seen]]:
-    """A server that was killed, started again, which writes a snapshot, used a little more, and killed again."""
+def standalone(home: Path, method: str) -> tuple[Path, dict[str, Seen]]:
+    """Run a standalone server, kill it, restart it so that it writes a snapshot, write some more, and kill it again."""
     server = ApacheServer(home, settings={**SMALL, "snapshot.compression.method": method} if method else SMALL)
     server.start()
     fill_at(server.hosts, server.port)
@@ -44,7 +44,7 @@ def alone(home: Path, method: str) -> tuple[Path, dict[str, Seen]]:
 
 
 def member(home: Path) -> tuple[Path, dict[str, Seen]]:
-    """One of three servers."""
+    """Make a sample from one member of an ensemble of three."""
     ports = [tuple(free_ports(2)) for _ in range(3)]
     lines = {f"server.{number}": f"127.0.0.1:{quorum}:{vote}" for number, (quorum, vote) in enumerate(ports, 1)}
     servers = []
@@ -63,7 +63,7 @@ def member(home: Path) -> tuple[Path, dict[str, Seen]]:
 
 
 def fill_at(hosts: str, port: int) -> None:
-    """As the tests do; the session of the raw client stays open."""
+    """Fill the tree as the tests do. The raw client's session stays open."""
     client = KazooClient(hosts, timeout=20)
     client.start(timeout=DEADLINE_S)
     with RawClient(port) as raw:
@@ -73,7 +73,7 @@ def fill_at(hosts: str, port: int) -> None:
 
 
 def finished(servers: list[ApacheServer]) -> dict[str, Seen]:
-    """What there is in the end, when nobody is there any more."""
+    """Return the final state of the tree, after all clients have gone."""
     client = KazooClient(servers[0].hosts, timeout=20)
     client.start(timeout=DEADLINE_S)
     client.set("/app", b"three")
@@ -85,7 +85,7 @@ def finished(servers: list[ApacheServer]) -> dict[str, Seen]:
 
 
 def keep(name: str, data_dir: Path, seen: dict[str, Seen]) -> None:
-    """Into the samples."""
+    """Save a sample."""
     shutil.rmtree(SAMPLES / name, ignore_errors=True)
     shutil.copytree(data_dir, SAMPLES / name / "data")
     lines = [json.dumps(path) + ": " + json.dumps(as_json(znode)) for path, znode in sorted(seen.items())]

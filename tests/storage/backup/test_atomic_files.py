@@ -1,4 +1,4 @@
-"""A file has its name when it is whole, whoever else writes there."""
+"""A file gets its final name only when it is complete, even with concurrent writers."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from zkstore.errors import StorageError
 from zkstore.storage.backup.atomic_files import atomic_write
 
 
-def test_who_writes_a_file_that_another_one_is_writing_is_refused_and_does_no_harm(tmp_path: Path) -> None:
+def test_a_second_writer_of_the_same_file_is_refused_and_does_no_harm(tmp_path: Path) -> None:
     path = tmp_path / "all.zkb"
     with atomic_write(path) as first:
         first.write(b"first")
@@ -21,7 +21,7 @@ def test_who_writes_a_file_that_another_one_is_writing_is_refused_and_does_no_ha
     assert path.read_bytes() == b"first, whole"
 
 
-def test_what_a_crash_has_left_is_no_part_of_the_next_file(tmp_path: Path) -> None:
+def test_leftovers_of_a_crash_do_not_end_up_in_the_next_file(tmp_path: Path) -> None:
     path = tmp_path / "all.zkb"
     (tmp_path / ".all.zkb.draft").write_bytes(b"much of an older one")
     with atomic_write(path) as file:

@@ -1,4 +1,4 @@
-"""Backups: what is written is what can be seen and brought back, at any moment of it; damage is named."""
+"""Backups can be inspected and restored at any point in time that they cover, and damage is reported."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.thorough
 
 @pytest.fixture
 def history(tmp_path: Path) -> History:
-    """A data directory at `data`: two snapshots, a checkpoint, txns of every kind after it, several blocks of data."""
+    """A data directory at `data` with two snapshots, a checkpoint, later txns of all kinds, and several blocks."""
     history = History()
     store = Store.open(tmp_path / "data")
     store.recover()
@@ -57,7 +57,7 @@ def restored(tmp_path: Path, name: str, zxid: int | None = None) -> Tree:
         store.close()
 
 
-def test_a_backup_brings_back_the_newest_tree(tmp_path: Path, history: History) -> None:
+def test_a_backup_restores_the_newest_tree(tmp_path: Path, history: History) -> None:
     found = written(tmp_path)
     assert (found.zxid, found.digest, found.znodes) == (
         history.tree.zxid,
@@ -68,14 +68,14 @@ def test_a_backup_brings_back_the_newest_tree(tmp_path: Path, history: History) 
     assert same(restored(tmp_path, "backup"), history.tree)
 
 
-def test_a_backup_can_be_of_a_moment_in_the_past(tmp_path: Path, history: History) -> None:
+def test_a_backup_can_be_of_an_earlier_point_in_time(tmp_path: Path, history: History) -> None:
     at = history.segments[-2].prev_zxid
     assert written(tmp_path, zxid=at).zxid == at
     tree = restored(tmp_path, "backup")
     assert (tree.zxid, b"/n4" in tree.records, b"two" in tree.records[b"/app"]) == (at, True, False)
 
 
-def test_with_its_history_every_moment_can_be_brought_back(tmp_path: Path, history: History) -> None:
+def test_a_backup_with_history_restores_every_point_in_time(tmp_path: Path, history: History) -> None:
     found = written(tmp_path, with_history=True)
     assert (found.first_zxid, found.segments) == (0, len(history.segments))
     at = history.segments[5].last_zxid
@@ -84,9 +84,7 @@ def test_with_its_history_every_moment_can_be_brought_back(tmp_path: Path, histo
         assert (tree.zxid, tree.digest) == (at, source.view(at).digest)
 
 
-def test_a_backup_with_its_history_ends_at_its_moment_though_the_segment_goes_on(
-    tmp_path: Path, history: History
-) -> None:
+def test_a_backup_with_history_can_end_inside_a_segment(tmp_path: Path, history: History) -> None:
     at = history.segments[-2].first_zxid
     assert at < history.segments[-2].last_zxid
     written(tmp_path, zxid=at, with_history=True)
@@ -97,7 +95,7 @@ def test_a_backup_with_its_history_ends_at_its_moment_though_the_segment_goes_on
     assert (tree.zxid, b"two" in tree.records[b"/app"], len(tree.children.get(b"/app", ()))) == (at, True, 0)
 
 
-def test_nothing_later_than_its_moment_is_in_a_backup_with_its_history(tmp_path: Path, history: History) -> None:
+def test_a_backup_with_history_holds_nothing_after_its_zxid(tmp_path: Path, history: History) -> None:
     at = history.segments[-2].first_zxid
     written(tmp_path, zxid=at, with_history=True)
     with open_source(tmp_path / "backup") as source:
@@ -107,7 +105,7 @@ def test_nothing_later_than_its_moment_is_in_a_backup_with_its_history(tmp_path:
         assert not check(source, lambda _: None).findings
 
 
-def test_a_backup_is_looked_into_like_a_directory(tmp_path: Path, history: History) -> None:
+def test_a_backup_can_be_inspected_like_a_directory(tmp_path: Path, history: History) -> None:
     written(tmp_path, with_history=True)
     with open_source(tmp_path / "backup") as ours, open_source(tmp_path / "data") as source:
         assert (ours.info.kind, ours.info.end, ours.info.epochs) == ("backup", source.info.end, source.info.epochs)
@@ -121,12 +119,12 @@ def test_a_backup_is_looked_into_like_a_directory(tmp_path: Path, history: Histo
         assert ours.time_ms_at(first) == source.time_ms_at(first)
 
 
-def test_each_part_of_a_backup_is_told_with_its_own_size(tmp_path: Path, history: History) -> None:
+def test_each_part_of_a_backup_is_reported_with_its_own_size(tmp_path: Path, history: History) -> None:
     written(tmp_path, with_history=True)
     with open_source(tmp_path / "backup") as source:
-        facts = source.info
-    assert facts.total_bytes - facts.history_bytes == len(MAGIC)
-    assert min(facts.log_used_bytes, *(image.size_bytes for image in facts.snapshots)) > 0
+        info = source.info
+    assert info.total_bytes - info.history_bytes == len(MAGIC)
+    assert min(info.log_used_bytes, *(image.size_bytes for image in info.snapshots)) > 0
 
 
 def test_a_backup_of_a_backup_is_the_same(tmp_path: Path, history: History) -> None:
@@ -137,7 +135,7 @@ def test_a_backup_of_a_backup_is_the_same(tmp_path: Path, history: History) -> N
     assert (found.zxid, found.digest, found.segments) == (history.tree.zxid, history.tree.digest, len(history.segments))
 
 
-def test_what_is_cut_off_or_of_another_kind_is_named(tmp_path: Path, history: History) -> None:
+def test_a_truncated_or_foreign_file_is_reported(tmp_path: Path, history: History) -> None:
     written(tmp_path)
     whole = (tmp_path / "backup").read_bytes()
     (tmp_path / "cut").write_bytes(whole[:-100])
@@ -149,7 +147,7 @@ def test_what_is_cut_off_or_of_another_kind_is_named(tmp_path: Path, history: Hi
             open_source(tmp_path / "other")
 
 
-def test_what_a_member_had_written_and_nobody_may_have_agreed_on_is_said_in_the_file(tmp_path: Path) -> None:
+def test_a_backup_records_which_txns_of_a_member_may_be_uncommitted(tmp_path: Path) -> None:
     history, store = History(), Store.open(tmp_path / "data")
     store.recover()
     store.log.set_ensemble_id(bytes(range(16)))
@@ -167,13 +165,13 @@ def test_what_a_member_had_written_and_nobody_may_have_agreed_on_is_said_in_the_
         assert source.info.is_committed
 
 
-def test_all_that_a_server_alone_has_written_is_committed(tmp_path: Path, history: History) -> None:
+def test_everything_that_a_standalone_server_has_written_is_committed(tmp_path: Path, history: History) -> None:
     assert written(tmp_path).committed_zxid == history.tree.zxid
     with open_source(tmp_path / "backup") as source:
         assert source.info.is_committed
 
 
-def test_a_flipped_bit_anywhere_is_found_before_it_is_believed(tmp_path: Path, history: History) -> None:
+def test_a_flipped_bit_anywhere_is_found_before_the_data_is_used(tmp_path: Path, history: History) -> None:
     written(tmp_path, with_history=True)
     whole = bytearray((tmp_path / "backup").read_bytes())
     step = len(whole) // trials(60)
@@ -203,7 +201,7 @@ def test_damage_in_the_source_is_not_backed_up(tmp_path: Path, history: History)
     assert not (tmp_path / "new").exists()
 
 
-def test_nothing_is_restored_over_what_is_there(tmp_path: Path, history: History) -> None:
+def test_a_restore_never_overwrites_existing_data(tmp_path: Path, history: History) -> None:
     written(tmp_path)
     with open_source(tmp_path / "backup") as source, pytest.raises(DirectoryUnusableError, match="is not empty"):
         restore(source, tmp_path / "data")

@@ -96,7 +96,7 @@ def test_a_line_written_by_hand_needs_its_path_only(tmp_path: Path) -> None:
     assert b"/zookeeper/config" in stats
 
 
-def test_a_changed_line_is_found_and_told_how_to_be_meant(tmp_path: Path) -> None:
+def test_an_edited_line_is_detected_and_the_error_says_how_to_confirm_it(tmp_path: Path) -> None:
     file = written(tmp_path, tree_of((b"/x", records_.make(b"before", Stat(*[0] * 11)))))
     file.write_text(file.read_text().replace("before", "after"))
     with pytest.raises(DamageError, match=r"digest.*take the digest out of the first line"):
@@ -182,7 +182,7 @@ def test_a_number_keeps_its_digits(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-32"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", " \n\n", "\r"])
-def test_a_file_may_have_been_saved_by_any_editor_and_packed(tmp_path: Path, encoding: str, end: str) -> None:
+def test_a_file_may_be_saved_by_any_editor_and_compressed(tmp_path: Path, encoding: str, end: str) -> None:
     lines = '{"format": "zkstore tree", "version": 1, "zxid": "0x1"}\n{"path": "/x", "data": "größe"}\n'
     saved = lines.replace("\n", end).encode(encoding)
     for name, content in (("saved", saved), ("saved.gz", gzip.compress(saved))):
@@ -191,14 +191,14 @@ def test_a_file_may_have_been_saved_by_any_editor_and_packed(tmp_path: Path, enc
         assert records_.data_of(found.records[b"/x"]) == "größe".encode()
 
 
-def test_a_file_whose_name_ends_in_gz_is_packed(tmp_path: Path) -> None:
+def test_a_file_whose_name_ends_in_gz_is_compressed(tmp_path: Path) -> None:
     tree = TreeContent(tree_of((b"/a", records_.make(b"x" * 10_000, Stat(*[0] * 11), OPEN_ACL, ORDINARY))))
     for name in ("tree.jsonl", "tree.jsonl.gz"):
         assert jsonlines.write(tree, Epochs(3, 2), tmp_path / name, lambda _: None) == len(tree.tree.records)
     assert gzip.decompress((tmp_path / "tree.jsonl.gz").read_bytes()) == (tmp_path / "tree.jsonl").read_bytes()
 
 
-def test_a_packed_file_that_is_cut_is_told(tmp_path: Path) -> None:
+def test_a_truncated_compressed_file_is_reported(tmp_path: Path) -> None:
     file = tmp_path / "tree.jsonl.gz"
     file.write_bytes(gzip.compress(written(tmp_path, tree_of()).read_bytes())[:-9])
     with pytest.raises(DamageError, match=r"tree.jsonl.gz: the gzip data cannot be decompressed"):
@@ -232,15 +232,15 @@ def test_nothing_is_overwritten_and_only_the_owner_may_read(tmp_path: Path) -> N
         written(tmp_path, tree_of())
 
 
-def test_a_first_line_written_anew_cannot_make_the_tree_older_than_its_znodes(tmp_path: Path) -> None:
+def test_a_rewritten_header_cannot_make_the_tree_older_than_its_znodes(tmp_path: Path) -> None:
     file = tmp_path / "chosen.jsonl"
     znode = '{"path": "/x", "stat": {"czxid": "0x100000002", "mzxid": "0x200000007", "pzxid": "0x100000002"}}'
     file.write_text('{"format": "zkstore tree", "version": 1, "zxid": "0x1"}\n' + znode)
     assert jsonlines_reader.read(file, lambda _: None).zxid == 0x200000007
 
 
-def test_what_lies_below_a_quota_is_counted_where_lines_were_changed(tmp_path: Path) -> None:
-    """Else a limit would count znodes whose lines are gone."""
+def test_quota_stats_are_recounted_if_lines_were_edited(tmp_path: Path) -> None:
+    """Otherwise a quota would count znodes whose lines were removed."""
     quota = "/zookeeper/quota/app"
     lines: list[dict[str, Any]] = [
         {"format": "zkstore tree", "version": 1, "zxid": "0x1"},
@@ -266,7 +266,7 @@ HEADER = '{"format": "zkstore tree", "version": 1, "zxid": "0x9"}'
 
 
 def next_number(tmp_path: Path, *lines: dict[str, object], parent: bytes = b"/q") -> int:
-    """Of a sequential znode that a client creates there after an import."""
+    """Return the number of the next sequential znode that a client creates below `parent` after an import."""
     file = tmp_path / "hand.jsonl"
     file.write_text("\n".join([HEADER, *map(json.dumps, lines)]))
     stat = stat_of(jsonlines_reader.read(file, lambda _: None).records[parent])
@@ -297,7 +297,7 @@ def test_sequential_names_go_on_after_those_that_were_written_by_hand(
     assert next_number(tmp_path, *lines) == number
 
 
-def test_what_every_tree_has_does_not_count_as_created(tmp_path: Path) -> None:
+def test_reserved_znodes_do_not_count_as_created(tmp_path: Path) -> None:
     assert next_number(tmp_path, {"path": "/n-a"}, parent=b"/") == 1
     assert next_number(tmp_path, parent=b"/zookeeper") == 0
 

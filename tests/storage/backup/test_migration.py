@@ -1,4 +1,4 @@
-"""From Apache ZooKeeper to zkstore and back, with real servers: nobody who uses the tree sees a difference."""
+"""Migration from Apache ZooKeeper to zkstore and back, with real servers. Clients must see no difference."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ SUPER = ("--super-digest", SETTINGS["DigestAuthenticationProvider.superDigest"])
 
 @pytest.fixture
 def apaches() -> Iterator[list[ApacheServer]]:
-    """Servers that are killed in the end, whatever happens."""
+    """A list of servers that are killed when the test ends."""
     require_apache()
     servers: list[ApacheServer] = []
     yield servers
@@ -56,7 +56,7 @@ def zkstores() -> Iterator[list[ServerProcess]]:
 
 @contextmanager
 def connected(hosts: str) -> Iterator[KazooClient]:
-    """A client that comes back whenever it can. It does not close its session if it cannot."""
+    """Yield a client that keeps reconnecting. If it is disconnected at the end, it leaves its session open."""
     retry = KazooRetry(max_tries=-1, delay=0.05, backoff=1, max_jitter=0.1)
     client = KazooClient(hosts, timeout=40.0, connection_retry=retry)
     client.start(timeout=DEADLINE_S)
@@ -68,7 +68,7 @@ def connected(hosts: str) -> Iterator[KazooClient]:
 
 
 def assert_goes_on(port: int, session_id: int, password: bytes) -> None:
-    """A session is there, for whoever has its password."""
+    """Assert that the session can be resumed with its password."""
     with RawClient(port) as stranger:
         stranger.session_id, stranger.password = session_id, bytes(16)
         assert stranger.hello(40_000).session_id == 0
@@ -78,7 +78,7 @@ def assert_goes_on(port: int, session_id: int, password: bytes) -> None:
 
 
 def assert_digests_fit(server: ApacheServer) -> None:
-    """The server has not met a digest that it would not have made itself."""
+    """Assert that the server has found no digest mismatch."""
     assert "zk_digest_mismatches_count\t0\n" in server.stats()
 
 
@@ -91,7 +91,7 @@ def served(zkstores: list[ServerProcess], data_dir: Path, port: int = 0) -> Serv
 
 
 def run(*arguments: str | Path) -> dict[str, object]:
-    """A subcommand that has to succeed."""
+    """Run a subcommand, which must succeed."""
     done = run_zkstore(*map(str, arguments), "--json")
     assert done.returncode == 0, done.stderr
     found: dict[str, object] = json.loads(done.stdout)
@@ -111,7 +111,7 @@ def test_a_server_that_was_killed_is_replaced_under_its_clients_and_replaces_in_
         raw_session = raw.session_id, raw.password
         fill(client, raw)
     apache.kill()
-    apache.start()  # which writes a snapshot of what it has recovered
+    apache.start()  # At startup, it writes a snapshot of what it has recovered.
     with connected(apache.hosts) as client:
         states: list[str] = []
         client.add_listener(states.append)
@@ -166,7 +166,7 @@ def test_what_was_imported_and_exported_is_the_same_for_apache(tmp_path: Path, a
     assert_digests_fit(second)
 
 
-def test_snapshots_that_were_taken_under_fire_become_the_exact_tree(
+def test_snapshots_taken_under_load_become_the_exact_tree(
     tmp_path: Path, apaches: list[ApacheServer], zkstores: list[ServerProcess]
 ) -> None:
     apache = ApacheServer(tmp_path / "apache", settings={"snapCount": "200", "preAllocSize": "64"})
@@ -186,7 +186,7 @@ def test_snapshots_that_were_taken_under_fire_become_the_exact_tree(
     snapshots = sorted(taken.glob("snapshot.*"), key=lambda path: int(path.suffix[1:], 16))
     assert len(snapshots) > 11
     shutil.copytree(apache.data_dir, tmp_path / "copy")
-    # All of them lead to the same tree; all digests in the logs are compared on the way.
+    # All snapshots lead to the same tree, and every digest in the logs is checked on the way.
     digests = set()
     for count in range(6):
         for snapshot in snapshots[len(snapshots) - count * 2 :]:
@@ -200,7 +200,7 @@ def test_snapshots_that_were_taken_under_fire_become_the_exact_tree(
 
 
 def fire(hosts: str, number: int, is_enough: Callable[[], bool]) -> None:
-    """Write whatever comes to mind, by one session after another."""
+    """Make random writes, in one session after another."""
     rng = random.Random(number)
     until_s = time.monotonic() + FIRE_S_MAX
     while not is_enough() and time.monotonic() < until_s:
@@ -265,7 +265,7 @@ def test_json_lines_hold_everything(tmp_path: Path, zkstores: list[ServerProcess
     assert everything(again.hosts) == before
 
 
-def test_apache_and_the_server_that_was_imported_from_it_answer_alike(
+def test_apache_and_the_server_imported_from_it_reply_alike(
     tmp_path: Path,
     apaches: list[ApacheServer],
     zkstores: list[ServerProcess],
@@ -277,7 +277,7 @@ def test_apache_and_the_server_that_was_imported_from_it_answer_alike(
     with RawClient(apache.port) as raw, connected(apache.hosts) as client:
         raw.hello(40_000)
         fill(client, raw)
-        # Else it expires amid the scripts, and hardly at the same step on both.
+        # Otherwise it would expire during the scripts, and probably at a different step on each server.
         assert raw.ask(request(99, Opcode.CLOSE_SESSION)).code == 0
     apache.kill()
     shutil.copytree(apache.data_dir, tmp_path / "copy")

@@ -32,7 +32,7 @@ def landed(root: Path, tree: Tree, accepted: int = 0, current: int = 0) -> None:
     create_data_directory(root, sorted(tree.records.items()), dict(tree.sessions), tree.zxid, Epochs(accepted, current))
 
 
-def test_a_tree_lands_whole_and_the_log_goes_on_after_it(tmp_path: Path) -> None:
+def test_a_tree_is_stored_completely_and_the_log_continues_after_it(tmp_path: Path) -> None:
     tree = some_tree()
     landed(tmp_path / "new", tree, 5, 4)
     assert sorted(each.name for each in (tmp_path / "new").iterdir()) == ["clean", "format", "log", "tree"]
@@ -60,7 +60,7 @@ def test_the_members_of_the_ensemble_that_a_tree_comes_from_are_left_out(tmp_pat
     assert found == {path: record for path, record in named.records.items() if path != CONFIG}
 
 
-def test_no_server_begins_with_an_empty_tree_where_another_one_is_being_brought(tmp_path: Path) -> None:
+def test_no_server_starts_with_an_empty_tree_during_an_import(tmp_path: Path) -> None:
     tree = some_tree()
 
     def znodes() -> Iterator[tuple[bytes, bytes]]:
@@ -103,7 +103,7 @@ def test_equal_trees_can_go_on_as_one_ensemble_and_others_cannot(tmp_path: Path)
     assert ends[0] == ends[1] != ends[2]
 
 
-def test_a_tree_without_any_txn_lands_too(tmp_path: Path) -> None:
+def test_a_tree_without_any_txn_can_be_stored(tmp_path: Path) -> None:
     landed(tmp_path, loaded(Tree.new().records, {}, 0))
     store = Store.open(tmp_path)
     assert store.recover().tree.digest == Tree.new().digest
@@ -118,13 +118,13 @@ def test_a_directory_with_anything_in_it_is_left_alone(tmp_path: Path, name: str
     assert [each.name for each in tmp_path.iterdir()] == [name]
 
 
-def test_the_number_of_the_server_may_be_there(tmp_path: Path) -> None:
+def test_the_directory_may_contain_a_myid_file(tmp_path: Path) -> None:
     (tmp_path / "myid").write_text("3\n")
     landed(tmp_path, some_tree())
     assert (tmp_path / "myid").read_text() == "3\n"
 
 
-def test_nothing_is_left_of_a_tree_that_broke_off(tmp_path: Path) -> None:
+def test_a_failed_import_leaves_nothing_behind(tmp_path: Path) -> None:
     def broken() -> Iterator[tuple[bytes, bytes]]:
         yield from some_tree().records.items()
         raise DamageError("broken")
@@ -137,16 +137,16 @@ def test_nothing_is_left_of_a_tree_that_broke_off(tmp_path: Path) -> None:
     assert not (tmp_path / "new" / "below").exists()
 
 
-def test_what_an_import_that_was_killed_has_left_is_in_nobodys_way(tmp_path: Path) -> None:
-    draft = tmp_path / ".incoming" / "tree"
-    draft.mkdir(parents=True)
-    (draft / "data.mdb").write_bytes(b"half")
+def test_leftovers_of_a_killed_import_do_not_block_the_next_one(tmp_path: Path) -> None:
+    temp_path = tmp_path / ".incoming" / "tree"
+    temp_path.mkdir(parents=True)
+    (temp_path / "data.mdb").write_bytes(b"half")
     landed(tmp_path, some_tree())
-    assert not draft.exists()
+    assert not temp_path.exists()
 
 
-def test_a_tree_with_something_in_it_is_never_of_zxid_0(tmp_path: Path) -> None:
-    """Else a server with nothing, which has that, would take itself for one that is in step."""
+def test_a_non_empty_tree_never_has_zxid_0(tmp_path: Path) -> None:
+    """Otherwise an empty server, which is at zxid 0, would consider itself in sync."""
     landed(tmp_path / "full", some_tree(0))
     landed(tmp_path / "empty", Tree.new())
     found = []
@@ -158,7 +158,7 @@ def test_a_tree_with_something_in_it_is_never_of_zxid_0(tmp_path: Path) -> None:
 
 
 def test_clients_that_have_seen_later_zxids_can_come_back(tmp_path: Path) -> None:
-    """These are below the first epoch that the new server begins, and it knows them as taken back."""
+    """Those zxids are below the new server's first epoch, and the server knows that they were rolled back."""
     tree = some_tree()
     create_data_directory(
         tmp_path, sorted(tree.records.items()), SESSIONS, tree.zxid, Epochs(5, 4), gives_up_later=True

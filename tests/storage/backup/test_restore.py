@@ -1,4 +1,4 @@
-"""Damaged directories: what comes out is a tree that was, of the newest zxid that can be proven; the rest is told."""
+"""Salvage of damaged directories: the result is the newest tree that can be verified, and the loss is reported."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def znodes_in(root: Path) -> dict[bytes, bytes]:
         return found
 
 
-def test_a_sound_directory_is_saved_whole(made: Made, copy: Path, tmp_path: Path) -> None:
+def test_an_intact_directory_is_salvaged_completely(made: Made, copy: Path, tmp_path: Path) -> None:
     with open_source(copy) as source:
         done = repair(source, tmp_path / "new")
     assert done.landed.zxid == made.end
@@ -65,7 +65,7 @@ def test_a_damaged_segment_ends_what_is_saved(made: Made, copy: Path, tmp_path: 
     assert left.damage
 
 
-def test_a_damaged_checkpoint_costs_nothing_where_log_and_snapshot_are_sound(
+def test_a_damaged_checkpoint_costs_nothing_if_log_and_snapshot_are_intact(
     made: Made, copy: Path, tmp_path: Path
 ) -> None:
     flip(copy / "tree" / "data.mdb", b"content 77", all_of_them=True)
@@ -75,7 +75,7 @@ def test_a_damaged_checkpoint_costs_nothing_where_log_and_snapshot_are_sound(
     assert znodes_in(tmp_path / "new") == made.states[made.end]
 
 
-def test_without_a_sound_log_the_newest_sound_image_is_saved(made: Made, copy: Path, tmp_path: Path) -> None:
+def test_without_an_intact_log_the_newest_intact_image_is_salvaged(made: Made, copy: Path, tmp_path: Path) -> None:
     shutil.rmtree(copy / "tree")
     (copy / "log" / "data.mdb").write_bytes(b"\0" * 9000)
     with open_source(copy) as source:
@@ -83,11 +83,11 @@ def test_without_a_sound_log_the_newest_sound_image_is_saved(made: Made, copy: P
         done = repair(source, tmp_path / "new")
     assert done.landed.zxid == newest
     assert not done.left_out.is_all
-    assert done.left_out.last_zxid == made.end  # which the note of the orderly stop tells
+    assert done.left_out.last_zxid == made.end  # known from the clean-shutdown marker
     assert znodes_in(tmp_path / "new") == made.states[newest]
 
 
-def test_where_nothing_is_sound_nothing_is_made(copy: Path, tmp_path: Path) -> None:
+def test_nothing_is_created_if_nothing_is_intact(copy: Path, tmp_path: Path) -> None:
     (copy / "log" / "data.mdb").write_bytes(b"\0" * 9000)
     for file in (copy / "tree" / "data.mdb", *(copy / "snapshots").glob("*/data.mdb")):
         flip(file, b"beside", all_of_them=True)

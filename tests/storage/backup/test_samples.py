@@ -1,4 +1,4 @@
-"""Directories that a real Apache ZooKeeper has left: what was imported is what its clients saw."""
+"""Imports directories written by a real Apache ZooKeeper, and compares the result with what its clients saw."""
 
 from __future__ import annotations
 

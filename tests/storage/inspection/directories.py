@@ -1,4 +1,4 @@
-"""A small data directory with a bit of everything, and what its tree was at each zxid."""
+"""Builds a small data directory with a bit of everything, and records its tree at each zxid."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ START_MS = 1_700_000_000_000
 LONG = b"/app/" + b"l" * 600
 OTHER_SESSION = -7
 NOTES = [OriginNote(EPOCH + 1, SESSION, Origin("10.0.0.7:41000", (("sasl", "bob"),)))]
-"""Of the other session nothing is known."""
+"""The origin of the other session is unknown."""
 
 
 class Made(NamedTuple):
-    """A directory, the leader's side of it, and the records at each zxid."""
+    """A data directory, the history that was written to it, and the records at each zxid."""
 
     root: Path
     history: History
@@ -36,7 +36,7 @@ class Made(NamedTuple):
 
 
 def make(root: Path, *, purges: bool = False, closes: bool = True) -> Made:
-    """Segments in two epochs; snapshots after the first and second third, a checkpoint in the last; then a tail."""
+    """Write segments in two epochs, with a snapshot after each of the first two thirds, a checkpoint, and a tail."""
     history, store = History(), Store.open(root)
     store.recover()
     for number, (epoch, txns) in enumerate(_story()):
@@ -57,7 +57,7 @@ def make(root: Path, *, purges: bool = False, closes: bool = True) -> Made:
 
 
 def states_of(history: History) -> dict[int, dict[bytes, bytes]]:
-    """The records after each txn, by its zxid."""
+    """Return the records after each txn, by zxid."""
     from zkstore.protocol import segment as segments_
 
     tree = Tree.new()

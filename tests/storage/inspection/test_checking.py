@@ -1,4 +1,4 @@
-"""Checking without a lock: silent about what is sound, and each kind of damage found."""
+"""The lock-free check finds every kind of damage, and reports nothing for intact data."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ def only(root: Path) -> str:
     return " | ".join(finding.message for finding in findings)
 
 
-def test_a_sound_directory_has_no_findings(made: Made) -> None:
+def test_an_intact_directory_has_no_findings(made: Made) -> None:
     found = checked(made.root)
     assert found.findings == []
     assert (found.segments, found.txns) == (len(made.history.segments), len(made.states) - 1)
     assert (found.images, found.files) == (3, 4)
 
 
-def test_a_purged_directory_and_one_in_use_are_sound(tmp_path: Path) -> None:
+def test_a_purged_directory_and_one_in_use_have_no_findings(tmp_path: Path) -> None:
     made = make(tmp_path / "purged", purges=True)
     assert checked(made.root).findings == []
     store = Store.open(made.root)
@@ -74,7 +74,7 @@ def test_a_damaged_checkpoint_is_found(made: Made) -> None:
     assert "the checkpoint is damaged" in only(made.root)
 
 
-def test_a_sound_snapshot_is_not_blamed_for_the_checkpoint_of_the_same_moment(tmp_path: Path) -> None:
+def test_an_intact_snapshot_is_not_blamed_for_the_checkpoint_of_the_same_zxid(tmp_path: Path) -> None:
     history, store = History(), Store.open(tmp_path)
     store.append([history.add(create(b"/a", b"content"))])
     history.checkpoint(store)
@@ -92,7 +92,7 @@ def test_a_lost_end_of_the_log_is_found(made: Made) -> None:
 
 
 def test_a_backup_whose_log_does_not_lead_to_its_tree_is_found(tmp_path: Path) -> None:
-    """Every checksum in it is right: only who follows the log sees it."""
+    """All its checksums are valid, so only a replay of the log finds the mismatch."""
     histories = []
     for name, content in (("one", b"1"), ("other", b"2")):
         history, store = History(), Store.open(tmp_path / name)
@@ -110,7 +110,7 @@ def test_a_backup_whose_log_does_not_lead_to_its_tree_is_found(tmp_path: Path) -
 
 
 def edit(root: Path, path: bytes, record: bytes | None) -> None:
-    """Change one znode of the checkpoint, behind everybody's back."""
+    """Change one znode in the checkpoint, bypassing the store."""
     env = lmdb.open(str(root / "tree"), max_dbs=4)
     with env.begin(write=True, db=env.open_db(b"znodes")) as batch:
         if record is None:
@@ -120,7 +120,7 @@ def edit(root: Path, path: bytes, record: bytes | None) -> None:
     env.close()
 
 
-def test_a_tree_that_is_none_is_found(made: Made) -> None:
+def test_an_inconsistent_tree_is_found(made: Made) -> None:
     records = made.history.tree.records
     edit(made.root, b"/many/010", None)
     assert "of '/many', 1 children are missing" in only(made.root)

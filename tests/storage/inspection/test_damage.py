@@ -1,4 +1,4 @@
-"""Randomly damaged copies of a directory: whatever is shown is what was written, or damage is told; never a crash."""
+"""Inspection of randomly corrupted directories shows correct data or reports damage, and never crashes."""
 
 from __future__ import annotations
 
@@ -44,47 +44,47 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Made:
     return make(tmp_path_factory.mktemp("sound") / "data")
 
 
-def _flip(dice: random.Random, content: bytearray) -> None:
-    for _ in range(dice.choice((1, 1, 3, 20))):
-        content[dice.randrange(len(content))] ^= 1 << dice.randrange(8)
+def _flip(rng: random.Random, content: bytearray) -> None:
+    for _ in range(rng.choice((1, 1, 3, 20))):
+        content[rng.randrange(len(content))] ^= 1 << rng.randrange(8)
 
 
-def _flip_in_head(dice: random.Random, content: bytearray) -> None:
-    page = dice.randrange(len(content) // 4096 or 1) * 4096
-    content[min(page + dice.randrange(48), len(content) - 1)] ^= 1 << dice.randrange(8)
+def _flip_in_head(rng: random.Random, content: bytearray) -> None:
+    page = rng.randrange(len(content) // 4096 or 1) * 4096
+    content[min(page + rng.randrange(48), len(content) - 1)] ^= 1 << rng.randrange(8)
 
 
-def _blank(dice: random.Random, content: bytearray) -> None:
-    at = dice.randrange(len(content) // 4096 or 1) * 4096
+def _blank(rng: random.Random, content: bytearray) -> None:
+    at = rng.randrange(len(content) // 4096 or 1) * 4096
     content[at : at + 4096] = bytes(len(content[at : at + 4096]))
 
 
-def _noise(dice: random.Random, content: bytearray) -> None:
-    at, length = dice.randrange(len(content)), dice.choice((8, 100, 4096))
-    content[at : at + length] = dice.randbytes(len(content[at : at + length]))
+def _noise(rng: random.Random, content: bytearray) -> None:
+    at, length = rng.randrange(len(content)), rng.choice((8, 100, 4096))
+    content[at : at + length] = rng.randbytes(len(content[at : at + length]))
 
 
-def _swap(dice: random.Random, content: bytearray) -> None:
+def _swap(rng: random.Random, content: bytearray) -> None:
     pages = len(content) // 4096 or 1
-    one, other = (dice.randrange(pages) * 4096 for _ in range(2))
+    one, other = (rng.randrange(pages) * 4096 for _ in range(2))
     content[one : one + 4096], content[other : other + 4096] = (
         content[other : other + 4096],
         content[one : one + 4096],
     )
 
 
-def _number(dice: random.Random, content: bytearray) -> None:
-    """A length or pointer that is far off."""
-    at = dice.randrange(0, max(len(content) - 8, 1), 2)
-    content[at : at + 8] = dice.choice((b"\xff" * 8, b"\0" * 8, b"\xff\xff\0\0\0\0\0\x7f"))[: len(content) - at]
+def _number(rng: random.Random, content: bytearray) -> None:
+    """Write a length or pointer that is far out of range."""
+    at = rng.randrange(0, max(len(content) - 8, 1), 2)
+    content[at : at + 8] = rng.choice((b"\xff" * 8, b"\0" * 8, b"\xff\xff\0\0\0\0\0\x7f"))[: len(content) - at]
 
 
-def _cut(dice: random.Random, content: bytearray) -> None:
-    del content[dice.randrange(len(content) + 1) :]
+def _cut(rng: random.Random, content: bytearray) -> None:
+    del content[rng.randrange(len(content) + 1) :]
 
 
-def _lengthen(dice: random.Random, content: bytearray) -> None:
-    content += dice.randbytes(dice.choice((1, 4096, 10_000)))
+def _lengthen(rng: random.Random, content: bytearray) -> None:
+    content += rng.randbytes(rng.choice((1, 4096, 10_000)))
 
 
 KINDS: tuple[Callable[[random.Random, bytearray], None], ...] = (
@@ -100,26 +100,26 @@ KINDS: tuple[Callable[[random.Random, bytearray], None], ...] = (
 )
 
 
-def spoil(root: Path, dice: random.Random) -> str:
-    """Damage one file or some; returns what was done."""
+def corrupt(root: Path, rng: random.Random) -> str:
+    """Corrupt one or more files, and return a description of the damage."""
     files = sorted(path for path in root.rglob("*") if path.is_file())
     done = []
-    for _ in range(dice.choice((1, 1, 1, 2, 4))):
-        file = dice.choice([path for path in files if path.name == "data.mdb"] if dice.random() < 0.85 else files)
-        if dice.random() < 0.04:
+    for _ in range(rng.choice((1, 1, 1, 2, 4))):
+        file = rng.choice([path for path in files if path.name == "data.mdb"] if rng.random() < 0.85 else files)
+        if rng.random() < 0.04:
             file.unlink(missing_ok=True)
             done.append(f"no {file.relative_to(root)}")
         elif file.exists() and file.stat().st_size:
             content = bytearray(file.read_bytes())
-            kind = dice.choice(KINDS)
-            kind(dice, content)
+            kind = rng.choice(KINDS)
+            kind(rng, content)
             file.write_bytes(content)
             done.append(f"{kind.__name__} {file.relative_to(root)}")
     return ", ".join(done)
 
 
 def run(arguments: list[str]) -> tuple[int, str, str]:
-    """A command's exit code and what it printed; in this process, so that a crash of any kind is seen."""
+    """Run a command in this process, so that any crash is noticed. Return its exit code and output."""
     out, errors = StringIO(), StringIO()
     with redirect_stdout(out), redirect_stderr(errors):
         code = main(arguments)
@@ -127,27 +127,29 @@ def run(arguments: list[str]) -> tuple[int, str, str]:
 
 
 def check(made: Made, place: Path, seed: int) -> None:
-    """One damaged copy: each command ends in order, and what the library shows is true or is called damaged."""
-    dice = random.Random(seed)
+    """Check one corrupted copy: every command exits cleanly, and the library returns correct data or reports damage."""
+    rng = random.Random(seed)
     shutil.rmtree(place, ignore_errors=True)
     shutil.copytree(made.root, place)
-    what = f"seed {seed}: {spoil(place, dice)}"
-    for command in COMMANDS if seed % 5 == 0 else dice.sample(COMMANDS, 3):
+    what = f"seed {seed}: {corrupt(place, rng)}"
+    for command in COMMANDS if seed % 5 == 0 else rng.sample(COMMANDS, 3):
         code, _, errors = run([str(place), *command])
         assert code in (0, 1), f"{what}: {command} ended with {code}: {errors}"
     try:
         with open_source(place) as source:
             view = source.view()
             found = dict(view.znodes())
-            is_told = bool(source.damage or source.info.problems)
-            assert is_told or found == made.states[view.zxid], f"{what}: the tree at {view.zxid:#x} is another one"
+            is_reported = bool(source.damage or source.info.problems)
+            assert is_reported or found == made.states[view.zxid], f"{what}: the tree at {view.zxid:#x} is another one"
             before = len(source.damage)
             txns = dict(source.txns())
-            is_told = is_told or len(source.damage) > before
+            is_reported = is_reported or len(source.damage) > before
             written = written_txns(made)
             for zxid, txn in txns.items():
                 assert written.get(zxid) == txn, f"{what}: the txn {zxid:#x} is another one"
-            assert is_told or list(txns) == [zxid for zxid in written if zxid <= view.zxid], f"{what}: txns are missing"
+            assert is_reported or list(txns) == [zxid for zxid in written if zxid <= view.zxid], (
+                f"{what}: txns are missing"
+            )
     except StorageError as error:
         assert str(error), what
 
@@ -172,7 +174,7 @@ def test_ten_thousand_damaged_copies_are_shown_as_far_as_they_can_be_read(made: 
         check(made, tmp_path / "copy", seed)
 
 
-def test_a_sound_copy_is_shown_whole(made: Made) -> None:
+def test_an_intact_copy_is_shown_completely(made: Made) -> None:
     for command in COMMANDS:
         code, out, errors = run([str(made.root), *command])
         assert code == 0, f"{command}: {errors}"

@@ -1,4 +1,4 @@
-"""What differs between two trees: the same as comparing them whole."""
+"""The streaming diff of two trees equals a comparison of the complete trees."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_slices_need_not_be_cut_alike(old: dict[bytes, bytes], new: dict[bytes, 
     assert all((each.after is None) == (each.path not in new) for each in found)
 
 
-def test_two_moments_of_one_history_differ_as_their_trees_do(made: Made) -> None:
+def test_two_points_of_one_history_differ_as_their_trees_do(made: Made) -> None:
     moments = sorted(made.states)[:: len(made.states) // 6]
     with open_source(made.root) as source:
         for begin in moments:
@@ -63,11 +63,11 @@ def test_two_moments_of_one_history_differ_as_their_trees_do(made: Made) -> None
                 assert [(each.path, each.before, each.after) for each in found] == expected
 
 
-def one(before: bytes, after: bytes, **asked: bool) -> list[ZnodeDifference]:
-    return list(differences([[(b"/a", before)]], [[(b"/a", after)]], **asked))
+def one(before: bytes, after: bytes, **options: bool) -> list[ZnodeDifference]:
+    return list(differences([[(b"/a", before)]], [[(b"/a", after)]], **options))
 
 
-def test_each_aspect_is_told() -> None:
+def test_each_kind_of_difference_is_reported() -> None:
     plain = records_.make(b"x", STAT)
     later = records_.make(b"x", STAT._replace(mzxid=9))
     assert one(plain, later) == []
@@ -87,7 +87,7 @@ def test_null_and_empty_data_differ() -> None:
     assert one(records_.make(None, STAT), records_.make(b"", STAT))[0].aspects == (Aspect.DATA,)
 
 
-def test_ephemerals_count_only_where_asked() -> None:
+def test_ephemerals_are_compared_only_on_request() -> None:
     eph = records_.make(b"x", STAT._replace(ephemeral_owner=7), owner=7)
     assert list(differences([], [[(b"/a", eph)]])) == []
     assert list(differences([], [[(b"/a", eph)]], has_ephemerals=True)) == [ZnodeDifference(b"/a", None, eph)]

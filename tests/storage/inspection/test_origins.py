@@ -1,4 +1,4 @@
-"""Where clients wrote from: from notes to an answer for a session and a zxid."""
+"""Finding the address that a session wrote from at a zxid, by the origin notes in the log."""
 
 from __future__ import annotations
 
@@ -45,12 +45,12 @@ def test_a_note_counts_from_its_zxid_until_the_next() -> None:
     assert origins.at(8, 5) is None
 
 
-def test_what_is_said_again_counts_from_where_the_log_begins() -> None:
+def test_a_repeated_note_applies_from_the_start_of_the_log() -> None:
     origins = followed(segment(50), segment(51, OriginNote(AS_BEFORE, 7, HERE)))
     assert origins.at(7, 50) == HERE
 
 
-def test_what_is_said_again_changes_nothing_where_it_is_known() -> None:
+def test_a_repeated_note_does_not_change_a_known_origin() -> None:
     origins = followed(
         segment(50, OriginNote(50, 7, HERE)),
         segment(51, OriginNote(51, 7, THERE)),
@@ -59,7 +59,7 @@ def test_what_is_said_again_changes_nothing_where_it_is_known() -> None:
     assert [origins.at(7, zxid) for zxid in (50, 51, 52)] == [HERE, THERE, THERE]
 
 
-def test_after_a_hole_nobody_is_known_until_it_is_said_again() -> None:
+def test_after_a_gap_origins_are_unknown_until_they_are_repeated() -> None:
     origins = followed(
         segment(1, OriginNote(1, 7, HERE)),
         segment(10, prev_zxid=9),
@@ -88,7 +88,7 @@ def test_notes_that_cannot_be_read_are_damage_and_the_rest_is_shown(tmp_path: Pa
 
 
 @pytest.mark.parametrize("begin", [False, True])
-def test_origins_kept_in_step_with_versions_are_those_of_the_whole_log(tmp_path: Path, begin: bool) -> None:
+def test_origins_collected_along_with_versions_equal_those_of_the_whole_log(tmp_path: Path, begin: bool) -> None:
     story, store = History(), Store.open(tmp_path)
     store.recover()
     zxid = 1 << 32

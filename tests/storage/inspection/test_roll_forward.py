@@ -1,4 +1,4 @@
-"""Following the log in steps, with what was changed in a file: it arrives where it does in one go."""
+"""Replaying the log in steps, with changes spilled to a file, gives the same tree as replaying it at once."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_each_length_of_the_steps_leads_to_the_same_tree(made: Made, step_bytes:
     log.close()
 
 
-def test_damage_is_met_in_whichever_step_it_lies(made: Made) -> None:
+def test_damage_is_found_in_any_step(made: Made) -> None:
     segment = made.history.segments[12]
     rewrite_segment(made.root / "log", 12, flip(segment.data, 60))
     log = StoredLog(made.root / "log")
@@ -38,7 +38,7 @@ def test_damage_is_met_in_whichever_step_it_lies(made: Made) -> None:
 
 
 @pytest.mark.parametrize("method", ["take", "get_many"])
-def test_without_room_for_what_changes_that_is_said_and_no_damage(
+def test_lack_of_temporary_space_is_reported_and_is_not_damage(
     made: Made, monkeypatch: pytest.MonkeyPatch, method: str
 ) -> None:
     def full(*_: object) -> None:

@@ -1,4 +1,4 @@
-"""Beside a writer that never rests: what is shown is one state of many, whole, or the reader is told."""
+"""Inspection beside a busy writer sees one consistent state, or reports an error."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from zkstore.storage.store import Store
 
 
 class Writer(threading.Thread):
-    """Appends, writes checkpoints, takes snapshots and purges, and remembers the digest at each end of a segment."""
+    """Appends, checkpoints, takes snapshots and purges, and records the digest at the end of each segment."""
 
     def __init__(self, root: Path) -> None:
         super().__init__()
@@ -51,7 +51,7 @@ class Writer(threading.Thread):
 
 
 @pytest.mark.thorough
-def test_a_reader_sees_whole_states_only(tmp_path: Path) -> None:
+def test_a_reader_sees_only_consistent_states(tmp_path: Path) -> None:
     make_first(tmp_path)
     writer = Writer(tmp_path)
     writer.start()
@@ -62,7 +62,7 @@ def test_a_reader_sees_whole_states_only(tmp_path: Path) -> None:
             try:
                 with open_source(tmp_path) as source:
                     view = source.view()
-                    count = sum(1 for _ in view.znodes())  # which compares the digest
+                    count = sum(1 for _ in view.znodes())  # This also checks the digest.
                     assert count >= 4
                     before = [zxid for zxid, _ in source.txns()]
                     assert before == sorted(set(before))

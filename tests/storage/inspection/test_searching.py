@@ -1,4 +1,4 @@
-"""Finding: patterns mean what a shell's user expects."""
+"""Searching for znodes, with patterns that behave as in a shell."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def test_what_was_typed_in_another_encoding_is_found_in_data_of_that_encoding() 
     assert not data_matcher(typed, is_fixed=True)("caf\u00e9".encode())
 
 
-def test_found_are_all_that_match_and_what_lies_after_a_cursor(tmp_path: Path) -> None:
+def test_a_search_returns_all_matches_and_continues_after_a_cursor(tmp_path: Path) -> None:
     made = make(tmp_path / "data")
     counts: list[int] = []
     with open_source(made.root) as source:

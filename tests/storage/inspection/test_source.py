@@ -1,4 +1,4 @@
-"""Sources: what is known at once, txns, moments, and what is no source at all."""
+"""`Source`: its summary, its txns, points in time, and paths that are not a source."""
 
 from __future__ import annotations
 
@@ -37,26 +37,26 @@ def files(root: Path) -> dict[Path, tuple[bytes, int]]:
     return {path: (path.read_bytes(), path.stat().st_mtime_ns) for path in root.rglob("*") if path.is_file()}
 
 
-def test_the_facts_of_a_directory(made: Made) -> None:
+def test_the_info_of_a_directory(made: Made) -> None:
     with open_source(made.root) as source:
-        facts = source.info
-        assert facts.kind == "data directory"
-        assert facts.problems == []
-        assert (facts.start.zxid, facts.end.zxid) == (0, made.end)
-        assert facts.reach == [ZxidRange(0, made.end)]
-        assert facts.has_segments
-        assert facts.checkpoint is not None
-        assert facts.checkpoint.znodes == len(made.states[facts.checkpoint.zxid])
-        assert [snapshot.zxid for snapshot in facts.snapshots] == sorted(snapshot.zxid for snapshot in facts.snapshots)
-        assert facts.clean is not None
-        assert facts.clean.zxid == made.end
-        assert facts.holder == ""
-        assert facts.first_time_ms == START_MS
-        assert facts.formats == {"directory": 1, "log": 4, "segment": 2, "image": 1}
-        assert 0 < facts.log_used_bytes <= facts.log_file_bytes < facts.total_bytes
+        info = source.info
+        assert info.kind == "data directory"
+        assert info.problems == []
+        assert (info.start.zxid, info.end.zxid) == (0, made.end)
+        assert info.reach == [ZxidRange(0, made.end)]
+        assert info.has_segments
+        assert info.checkpoint is not None
+        assert info.checkpoint.znodes == len(made.states[info.checkpoint.zxid])
+        assert [snapshot.zxid for snapshot in info.snapshots] == sorted(snapshot.zxid for snapshot in info.snapshots)
+        assert info.clean is not None
+        assert info.clean.zxid == made.end
+        assert info.holder == ""
+        assert info.first_time_ms == START_MS
+        assert info.formats == {"directory": 1, "log": 4, "segment": 2, "image": 1}
+        assert 0 < info.log_used_bytes <= info.log_file_bytes < info.total_bytes
 
 
-def test_looking_changes_nothing_and_needs_no_right_to_write(tmp_path: Path) -> None:
+def test_inspection_changes_nothing_and_needs_no_write_permission(tmp_path: Path) -> None:
     made = make(tmp_path / "data")
     before = files(made.root)
     for path in [made.root, *made.root.rglob("*")]:
@@ -100,7 +100,7 @@ def test_txns_come_with_their_zxids_from_and_to_any_place(made: Made) -> None:
         assert list(source.txns(containing=b"/such/a/path/is/nowhere")) == []
 
 
-def test_moments_lead_to_zxids(made: Made) -> None:
+def test_points_in_time_resolve_to_zxids(made: Made) -> None:
     with open_source(made.root) as source:
         assert source.resolve("0x100000002") == EPOCH + 2
         assert source.resolve("7") == 7
@@ -120,14 +120,14 @@ def test_moments_lead_to_zxids(made: Made) -> None:
         assert source.time_ms_at(2 * EPOCH - 1) is None
 
 
-def test_a_moment_to_the_second_is_as_of_its_end(made: Made) -> None:
+def test_a_time_given_in_seconds_means_the_end_of_that_second(made: Made) -> None:
     with open_source(made.root) as source:
         time_ms = source.time_ms_at(made.end) or 0
         assert source.resolve(java_date(time_ms)) == made.end
         assert source.resolve(datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="seconds")) == made.end
 
 
-def test_a_time_that_lies_ahead_is_told_and_may_only_end_a_span(made: Made) -> None:
+def test_a_future_time_is_reported_and_may_only_end_a_range(made: Made) -> None:
     with open_source(made.root) as source:
         ahead = datetime.fromtimestamp(time.time() + 3600, UTC).isoformat()
         with pytest.raises(StorageError, match="is in the future: it is"):
@@ -153,7 +153,9 @@ def test_a_span_may_begin_before_the_first_txn_ever(made: Made, tmp_path: Path) 
         source.resolve_since("2001-01-01")
 
 
-def test_what_another_user_keeps_to_himself_is_one_sentence(made: Made, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_another_users_private_directory_gives_a_one_sentence_error(
+    made: Made, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def refuse(path: Path, log_directory: Path | None) -> None:
         raise PermissionError(errno.EACCES, "Permission denied", str(path / "log" / "data.mdb"))
 
@@ -188,16 +190,16 @@ def test_a_log_elsewhere_is_found_where_it_is_named(tmp_path: Path, made: Made) 
         assert dict(source.view().znodes()) == made.states[source.view().zxid]
 
 
-def test_a_log_of_another_directory_is_told(tmp_path: Path, made: Made) -> None:
+def test_a_log_of_another_directory_is_reported(tmp_path: Path, made: Made) -> None:
     shutil.copytree(made.root, tmp_path / "data")
     make(tmp_path / "other")
     shutil.rmtree(tmp_path / "data" / "log")
     shutil.copytree(tmp_path / "other" / "log", tmp_path / "data" / "log")
     with open_source(tmp_path / "data") as source:
-        assert any("belongs to another data directory" in trouble for trouble in source.info.problems)
+        assert any("belongs to another data directory" in problem for problem in source.info.problems)
 
 
-def test_what_only_the_journal_has_is_shown_like_all_else_beside_a_server_and_after_a_crash(tmp_path: Path) -> None:
+def test_txns_that_are_only_in_the_journal_are_shown_beside_a_server_and_after_a_crash(tmp_path: Path) -> None:
     history, store = History(), Store.open(tmp_path)
     store.append(history.fill(3, bytes(100_000)))
     store.append(history.fill(2))
@@ -214,7 +216,7 @@ def test_what_only_the_journal_has_is_shown_like_all_else_beside_a_server_and_af
     look()
 
 
-def test_a_tree_from_elsewhere_has_no_past_in_the_log(tmp_path: Path) -> None:
+def test_an_installed_tree_has_no_history_in_the_log(tmp_path: Path) -> None:
     other = History()
     other.fill(5)
     store = Store.open(tmp_path)
@@ -223,7 +225,7 @@ def test_a_tree_from_elsewhere_has_no_past_in_the_log(tmp_path: Path) -> None:
     incoming.put(list(other.tree.records.items()))
     mark = ImageMark(other.tree.zxid, other.tree.digest, other.segments[-1].crc, restarts_log=True)
     incoming.finish(mark, other.tree.sessions)
-    store.checkpoint.replace_by(incoming.path)  # and the power goes before the log is restarted
+    store.checkpoint.replace_by(incoming.path)  # The power fails before the log is restarted.
     store.close()
     with open_source(tmp_path) as source:
         assert "came from elsewhere" in source.info.problems[0]
@@ -244,7 +246,7 @@ def test_a_purged_log_reaches_back_to_the_oldest_image_and_older_images_stand_al
             source.view(first + 1)
 
 
-def test_a_damaged_segment_is_passed_over_and_told(tmp_path: Path) -> None:
+def test_a_damaged_segment_is_skipped_and_reported(tmp_path: Path) -> None:
     made = make(tmp_path / "data")
     rewrite_segment(made.root / "log", 5, b"nothing of use")
     with open_source(made.root) as source:
@@ -268,7 +270,7 @@ def test_a_newer_format_is_refused(tmp_path: Path) -> None:
         open_source(made.root)
 
 
-def test_what_is_no_source_is_named(tmp_path: Path, made: Made) -> None:
+def test_a_path_that_is_not_a_source_is_reported(tmp_path: Path, made: Made) -> None:
     places: dict[str, str] = {
         "nowhere": "no such file or directory",
         "empty": "this directory is empty",
@@ -323,7 +325,7 @@ def test_a_directory_of_which_nothing_can_be_read_says_so(tmp_path: Path) -> Non
 def test_an_image_of_an_older_zkstore_without_counts_is_read(tmp_path: Path) -> None:
     history, store = History(), Store.open(tmp_path)
     store.append([history.add(create(b"/a"))])
-    history.checkpoint(store)  # which tells no counts
+    history.checkpoint(store)  # This writes no counts.
     store.close()
     with open_source(tmp_path) as source:
         view = source.view()
@@ -333,7 +335,7 @@ def test_an_image_of_an_older_zkstore_without_counts_is_read(tmp_path: Path) -> 
         assert (source.info.checkpoint.znodes, source.info.checkpoint.data_bytes) == (5, None)
 
 
-def test_what_an_ensemble_may_yet_give_up_is_known(tmp_path: Path) -> None:
+def test_the_possibly_uncommitted_tail_of_a_member_is_known(tmp_path: Path) -> None:
     history, store = History(), Store.open(tmp_path)
     store.recover()
     store.log.set_ensemble_id(bytes(range(16)))
@@ -344,7 +346,7 @@ def test_what_an_ensemble_may_yet_give_up_is_known(tmp_path: Path) -> None:
         assert source.info.committed_zxid == history.segments[-1].digest_zxid == source.info.end.zxid - 1
 
 
-def test_what_an_observer_of_apaches_has_from_a_leader_in_step_is_committed(tmp_path: Path) -> None:
+def test_what_an_observer_of_apache_received_from_a_synced_leader_is_committed(tmp_path: Path) -> None:
     history, store = History(), Store.open(tmp_path)
     store.recover()
     store.log.set_ensemble_id(bytes(range(16)))
@@ -353,13 +355,13 @@ def test_what_an_observer_of_apaches_has_from_a_leader_in_step_is_committed(tmp_
     store.append(history.fill(3))
     with open_source(tmp_path) as source:
         assert source.info.is_committed
-    store.log.set_epochs(Epochs(6, 5))  # what the next leader sends may yet be taken back
+    store.log.set_epochs(Epochs(6, 5))  # What the next leader sends may still be rolled back.
     with open_source(tmp_path) as source:
         assert not source.info.is_committed
     store.close()
 
 
-def test_who_looks_before_a_gap_is_told_where_that_is(tmp_path: Path) -> None:
+def test_a_query_before_a_gap_reports_where_the_gap_is(tmp_path: Path) -> None:
     purged = make(tmp_path / "data", purges=True)
     earlier = tmp_path / "data" / "past-2026-11-24T20-45-12"
     earlier.mkdir()
@@ -371,7 +373,7 @@ def test_who_looks_before_a_gap_is_told_where_that_is(tmp_path: Path) -> None:
             source.resolve("2001-01-01")
 
 
-def test_who_goes_back_in_a_backup_reads_each_of_its_blocks_once(
+def test_reading_a_backup_backwards_reads_each_block_once(
     made: Made, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     backup = tmp_path / "all.zkb"
@@ -387,7 +389,7 @@ def test_who_goes_back_in_a_backup_reads_each_of_its_blocks_once(
         assert len([*source.segments_back()]) > len(places) == len(set(places)) > 0
 
 
-def test_the_way_back_is_the_way_forth(made: Made) -> None:
+def test_reading_backwards_gives_the_same_segments_as_reading_forwards(made: Made) -> None:
     with open_source(made.root) as source:
         there = [*source.segments()]
         assert [*source.segments_back()] == there[::-1]

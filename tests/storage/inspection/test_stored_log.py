@@ -1,4 +1,4 @@
-"""The log read beside a server that writes it."""
+"""Reading the log while a server writes it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from zkstore.storage import journal
 from zkstore.storage.inspection.stored_log import StoredLog
 from zkstore.storage.log import Log
 
-BIG = bytes(200_000)  # some four of these fill a journal
+BIG = bytes(200_000)  # About four of these fill a journal.
 
 
 @pytest.fixture
@@ -24,7 +24,7 @@ def test_a_journal_that_is_written_while_it_is_read_is_no_damage(
 ) -> None:
     log = Log(tmp_path)
     log.append(history.fill(1, BIG))
-    while log.unflushed:  # until the table takes all, and the journal is written from its beginning again
+    while log.unflushed:  # Continue until the journal is flushed to the table, and is written from its start again.
         before = journal.read(log.path / "journal")
         log.append(history.fill(1, BIG))
     for _ in range(3):
@@ -38,14 +38,14 @@ def test_a_journal_that_is_written_while_it_is_read_is_no_damage(
     log.close()
 
 
-def test_damage_in_the_journal_is_told_once(tmp_path: Path, history: History) -> None:
+def test_damage_in_the_journal_is_reported_once(tmp_path: Path, history: History) -> None:
     log = Log(tmp_path)
     log.append(history.fill(3))
     log.abandon()
     file = tmp_path / "journal"
     file.write_bytes(flip(file.read_bytes(), 5000))
     stored = StoredLog(tmp_path)
-    [trouble] = stored.problems
-    assert "do not match their checksum" in trouble
+    [problem] = stored.problems
+    assert "do not match their checksum" in problem
     assert stored.end.zxid == 0
     stored.close()

@@ -1,4 +1,4 @@
-"""Moments: every way to write one means what it says."""
+"""Parsing of points in time, in every supported notation."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ HOUR_MS = 3_600_000
         ("0x100000007", (1 << 32) + 7),
         ("42", 42),
         ("0XfF", 255),
-        ("0000000000000064", 0x64),  # as a snapshot's directory is called
+        ("0000000000000064", 0x64),  # the name of a snapshot's directory
         ("00000001000000ab", (1 << 32) + 0xAB),
         ("1000000000000000", 10**15),
         ("2h ago", None),
@@ -36,7 +36,7 @@ def test_a_zxid_is_decimal_or_hex(text: str, zxid: int | None) -> None:
     assert time_parsing.zxid_of(text) == zxid
 
 
-def test_a_number_that_no_zxid_can_be_is_refused() -> None:
+def test_a_number_outside_the_range_of_zxids_is_refused() -> None:
     with pytest.raises(StorageError, match="larger than any zxid"):
         time_parsing.zxid_of("0xffffffffffffffff")
 
@@ -102,7 +102,7 @@ def test_a_zone_counts_for_times_of_a_day(text: str, hours: int) -> None:
 
 @pytest.fixture(params=["UTC0", "CET-1CEST,M3.5.0,M10.5.0/3", "<-03>3"])
 def _zone(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """This machine's, as the C library has it; by its rules, for not every machine knows names of zones."""
+    """Set the C library's local time zone. It is given by its rules, because some machines have no zone database."""
     with monkeypatch.context() as patch:
         patch.setenv("TZ", request.param)
         time.tzset()
@@ -113,11 +113,11 @@ def _zone(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> It
 @pytest.mark.usefixtures("_zone")
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None)
 @given(st.integers(1_600_000_000, 2_000_000_000))
-def test_what_the_shell_prints_of_a_stat_is_that_moment(time_s: int) -> None:
+def test_a_time_that_the_shell_prints_in_a_stat_is_parsed_back(time_s: int) -> None:
     assert time_parsing.time_ms_of(java_date(time_s * 1000), NOW_MS) == time_s * 1000
 
 
-def test_an_hour_that_clocks_leave_out_is_the_one_that_they_go_on_with(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_hour_skipped_by_daylight_saving_time_means_the_following_one(monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
         patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
         time.tzset()
@@ -129,18 +129,18 @@ def test_an_hour_that_clocks_leave_out_is_the_one_that_they_go_on_with(monkeypat
 @pytest.mark.parametrize(
     "text", ["", "soon", "25:00", "2026-13-01", "3 moons ago", "ago", "tomorrow 14:00", "Sun Mar 1 14:00:00 XYZ 2026"]
 )
-def test_what_is_no_moment_is_refused_with_examples(text: str) -> None:
+def test_an_invalid_time_is_refused_with_examples(text: str) -> None:
     with pytest.raises(StorageError, match=r'is not a time or a zxid. Write a zxid .* or "2h ago"'):
         time_parsing.time_ms_of(text, NOW_MS)
 
 
 @pytest.mark.parametrize("text", ["2h ago", "now", "14:00", "yesterday 14:00:05", "today 9:00 +02:00"])
-def test_a_moment_can_be_told_so_that_it_is_the_same_later(text: str) -> None:
+def test_a_relative_time_can_be_rewritten_as_an_absolute_one(text: str) -> None:
     told = time_parsing.to_absolute(text, NOW_MS)
     for meaning in (time_parsing.time_ms_of, time_parsing.last_ms_of):
         assert meaning(told, NOW_MS + 100_000_000) == meaning(text, NOW_MS)
 
 
 @pytest.mark.parametrize("text", ["0x100000007", "42", "2026-03-01T14:00", "2026-03-01"])
-def test_a_moment_that_is_always_the_same_is_told_as_it_was_written(text: str) -> None:
+def test_an_absolute_time_is_kept_as_it_was_written(text: str) -> None:
     assert time_parsing.to_absolute(text, NOW_MS) == text

@@ -1,4 +1,4 @@
-"""Sizes: the sums that a plain walk over a whole tree gives, too."""
+"""Subtree sizes equal the sums from a plain walk over the whole tree."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which txns concern a path or a session: the same as looking at each one."""
+"""Filtering txns by path or session gives the same result as examining each txn."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def ignored(count: int) -> None:
 
 
 @pytest.mark.parametrize("path", [b"/", b"/app", b"/app/a", b"/many/005", b"/new", b"/app/other", b"/zookeeper/config"])
-def test_a_path_is_concerned_by_what_changes_it_or_what_lies_below(made: Made, path: bytes) -> None:
+def test_a_path_matches_txns_that_change_it_or_its_descendants(made: Made, path: bytes) -> None:
     prefix = path.rstrip(b"/") + b"/"
     with open_source(made.root) as source:
         expected = [
@@ -36,7 +36,7 @@ def test_a_path_is_concerned_by_what_changes_it_or_what_lies_below(made: Made, p
         assert (path == b"/zookeeper/config") is not bool(expected)
 
 
-def test_a_change_of_members_concerns_all_above_their_znode(tmp_path: Path) -> None:
+def test_a_reconfiguration_matches_all_ancestors_of_the_config_znode(tmp_path: Path) -> None:
     history, store = History(), Store.open(tmp_path)
     change = ReconfigTxn(RECONFIG, SESSION, 1, 0, b"server.1=zk1:2888:3888:participant")
     store.append([history.add(create(b"/app")), history.add(change)])

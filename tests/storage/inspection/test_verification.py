@@ -1,4 +1,4 @@
-"""Verification: silent about what is sound, exact about what is not."""
+"""Verification locates damage exactly, and reports nothing for intact data."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ EPOCH = 1 << 32
 
 @pytest.fixture
 def history(tmp_path: Path) -> History:
-    """What lies in `tmp_path`: 12 segments, snapshots after 3 and 6, a checkpoint after 9."""
+    """Fill `tmp_path` with 12 segments, snapshots after the 3rd and 6th, and a checkpoint after the 9th."""
     history = History()
     store = Store.open(tmp_path)
     store.recover()
@@ -34,7 +34,7 @@ def history(tmp_path: Path) -> History:
 
 
 def counted(tmp_path: Path) -> tuple[int, int, int, int]:
-    """Segments, txns, images, and segments in the journal, of a directory where all is well."""
+    """Verify an intact directory, and return its counts of segments, txns, images, and segments in the journal."""
     found = verify(tmp_path)
     assert found.findings == []
     return found.segments, found.txns, found.images, found.awaiting
@@ -47,7 +47,7 @@ def only(tmp_path: Path) -> Finding:
     return finding
 
 
-def test_a_sound_directory_has_no_findings(tmp_path: Path, history: History) -> None:
+def test_an_intact_directory_has_no_findings(tmp_path: Path, history: History) -> None:
     assert counted(tmp_path) == (12, 12, 3, 0)
     store = Store.open(tmp_path)
     store.log.drop_before(EPOCH + 3, at_most=9)

@@ -1,4 +1,4 @@
-"""The tree as of any zxid: the same znodes as a server had, from whatever image and log there is."""
+"""The view at any zxid has the same znodes as the server had, whichever image and log it is built from."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def test_a_znode_is_found_by_its_path(made: Made) -> None:
             assert view.get(path) == made.states[made.end - 40].get(path)
 
 
-def test_reads_under_way_go_on_when_another_one_finds_the_image_written_anew(tmp_path: Path) -> None:
+def test_reads_in_flight_continue_when_another_one_finds_the_image_rewritten(tmp_path: Path) -> None:
     history, store = History(), Store.open(tmp_path)
     names = [b"%04d" % each for each in range(300)]
     store.append([history.add(*(create(b"/" + name, bytes(200)) for name in names))])
@@ -120,7 +120,7 @@ def test_a_damaged_checkpoint_is_replaced_by_an_older_image_with_a_longer_overla
         assert dict(view.znodes()) == made.states[made.end]
 
 
-def test_without_another_image_what_is_damaged_is_passed_over_and_told(tmp_path: Path) -> None:
+def test_without_another_image_damaged_znodes_are_skipped_and_reported(tmp_path: Path) -> None:
     history, store = History(), Store.open(tmp_path)
     store.append([history.add(*(create(b"/n%04d" % each, b"content %d" % each) for each in range(1000)))])
     history.checkpoint(store)
@@ -146,7 +146,7 @@ def test_a_changed_znode_shows_in_the_digest(tmp_path: Path) -> None:
         assert "the znodes as of" in str(source.damage[0])
 
 
-def test_a_checkpoint_that_moves_on_under_the_reader_changes_nothing_for_them(tmp_path: Path) -> None:
+def test_a_checkpoint_that_advances_during_a_read_does_not_affect_it(tmp_path: Path) -> None:
     history, store = History(), Store.open(tmp_path)
     store.recover()
     store.append([history.add(*(create(b"/n%04d" % each, bytes(300)) for each in range(2000)))])

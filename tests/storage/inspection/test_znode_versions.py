@@ -1,4 +1,4 @@
-"""The versions of a znode: the same as looking at its record after every txn; and the lives of sessions."""
+"""A znode's versions match its record after every txn. Also covers the lifetimes of sessions."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Made:
 
 
 def seen(record: bytes | None) -> tuple[object, ...] | None:
-    """What a version tells, out of a record."""
+    """Return the fields of a record that a version reports."""
     if record is None:
         return None
     stat, extras = records_.stat_of(record), records_.extras_of(record)
@@ -56,7 +56,7 @@ def test_versions_are_the_changes_of_the_record(made: Made) -> None:
             assert found == expected, path
 
 
-def test_a_znode_created_anew_is_another_one(tmp_path: Path) -> None:
+def test_a_recreated_znode_is_a_different_one(tmp_path: Path) -> None:
     story, store = History(), Store.open(tmp_path)
     store.recover()
     store.append([story.add(open_session(), create(b"/a", b"1"), delete(b"/a"))])
@@ -89,14 +89,14 @@ def test_a_change_of_members_leaves_the_version_that_the_znode_has(tmp_path: Pat
             assert version.version == records_.stat_of(record).version
 
 
-def test_an_ephemeral_that_ends_with_its_session_is_told(made: Made) -> None:
+def test_an_ephemeral_that_ends_with_its_session_is_reported(made: Made) -> None:
     with open_source(made.root) as source:
         created, deleted = znode_versions.versions(source, b"/app/other")
     assert created.owner == OTHER_SESSION
     assert (deleted.what, deleted.ends_session, deleted.session_id) == (ChangeKind.DELETED, True, OTHER_SESSION)
 
 
-def test_children_that_come_and_go_are_told_where_wanted(made: Made) -> None:
+def test_created_and_deleted_children_are_reported_on_request(made: Made) -> None:
     with open_source(made.root) as source:
         plain = list(znode_versions.versions(source, b"/app"))
         full = list(znode_versions.versions(source, b"/app", has_children=True))
@@ -123,7 +123,7 @@ def test_what_was_there_when_history_begins_is_found(tmp_path: Path) -> None:
             list(znode_versions.versions(source, b"/app/a", 1))
 
 
-def test_a_session_has_a_life(made: Made) -> None:
+def test_the_lifetime_of_a_session_is_reported(made: Made) -> None:
     with open_source(made.root) as source:
         lives = znode_versions.session_lifetimes(source, {SESSION, OTHER_SESSION, 77, 0})
     assert lives.keys() == {SESSION, OTHER_SESSION, 77}

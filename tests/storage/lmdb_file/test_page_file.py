@@ -1,4 +1,4 @@
-"""LMDB's file by pages: which state counts, and what is no such file."""
+"""Reading an LMDB file page by page: the choice of the meta page, and files that are not LMDB's."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ from zkstore.storage.lmdb_file.page_file import PageFile
 
 @pytest.fixture
 def file(tmp_path: Path) -> Path:
-    """Two transactions: the newer one in one meta page, the older one in the other."""
+    """A file after two transactions, so that each meta page describes one of them."""
     write(tmp_path, {b"a": b"old"})
     write(tmp_path, {b"a": b"new"})
     return tmp_path / "data.mdb"
 
 
-def test_the_newer_meta_page_counts(file: Path) -> None:
+def test_the_newer_meta_page_is_used(file: Path) -> None:
     with PageFile(file) as found:
         assert content(opened(found)) == {b"a": b"new"}
         assert found.problems == []
 
 
 @pytest.mark.parametrize("page", [0, 1])
-def test_one_meta_page_can_be_done_without(file: Path, page: int) -> None:
+def test_one_intact_meta_page_is_enough(file: Path, page: int) -> None:
     whole = bytearray(file.read_bytes())
     with PageFile(file) as found:
         newest = found.newest().number
@@ -48,7 +48,7 @@ def test_without_any_meta_page_nothing_is_read(file: Path) -> None:
     ("content_", "words"),
     [(b"", "the file is empty"), (b"x", "not an LMDB file"), (b"a text\n" * 1000, "not an LMDB file")],
 )
-def test_another_file_is_none(tmp_path: Path, content_: bytes, words: str) -> None:
+def test_a_foreign_file_is_refused(tmp_path: Path, content_: bytes, words: str) -> None:
     file = tmp_path / "data.mdb"
     file.write_bytes(content_)
     with pytest.raises(DamageError, match=words), PageFile(file) as found:
@@ -63,7 +63,7 @@ def test_another_version_of_lmdb_is_named(file: Path) -> None:
         PageFile(file)
 
 
-def test_a_file_that_is_not_there_is_an_error_of_ours(tmp_path: Path) -> None:
+def test_a_missing_file_is_a_storage_error(tmp_path: Path) -> None:
     with pytest.raises(StorageError, match="cannot be read"):
         PageFile(tmp_path / "data.mdb")
 

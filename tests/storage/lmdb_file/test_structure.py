@@ -1,4 +1,4 @@
-"""The structure of LMDB's files: what is sound passes, and what would lead LMDB astray is named."""
+"""The structure check accepts intact LMDB files, and reports corruption that would mislead or crash LMDB."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ PAGE_BYTES = 4096
 
 
 def made(path: Path, rounds: int = 4) -> Path:
-    """A file in which much was written and deleted, with large values, empty databases and lists of free pages."""
+    """Make a file with many writes and deletions, large values, empty databases and lists of free pages."""
     random = Random(rounds)
     with lmdb.open(str(path), max_dbs=3, map_size=64 << 20) as env:
         names = [env.open_db(name) for name in (b"one", b"two", b"empty")]
@@ -49,27 +49,27 @@ def _disarmed() -> Iterator[None]:
     failpoints.arm("")
 
 
-def spoil(file: Path, at: int, content: bytes) -> None:
+def corrupt(file: Path, at: int, content: bytes) -> None:
     with file.open("r+b") as opened:
         opened.seek(at)
         opened.write(content)
 
 
 def newest_meta(file: Path) -> int:
-    """Where the page begins that counts."""
+    """Return the offset of the current meta page."""
     content = file.read_bytes()
     return max((0, PAGE_BYTES), key=lambda at: int.from_bytes(content[at + 144 : at + 152], "little"))
 
 
 def root_of(file: Path, database: int) -> int:
-    """The root page of the list of free pages (0) or of databases (1)."""
+    """Return the root page of the list of free pages (0) or of databases (1)."""
     at = newest_meta(file) + 40 + 48 * database + 40
     return int.from_bytes(file.read_bytes()[at : at + 8], "little")
 
 
 @settings(max_examples=trials(13))
 @given(st.integers(0, 12))
-def test_whatever_lmdb_has_written_is_sound(rounds: int) -> None:
+def test_whatever_lmdb_has_written_passes(rounds: int) -> None:
     import tempfile
 
     with tempfile.TemporaryDirectory() as path:
@@ -77,13 +77,13 @@ def test_whatever_lmdb_has_written_is_sound(rounds: int) -> None:
 
 
 def stored(file: Path, name: bytes) -> list[tuple[bytes, bytes]]:
-    """What LMDB reads."""
+    """Return the rows as LMDB reads them."""
     with lmdb.open(str(file.parent), max_dbs=3, readonly=True, lock=False) as env, env.begin() as view:
         return list(view.cursor(db=env.open_db(name, txn=view, create=False)))
 
 
 def read(file: Path, name: bytes) -> list[tuple[bytes, bytes]]:
-    """The same by `StructureCheck.columns`, and all else looked at, too."""
+    """Return the rows as `StructureCheck.columns` reads them, and check the rest of the file too."""
     with structure.opened(file) as opened:
         found = [row for keys, values in opened.columns(name) for row in zip(keys, values, strict=True)]
         opened.finish()
@@ -118,8 +118,8 @@ def test_damage_of_a_leaf_of_rows_of_one_form_is_found_as_that_of_another(tmp_pa
     file = tmp_path / "data.mdb"
     page = file.read_bytes().index(b"00000" + bytes(100)) // PAGE_BYTES
     content = file.read_bytes()[page * PAGE_BYTES : (page + 1) * PAGE_BYTES]
-    node = int.from_bytes(content[24:26], "little")  # the fifth one's
-    for at, spoilt, message in (
+    node = int.from_bytes(content[24:26], "little")  # the fifth node
+    for at, corrupted, message in (
         (0, b"\x63", "it says that it is page"),
         (10, b"\x01", "at the wrong level of the tree"),
         (12, b"\x00\x00", "offsets end at 0"),
@@ -130,12 +130,12 @@ def test_damage_of_a_leaf_of_rows_of_one_form_is_found_as_that_of_another(tmp_pa
         (node + 4, b"\x02", "a value extends past the page"),
         (node + 6, b"\xff\xff", "a value extends past the page"),
     ):
-        spoil(file, page * PAGE_BYTES + at, spoilt)
+        corrupt(file, page * PAGE_BYTES + at, corrupted)
         with pytest.raises(DamageError, match=message):
             read(file, b"one")
         with pytest.raises(DamageError, match=message):
             structure.check(file)
-        spoil(file, page * PAGE_BYTES, content)
+        corrupt(file, page * PAGE_BYTES, content)
 
 
 def test_rows_end_with_an_error_where_pages_or_rows_are_missing(file: Path) -> None:
@@ -146,12 +146,12 @@ def test_rows_end_with_an_error_where_pages_or_rows_are_missing(file: Path) -> N
 
 
 def test_flags_of_the_list_of_databases_are_found(file: Path) -> None:
-    spoil(file, newest_meta(file) + 40 + 48 + 4, b"\x04")
+    corrupt(file, newest_meta(file) + 40 + 48 + 4, b"\x04")
     with pytest.raises(DamageError, match="the list of databases has flags 0x4"):
         structure.check(file)
 
 
-def test_one_page_that_cannot_be_read_among_neighbours_is_named(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_unreadable_page_among_readable_ones_is_named(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     really, bad = os.pread, root_of(file, 1)
 
     def failing(descriptor: int, length: int, at: int) -> bytes:
@@ -164,7 +164,7 @@ def test_one_page_that_cannot_be_read_among_neighbours_is_named(file: Path, monk
         structure.check(file)
 
 
-def test_a_compact_copy_is_sound(file: Path, tmp_path: Path) -> None:
+def test_a_compacted_copy_passes(file: Path, tmp_path: Path) -> None:
     copy = tmp_path / "copy"
     copy.mkdir()
     with lmdb.open(str(file.parent), max_dbs=3) as env:
@@ -172,7 +172,7 @@ def test_a_compact_copy_is_sound(file: Path, tmp_path: Path) -> None:
     structure.check(copy / "data.mdb")
 
 
-def test_an_empty_file_is_for_others_to_judge(tmp_path: Path) -> None:
+def test_an_empty_file_is_left_to_other_checks(tmp_path: Path) -> None:
     (tmp_path / "data.mdb").touch()
     structure.check(tmp_path / "data.mdb")
 
@@ -193,13 +193,13 @@ def test_a_file_that_ends_too_early_is_found(file: Path) -> None:
 
 
 def test_a_file_that_is_something_else_is_found(file: Path) -> None:
-    spoil(file, 16, b"AAAA")
+    corrupt(file, 16, b"AAAA")
     with pytest.raises(DamageError, match=r"page 0 .* not an LMDB meta page"):
         structure.check(file)
 
 
 def test_pages_of_no_possible_size_are_found(file: Path) -> None:
-    spoil(file, 40, (12345).to_bytes(4, "little"))
+    corrupt(file, 40, (12345).to_bytes(4, "little"))
     with pytest.raises(DamageError, match="pages of 12345 bytes"):
         structure.check(file)
 
@@ -214,9 +214,9 @@ def test_pages_of_no_possible_size_are_found(file: Path) -> None:
         (16, b"\xf9\x0f", "a node is outside the page"),
     ],
 )
-def test_a_spoilt_head_of_a_page_is_found(file: Path, offset: int, content: bytes, message: str) -> None:
+def test_a_corrupt_page_header_is_found(file: Path, offset: int, content: bytes, message: str) -> None:
     root = root_of(file, 1)
-    spoil(file, root * PAGE_BYTES + offset, content)
+    corrupt(file, root * PAGE_BYTES + offset, content)
     with pytest.raises(DamageError, match=f"page {root} of the file is damaged: .*{message}"):
         structure.check(file)
 
@@ -224,35 +224,35 @@ def test_a_spoilt_head_of_a_page_is_found(file: Path, offset: int, content: byte
 def test_a_value_that_reaches_outside_is_found(file: Path) -> None:
     root = root_of(file, 1)
     (offset,) = Struct("<H").unpack_from(file.read_bytes(), root * PAGE_BYTES + 16)
-    spoil(file, root * PAGE_BYTES + offset, b"\xff\xff")
+    corrupt(file, root * PAGE_BYTES + offset, b"\xff\xff")
     with pytest.raises(DamageError, match="a value extends past the page"):
         structure.check(file)
 
 
 def test_a_page_that_is_free_and_in_use_is_found(file: Path) -> None:
-    """LMDB would write over it."""
+    """LMDB would overwrite that page."""
     free, used = root_of(file, 0), root_of(file, 1)
     content = file.read_bytes()[free * PAGE_BYTES : (free + 1) * PAGE_BYTES]
     (offset,) = Struct("<H").unpack_from(content, 16)
-    last_of_list = free * PAGE_BYTES + offset + 8 + 8 + 8  # after the node's head, its key and the list's length
-    spoil(file, last_of_list, used.to_bytes(8, "little"))
+    last_of_list = free * PAGE_BYTES + offset + 8 + 8 + 8  # Skip the node's header, its key and the list's length.
+    corrupt(file, last_of_list, used.to_bytes(8, "little"))
     with pytest.raises(DamageError, match=f"page {used} .* the list of free pages refers to it, and it is in use"):
         structure.check(file)
 
 
 def test_counts_that_do_not_fit_are_found(file: Path) -> None:
     at = newest_meta(file) + 40 + 48 + 32
-    spoil(file, at, (99).to_bytes(8, "little"))
+    corrupt(file, at, (99).to_bytes(8, "little"))
     with pytest.raises(DamageError, match="the list of databases should have"):
         structure.check(file)
 
 
 def test_metadata_of_txns_that_do_not_follow_each_other_is_found(file: Path) -> None:
-    """One bit of its number makes the older of two states pass for the newer one."""
+    """One flipped bit in the txn id can make the older state look like the newer one."""
     older = PAGE_BYTES - newest_meta(file)
     txn = int.from_bytes(file.read_bytes()[older + 144 : older + 152], "little")
     for bit, text in ((20, "are not consecutive"), (0, "belongs on the other meta page")):
-        spoil(file, older + 144, (txn ^ 1 << bit).to_bytes(8, "little"))
+        corrupt(file, older + 144, (txn ^ 1 << bit).to_bytes(8, "little"))
         with pytest.raises(DamageError, match=text):
             structure.check(file)
 
@@ -261,21 +261,21 @@ def test_metadata_of_txns_that_do_not_follow_each_other_is_found(file: Path) -> 
 def test_a_count_of_pages_that_nobody_knows_is_found(file: Path, bit: int) -> None:
     at = newest_meta(file) + 136
     last_page = int.from_bytes(file.read_bytes()[at : at + 8], "little")
-    spoil(file, at, (last_page ^ 1 << bit).to_bytes(8, "little"))
+    corrupt(file, at, (last_page ^ 1 << bit).to_bytes(8, "little"))
     with pytest.raises(DamageError, match=r"of which \d+ are known"):
         structure.check(file)
 
 
 def test_a_value_size_of_a_database_whose_values_have_any_is_found(file: Path) -> None:
-    """LMDB takes the file for none of its own then."""
-    spoil(file, newest_meta(file) + 40 + 48, b"\x04")
+    """LMDB would not recognize the file."""
+    corrupt(file, newest_meta(file) + 40 + 48, b"\x04")
     with pytest.raises(DamageError, match="the list of databases has flags 0x0 and a value size of 4"):
         structure.check(file)
 
 
 def test_flags_of_the_list_of_free_pages_are_found(file: Path) -> None:
-    """LMDB falls into an assertion over them."""
-    spoil(file, newest_meta(file) + 40 + 4, (0x0C).to_bytes(2, "little"))
+    """LMDB would fail an assertion on them."""
+    corrupt(file, newest_meta(file) + 40 + 4, (0x0C).to_bytes(2, "little"))
     with pytest.raises(DamageError, match="the list of free pages has flags 0xc"):
         structure.check(file)
 
@@ -296,8 +296,8 @@ def test_a_page_that_cannot_be_read_is_named_with_the_reason(file: Path) -> None
 
 
 @pytest.mark.thorough
-def test_no_single_bit_leads_to_anything_but_a_sentence(file: Path) -> None:
-    """What is found here and what is not, LMDB must survive: `tools/damage_sweep.py` tries that."""
+def test_no_single_flipped_bit_causes_anything_but_a_clear_error(file: Path) -> None:
+    """LMDB must survive whatever this check misses, which `tools/damage_sweep.py` tests."""
     random = Random(5)
     content = file.read_bytes()
     found = 0
@@ -305,20 +305,20 @@ def test_no_single_bit_leads_to_anything_but_a_sentence(file: Path) -> None:
         at = random.choice(
             (random.randrange(len(content)), random.randrange(len(content)) // PAGE_BYTES * PAGE_BYTES + 12)
         )
-        spoil(file, at, bytes([content[at] ^ 1 << random.randrange(8)]))
+        corrupt(file, at, bytes([content[at] ^ 1 << random.randrange(8)]))
         try:
             structure.check(file)
         except DamageError as error:
             assert str(file) in str(error)
             found += 1
-        spoil(file, at, content[at : at + 1])
+        corrupt(file, at, content[at : at + 1])
     assert found > 50
     structure.check(file)
 
 
 @pytest.mark.own_process
 def test_a_check_holds_only_a_small_part_of_the_large_values_at_a_time(tmp_path: Path) -> None:
-    """A log is such a file. What its check takes, a server keeps after its start, on top of the tree."""
+    """The log is such a file, and a server keeps the memory that this check used at startup, on top of the tree."""
     with lmdb.open(str(tmp_path), max_dbs=1, map_size=64 << 20, sync=False) as env:
         table = env.open_db(b"rows")
         with env.begin(write=True) as batch:

@@ -1,4 +1,4 @@
-"""Tables read by pages: the same rows as by LMDB, in order, and never what a writer wrote over."""
+"""Tables read page by page yield the same rows as LMDB, in order, and never pages that a writer has reused."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ VALUES = st.binary(max_size=30) | st.integers(1, 3).map(lambda count: bytes(coun
 
 
 def write(path: Path, rows: dict[bytes, bytes | None]) -> None:
-    """One transaction; None deletes."""
+    """Write the rows in one transaction. None deletes a row."""
     path.mkdir(exist_ok=True)
     env = lmdb.open(str(path), max_dbs=2, map_size=64 << 20)
     database = env.open_db(b"rows")
@@ -69,7 +69,7 @@ def test_a_table_reads_as_lmdb_wrote_it(
         assert list(table.get_many(wanted)) == list(map(expected.get, wanted))
 
 
-def test_what_a_writer_wrote_over_is_not_shown(tmp_path: Path) -> None:
+def test_pages_that_a_writer_has_reused_are_not_shown(tmp_path: Path) -> None:
     rows: dict[bytes, bytes | None] = {b"%05d" % each: b"x" * 50 for each in range(2000)}
     write(tmp_path, rows)
     with PageFile(tmp_path / "data.mdb") as file:
@@ -77,7 +77,7 @@ def test_what_a_writer_wrote_over_is_not_shown(tmp_path: Path) -> None:
         slices = table.slices(leaves=2)
         seen = dict(next(slices))
         write(tmp_path, dict.fromkeys(rows, b"y" * 50))
-        seen.update(next(slices))  # one transaction on, all is still there
+        seen.update(next(slices))  # One transaction later, all pages are still intact.
         assert set(seen.values()) == {b"x" * 50}
         for _ in range(3):
             write(tmp_path, dict.fromkeys(rows, b"z" * 50))
@@ -90,7 +90,7 @@ def test_what_a_writer_wrote_over_is_not_shown(tmp_path: Path) -> None:
         assert set(content(opened(file)).values()) == {b"z" * 50}
 
 
-def test_a_damaged_page_is_named_and_can_be_passed_over(tmp_path: Path) -> None:
+def test_a_damaged_page_is_named_and_can_be_skipped(tmp_path: Path) -> None:
     write(tmp_path, {b"%05d" % each: b"value %05d" % each for each in range(2000)})
     file = tmp_path / "data.mdb"
     whole = bytearray(file.read_bytes())
@@ -111,14 +111,14 @@ def test_a_damaged_page_is_named_and_can_be_passed_over(tmp_path: Path) -> None:
         assert table.get(b"00001") == b"value 00001"
 
 
-def test_pages_that_lead_in_circles_are_damage(tmp_path: Path) -> None:
+def test_a_cycle_of_pages_is_damage(tmp_path: Path) -> None:
     write(tmp_path, {b"%05d" % each: bytes(300) for each in range(500)})
     file = tmp_path / "data.mdb"
     with PageFile(file) as opened_file:
         root = opened(opened_file).root
         nodes = opened_file.page(root.page).offsets
     whole = bytearray(file.read_bytes())
-    for node in nodes:  # each child becomes the branch itself
+    for node in nodes:  # Point each child at the branch page itself.
         at = root.page * 4096 + node
         whole[at : at + 4] = root.page.to_bytes(4, "little")
     file.write_bytes(whole)

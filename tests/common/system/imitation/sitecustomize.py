@@ -1,8 +1,8 @@
-"""Makes a Python on Linux look like another one, if this folder is on PYTHONPATH. Its children inherit that.
+"""Makes Python on Linux imitate another platform when this directory is on PYTHONPATH. Child processes inherit that.
 
-    IMITATE=conda    the names that conda-forge's build lacks are gone
-    IMITATE=bare     all that only Linux has is gone, /proc too, and sockets behave as on macOS
-    IMITATE=darwin   the same, and `sys.platform` says so
+    IMITATE=conda    the names that conda-forge's build lacks are removed
+    IMITATE=bare     everything specific to Linux is removed, including /proc, and sockets behave as on macOS
+    IMITATE=darwin   the same, and `sys.platform` is "darwin"
 
 trio and `selectors` keep their epoll, which stands in for kqueue.
 """

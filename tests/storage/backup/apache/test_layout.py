@@ -9,7 +9,7 @@ from zkstore.errors import DamageError, DirectoryUnusableError
 from zkstore.storage.backup.apache import layout
 
 
-def test_only_names_that_a_server_gives_are_taken_in_the_order_of_zxids(tmp_path: Path) -> None:
+def test_only_file_names_that_a_server_writes_are_used_in_zxid_order(tmp_path: Path) -> None:
     names = ["snapshot.9", "snapshot.10.gz", "snapshot.a.snappy", "log.1", "log.1f"]
     others = ["snapshot.9.tmp", "snapshot.9.bak", "log.1.fixed", "snapshot.xyz", "snapshot", "log.1F", "other"]
     files = layout.find(written.place(tmp_path, dict.fromkeys([*names, *others], b"")))
@@ -18,7 +18,7 @@ def test_only_names_that_a_server_gives_are_taken_in_the_order_of_zxids(tmp_path
     assert (files.accepted_epoch, files.current_epoch, files.has_server_id) == (None, None, False)
 
 
-def test_the_directory_itself_may_be_named_and_the_logs_may_lie_elsewhere(tmp_path: Path) -> None:
+def test_the_version_directory_itself_may_be_given_and_the_logs_may_be_elsewhere(tmp_path: Path) -> None:
     written.place(tmp_path / "data", {"snapshot.0": b"", "currentEpoch": b"4", "acceptedEpoch": b"5\n"})
     written.place(tmp_path / "log", {"log.1": b""})
     (tmp_path / "data" / "myid").write_text("1")
@@ -28,7 +28,7 @@ def test_the_directory_itself_may_be_named_and_the_logs_may_lie_elsewhere(tmp_pa
         assert (files.accepted_epoch, files.current_epoch, files.has_server_id) == (5, 4, True)
 
 
-def test_what_is_no_such_directory_is_told(tmp_path: Path) -> None:
+def test_a_directory_of_another_kind_is_reported(tmp_path: Path) -> None:
     with pytest.raises(DirectoryUnusableError, match="there is no such directory"):
         layout.find(tmp_path / "none")
     with pytest.raises(DirectoryUnusableError, match=r"not the data directory of an Apache.*version-2/ in it"):
@@ -42,14 +42,14 @@ def test_what_is_no_such_directory_is_told(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["zoo.cfg", "zookeeper.properties"])
-def test_who_names_the_directory_of_a_configuration_is_pointed_to_the_file(tmp_path: Path, name: str) -> None:
+def test_a_configuration_directory_gives_an_error_that_points_to_the_file(tmp_path: Path, name: str) -> None:
     (tmp_path / name).write_text("dataDir=/var/lib/zookeeper")
     with pytest.raises(DirectoryUnusableError, match=rf"Name the {name} in it, which says where the data is"):
         layout.find(tmp_path)
 
 
 @pytest.mark.parametrize("link", ["data", "data/version-2"])
-def test_a_link_to_a_disk_that_is_not_mounted_is_told(tmp_path: Path, link: str) -> None:
+def test_a_link_to_an_unmounted_disk_is_reported(tmp_path: Path, link: str) -> None:
     (tmp_path / link).parent.mkdir(exist_ok=True)
     (tmp_path / link).symlink_to("/nowhere/zookeeper")
     with pytest.raises(DirectoryUnusableError, match=r"a link to /nowhere/zookeeper, and nothing is there"):
@@ -63,7 +63,7 @@ def test_another_version_of_the_layout_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"x", b"-1", b"\xff"])
-def test_an_epoch_that_is_no_number_is_damage(tmp_path: Path, content: bytes) -> None:
+def test_a_non_numeric_epoch_is_damage(tmp_path: Path, content: bytes) -> None:
     written.place(tmp_path, {"snapshot.0": b"", "currentEpoch": content})
     with pytest.raises(DamageError, match="currentEpoch: this should hold the number of an epoch"):
         layout.find(tmp_path)

@@ -17,7 +17,7 @@ BODIES = [
 
 
 def recovered(root: Path, snapshot_zxid: int, logs: dict[str, list[int]], up_to: int | None = None) -> Recovery:
-    """From a snapshot that holds /a as of its zxid, and these txns in files of these names."""
+    """Recover from a snapshot that holds /a as of its zxid, and from `logs`, which maps file names to txns."""
     nodes = [written.node(""), written.node("/zookeeper")]
     if snapshot_zxid:
         nodes.append(written.node("/a", b"", persisted=written.stat(1, version=snapshot_zxid - 1)))
@@ -29,27 +29,25 @@ def recovered(root: Path, snapshot_zxid: int, logs: dict[str, list[int]], up_to:
 SENT_TWICE = {
     "log.1": [1, 2, 3, 4, 5, 6],
     "log.3": [3, 4, 5, 6, 7, 8, 9],
-    "log.7": [7, 8, 1, 2],  # where the connection broke, and all came once more
+    "log.7": [7, 8, 1, 2],  # The connection broke here, and everything was sent again.
     "log.a": [10, 11, 12],
 }
 
 
 @pytest.mark.parametrize("snapshot_zxid", [0, 2, 6, 9])
-def test_what_a_server_was_sent_and_logged_twice_counts_once_and_in_its_order(
-    tmp_path: Path, snapshot_zxid: int
-) -> None:
+def test_txns_that_were_logged_twice_are_applied_once_and_in_order(tmp_path: Path, snapshot_zxid: int) -> None:
     found = recovered(tmp_path, snapshot_zxid, SENT_TWICE)
     assert (found.zxid, found.txns) == (12, 12 - snapshot_zxid)
     assert found.tree.nodes[b"/a"].startswith(b"\0\0\0\x0212")
     assert found.notes.count(REPEATED) == (snapshot_zxid < 6)
 
 
-def test_up_to_a_zxid_they_count_as_well(tmp_path: Path) -> None:
+def test_txns_that_were_logged_twice_also_work_with_an_end_zxid(tmp_path: Path) -> None:
     found = recovered(tmp_path, 6, SENT_TWICE, up_to=9)
     assert (found.zxid, [file.path.name for file in found.logs]) == (9, ["log.7", "log.3"])
 
 
-def test_what_is_in_no_file_is_missing_and_whoever_names_a_last_txn_does_without(tmp_path: Path) -> None:
+def test_missing_txns_are_an_error_unless_they_follow_the_end_zxid(tmp_path: Path) -> None:
     logs = {"log.1": [1, 2, 3], "log.6": [6, 7]}
     with pytest.raises(DamageError, match=r"log\.6: the txns 0x4 to 0x5 are missing before this, .*--up-to 0x3"):
         recovered(tmp_path, 0, logs)

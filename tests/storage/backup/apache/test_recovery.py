@@ -53,7 +53,7 @@ def test_a_snapshot_taken_while_writes_went_on_becomes_the_exact_tree(
     assert found.tree.wrapped_digest == server.trees[-1].wrapped_digest
 
 
-def test_the_newest_snapshot_that_is_whole_counts_and_the_others_are_named(tmp_path: Path) -> None:
+def test_the_newest_intact_snapshot_is_used_and_the_others_are_reported(tmp_path: Path) -> None:
     whole = written.snapshot()
     root = written.place(
         tmp_path,
@@ -78,7 +78,7 @@ def test_nothing_is_imported_where_the_logs_end_before_a_snapshot_that_cannot_be
     assert recovered(root, 4).zxid == 4
 
 
-def test_without_any_sound_snapshot_the_newest_one_is_named(tmp_path: Path) -> None:
+def test_without_any_intact_snapshot_the_newest_one_is_reported(tmp_path: Path) -> None:
     root = written.place(tmp_path, {"snapshot.0": b"", "snapshot.5": b"not one"})
     with pytest.raises(StorageError, match=r"none of the snapshots can be read; of the newest, .*snapshot\.5"):
         recovered(root)
@@ -101,7 +101,7 @@ def test_every_flipped_bit_of_a_snapshot_is_found(
 
 @settings(max_examples=trials(60))
 @given(st.integers(0, 1 << 16))
-def test_a_log_that_is_cut_anywhere_ends_with_its_last_whole_entry(
+def test_a_log_truncated_anywhere_ends_with_its_last_complete_entry(
     tmp_path_factory: pytest.TempPathFactory, cut: int
 ) -> None:
     bodies = creates(1, 5)
@@ -111,18 +111,19 @@ def test_a_log_that_is_cut_anywhere_ends_with_its_last_whole_entry(
         content = written.log(bodies, padding=0)[:cut] + padding
         root = written.place(tmp_path_factory.mktemp("cut"), {"snapshot.0": written.snapshot(), "log.1": content})
         if padding and 0 < cut < 8:
-            with pytest.raises(StorageError):  # half a header and zeros after it: no server leaves that
+            with pytest.raises(StorageError):  # No server leaves half a header followed by zeros.
                 recovered(root)
             continue
         found = recovered(root)
         assert found.zxid == sum(end <= cut for end in ends[1:])
         if padding and 8 <= cut < 16:
-            continue  # zeros are what the rest of a header is
-        if min(abs(cut - end) for end in ends) > 4:  # less may be the zeros that a checksum begins with
+            continue  # The rest of the header consists of zeros anyway.
+        # A smaller distance may cover only the leading zeros of a checksum.
+        if min(abs(cut - end) for end in ends) > 4:
             assert found.notes
 
 
-def test_a_wrong_checksum_amid_a_log_names_file_offset_and_the_last_sound_txn(tmp_path: Path) -> None:
+def test_a_wrong_checksum_inside_a_log_names_file_offset_and_the_last_valid_txn(tmp_path: Path) -> None:
     bodies = creates(1, 5)
     content = bytearray(written.log(bodies))
     third = 16 + sum(len(written.entry(body)) for body in bodies[:2])
@@ -145,7 +146,7 @@ def test_a_log_that_apaches_toolkit_has_repaired_is_pointed_to(tmp_path: Path) -
 
 
 def test_no_flipped_bit_makes_an_entry_the_last_one(tmp_path: Path) -> None:
-    """In its length, or in the letter at its end: it would look as if the server had died there."""
+    """A flip in an entry's length or end marker would look as if the server had died there."""
     content = written.log(creates(1, 4))
     size = len(written.entry(creates(1, 1)[0]))
     root = written.place(tmp_path, {"snapshot.0": written.snapshot()})
@@ -158,8 +159,8 @@ def test_no_flipped_bit_makes_an_entry_the_last_one(tmp_path: Path) -> None:
         assert recovered(root, 1).zxid == 1
 
 
-def test_what_follows_an_end_does_no_harm_where_the_next_log_goes_on(tmp_path: Path) -> None:
-    """A disk may have had the end of what was not written yet, and not its beginning."""
+def test_garbage_after_the_end_of_a_log_is_harmless_if_the_next_log_continues_it(tmp_path: Path) -> None:
+    """A disk may have stored the end of an unfinished write, but not its beginning."""
     first = written.log(creates(1, 2), padding=0) + bytes(100) + written.entry(creates(4, 1)[0])
     files = {"snapshot.0": written.snapshot(), "log.1": first, "log.3": written.log(creates(3, 2))}
     assert recovered(written.place(tmp_path, files)).zxid == 4
@@ -267,7 +268,7 @@ def test_a_log_without_a_snapshot_must_begin_at_the_beginning(tmp_path: Path) ->
 
 
 def test_an_ensemble_may_have_had_some_leaders_before_its_first_txn(tmp_path: Path) -> None:
-    """Of a 3.4 that always led there is no snapshot. How many children a parent has had tells what is missing."""
+    """A 3.4 server that was always the leader has no snapshot. A parent's child count reveals missing txns."""
     session = written.body(0x300000001, written.CREATE_SESSION, written.i32(4000))
     for created, path, is_whole in ((1, "/a", True), (2, "/a", False), (1, "/lost/a", False)):
         create = written.body(0x300000002, written.CREATE, written.create(path, b"", written.OPEN, created))
@@ -279,7 +280,7 @@ def test_an_ensemble_may_have_had_some_leaders_before_its_first_txn(tmp_path: Pa
             recovered(root)
 
 
-def test_a_digest_that_does_not_fit_is_refused_unless_that_is_asked_for(tmp_path: Path) -> None:
+def test_a_digest_mismatch_is_refused_unless_digests_are_ignored(tmp_path: Path) -> None:
     server = Server(3)
     server.run(10)
     bodies = [*server.bodies, written.body(11, written.CREATE_SESSION, written.i32(1), digest=12345)]
@@ -290,7 +291,7 @@ def test_a_digest_that_does_not_fit_is_refused_unless_that_is_asked_for(tmp_path
     assert recovered(root, 10).zxid == 10
 
 
-def test_a_snapshot_may_hold_some_of_the_txn_after_the_one_that_its_digest_is_of(tmp_path: Path) -> None:
+def test_a_snapshot_may_hold_part_of_the_txn_after_its_digest(tmp_path: Path) -> None:
     server = Server(8)
     server.run(12)
     whole = server.snapshot(7, 7)
@@ -311,7 +312,7 @@ def test_a_snapshot_may_hold_some_of_the_txn_after_the_one_that_its_digest_is_of
 
 @pytest.mark.parametrize("has_digests", [True, False])
 def test_a_snapshot_that_holds_more_than_the_logs_asks_for_the_log_directory(tmp_path: Path, has_digests: bool) -> None:
-    """Servers before 3.6 write no digest, but the znodes' own zxids tell."""
+    """Servers before 3.6 write no digest, but the zxids in the znodes reveal it."""
     server = Server(4, digests=has_digests)
     server.run(20)
     fuzzy = server.snapshot(5 if has_digests else 12, 12, digest=has_digests)
@@ -326,7 +327,7 @@ def test_a_snapshot_that_holds_more_than_the_logs_asks_for_the_log_directory(tmp
 
 
 @pytest.mark.parametrize("has_digests", [True, False])
-def test_up_to_a_zxid_no_snapshot_is_taken_that_holds_more(tmp_path: Path, has_digests: bool) -> None:
+def test_a_snapshot_beyond_the_end_zxid_is_not_used(tmp_path: Path, has_digests: bool) -> None:
     server = Server(6, digests=has_digests)
     server.run(20)
     files = {
@@ -342,7 +343,7 @@ def test_up_to_a_zxid_no_snapshot_is_taken_that_holds_more(tmp_path: Path, has_d
         recovered(written.place(tmp_path / "late", {"snapshot.5": files["snapshot.5"]}), 3)
 
 
-def test_endings_of_every_version_are_read(tmp_path: Path) -> None:
+def test_snapshot_trailers_of_every_version_are_read(tmp_path: Path) -> None:
     for name, content in (
         ("3.5", written.snapshot()),
         ("3.6", written.snapshot(digest=(0, 0))),
@@ -354,8 +355,8 @@ def test_endings_of_every_version_are_read(tmp_path: Path) -> None:
         recovered(written.place(tmp_path / "more", {"snapshot.9": written.snapshot() + b"more"}))
 
 
-def test_a_directory_of_3_4_becomes_one_of_today(tmp_path: Path) -> None:
-    """No digests, no /zookeeper/config, sessions that are closed without naming what goes with them."""
+def test_a_directory_of_3_4_is_converted(tmp_path: Path) -> None:
+    """3.4 has no digests and no /zookeeper/config, and its closeSession txns do not list the ephemerals."""
     owner = 0x0100000000000001
     bodies = [
         written.body(0x100000001, written.CREATE_SESSION, written.i32(4000), session_id=owner),

@@ -49,7 +49,7 @@ def test_a_damaged_block_is_refused(block: bytes) -> None:
         list(snappy.blocks(framed(block), Path("file")))
 
 
-def test_a_cut_file_is_refused() -> None:
+def test_a_truncated_file_is_refused() -> None:
     whole = framed(bytes([0x05, 0x10]) + b"hello").getvalue()
     assert b"".join(snappy.blocks(io.BytesIO(whole), Path("file"))) == b"hello"
     for end in range(len(HEADER) + 1, len(whole)):

@@ -39,7 +39,7 @@ def test_a_stream_that_ends_too_early_says_where() -> None:
 
 
 @pytest.mark.parametrize("length", [-2, 1 << 30])
-def test_a_length_that_cannot_be_is_damage(length: int) -> None:
+def test_an_impossible_length_is_damage(length: int) -> None:
     with pytest.raises(DamageError, match=f"a field cannot have {length} bytes, at byte 0"):
         window(written.i32(length), 4).buffer()
 

@@ -1,4 +1,4 @@
-"""Who, then, now: what a caller sees of the past. Every row holds for a client's history requests and for the page."""
+"""What each kind of caller may see of history. Every case holds for the client protocol and for the web UI."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ GONE, ANEW = "gone", "made anew"
 SHOWN, CLOSED, ABSENT = "shown", "NoAuth", "NoNode"
 
 
-class Ways(NamedTuple):
-    """One caller at both ways in, and the super user's client, which writes the history."""
+class Caller(NamedTuple):
+    """One caller's access through both interfaces, and the super user's client, which writes the history."""
 
     client: Client
     browser: Browser
     writer: Client
 
-    async def moment(self) -> int:
+    async def end_zxid(self) -> int:
         return (await self.writer.history.facts()).end_zxid
 
     async def events(self, path: str) -> list[tuple[int, str]]:
@@ -42,7 +42,7 @@ class Ways(NamedTuple):
         return [(each.zxid, each.path) for each in found]
 
     async def txns(self, path: str) -> list[tuple[int, str]]:
-        """As `events`, by the page. A watch reports no setACL."""
+        """Like `events`, but through the web UI. A watch does not report setACL."""
         found = reversed((await self.browser.ask("txns", path=path))["txns"])
         return [(int(txn["zxid"], 16), path) for txn in found for kind, path in txn["changes"] if kind != "setACL"]
 
@@ -56,7 +56,7 @@ class Ways(NamedTuple):
 
 
 @asynccontextmanager
-async def ways_of(who: str, directory: Path) -> AsyncIterator[Ways]:
+async def caller_as(who: str, directory: Path) -> AsyncIterator[Caller]:
     settings = {"history_enabled": True, "super_digest": acls.digest_id(b"super:pw"), "skip_acl": who == "skipACL"}
     async with live_page(directory, **settings) as live, connect(f"127.0.0.1:{live.port}") as client:
         browser = live.browser()
@@ -65,7 +65,7 @@ async def ways_of(who: str, directory: Path) -> AsyncIterator[Ways]:
             await client.add_auth("digest", f"{who}:pw".encode())
             await browser.order("login", scheme="digest", user=who, password="pw")
         await live.client.create("/app")
-        yield Ways(client, browser, live.client)
+        yield Caller(client, browser, live.client)
 
 
 async def outcome(reply: Awaitable[Any]) -> Any:
@@ -98,13 +98,13 @@ async def outcome(reply: Awaitable[Any]) -> Any:
         ("super", ALICE, ANEW, SHOWN),
     ],
 )
-async def test_a_past_value_is_shown_by_the_acls_of_then_and_now(
+async def test_a_past_value_needs_read_in_the_past_and_the_current_acl(
     who: str, then: Any, now: Any, sees: str, tmp_path: Path
 ) -> None:
-    async with ways_of(who, tmp_path) as ways:
-        writer, history, ask = ways.writer, ways.client.history, ways.browser.ask
+    async with caller_as(who, tmp_path) as caller:
+        writer, history, ask = caller.writer, caller.client.history, caller.browser.ask
         await writer.create("/app/key", b"secret", acl=then)
-        zxid = await ways.moment()
+        zxid = await caller.end_zxid()
         at = hex(zxid)
         await writer.set("/app/key", b"later")
         if now in (GONE, ANEW):
@@ -124,10 +124,10 @@ async def test_a_past_value_is_shown_by_the_acls_of_then_and_now(
 
         encoded = base64.b64encode(b"secret").decode()
         shows = {
-            "copy": "secret" in await outcome(ways.copy(zxid)),
-            "events": (zxid, "/app/key") in await ways.events("/app"),
-            "txns": (zxid, "/app/key") in await ways.txns("/app"),
-            "export": "secret" in await ways.export("/app", at),
+            "copy": "secret" in await outcome(caller.copy(zxid)),
+            "events": (zxid, "/app/key") in await caller.events("/app"),
+            "txns": (zxid, "/app/key") in await caller.txns("/app"),
+            "export": "secret" in await caller.export("/app", at),
             "search": bool((await ask("search", text="secret", values="true", at=at))[-1]["found"]),
             "versions": encoded in json.dumps(await ask("versions", path="/app/key")),
             "changes": bool((await ask("changes", path="/app", since=at, until=hex(zxid + 1)))["changes"]),
@@ -149,21 +149,21 @@ async def test_a_past_value_is_shown_by_the_acls_of_then_and_now(
 async def test_a_name_is_shown_by_the_acls_of_its_parent(
     who: str, then: Any, now: Any, is_named: bool, tmp_path: Path
 ) -> None:
-    async with ways_of(who, tmp_path) as ways:
-        writer, ask = ways.writer, ways.browser.ask
+    async with caller_as(who, tmp_path) as caller:
+        writer, ask = caller.writer, caller.browser.ask
         await writer.create("/app/dir", acl=then)
         await writer.create("/app/dir/child", b"1")
-        zxid = await ways.moment()
+        zxid = await caller.end_zxid()
         at = hex(zxid)
         await writer.set("/app/dir/child", b"2")
         await writer.set_acl("/app/dir", now)
 
         replies = {
-            "children_at": await outcome(ways.client.history.children_at("/app/dir", zxid)),
-            "events": await ways.events("/app"),
+            "children_at": await outcome(caller.client.history.children_at("/app/dir", zxid)),
+            "events": await caller.events("/app"),
             "children": (await ask("children", path="/app/dir", at=at)).get("rows"),
-            "txns": await ways.txns("/app"),
-            "export": await ways.export("/app", at),
+            "txns": await caller.txns("/app"),
+            "export": await caller.export("/app", at),
             "search": await ask("search", text="child", at=at),
             "changes": (await ask("changes", path="/app", since=hex(zxid - 1), until=at))["changes"],
             "undo since": await ask("plan", what="since", path="/app", at=at),
@@ -171,8 +171,8 @@ async def test_a_name_is_shown_by_the_acls_of_its_parent(
         }
         shows = {way: "child'" in str(reply).replace('"', "'") for way, reply in replies.items()}
         assert shows == dict.fromkeys(shows, is_named)
-        # A caller that knows the name needs no right to the parent, as with getData.
-        assert (await ways.client.history.get_at("/app/dir/child", zxid))[0] == b"1"
+        # A caller that knows the name needs no permission on the parent, as with getData.
+        assert (await caller.client.history.get_at("/app/dir/child", zxid))[0] == b"1"
         assert (await ask("znode", path="/app/dir/child", at=at))["size"] == 1
         assert (await ask("plan", what="since", path="/app/dir/child", at=at))["count"] == 1
 
@@ -187,40 +187,40 @@ async def test_a_name_is_shown_by_the_acls_of_its_parent(
         ("super", ALICE, acls.READ_ACL, True),
     ],
 )
-async def test_a_digest_in_a_past_acl_is_shown_to_admins_of_then_and_now(
+async def test_a_digest_in_a_past_acl_needs_admin_in_the_past_and_the_current_acl(
     who: str, then: Any, now: Any, is_shown: bool, tmp_path: Path
 ) -> None:
-    async with ways_of(who, tmp_path) as ways:
-        await ways.writer.create("/app/key", acl=then)
-        zxid = await ways.moment()
-        await ways.writer.set_acl("/app/key", now)
+    async with caller_as(who, tmp_path) as caller:
+        await caller.writer.create("/app/key", acl=then)
+        zxid = await caller.end_zxid()
+        await caller.writer.set_acl("/app/key", now)
 
         replies = {
-            "copy": await outcome(ways.copy(zxid)),
-            "znode": await ways.browser.ask("znode", path="/app/key", at=hex(zxid)),
-            "export": await ways.export("/app", hex(zxid)),
-            "undo": await ways.browser.ask("plan", what="since", path="/app", at=hex(zxid)),
+            "copy": await outcome(caller.copy(zxid)),
+            "znode": await caller.browser.ask("znode", path="/app/key", at=hex(zxid)),
+            "export": await caller.export("/app", hex(zxid)),
+            "undo": await caller.browser.ask("plan", what="since", path="/app", at=hex(zxid)),
         }
         shows = {way: HASH in str(reply) for way, reply in replies.items()}
         assert shows == dict.fromkeys(shows, is_shown)
 
 
-async def test_an_export_of_today_shows_digests_as_get_acl_does(tmp_path: Path) -> None:
-    async with ways_of("anybody", tmp_path) as ways:
+async def test_an_export_of_the_current_tree_shows_digests_as_get_acl_does(tmp_path: Path) -> None:
+    async with caller_as("anybody", tmp_path) as caller:
         for path, acl in (("/readable", READABLE), ("/shared", SHARED)):
-            await ways.writer.create(path, b"value", acl=acl)
-            exported = await ways.export(path, "")
+            await caller.writer.create(path, b"value", acl=acl)
+            exported = await caller.export(path, "")
             assert "value" in exported
-            assert (HASH in exported) == (HASH in str(await ways.client.get_acl(path))) == (acl == SHARED)
+            assert (HASH in exported) == (HASH in str(await caller.client.get_acl(path))) == (acl == SHARED)
 
 
 async def test_an_earlier_znode_stays_hidden_where_one_txn_replaces_it(tmp_path: Path) -> None:
-    async with ways_of("anybody", tmp_path) as ways:
-        await ways.writer.create("/app/key", acl=ALICE)
-        await ways.writer.transaction().set("/app/key", b"last").delete("/app/key").create("/app/key").commit()
-        created = [(await ways.moment(), "/app/key")]
-        assert await ways.events("/app/key") == created
-        assert await ways.txns("/app/key") == created
+    async with caller_as("anybody", tmp_path) as caller:
+        await caller.writer.create("/app/key", acl=ALICE)
+        await caller.writer.transaction().set("/app/key", b"last").delete("/app/key").create("/app/key").commit()
+        created = [(await caller.end_zxid(), "/app/key")]
+        assert await caller.events("/app/key") == created
+        assert await caller.txns("/app/key") == created
 
 
 @pytest.mark.parametrize(
@@ -230,12 +230,12 @@ async def test_an_earlier_znode_stays_hidden_where_one_txn_replaces_it(tmp_path:
 async def test_a_refusal_does_not_show_that_a_znode_was_there(
     question: str, query: dict[str, str], tmp_path: Path
 ) -> None:
-    async with ways_of("anybody", tmp_path) as ways:
-        await ways.writer.create("/app/once")
-        zxid = await ways.moment()
-        await ways.writer.delete("/app/once")
+    async with caller_as("anybody", tmp_path) as caller:
+        await caller.writer.create("/app/once")
+        zxid = await caller.end_zxid()
+        await caller.writer.delete("/app/once")
         for path in ("/app/once", "/app/never"):
-            assert await outcome(ways.client.history.get_at(path, zxid)) == ABSENT
-            refusal = await ways.browser.ask(question, path=path, at=hex(zxid), **query)
+            assert await outcome(caller.client.history.get_at(path, zxid)) == ABSENT
+            refusal = await caller.browser.ask(question, path=path, at=hex(zxid), **query)
             assert refusal == {"kind": ABSENT, "error": f"there is no {path}"}
-        assert "once" not in str(await ways.browser.ask(question, path="/app", at=hex(zxid), **query))
+        assert "once" not in str(await caller.browser.ask(question, path="/app", at=hex(zxid), **query))

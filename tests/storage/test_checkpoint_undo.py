@@ -1,4 +1,4 @@
-"""Checkpoints that are synced in pieces: a loss of power meanwhile leaves the one before, whole."""
+"""A checkpoint is synced in pieces. After a power cut meanwhile, its undo record restores the previous checkpoint."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ META_BYTES = 2 * 4096
 
 
 def two_checkpoints(path: Path) -> tuple[Checkpoint, Tree, dict[bytes, bytes]]:
-    """A checkpoint with a past, so that its file has free pages; and its tree, with the records as of then."""
+    """Return a checkpoint written twice, so that its file has free pages, with its tree and a copy of its records."""
     tree, checkpoint = Tree.new(), Checkpoint(path)
     write(checkpoint, tree, changed(tree, {b"/n%d" % number: record(b"1" * 99) for number in range(300)}, 1))
     write(checkpoint, tree, changed(tree, {b"/n%d" % number: record(b"2" * 99) for number in range(0, 300, 7)}, 2))
@@ -38,7 +38,7 @@ def third(tree: Tree) -> list[tuple[bytes, bytes | None]]:
 
 @pytest.fixture(scope="module")
 def files(tmp_path_factory: pytest.TempPathFactory) -> tuple[bytes, bytes, bytes, dict[bytes, bytes]]:
-    """The file before a checkpoint and after it, what leads back meanwhile, and the records before."""
+    """The file before and after a checkpoint, the undo record in between, and the records before."""
     path = tmp_path_factory.mktemp("tree")
     checkpoint, tree, records = two_checkpoints(path)
     before = (path / "data.mdb").read_bytes()
@@ -52,7 +52,7 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> tuple[bytes, bytes, bytes
 
 
 @given(seed=st.integers(0, 1 << 32), share=st.sampled_from([0.0, 0.1, 0.5, 0.9, 1.0]), has_meta=st.booleans())
-def test_whatever_a_loss_of_power_leaves_of_a_checkpoint_the_one_before_is_whole(
+def test_the_previous_checkpoint_survives_any_power_cut_during_the_next(
     files: tuple[bytes, bytes, bytes, dict[bytes, bytes]],
     tmp_path_factory: pytest.TempPathFactory,
     seed: int,
@@ -99,18 +99,18 @@ def test_a_checkpoint_that_cannot_be_synced_leaves_the_one_before_and_the_next_s
 
 def test_a_server_that_ends_gives_up_a_checkpoint_that_is_not_on_disk(tmp_path: Path) -> None:
     checkpoint, tree, records = two_checkpoints(tmp_path)
-    haste = Urgency()
-    haste.until_s = 0.0
+    urgency = Urgency()
+    urgency.until_s = 0.0
     checkpoint.begin()
     checkpoint.put(third(tree))
     with pytest.raises(GivenUpError):
-        checkpoint.finish(ImageMark(3, tree.digest, crc=7), tree.sessions, urgency=haste)
+        checkpoint.finish(ImageMark(3, tree.digest, crc=7), tree.sessions, urgency=urgency)
     again = Checkpoint(tmp_path)
     again.roll_back()
     assert loaded(again).records == records
 
 
-def test_a_way_back_that_is_not_about_the_file_as_it_is_leads_nowhere(tmp_path: Path) -> None:
+def test_an_undo_record_that_does_not_match_the_file_is_ignored(tmp_path: Path) -> None:
     checkpoint, tree, _ = two_checkpoints(tmp_path)
     failpoints.arm("checkpoint.finish.before_sync=fail(ENOSPC)")
     with pytest.raises(DiskFullError):
@@ -124,7 +124,7 @@ def test_a_way_back_that_is_not_about_the_file_as_it_is_leads_nowhere(tmp_path: 
     assert loaded(checkpoint).records == tree.records
 
 
-def test_a_way_back_beside_a_damaged_file_leaves_the_damage_to_whoever_loads_it(tmp_path: Path) -> None:
+def test_an_undo_record_beside_a_damaged_file_leaves_the_damage_to_the_loader(tmp_path: Path) -> None:
     checkpoint, tree, _ = two_checkpoints(tmp_path)
     failpoints.arm("checkpoint.finish.before_sync=fail(ENOSPC)")
     with pytest.raises(DiskFullError):

@@ -1,7 +1,7 @@
-"""Power cuts: the images that a loss of power leaves of a log's directory.
+"""Simulates power cuts by building the disk images that they can leave of a log's directory.
 
-The disk is modelled on what the log writes. When a call returns, all that it wrote is on disk. Of what is under way any
-sectors may be there, but nothing of LMDB's meta pages, the first two, which are written when all else is synced.
+The model follows what the log writes. When a call returns, everything that it wrote is on disk. Of a write in flight,
+any sectors may be on disk, except LMDB's two meta pages, which are written only after everything else is synced.
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ SECTOR_BYTES = 512
 
 
 class Image(NamedTuple):
-    """What is in the two files that an append may write to."""
+    """The content of the two files that an append may write to."""
 
     table: bytes
     journal: bytes
 
 
 def content(log: Path) -> Image:
-    """The files now."""
+    """Return the current content of the files."""
     return Image((log / "data.mdb").read_bytes(), (log / "journal").read_bytes())
 
 
 def cut(log: Path, image: Image) -> Path:
-    """A copy of a log's directory with that image; all else in it is always synced."""
+    """Return a copy of a log's directory with this image. Its other files are always synced."""
     copy = log.with_name("after-the-cut")
     shutil.rmtree(copy, ignore_errors=True)
     shutil.copytree(log, copy, ignore=shutil.ignore_patterns("lock.mdb"))
@@ -45,7 +45,7 @@ def cut(log: Path, image: Image) -> Path:
 
 
 def torn(before: Image, after: Image, kept: Callable[[int], bool]) -> Image:
-    """`before`, and of what was written between those sectors whose number is `kept`."""
+    """Return `before`, plus those sectors of `after` whose number `kept` accepts."""
     return Image(
         _torn(before.table, after.table, kept, from_byte=META_BYTES),
         _torn(before.journal, after.journal, kept, from_byte=0),
@@ -63,14 +63,14 @@ def _torn(before: bytes, after: bytes, kept: Callable[[int], bool], *, from_byte
 
 
 def referenced(log: Path) -> int:
-    """How many segments LMDB finds by itself."""
+    """Return the number of segments in LMDB, without the journal."""
     with lmdb.open(str(log), max_dbs=2, readonly=True, lock=False) as env, env.begin() as view:
         rows = view.cursor(db=env.open_db(b"segments", txn=view, create=False)).iternext()
         return len(list(row_chunks.joined(rows)))
 
 
 def restarted(log: Path) -> list[Segment]:
-    """What a log holds at the next start, after one look at it that changes nothing."""
+    """Return the segments that the log holds at the next start, after a read-only inspection."""
     before = (log / "data.mdb").read_bytes()
     reader = Log(log, read_only=True)
     seen = list(reader.read(reader.start.zxid))
