@@ -29,7 +29,7 @@ from typing import Any, Final, NoReturn
 
 from zkstore.testing import environment
 
-_PRELOADED: Final = ("zkstore.cli.main", "zkstore.cli.serve", "zkstore.cli.shell")
+_PRELOADED: Final = ("zkstore.cli.main", "zkstore.cli.serve", "zkstore.cli.serve.program", "zkstore.cli.shell")
 
 
 class Child:
@@ -38,14 +38,15 @@ class Child:
     def __init__(self, nursery: Nursery, pid: int) -> None:
         self._nursery = nursery
         self.pid = pid
+        self.returncode: int | None = None
 
     def poll(self) -> int | None:
         """Return the exit code (negative for a signal), or None while the process runs."""
-        return self._nursery.code_of(self.pid)
+        return self._nursery.code_of(self)
 
     def wait(self) -> int:
         """Wait for the process to exit, and return its exit code."""
-        while (code := self._nursery.code_of(self.pid, waits=True)) is None:
+        while (code := self._nursery.code_of(self, waits=True)) is None:
             pass
         return code
 
@@ -69,7 +70,8 @@ class Nursery:
         theirs.close()
         self._lock = threading.Lock()
         self._unread = b""
-        self._codes: dict[int, int | None] = {}
+        self._running: dict[int, Child] = {}  # by pid, which the system reuses once a child has exited
+        self._started: list[Child] = []
 
     def start(
         self,
@@ -94,24 +96,23 @@ class Nursery:
         }
         with self._lock:
             self._socket.sendall(json.dumps(request).encode() + b"\n")
-            known = len(self._codes)
-            while len(self._codes) == known:
-                self._hear(waits=True)
-            return Child(self, next(reversed(self._codes)))
+            while not self._started:
+                self._receive(waits=True)
+            return self._started.pop()
 
-    def code_of(self, pid: int, *, waits: bool = False) -> int | None:
+    def code_of(self, child: Child, *, waits: bool = False) -> int | None:
         """Return a child's exit code, or None while it runs. With `waits`, first block for the next message."""
         with self._lock:
-            if self._codes[pid] is None:
-                self._hear(waits=waits)
-            return self._codes[pid]
+            if child.returncode is None:
+                self._receive(waits=waits)
+            return child.returncode
 
     def close(self) -> None:
         """Kill all remaining children. Closing twice is harmless."""
         self._socket.close()
         self._process.wait()
 
-    def _hear(self, *, waits: bool) -> None:
+    def _receive(self, *, waits: bool) -> None:
         try:
             received = self._socket.recv(1 << 16, 0 if waits else socket.MSG_DONTWAIT)
         except BlockingIOError:
@@ -122,15 +123,18 @@ class Nursery:
         for line in lines:
             pid, code = json.loads(line)
             if code is None:
-                self._codes.pop(pid, None)  # a reused pid must become the dict's newest entry
-            self._codes[pid] = code
+                self._running[pid] = Child(self, pid)
+                self._started.append(self._running[pid])
+            else:
+                self._running.pop(pid).returncode = code
 
 
 def serve(descriptor: int, preloaded: Sequence[str]) -> None:
     """Fork processes on request until the socket closes."""
     gc.disable()
     for name in (*_PRELOADED, *preloaded):
-        __import__(name)
+        with suppress(ModuleNotFoundError):  # An older release has other modules.
+            __import__(name)
     if hasattr(sys.modules["zkstore.cli.serve"], "__path__"):  # Up to release 735a9d00 it is a single module.
         __import__("zkstore.cli.serve.program")
     gc.freeze()  # A collection in a child would write to these objects, and so copy their pages.

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.waiting import wait_until
+from tests.waiting import DEADLINE_S, wait_until
 from tools.harness.servers import clock
 from tools.harness.servers.fork_server import Child, Nursery
 
@@ -87,3 +87,15 @@ def test_a_new_child_is_not_confused_with_one_that_exited_meanwhile(
         theirs.sendall(b"[8, null]\n[7, -9]\n")
         child = nursery.start("any", [], {}, tmp_path / "log")
         assert (child.pid, child.poll(), nursery.code_of(7)) == (8, None, -9)
+
+
+def test_a_reused_pid_is_another_child(nursery: Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    ours, fork_server = socket.socketpair()
+    with ours, fork_server, monkeypatch.context() as patch:
+        patch.setattr(nursery, "_socket", ours)
+        ours.settimeout(DEADLINE_S)
+        fork_server.sendall(b"[7, null]\n[7, 3]\n")
+        first = start(nursery, tmp_path)
+        fork_server.sendall(b"[7, null]\n[7, 0]\n")
+        second = start(nursery, tmp_path)
+        assert (first.wait(), second.wait()) == (3, 0)
