@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import socket
+import ssl
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, suppress
@@ -11,6 +12,7 @@ from typing import Final
 
 from tools.harness.raw_client import RawClient, create, get_data, request, set_data
 from zkstore.model.acl import OPEN_ACL
+from zkstore.protocol.history import HISTORY, HistoryRequest, Kind
 from zkstore.protocol.mirror import MIRROR, MirrorRequest, Verb
 from zkstore.protocol.multi import MultiRequest, Op
 from zkstore.protocol.opcodes import XID_AUTH, CreateMode, Opcode
@@ -31,13 +33,15 @@ _AUTH_ACL: Final = ((31, "auth", ""),)
 class Greed(ExitStack):
     """Up to `count` connections to one port, which stay open until the block ends."""
 
-    def __init__(self, port: int, count: int) -> None:
+    def __init__(self, port: int, count: int, tls: ssl.SSLContext | None = None) -> None:
         super().__init__()
-        self.port, self.count = port, count
+        self.port, self.count, self.tls = port, count, tls
         self.numbers = itertools.count()
 
     def client(self) -> RawClient:
         client = self.enter_context(RawClient(self.port, receive_buffer=1 << 16))
+        if self.tls is not None:
+            client.socket = self.tls.wrap_socket(client.socket, server_hostname="localhost")
         client.hello(_TIMEOUT_MS)
         return client
 
@@ -74,7 +78,7 @@ class Greed(ExitStack):
 
 
 def tell(client: RawClient, data: bytes) -> None:
-    with suppress(ConnectionError):
+    with suppress(ConnectionError, ssl.SSLError):
         client.send(data)
 
 
@@ -151,7 +155,7 @@ def many_entries(greed: Greed) -> None:
 
 def reconnecting(greed: Greed) -> None:
     large_values(greed)
-    for _ in range(300):
+    for _ in range(1_500):
         with RawClient(greed.port) as client:
             client.hello(_TIMEOUT_MS)
             greed.until_refused(lambda: create(1, b"/r" + greed.name(), bytes(100)), 30, [client])
@@ -252,6 +256,38 @@ def hasty_writers(greed: Greed) -> None:
                 client.socket.shutdown(socket.SHUT_WR)
 
 
+# --- what reads history ---------------------------------------------------------------------------
+
+
+def _read_history(greed: Greed, *queries: HistoryRequest) -> None:
+    """Every connection sends all queries at once, and reads the replies only afterwards."""
+    for client in greed.tell_all(b"".join(request(1, HISTORY, each.encode()) for each in queries)):
+        for _ in queries:
+            client.reply()
+
+
+def old_values(greed: Greed) -> None:
+    greed.prepare([create(1, b"/old"), *[set_data(1, b"/old", MEGABYTE)] * 300])
+    newest = greed.client().ping().zxid
+    _read_history(greed, *(HistoryRequest(Kind.GET, newest - 30 * back, b"/old") for back in range(1, 10)))
+
+
+def old_trees(greed: Greed) -> None:
+    """The history holds far more than the memory, although the tree never does."""
+    greed.prepare(create(1, b"/v%d" % number, MEGABYTE) for number in range(100))
+    for _ in range(3):
+        greed.prepare(set_data(1, b"/v%d" % number, MEGABYTE) for number in range(100))
+    newest = greed.client().ping().zxid
+    _read_history(greed, *(HistoryRequest(Kind.SLICE, newest - back) for back in (10, 150, 290)))
+
+
+def old_listings(greed: Greed) -> None:
+    greed.family()
+    newest = greed.client().ping().zxid
+    queries = (HistoryRequest(Kind.CHILDREN, newest - 3, b"/family"), HistoryRequest(Kind.EVENTS, 1, b"/"))
+    _read_history(greed, *queries)
+
+
 Load = Callable[[Greed], None]
 FILLING: Final[tuple[Load, ...]] = (
     large_values, small_values, multis, ephemerals, long_ephemerals, expanded_acls, many_entries, reconnecting,
@@ -260,6 +296,7 @@ HOLDING: Final[tuple[Load, ...]] = (
     watches, long_watches, persistent_watches, watches_set_again, mirrors, mirrored_changes, listings, long_names,
     multi_reads, reads_after_a_write, unread_events, halves_of_requests, identities, hasty_writers,
 )  # fmt: skip
+READING_HISTORY: Final[tuple[Load, ...]] = (old_values, old_trees, old_listings)
 
 
 def small_writes(number: int) -> Iterator[bytes]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import re
+import ssl
 import threading
 from collections import Counter
 from collections.abc import Sequence
@@ -12,18 +13,27 @@ from pathlib import Path
 
 import pytest
 
+from tests.authority import Authority
 from tests.interop import greed
 from tests.interop.conftest import USUAL_FLAGS, StartServer
 from tests.waiting import DEADLINE_MS, wait_until
 from tools.harness.raw_client import RawClient, create
+from zkstore.protocol.opcodes import CreateMode
 
 pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 
 _LIMIT_MIB = 256
 
 
-def withstand(start_server: StartServer, connections: int, loads: Sequence[greed.Load]) -> None:
-    server = start_server(*USUAL_FLAGS, "--memory-bytes-max", f"{_LIMIT_MIB}m", "--connections-per-address-max", "0")
+def withstand(
+    start_server: StartServer,
+    connections: int,
+    loads: Sequence[greed.Load],
+    *flags: str,
+    tls: ssl.SSLContext | None = None,
+) -> None:
+    limits = "--memory-bytes-max", f"{_LIMIT_MIB}m", "--connections-per-address-max", "0"
+    server = start_server(*USUAL_FLAGS, *limits, *flags)
     is_over, codes, own_kib = threading.Event(), Counter[int](), [0]
 
     def measure() -> None:
@@ -39,12 +49,14 @@ def withstand(start_server: StartServer, connections: int, loads: Sequence[greed
         neighbour.ask(create(1, b"/neighbour"))
         jobs = [pool.submit(measure), pool.submit(write)]
         try:
-            with greed.Greed(server.port, connections) as greedy:
+            with greed.Greed(server.port, connections, tls) as greedy:
                 for load in loads:
                     load(greedy)
                 before = codes.total()
                 wait_until(lambda: codes.total() > before + 6 or jobs[1].done())
-                assert greedy.client().ask(create(1, b"/a newcomer's", bytes(1_000))).code == 0
+                if greed.reconnecting not in loads:  # That one uses up what new sessions may store for good.
+                    assert greedy.client().ask(create(1, b"/late", bytes(1_000))).code == 0
+                assert greedy.client().ask(create(1, b"/lock", bytes(1_000), CreateMode.EPHEMERAL)).code == 0
         finally:
             is_over.set()
         for job in jobs:
@@ -69,3 +81,20 @@ def test_it_withstands_each_load(start_server: StartServer, load: greed.Load, co
 @pytest.mark.parametrize("load", greed.HOLDING)
 def test_it_withstands_each_load_beside_a_full_tree(start_server: StartServer, load: greed.Load) -> None:
     withstand(start_server, 50, [greed.large_values, load])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "load", [greed.large_values, greed.multi_reads, greed.listings, greed.unread_events, greed.mirrored_changes]
+)
+def test_it_withstands_loads_over_tls(start_server: StartServer, load: greed.Load, tmp_path: Path) -> None:
+    authority = Authority(tmp_path / "tls")
+    certificate = "--tls-certificate-file", str(authority.server("server", "localhost"))
+    flags = "--port-unification", "true", "--tls-client-auth", "none", *certificate
+    withstand(start_server, 50, [load], *flags, tls=authority.client_context())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("load", greed.READING_HISTORY)
+def test_it_withstands_reads_of_history(start_server: StartServer, load: greed.Load) -> None:
+    withstand(start_server, 20, [load], "--history-enabled", "true")

@@ -8,7 +8,7 @@ size of the tree or the log.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
 from struct import error as StructError
 from typing import Final
@@ -175,18 +175,24 @@ class _Touched:
     def read(self, image: TreeImage) -> dict[bytes, bytes]:
         """Return the records of those paths that exist in the image. Raises DamageError and MovedOnError."""
         paths = sorted(self._paths | self._subtrees)
-        records, size = {}, 0
-        for path, record in zip(paths, image.get_many(paths), strict=True):
-            if record is not None:
-                records[path] = record
-                size += len(record)
-                if size > _GUARD_EVERY_BYTES:
-                    size = 0
-                    GUARD.get()()
+        found = zip(paths, guarded(image.get_many(paths), GUARD.get()), strict=True)
+        records = {path: record for path, record in found if record is not None}
         for subtree in self._subtrees:
             for rows in image.slices(subtree + b"/", subtree + b"0"):
                 records.update(rows)
+                GUARD.get()()
         return records
+
+
+def guarded(records: Iterable[bytes | None], guard: Callable[[], None]) -> Iterator[bytes | None]:
+    """Yield records that the caller keeps, and check the memory after each megabyte."""
+    size = 0
+    for record in records:
+        yield record
+        size += len(record or b"")
+        if size > _GUARD_EVERY_BYTES:
+            size = 0
+            guard()
 
 
 def partial_tree(records: dict[bytes, bytes], sessions: dict[int, SessionRecord]) -> Tree:

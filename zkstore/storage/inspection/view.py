@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Iterator, Sequence
+from contextvars import copy_context
 from itertools import chain
 from typing import Final
 
@@ -17,7 +18,7 @@ from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.model.paths import ROOT, join
 from zkstore.model.tree import DIGEST_MASK, session_digest
-from zkstore.storage.inspection.overlay import Overlay
+from zkstore.storage.inspection.overlay import GUARD, Overlay, guarded
 from zkstore.storage.inspection.protocols import SegmentLog, TreeImage
 from zkstore.storage.inspection.stored_image import StoredImage
 from zkstore.storage.lmdb_file.page_file import Rows
@@ -51,6 +52,7 @@ class View:
         self.damage: list[DamageError] = [] if damage is None else damage
         self._bases = list(bases)
         self._log = log
+        self._context = copy_context()  # Later reads are under the same memory guard as the first.
         self.base, self.overlay = self._first_base(zxid)
         self.zxid, self.digest, self.sessions = self.overlay.zxid, self.overlay.digest, self.overlay.sessions
         if self.overlay.damage is not None:
@@ -99,7 +101,9 @@ class View:
         changed = self.overlay.records
         try:
             same = [path for path in paths if path not in changed]
-            from_base = dict(zip(same, self.base.get_many(same), strict=True))
+            from_base = dict(
+                zip(same, guarded(self.base.get_many(same), self._context.copy().run(GUARD.get)), strict=True)
+            )
         except (MovedOnError, DamageError):
             return {path: self.get(path) for path in paths}
         return from_base | {path: changed[path] for path in paths if path in changed}
@@ -215,7 +219,7 @@ class View:
             bases = self._bases  # The checkpoint may be usable in its new state.
         while bases:
             self._bases = bases
-            attempt = self._try_base(bases[0], self.zxid)
+            attempt = self._context.copy().run(self._try_base, bases[0], self.zxid)
             if attempt is not None:
                 self.base.close()
                 self.base, self.overlay = attempt

@@ -19,6 +19,7 @@ from zkstore.storage.lmdb_file.page_file import (
     NAMED,
     NO_PAGE,
     ROOT_BYTES,
+    SLICE_BYTES,
     Meta,
     PageFile,
     Root,
@@ -63,12 +64,14 @@ class Table:
     def get_many(self, keys: Iterable[bytes]) -> Iterator[bytes | None]:
         """Yield the value of each key, or None. Sorted keys are fastest. Raises DamageError and MovedOnError."""
         iterator = iter(keys)
-        while batch := list(islice(iterator, _BATCH)):
+        while True:
             try:
-                values = [self._get(key) for key in batch]
+                values = self._get_batch(iterator)
             except DamageError:
                 self._file.check_not_overwritten(self._meta.txnid)
                 raise
+            if not values:
+                return
             self._file.check_not_overwritten(self._meta.txnid)
             yield from values
 
@@ -118,6 +121,16 @@ class Table:
                 last = rows[-1][0]
                 yield rows
             count = min(count * 4, leaves)
+
+    def _get_batch(self, keys: Iterator[bytes]) -> list[bytes | None]:
+        """Return the values of the next keys. Large values end the batch early, so that it takes little memory."""
+        values, size = [], 0
+        for key in islice(keys, _BATCH):
+            values.append(value := self._get(key))
+            size += len(value or b"")
+            if size >= SLICE_BYTES:
+                break
+        return values
 
     def _get(self, key: bytes) -> bytes | None:
         number = self.root.page
