@@ -46,12 +46,12 @@ def main(arguments: Sequence[str]) -> int:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        description="Look for bytes that a client could send and that would break the server.",
+        description="Fuzz the server with bytes that a client could send.",
         epilog="example: python tools/fuzz_wire.py --seconds 600 --corpus /tmp/corpus",
     )
-    parser.add_argument("inputs", nargs="*", type=Path, metavar="INPUT", help="inputs to try again, instead")
-    parser.add_argument("--seconds", type=int, default=60, help="how long to look (default 60)")
-    parser.add_argument("--corpus", type=Path, metavar="DIR", help="where inputs are kept from run to run")
+    parser.add_argument("inputs", nargs="*", type=Path, metavar="INPUT", help="replay these inputs instead of fuzzing")
+    parser.add_argument("--seconds", type=int, default=60, help="how long to fuzz (default 60)")
+    parser.add_argument("--corpus", type=Path, metavar="DIR", help="where to keep inputs between runs")
     return parser
 
 
@@ -61,7 +61,7 @@ def replay(inputs: Sequence[Path]) -> int:
 
     for path in inputs:
         print(path, flush=True)
-        targets.attack(path.read_bytes())
+        targets.run_input(path.read_bytes())
     return 0
 
 
@@ -86,7 +86,7 @@ def _run_atheris(seconds: int, found: Path, seeds: Path, failures: Path) -> None
     flags = [f"-max_total_time={seconds}", f"-max_len={INPUT_BYTES_MAX}", f"-timeout={INPUT_S_MAX}"]
     flags += [f"-artifact_prefix={failures}/", "-print_final_stats=1"]
     directories = [str(found)] if found == seeds else [str(found), str(seeds)]
-    atheris.Setup([sys.argv[0], *flags, *directories], targets.attack)
+    atheris.Setup([sys.argv[0], *flags, *directories], targets.run_input)
     atheris.Fuzz()
 
 
@@ -103,22 +103,22 @@ def unguided(seconds: int, failures: Path) -> int:
 
     @settings(max_examples=200, deadline=None, database=None, suppress_health_check=list(HealthCheck))
     @given(st.one_of(st.binary(max_size=400), changed))
-    def attack(data: bytes) -> None:
+    def run_input(data: bytes) -> None:
         """Run one input and save it if it fails. This includes the inputs tried while shrinking."""
         try:
-            targets.attack(data)
+            targets.run_input(data)
         except BaseException:
             failure = failures / f"crash-{hashlib.sha1(data).hexdigest()}"
             failure.write_bytes(data)
-            print(f"fuzz_wire: {failure} breaks a promise", file=sys.stderr)
+            print(f"fuzz_wire: {failure} fails a check", file=sys.stderr)
             raise
 
     began_s = time.monotonic()
     rounds = 0
     while time.monotonic() - began_s < seconds:
-        seed(rounds)(attack)()
+        seed(rounds)(run_input)()
         rounds += 1
-    print(f"{rounds * 200} inputs by hypothesis, and every promise was kept")
+    print(f"{rounds * 200} inputs from hypothesis, and all checks passed")
     return 0
 
 

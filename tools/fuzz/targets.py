@@ -120,7 +120,7 @@ REQUESTS_BY_OPCODE: Final[dict[Opcode, FuzzedRecord | None]] = {
     Opcode.CLOSE_SESSION: None,
     Opcode.CHECK: CheckVersionRequest(b"/a", 0),  # an unknown opcode outside a multi
 }
-_ANSWERS: Final[tuple[FuzzedRecord, ...]] = (
+_RESPONSES: Final[tuple[FuzzedRecord, ...]] = (
     CONNECT,
     ConnectResponse(0, 30_000, 7, bytes(16), False),
     RequestHeader(1, Opcode.PING),
@@ -137,7 +137,7 @@ _ANSWERS: Final[tuple[FuzzedRecord, ...]] = (
     WhoAmIResponse((ClientInfo("ip", "127.0.0.1"),)),
     WatcherEvent(1, 3, b"/a"),
 )
-EXAMPLES: Final = (*(record for record in REQUESTS_BY_OPCODE.values() if record is not None), *_ANSWERS)
+EXAMPLES: Final = (*(record for record in REQUESTS_BY_OPCODE.values() if record is not None), *_RESPONSES)
 
 _MULTI_READ_AT: Final = EXAMPLES.index(REQUESTS_BY_OPCODE[Opcode.MULTI_READ] or CONNECT)
 _SEGMENT: Final = segment.encode(
@@ -153,7 +153,7 @@ _SEGMENT: Final = segment.encode(
 )
 
 
-def attack(data: bytes) -> None:
+def run_input(data: bytes) -> None:
     """Run one input, and raise if a check fails."""
     if len(data) < 2:
         return
@@ -193,14 +193,14 @@ def _decode_record(number: int, data: bytes) -> None:
             record = EXAMPLES[number].decode(reader)
     except (ProtocolError, RequestError):
         return
-    assert reader.offset <= len(data), f"{record} was read from bytes that are not there"
+    assert reader.offset <= len(data), f"{record} was read past the end of the input"
     again = Reader(record.encode())
     if number == _MULTI_READ_AT:
         same: FuzzedRecord = MultiRequest.decode(again, Opcode.MULTI_READ)
     else:
         same = EXAMPLES[number].decode(again)
     assert same == record, f"{record} came back as {same}"
-    assert not again.remaining, f"{record} has bytes that nobody reads"
+    assert not again.remaining, f"{record} encodes bytes that are not decoded"
 
 
 def _expect_damage_only(data: bytes, body: bytes | None = None) -> None:
@@ -233,13 +233,13 @@ def _play_stream(chosen: int, data: bytes) -> None:
     splits = [[data], [data[at : at + 1] for at in range(len(data))]]
     for pieces in splits if len(data) <= _BYTEWISE_MAX else splits[:1]:
         world = FuzzWorld(chosen)
-        stranger = world.stranger()
+        raw_client = world.raw_client()
         for piece in pieces:
-            stranger.receive(piece)
+            raw_client.receive(piece)
         world.settle()
-        outcomes.append((stranger.output, stranger.connection.state, world.replica.tree.records))
+        outcomes.append((raw_client.output, raw_client.connection.state, world.replica.tree.records))
         world.check()
-    assert outcomes[0] == outcomes[-1], "what arrives in pieces is answered otherwise than the whole"
+    assert outcomes[0] == outcomes[-1], "the result differs when the input arrives byte by byte"
 
 
 _SPECIAL: Final = ("disk", "lose", "time", "raw", "reconnect", "hang up")
@@ -303,8 +303,14 @@ def seeds() -> list[bytes]:
         for settings in range(len(SETTINGS)):
             found.append(bytes([REQUESTS, settings]) + create + step(opcode, body) + step("disk"))
         watch = step(Opcode.GET_DATA, PathWatchRequest(b"/a", True).encode(), _OTHER_CLIENT)
-        ways_on = (step("lose"), step("time", bytes(250)), step("reconnect"), step("hang up"), step("raw", b"\0\0\0"))
-        found += [bytes([REQUESTS, 0]) + create + watch + step(opcode, body) + way for way in ways_on]
+        follow_ups = (
+            step("lose"),
+            step("time", bytes(250)),
+            step("reconnect"),
+            step("hang up"),
+            step("raw", b"\0\0\0"),
+        )
+        found += [bytes([REQUESTS, 0]) + create + watch + step(opcode, body) + way for way in follow_ups]
         framed = jute.buffer(jute.int32(1) + jute.int32(opcode) + body)
         found.append(bytes([STREAM, 0]) + jute.buffer(CONNECT.encode()) + framed)
     found += [bytes([STREAM, 0]) + text for text in (b"ruok\n", b"stmk\0\0\0\0\0\0\0\1", b"GET / HTTP/1.1\r\n")]

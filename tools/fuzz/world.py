@@ -35,7 +35,7 @@ SETTINGS: Final[tuple[dict[str, Any], ...]] = (
 )
 """Settings that enable different code paths. Each input selects one entry."""
 
-_ANSWERED_AT_ONCE: Final = frozenset({Opcode.AUTH, Opcode.SASL, Opcode.PING})
+_IMMEDIATE_OPCODES: Final = frozenset({Opcode.AUTH, Opcode.SASL, Opcode.PING})
 _LENGTH: Final = Struct(">i")
 _REPLY: Final = Struct(">iqi")
 _CONNECT_REPLY_BYTES: Final = 41
@@ -56,14 +56,14 @@ class FuzzWorld:
             make_password=lambda: next(passwords),
         )
         self.leading = self.replica.lead()
-        self.replica.words = {b"ruok": lambda asking, rest: b"imok", b"stmk": _trace_mask}
+        self.replica.words = {b"ruok": lambda connection, rest: b"imok", b"stmk": _trace_mask}
         self.clients: list[FuzzedClient] = []
         self._sealed: deque[Segment] = deque()
         self._durable: list[Segment] = []
 
     # --- clients ----------------------------------------------------------------------------------
 
-    def stranger(self) -> FuzzedClient:
+    def raw_client(self) -> FuzzedClient:
         """Return a client that has connected but sent nothing."""
         client = FuzzedClient(self, self.replica.open_connection(("127.0.0.1", 4000 + len(self.clients))))
         self.clients.append(client)
@@ -71,7 +71,7 @@ class FuzzWorld:
 
     def client(self, session_id: int = 0, password: bytes = bytes(16)) -> FuzzedClient:
         """Return a client that has completed the handshake."""
-        client = self.stranger()
+        client = self.raw_client()
         request = ConnectRequest(0, 0, _TIMEOUT_MS, session_id, password, False)
         self.replica.receive(client.connection, jute.buffer(request.encode()))
         self.settle()
@@ -121,17 +121,17 @@ class FuzzWorld:
 
     def check(self) -> None:
         """Run all checks on a settled world. This closes all connections and expires all sessions."""
-        assert not self.replica.has_outstanding, "something is under way for ever"
+        assert not self.replica.has_outstanding, "a write is still outstanding"
         for client in self.clients:
             client.check()
-        newcomer = self.client()
-        newcomer.request(Opcode.CREATE, CreateRequest(b"/newcomer", b"", ((31, "world", "anyone"),), 0).encode())
+        new_client = self.client()
+        new_client.request(Opcode.CREATE, CreateRequest(b"/newcomer", b"", ((31, "world", "anyone"),), 0).encode())
         self.settle()
-        newcomer.check()
+        new_client.check()
         for client in self.clients:
             client.hang_up()
         assert self.replica.watches.watch_count == 0, "a watch outlives its connection"
-        assert not self.replica.connections, "a conversation outlives its connection"
+        assert not self.replica.connections, "a connection outlives its socket"
         self.pass_time(1 << 20)
         self.settle()
         assert not self.replica.tree.sessions, "a session outlives its timeout"
@@ -183,7 +183,7 @@ class FuzzedClient:
         middle = len(frame) // 2 if in_two_pieces else 0
         self._feed(frame[:middle])
         self._feed(frame[middle:])
-        if opcode not in _ANSWERED_AT_ONCE:
+        if opcode not in _IMMEDIATE_OPCODES:
             self._due.append(self._last_xid)
         if opcode == Opcode.CLOSE_SESSION:
             self._may_be_cut = True
@@ -219,9 +219,9 @@ class FuzzedClient:
         if self._may_be_cut:
             return
         answered = [xid for xid, code, body in self._replies() if xid in self._due]
-        assert answered == self._due[: len(answered)], f"{answered} answered where {self._due} were due"
+        assert answered == self._due[: len(answered)], f"{answered} got replies, but {self._due} were expected"
         is_over = is_over or connection.session_id not in self._world.replica.tree.sessions
-        assert is_over or answered == self._due, f"{connection!r} was not answered {self._due[len(answered) :]}"
+        assert is_over or answered == self._due, f"{connection!r} got no reply to {self._due[len(answered) :]}"
 
     def _replies(self) -> Iterator[tuple[int, int, bytes]]:
         """Yield (xid, code, body) for each reply. Watch events are validated and skipped."""
@@ -238,6 +238,6 @@ class FuzzedClient:
             at = stop
 
 
-def _trace_mask(asking: ClientConnection, rest: bytes) -> bytes | None:
+def _trace_mask(connection: ClientConnection, rest: bytes) -> bytes | None:
     """Handle `stmk`, the only four-letter word with an argument (eight bytes)."""
     return b"mask" if len(rest) >= 8 else None

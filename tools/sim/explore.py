@@ -21,8 +21,8 @@ from random import Random
 
 from tools.sim.exploration.explorer import ExplorationReport
 from tools.sim.exploration.scenarios import SCENARIOS, WALK
-from tools.sim.takeover_model.transitions import Courses
-from tools.sim.takeover_model.world import Chances, first_moment
+from tools.sim.takeover_model.transitions import TakeoverExplorer
+from tools.sim.takeover_model.world import EventCounts, initial_state
 from zkstore.server.takeover.participant_state import TakeoverStage
 
 _WALK_STEPS_MAX = 2_000
@@ -35,10 +35,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="explore", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     names = "\n".join(f"  {name}: {scenario.what}" for name, scenario in SCENARIOS.items())
     parser.add_argument("scenario", nargs="*", metavar="SCENARIO", help=f"one or more of\n{names}")
-    parser.add_argument("--states", type=int, help="stop each after so many (default: 200000, or none if one is named)")
-    parser.add_argument("--walks", type=int, help="go so many courses at random")
-    parser.add_argument("--takeovers", type=int, help="go so many courses of a takeover at random")
-    parser.add_argument("--seed", type=int, default=0, help="of the first of them")
+    parser.add_argument("--states", type=int, help="states per scenario (default: 200000; no limit if one is named)")
+    parser.add_argument("--walks", type=int, help="take this many random walks")
+    parser.add_argument("--takeovers", type=int, help="take this many random walks through a takeover")
+    parser.add_argument("--seed", type=int, default=0, help="the seed of the first walk (default: 0)")
     given = parser.parse_args(arguments)
     if given.takeovers:
         return _take_over(range(given.seed, given.seed + given.takeovers))
@@ -54,24 +54,26 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def _explore(name: str, states_max: int) -> int:
     scenario = SCENARIOS[name]
     print(f"{name}: {scenario.what}")
-    bounds = ", ".join(f"{count} {kind.replace('_', ' ')}" for kind, count in scenario.most._asdict().items() if count)
+    bounds = ", ".join(
+        f"{count} {kind.replace('_', ' ')}" for kind, count in scenario.bounds._asdict().items() if count
+    )
     print(f"  at most {bounds}")
     exploration, start = scenario.begin()
     began = time.perf_counter()
 
-    def figures(report: ExplorationReport) -> str:
+    def progress_line(report: ExplorationReport) -> str:
         """Format a progress line. The rate is the average since the start."""
         rate = report.states / max(time.perf_counter() - began, 1e-6)
         counts = f"{report.states:,} states, {report.transitions:,} transitions, depth {report.depth}"
         return f"  {counts}, {rate:,.0f} states/s"
 
     report = exploration.explore(
-        start, states_max=states_max, every=250_000, progress=lambda so_far: print(figures(so_far), flush=True)
+        start, states_max=states_max, every=250_000, progress=lambda so_far: print(progress_line(so_far), flush=True)
     )
-    print(f"{figures(report)}, {report.server_states:,} states of single servers")
+    print(f"{progress_line(report)}, {report.server_states:,} states of single servers")
     print("  checked: " + ", ".join(f"{check} {count:,}" for check, count in sorted(report.checks.items())))
     if report.violation is None:
-        print("  no invariant broken; " + ("nothing is left to try" if report.is_complete else "stopped at the bound"))
+        print("  no invariant broken; " + ("all states were visited" if report.is_complete else "stopped at the bound"))
         return 0
     return _broken(report)
 
@@ -97,23 +99,23 @@ def _walk(seeds: range) -> int:
 
 def _take_over(seeds: range) -> int:
     """Walk takeovers from each stage, with three and five old voters. Walks without delays also check liveness."""
-    anything = Courses(Chances(proposals=3, partings=1, deaths=1, crashes=1, returns=1, failures=2))
-    prompt = Courses(Chances(proposals=3, deaths=1, failures=1), is_prompt=True)
+    anything = TakeoverExplorer(EventCounts(proposals=3, partings=1, deaths=1, crashes=1, returns=1, failures=2))
+    prompt = TakeoverExplorer(EventCounts(proposals=3, deaths=1, failures=1), is_prompt=True)
     stages = (TakeoverStage.FOLLOWING, TakeoverStage.PREPARED, TakeoverStage.PASSED, TakeoverStage.ARMED)
-    three, five = ([prompt.lead_on(first_moment(voters, 3), stage) for stage in stages] for voters in (3, 5))
+    three, five = ([prompt.advance_to(initial_state(voters, 3), stage) for stage in stages] for voters in (3, 5))
     kinds = [(anything, three), (anything, five), (prompt, three)]
     began, steps, successes = time.perf_counter(), 0, 0
     for seed in seeds:
-        courses, starts = kinds[seed % len(kinds)]
-        report = courses.walk(starts[seed // len(kinds) % len(starts)], Random(seed))
+        explorer, starts = kinds[seed % len(kinds)]
+        report = explorer.walk(starts[seed // len(kinds) % len(starts)], Random(seed))
         if report.violation is not None:
             print(f"seed {seed}\n  BROKEN {report.violation}")
-            print("\n".join(f"  {number:3} {happening}" for number, happening in enumerate(report.trace, 1)))
+            print("\n".join(f"  {number:3} {event}" for number, event in enumerate(report.trace, 1)))
             return 1
         steps += len(report.trace)
         successes += report.successes > 1
     print(f"{len(seeds):,} takeovers of {steps:,} steps in {time.perf_counter() - began:.0f} s")
-    print(f"{successes:,} ended with new servers that serve; no acknowledged write was lost, and never did both serve")
+    print(f"{successes:,} succeeded; no acknowledged write was lost, and old and new servers never both served")
     return 0
 
 

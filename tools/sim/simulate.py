@@ -59,7 +59,7 @@ class SeedRun:
 
 
 @dataclass
-class Work:
+class Results:
     """The results of a range of seeds. `cpu_s` is the CPU time of all workers together."""
 
     tally: Tally
@@ -82,39 +82,39 @@ def main(arguments: Sequence[str]) -> int:
         parser.error("--recipes runs three whole servers; leave out --bare and --servers")
     if options.replay is not None or options.seed is not None:
         return _replay(options)
-    work = _work(options)
-    failures = [_report_failure(failure, options) for failure in work.failures]
+    results = _run_seeds(options)
+    failures = [_report_failure(failure, options) for failure in results.failures]
     if options.json:
-        print(json.dumps(_as_json(work, failures)))
+        print(json.dumps(_as_json(results, failures)))
     else:
-        print("\n".join(_as_text(work, failures)))
+        print("\n".join(_as_text(results, failures)))
     if failures:
         return 1
-    return _INTERRUPTED if work.was_interrupted else 0
+    return _INTERRUPTED if results.was_interrupted else 0
 
 
-def _work(options: argparse.Namespace) -> Work:
+def _run_seeds(options: argparse.Namespace) -> Results:
     """Run seeds until they are done, time is up, enough have failed, or the user interrupts."""
     started, cpu_before_s = time.monotonic(), _cpu_s()
-    work = Work(Tally(), [])
+    results = Results(Tally(), [])
     seeds = _seeds(options, started)
     progress = Progress(sys.stderr, started)
     try:
         with closing(workers.outcomes(seeds, _seed_run(options), options.jobs)) as done:
             for outcome in done:
                 if isinstance(outcome, Outcome):
-                    work.tally.add(outcome)
+                    results.tally.add(outcome)
                 if isinstance(outcome, Died) or outcome.violations:
-                    work.failures.append(outcome)
-                    if len(work.failures) >= options.failures:
+                    results.failures.append(outcome)
+                    if len(results.failures) >= options.failures:
                         break
-                progress.show(work)
+                progress.show(results)
     except KeyboardInterrupt:
-        work.was_interrupted = True
+        results.was_interrupted = True
     progress.clear()
-    work.failures.sort(key=_seed_of)
-    work.took_s, work.cpu_s = time.monotonic() - started, _cpu_s() - cpu_before_s
-    return work
+    results.failures.sort(key=_seed_of)
+    results.took_s, results.cpu_s = time.monotonic() - started, _cpu_s() - cpu_before_s
+    return results
 
 
 def _seed_run(options: argparse.Namespace) -> SeedRun:
@@ -138,13 +138,13 @@ class Progress:
         self._stream = stream if stream.isatty() else None
         self._started = self._shown = started
 
-    def show(self, work: Work) -> None:
+    def show(self, results: Results) -> None:
         """Redraw the line, unless it was drawn very recently."""
         now = time.monotonic()
         if self._stream is not None and now - self._shown >= _PROGRESS_S:
             self._shown = now
-            rate = work.tally.runs / (now - self._started)
-            text = f"{work.tally.runs} seeds, {rate:.1f} a second, {len(work.failures)} failed"
+            rate = results.tally.runs / (now - self._started)
+            text = f"{results.tally.runs} seeds, {rate:.1f} a second, {len(results.failures)} failed"
             self._stream.write(f"{_CLEAR_LINE}{text}")
             self._stream.flush()
 
@@ -162,20 +162,20 @@ def _parser() -> argparse.ArgumentParser:
     )
     amount = parser.add_mutually_exclusive_group()
     amount.add_argument("--seeds", type=int, default=100, metavar="N", help="run this many seeds (default 100)")
-    amount.add_argument("--minutes", type=float, metavar="M", help="run seeds for so long")
+    amount.add_argument("--minutes", type=float, metavar="M", help="run seeds for this many minutes")
     amount.add_argument("--seed", type=int, metavar="S", help="run this seed only")
     amount.add_argument("--replay", type=Path, metavar="FILE", help="run the case in this file only")
-    parser.add_argument("--first-seed", type=int, default=0, metavar="S", help="where to begin (default 0)")
-    parser.add_argument("--jobs", type=_jobs, default=1, metavar="N", help="processes to run them in (default 1)")
-    parser.add_argument("--servers", type=int, choices=(3, 5, 7), help="voters; else the seed says how many")
-    parser.add_argument("--bare", action="store_true", help="agreement alone, without clients and their tree")
-    parser.add_argument("--recipes", action="store_true", help="real clients with locks, elections and mirrors")
-    parser.add_argument("--trace", action="store_true", help="print all of the trace")
+    parser.add_argument("--first-seed", type=int, default=0, metavar="S", help="the first seed (default 0)")
+    parser.add_argument("--jobs", type=_jobs, default=1, metavar="N", help="number of worker processes (default 1)")
+    parser.add_argument("--servers", type=int, choices=(3, 5, 7), help="number of voters (default: set by the seed)")
+    parser.add_argument("--bare", action="store_true", help="run consensus only, without clients or a tree")
+    parser.add_argument("--recipes", action="store_true", help="run real clients with locks, elections and mirrors")
+    parser.add_argument("--trace", action="store_true", help="print the whole trace")
     parser.add_argument("--json", action="store_true", help="report as JSON")
-    parser.add_argument("--failures", type=int, default=1, metavar="N", help="stop after so many (default 1)")
-    parser.add_argument("--shrink-runs", type=int, default=400, metavar="N", help="runs to make a failing case smaller")
+    parser.add_argument("--failures", type=int, default=1, metavar="N", help="stop after N failures (default 1)")
+    parser.add_argument("--shrink-runs", type=int, default=400, metavar="N", help="runs spent on shrinking a failure")
     parser.add_argument(
-        "--output", type=Path, default=Path(), metavar="DIR", help="where failing cases go (default here)"
+        "--output", type=Path, default=Path(), metavar="DIR", help="where to save failing cases (default: .)"
     )
     return parser
 
@@ -234,7 +234,7 @@ def _report_failure(failure: Outcome | Died, options: argparse.Namespace) -> dic
     path.write_text(json.dumps(case.to_json()) + "\n")
     if not options.json:
         print(f"seed {case.seed}: VIOLATED {failure.violations[0]}")
-        print(f"Made smaller (replay with --replay {path}):")
+        print(f"Shrunk case (replay with --replay {path}):")
         print("\n".join(case.describe()))
         small = simulation.run(case, with_trace=True)
         _print_trace(small, len(small.lines) if options.trace else _TRACE_LINES)
@@ -242,16 +242,16 @@ def _report_failure(failure: Outcome | Died, options: argparse.Namespace) -> dic
     return {"seed": case.seed, "violations": [str(one) for one in failure.violations], "case": str(path)}
 
 
-def _as_json(work: Work, failures: list[dict[str, Any]]) -> dict[str, Any]:
-    tally = work.tally
+def _as_json(results: Results, failures: list[dict[str, Any]]) -> dict[str, Any]:
+    tally = results.tally
     return {
         "seeds": tally.runs,
         "failures": failures,
-        "interrupted": work.was_interrupted,
-        "simulated_s": work.simulated_s,
-        "took_s": round(work.took_s, 3),
-        "cpu_s": round(work.cpu_s, 3),
-        "speed": round(work.simulated_s / work.took_s, 1),
+        "interrupted": results.was_interrupted,
+        "simulated_s": results.simulated_s,
+        "took_s": round(results.took_s, 3),
+        "cpu_s": round(results.cpu_s, 3),
+        "speed": round(results.simulated_s / results.took_s, 1),
         "events": tally.events,
         "operations": tally.operations,
         "slowest_to_serve_s": tally.slowest_us / 1e6,
@@ -261,17 +261,18 @@ def _as_json(work: Work, failures: list[dict[str, Any]]) -> dict[str, Any]:
     }
 
 
-def _as_text(work: Work, failures: list[dict[str, Any]]) -> Iterator[str]:
-    tally = work.tally
-    if work.was_interrupted:
-        yield "stopped by hand; what was done until then:"
+def _as_text(results: Results, failures: list[dict[str, Any]]) -> Iterator[str]:
+    tally = results.tally
+    if results.was_interrupted:
+        yield "interrupted; results so far:"
     yield f"seeds      {tally.runs}, of which {len(failures)} failed: {[failure['seed'] for failure in failures]}"
-    per_core = f", {work.simulated_s / work.cpu_s:.0f} times a core's" if work.cpu_s else ""
+    per_core = f", {results.simulated_s / results.cpu_s:.0f} times per core" if results.cpu_s else ""
     yield (
-        f"simulated  {work.simulated_s / 3600:.2f} hours in {work.took_s:.1f} s ({work.cpu_s:.1f} s of processor time):"
-        f" {work.simulated_s / work.took_s:.0f} times real time{per_core}"
+        f"simulated  {results.simulated_s / 3600:.2f} hours in {results.took_s:.1f} s"
+        f" ({results.cpu_s:.1f} s of processor time):"
+        f" {results.simulated_s / results.took_s:.0f} times real time{per_core}"
     )
-    yield f"events     {tally.events}, of which {tally.operations} requests of clients"
+    yield f"events     {tally.events}, of which {tally.operations} client requests"
     yield f"recovery   at most {tally.slowest_us / 1e6:.1f} s until all served again (seed {tally.slowest_seed})"
     yield f"plans      {_counted(tally.plans)}"
     yield f"happened   {_counted(tally.faults)}"

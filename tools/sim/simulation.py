@@ -54,9 +54,9 @@ def run(case: Case, *, with_trace: bool = False) -> Outcome:
         case=case,
         violations=_violations(world),
         digest=world.trace.digest,
-        simulated_us=world.agenda.now_us,
+        simulated_us=world.scheduler.now_us,
         served_us=world.served_us,
-        events=world.agenda.count,
+        events=world.scheduler.count,
         faults=world.counts,
         operations=operations,
         checks=checks,
@@ -74,16 +74,16 @@ def _violations(world: World) -> tuple[Violation, ...]:
 def smallest(outcome: Outcome, *, runs_max: int = 400) -> Case:
     """Return a smaller case that violates the same invariant as `outcome`."""
     broken = outcome.violations[0].invariant
-    reason = _gist(outcome.violations[0])
+    reason = _signature(outcome.violations[0])
 
     def fails(case: Case) -> bool:
         violations = run(case).violations
-        return bool(violations) and violations[0].invariant == broken and _gist(violations[0]) == reason
+        return bool(violations) and violations[0].invariant == broken and _signature(violations[0]) == reason
 
     return shrunk(outcome.case, fails, runs_max=runs_max)
 
 
-def _gist(violation: Violation) -> str:
+def _signature(violation: Violation) -> str:
     """Return the text that tells apart failures of the "code" invariant, which covers all exceptions."""
     return violation.text[:24] if violation.invariant == "code" else ""
 

@@ -44,7 +44,7 @@ def outcomes(seeds: Iterator[int], run: Run, jobs: int) -> Generator[Outcome | D
     workers: list[_Worker] = []
     busy: dict[Connection, tuple[_Worker, int]] = {}
 
-    def employ(worker: _Worker) -> None:
+    def assign_seed(worker: _Worker) -> None:
         """Give the worker the next seed. If none is left, it stays idle."""
         seed = next(seeds, None)
         if seed is not None:
@@ -53,8 +53,8 @@ def outcomes(seeds: Iterator[int], run: Run, jobs: int) -> Generator[Outcome | D
 
     try:
         for number in range(1, jobs + 1):
-            workers.append(_hire(number, run))
-            employ(workers[-1])
+            workers.append(_start_worker(number, run))
+            assign_seed(workers[-1])
         while busy:
             for connection in wait(list(busy)):
                 assert isinstance(connection, Connection), "nothing else is waited for"
@@ -62,15 +62,15 @@ def outcomes(seeds: Iterator[int], run: Run, jobs: int) -> Generator[Outcome | D
                 try:
                     outcome: Outcome = connection.recv()
                 except (EOFError, ConnectionError):
-                    yield _obituary(worker, seed)
+                    yield _describe_death(worker, seed)
                 else:
-                    employ(worker)
+                    assign_seed(worker)
                     yield outcome
     finally:
-        _dismiss(workers)
+        _stop_workers(workers)
 
 
-def _hire(number: int, run: Run) -> _Worker:
+def _start_worker(number: int, run: Run) -> _Worker:
     context = get_context("spawn")
     ours, theirs = context.Pipe()
     process = context.Process(target=_work, args=(theirs, run), name=f"worker {number}", daemon=True)
@@ -84,7 +84,7 @@ def _hire(number: int, run: Run) -> _Worker:
     return _Worker(number, process, ours)
 
 
-def _dismiss(workers: list[_Worker]) -> None:
+def _stop_workers(workers: list[_Worker]) -> None:
     for worker in workers:
         worker.process.terminate()
     for worker in workers:
@@ -92,7 +92,7 @@ def _dismiss(workers: list[_Worker]) -> None:
         worker.connection.close()
 
 
-def _obituary(worker: _Worker, seed: int) -> Died:
+def _describe_death(worker: _Worker, seed: int) -> Died:
     worker.process.join()
     code = worker.process.exitcode or 0
     reason = signal.Signals(-code).name if code < 0 else f"exit code {code}"

@@ -10,7 +10,7 @@ import pytest
 
 from tests.waiting import DEADLINE_S
 from tools.fuzz import cli, targets
-from tools.fuzz.targets import REQUESTS, attack, seeds, step
+from tools.fuzz.targets import REQUESTS, run_input, seeds, step
 from tools.fuzz.world import FuzzWorld
 from tools.harness.servers.under_test import CHECKOUT
 from zkstore.model.acl import OPEN_ACL
@@ -32,7 +32,7 @@ def test_two_seconds_of_fuzzing_find_no_failure(tmp_path: Path) -> None:
 
 def test_hypothesis_generates_the_inputs_without_atheris(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.unguided(1, tmp_path) == 0
-    assert "every promise was kept" in capsys.readouterr().out
+    assert "all checks passed" in capsys.readouterr().out
     assert not list(tmp_path.iterdir())
 
 
@@ -40,19 +40,17 @@ def test_every_seed_is_a_valid_input() -> None:
     found = seeds()
     assert len(found) == len(set(found)) > 300
     for seed in found:
-        attack(seed)
+        run_input(seed)
 
 
 def test_the_stored_corpus_passes_all_checks() -> None:
     kept = sorted(CORPUS.iterdir())
     assert len(kept) > 50
     for path in kept:
-        attack(path.read_bytes())
+        run_input(path.read_bytes())
 
 
-def test_a_failing_input_is_saved_and_fails_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_failing_input_is_saved_and_fails_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Reader, "boolean", lambda reader: {}[reader])
     with pytest.raises((KeyError, TypeError)):
         cli.unguided(30, tmp_path)
@@ -79,18 +77,18 @@ def test_a_missing_reply_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     client = world.client()
     monkeypatch.setattr(client.connection.__class__, "reply", lambda *_: None)
     client.request(Opcode.EXISTS, GET)
-    with pytest.raises(AssertionError, match=r"was not answered \[1\]"):
+    with pytest.raises(AssertionError, match=r"got no reply to \[1\]"):
         world.check()
 
 
 def test_a_watch_that_outlives_its_connection_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Watches, "drop", lambda *_: None)
     with pytest.raises(AssertionError, match="a watch outlives its connection"):
-        attack(bytes([REQUESTS, 0]) + step(Opcode.EXISTS, GET))
+        run_input(bytes([REQUESTS, 0]) + step(Opcode.EXISTS, GET))
 
 
 def test_a_record_that_does_not_survive_a_round_trip_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(PathWatchRequest, "encode", lambda record: CREATE)
     number = targets.EXAMPLES.index(PathWatchRequest(b"/a", True))
     with pytest.raises(AssertionError, match="came back as"):
-        attack(bytes([targets.RECORD, number]) + GET)
+        run_input(bytes([targets.RECORD, number]) + GET)

@@ -15,8 +15,8 @@ from tests.tools.sim.exploration.bugs import (
 )
 from tools.harness.servers.under_test import CHECKOUT
 from tools.sim import explore
-from tools.sim.takeover_model.transitions import Courses
-from tools.sim.takeover_model.world import Unfolding, UnsafeTakeoverError
+from tools.sim.takeover_model.transitions import TakeoverExplorer
+from tools.sim.takeover_model.world import Transition, UnsafeTakeoverError
 
 
 def test_the_command_runs_as_a_file_from_any_directory(tmp_path: Path) -> None:
@@ -28,13 +28,11 @@ def test_the_command_runs_as_a_file_from_any_directory(tmp_path: Path) -> None:
 def test_the_command_prints_what_it_explored(capsys: pytest.CaptureFixture[str]) -> None:
     assert explore.main(["new leader", "--states", "300"]) == 0
     out = capsys.readouterr().out
-    assert "new leader: a server crashes under a proposal, and another leads" in out
+    assert "new leader: a server crashes during a proposal, and another leads" in out
     assert "no invariant broken; stopped at the bound" in out
 
 
-def test_the_command_prints_the_trace_to_a_violation(
-    capsys: pytest.CaptureFixture[str], monkeypatch: Patch
-) -> None:
+def test_the_command_prints_the_trace_to_a_violation(capsys: pytest.CaptureFixture[str], monkeypatch: Patch) -> None:
     one_acknowledgement_commits(monkeypatch)
     assert explore.main(["broken link"]) == 1
     out = capsys.readouterr().out
@@ -62,10 +60,10 @@ def test_the_command_takes_over_at_random(capsys: pytest.CaptureFixture[str], mo
     assert explore.main(["--takeovers", "12"]) == 0
     assert "12 takeovers of " in capsys.readouterr().out
 
-    def broken(self: Unfolding) -> None:
+    def broken(self: Transition) -> None:
         raise UnsafeTakeoverError("lost: everything")
 
-    monkeypatch.setattr(Unfolding, "_check_laws", broken)
-    monkeypatch.setattr(Courses, "lead_on", lambda self, moment, stage: moment)
+    monkeypatch.setattr(Transition, "_check_invariants", broken)
+    monkeypatch.setattr(TakeoverExplorer, "advance_to", lambda self, state, stage: state)
     assert explore.main(["--takeovers", "1"]) == 1
     assert "BROKEN lost: everything\n    1 " in capsys.readouterr().out

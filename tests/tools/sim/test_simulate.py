@@ -24,10 +24,10 @@ ROOT = Path(__file__).resolve().parents[3]
 
 def test_a_passing_run_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
     assert simulate.main(["--seeds", "2", "--first-seed", "5"]) == 0
-    said = capsys.readouterr().out
-    assert said.startswith("seeds      2, of which 0 failed: []")
+    output = capsys.readouterr().out
+    assert output.startswith("seeds      2, of which 0 failed: []")
     for word in ("times real time", "recovery", "plans", "happened", "checks     ", "I5 ", "monotonic reads "):
-        assert word in said
+        assert word in output
 
 
 def test_the_report_can_be_json(capsys: pytest.CaptureFixture[str]) -> None:
@@ -60,9 +60,9 @@ def test_a_worker_that_died_is_a_failure(monkeypatch: pytest.MonkeyPatch, capsys
     died = Died(4, 2, 4711, "SIGKILL")
     monkeypatch.setattr(workers, "outcomes", lambda seeds, run, jobs: (one for one in [died]))
     assert simulate.main(["--seeds", "5", "--jobs", "2"]) == 1
-    said = capsys.readouterr().out
-    assert "worker 2 (process 4711) died with SIGKILL while it ran seed 4; look at it with --seed 4" in said
-    assert "of which 1 failed: [4]" in said
+    output = capsys.readouterr().out
+    assert "worker 2 (process 4711) died with SIGKILL while it ran seed 4; look at it with --seed 4" in output
+    assert "of which 1 failed: [4]" in output
 
 
 @pytest.mark.parametrize("jobs", ["1", "2"])
@@ -77,13 +77,13 @@ def test_ctrl_c_ends_all_workers_and_reports_what_was_done(jobs: str) -> None:
             shown += os.read(ours, 4096)
         assert b"\n" not in shown
         os.killpg(run.pid, signal.SIGINT)
-        said, _ = run.communicate(timeout=DEADLINE_S)
+        output, _ = run.communicate(timeout=DEADLINE_S)
     finally:
         if run.poll() is None:
             os.killpg(run.pid, signal.SIGKILL)
     assert run.returncode == 130
-    assert said.startswith("stopped by hand; what was done until then:\nseeds      ")
-    assert int(said.partition("seeds ")[2].split(",")[0]) > 0
+    assert output.startswith("interrupted; results so far:\nseeds      ")
+    assert int(output.partition("seeds ")[2].split(",")[0]) > 0
     rest = b"".join(_left_to_read(ours))
     os.close(ours)
     assert rest.endswith(b"\r\x1b[K") and b"Traceback" not in rest
@@ -112,12 +112,12 @@ def test_minutes_end_a_run(capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_a_single_seed_prints_its_full_trace(capsys: pytest.CaptureFixture[str]) -> None:
     assert simulate.main(["--seed", "5", "--bare", "--trace"]) == 0
-    said = capsys.readouterr().out
-    assert said.startswith("seed 5, plan ")
-    assert "s1  starts, life 1" in said
-    assert "Lead(epoch=" in said
-    assert "ALL IS WELL AGAIN" in said
-    assert "hash " in said
+    output = capsys.readouterr().out
+    assert output.startswith("seed 5, plan ")
+    assert "s1  starts, life 1" in output
+    assert "Lead(epoch=" in output
+    assert "ALL FAULTS HEALED" in output
+    assert "hash " in output
 
 
 def test_a_failure_is_shrunk_and_can_be_replayed(
@@ -130,10 +130,10 @@ def test_a_failure_is_shrunk_and_can_be_replayed(
         broken.setattr(Broadcast, "agreed_zxid", too_soon)
         options = ["--bare", "--output", str(tmp_path / "not" / "there"), "--shrink-runs", "40"]
         assert simulate.main(["--seeds", "5", *options]) == 1
-        said = capsys.readouterr().out
-        assert "VIOLATED I18" in said
+        output = capsys.readouterr().out
+        assert "VIOLATED I18" in output
         (path,) = (tmp_path / "not" / "there").iterdir()
-        assert f"replay with --replay {path}" in said
+        assert f"replay with --replay {path}" in output
         assert simulate.main(["--replay", str(path)]) == 1
         replayed = capsys.readouterr().out
         assert "VIOLATED I18" in replayed
@@ -160,6 +160,6 @@ def test_an_invalid_case_file_is_not_replayed(
     if content is not None:
         path.write_text(content)
     assert simulate.main(["--replay", str(path)]) == 2
-    said = capsys.readouterr().err
-    assert f"{path} cannot be replayed: " in said
-    assert "give a file that --output has written" in said
+    output = capsys.readouterr().err
+    assert f"{path} cannot be replayed: " in output
+    assert "give a file that --output has written" in output

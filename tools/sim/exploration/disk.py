@@ -49,7 +49,7 @@ def new_segment(server_id: int, zxid: int, prev: LogPosition, committed_zxid: in
 
 
 @dataclass
-class SmallDisk:
+class ModelDisk:
     """The contents of a disk, and the peer's log reader.
 
     `points` is the whole history, and `log` is the part that has not been purged. The checkpoint is at `start`.

@@ -14,14 +14,14 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
-from tools.sim.exploration.disk import SIZE_MAX, SmallDisk, membership
-from tools.sim.exploration.observer import Knowledge
+from tools.sim.exploration.disk import SIZE_MAX, ModelDisk, membership
+from tools.sim.exploration.observer import ObserverState
 from tools.sim.exploration.search import breadth_first
-from tools.sim.exploration.server import SmallServer
-from tools.sim.exploration.states import Servers
-from tools.sim.exploration.world import Action, Spent, Transition, WorldState
+from tools.sim.exploration.server import ModelServer
+from tools.sim.exploration.states import StateCache
+from tools.sim.exploration.world import Action, EventCounts, Transition, WorldState
 
-_SHARES: Final = (0.85, 0.12, 0.03)
+_WEIGHTS: Final = (0.85, 0.12, 0.03)
 """The weights with which a random walk picks pending I/O, a server's decision, or a fault."""
 
 
@@ -47,26 +47,26 @@ class ExplorationReport:
     checks: Counter[str] = field(default_factory=Counter)
     violation: str | None = None
     trace: list[Action] = field(default_factory=list)
-    knowledge: Knowledge = field(default_factory=Knowledge)
+    knowledge: ObserverState = field(default_factory=ObserverState)
 
 
 class Exploration:
     """The state space of `size` servers. `voters` are the initial voters; the default is all servers."""
 
-    def __init__(self, size: int = 3, most: Spent | None = None, voters: frozenset[int] | None = None) -> None:
+    def __init__(self, size: int = 3, bounds: EventCounts | None = None, voters: frozenset[int] | None = None) -> None:
         assert size <= SIZE_MAX, f"at most {SIZE_MAX} servers"
         self.size = size
         self.config = membership(voters or range(1, size + 1))
-        self.most = most or Spent()
+        self.bounds = bounds or EventCounts()
         self.reconfigurations: tuple[tuple[int, ...], ...] = ()
-        self.servers = Servers()
+        self.servers = StateCache()
         self.checks: Counter[str] = Counter()
 
-    def beginning(self) -> WorldState:
+    def initial_state(self) -> WorldState:
         """Return the state in which all servers are down and have empty disks."""
-        servers = [SmallServer(server_id, self.config, SmallDisk()) for server_id in range(1, self.size + 1)]
+        servers = [ModelServer(server_id, self.config, ModelDisk()) for server_id in range(1, self.size + 1)]
         numbers = tuple(self.servers.add(server) for server in servers)
-        return WorldState(numbers, (), Knowledge(), Spent())
+        return WorldState(numbers, (), ObserverState(), EventCounts())
 
     def explore(
         self,
@@ -79,15 +79,15 @@ class Exploration:
         """Search from `start` until no state is left, `states_max` is reached or an invariant is violated."""
         report = ExplorationReport(checks=self.checks)
 
-        def met() -> None:
+        def on_new_state() -> None:
             if progress is not None and report.states % every == 0:
                 progress(report)
 
-        breadth_first(report, start, self.actions, self.after, states_max=states_max, met=met)
+        breadth_first(report, start, self.actions, self.after, states_max=states_max, on_new_state=on_new_state)
         report.server_states = len(self.servers)
         return report
 
-    def walk(self, start: WorldState, dice: Random, *, steps_max: int) -> ExplorationReport:
+    def walk(self, start: WorldState, random: Random, *, steps_max: int) -> ExplorationReport:
         """Take one random path, which goes far deeper than `explore` can. Pending I/O is favoured."""
         report, state = ExplorationReport(states=1, checks=self.checks), start
         while report.violation is None and report.transitions < steps_max:
@@ -95,8 +95,10 @@ class Exploration:
             if not any(choices):
                 report.is_complete = True
                 break
-            [kind] = dice.choices(choices, [bool(kind) * share for kind, share in zip(choices, _SHARES, strict=True)])
-            action = dice.choice(kind)
+            [kind] = random.choices(
+                choices, [bool(kind) * share for kind, share in zip(choices, _WEIGHTS, strict=True)]
+            )
+            action = random.choice(kind)
             report.trace.append(action)
             report.transitions += 1
             try:
@@ -114,7 +116,7 @@ class Exploration:
             state = self.after(state, action)
             while (step := next(self._work(state), None)) is not None:
                 state = self.after(state, step)
-        return state._replace(spent=Spent())
+        return state._replace(spent=EventCounts())
 
     # --- enabled actions ------------------------------------------------------------------------------
 
@@ -136,38 +138,38 @@ class Exploration:
                 yield Action("disk finishes", server)
 
     def _decisions(self, state: WorldState) -> Iterator[Action]:
-        spent, most = state.spent, self.most
+        spent, bounds = state.spent, self.bounds
         for server, number in enumerate(state.servers, 1):
             summary = self.servers.summaries[number]
             if not summary.is_up:
                 yield Action("starts", server)
                 continue
             if summary.may_decide:
-                if spent.leads < most.leads:
+                if spent.leads < bounds.leads:
                     yield Action("leads", server)
                 leaders = [
                     n for n, other in enumerate(state.servers, 1) if self.servers.summaries[other].wishes_to_lead
                 ]
-                if spent.follows < most.follows:
+                if spent.follows < bounds.follows:
                     yield from (Action("follows", server, other) for other in leaders if other != server)
-            if summary.can_propose and spent.proposals < most.proposals:
+            if summary.can_propose and spent.proposals < bounds.proposals:
                 yield Action("proposes", server)
-            if summary.can_reconfigure and spent.reconfigurations < most.reconfigurations:
+            if summary.can_reconfigure and spent.reconfigurations < bounds.reconfigurations:
                 yield from (Action("makes voters of", server, voters=voters) for voters in self.reconfigurations)
 
     def _faults(self, state: WorldState) -> Iterator[Action]:
-        spent, most = state.spent, self.most
+        spent, bounds = state.spent, self.bounds
         for server, number in enumerate(state.servers, 1):
             summary = self.servers.summaries[number]
-            if summary.is_up and spent.crashes < most.crashes:
+            if summary.is_up and spent.crashes < bounds.crashes:
                 yield Action("crashes", server)
                 if any(server in (link.learner, link.leader) for link in state.links):
                     yield Action("crashes", server, is_lossy=True)
-            if summary.wishes_to_lead and spent.give_ups < most.give_ups:
+            if summary.wishes_to_lead and spent.give_ups < bounds.give_ups:
                 yield Action("gives up", server)
-            if summary.can_purge and spent.purges < most.purges:
+            if summary.can_purge and spent.purges < bounds.purges:
                 yield Action("purges", server)
-        if spent.breaks < most.breaks:
+        if spent.breaks < bounds.breaks:
             for place, link in enumerate(state.links):
                 for is_lossy in (False, True):
                     if link.learner_link:

@@ -37,11 +37,11 @@ from zkstore.consensus.quorums import Majority
 from zkstore.model.zxid import counter_of, epoch_of
 
 
-class InvariantBroken(AssertionError):
+class InvariantViolation(AssertionError):
     """An invariant was violated. The message begins with the invariant's name."""
 
 
-class Knowledge(NamedTuple):
+class ObserverState(NamedTuple):
     """What the observer must remember about the execution so far.
 
     Attributes:
@@ -67,7 +67,7 @@ class DiskView(NamedTuple):
     points: tuple[LogPosition, ...]
 
 
-class SmallObserver:
+class ModelObserver:
     """Checks each step, and raises InvariantViolation at the first illegal one.
 
     Attributes:
@@ -75,7 +75,7 @@ class SmallObserver:
         knowledge: the observer's state. Save and restore it to explore another branch.
     """
 
-    def __init__(self, voters: frozenset[int], knowledge: Knowledge) -> None:
+    def __init__(self, voters: frozenset[int], knowledge: ObserverState) -> None:
         self.voters = voters
         self.knowledge = knowledge
 
@@ -84,9 +84,9 @@ class SmallObserver:
     def wrote(self, server: int, before: DiskView, after: DiskView) -> None:
         """Check a disk write: epochs never decrease, and nothing is newer than the promised epoch."""
         if before.promised_epoch > after.promised_epoch or before.adopted_epoch > after.adopted_epoch:
-            _broken("I2", f"an epoch on the disk of server {server} went back: {before} to {after}")
+            _violate("I2", f"an epoch on the disk of server {server} went back: {before} to {after}")
         if max(after.adopted_epoch, epoch_of(after.points[-1][0])) > after.promised_epoch:
-            _broken("I2", f"server {server} holds more than it has promised: {after}")
+            _violate("I2", f"server {server} holds more than it has promised: {after}")
         if after.adopted_epoch > before.adopted_epoch:
             adopted = self.knowledge.adopted | {(after.adopted_epoch, server)}
             self.knowledge = self.knowledge._replace(adopted=adopted)
@@ -95,7 +95,7 @@ class SmallObserver:
         """Check that the segments removed from a log were not committed."""
         gone = set(points) & set(self.knowledge.committed)
         if gone:
-            _broken("I14", f"server {server} removed what is committed: {_text(gone)}")
+            _violate("I14", f"server {server} removed committed segments: {_text(gone)}")
 
     def check_durability(self, disks: dict[int, DiskView], known_before: int) -> None:
         """Check that everything applied anywhere is on the disks of a quorum, whether those servers are up or down.
@@ -111,7 +111,7 @@ class SmallObserver:
                 configs.add(self._voters_at(committed[:place]))
             for voters in configs:
                 if not Majority(voters).has_quorum(holders):
-                    _broken(
+                    _violate(
                         "I4" if len(configs) == 1 else "I18",
                         f"{_text(committed[place:])} is committed, and on the disks of {sorted(holders)} only; voters:"
                         f" {sorted(voters)}",
@@ -127,17 +127,17 @@ class SmallObserver:
     def promise_acknowledged(self, server: int, epoch: int, disk: DiskView) -> None:
         """Check that the promise is on disk when a learner sends EpochAck or a leader sends NewEpoch."""
         if disk.promised_epoch < epoch:
-            _broken("I2", f"server {server} spoke of its promise {epoch}, which is not on its disk: {disk}")
+            _violate("I2", f"server {server} announced its promise {epoch}, which is not on its disk: {disk}")
 
     def acknowledged(self, server: int, zxid: int, disk: DiskView) -> None:
         """Check that `zxid` is on disk when its Ack is sent."""
         if disk.points[-1][0] < zxid:
-            _broken("I11", f"server {server} acknowledged {zxid:#x}; on its disk: {disk}")
+            _violate("I11", f"server {server} acknowledged {zxid:#x}; on its disk: {disk}")
 
     def adoption_acknowledged(self, server: int, epoch: int, initial: LogPosition, disk: DiskView) -> None:
         """Check the disk when NewLeaderAck is sent. `initial` is the end of the history named in NewLeader."""
         if disk.adopted_epoch != epoch or initial not in disk.points:
-            _broken("I12", f"server {server} acknowledged epoch {epoch} and {_text([initial])}; on its disk: {disk}")
+            _violate("I12", f"server {server} acknowledged epoch {epoch} and {_text([initial])}; on its disk: {disk}")
 
     # --- roles ------------------------------------------------------------------------------------
 
@@ -146,22 +146,24 @@ class SmallObserver:
         known = self.knowledge
         others = {other for led, other in known.leaders if led == epoch}
         if others:
-            _broken("I1", f"server {server} leads epoch {epoch}, which {sorted(others)} led before")
+            _violate("I1", f"server {server} leads epoch {epoch}, which {sorted(others)} led before")
         adopters = {adopter for adopted, adopter in known.adopted if adopted == epoch}
         if not Majority(self._voters_at(known.committed)).has_quorum(adopters):
-            _broken("I1", f"server {server} leads epoch {epoch}, which is on the disks of {sorted(adopters)} only")
+            _violate("I1", f"server {server} leads epoch {epoch}, which is on the disks of {sorted(adopters)} only")
         if not _begins_with(log, known.committed):
-            _broken("I4", f"server {server} leads epoch {epoch} with {_text(log)}; committed: {_text(known.committed)}")
+            _violate(
+                "I4", f"server {server} leads epoch {epoch} with {_text(log)}; committed: {_text(known.committed)}"
+            )
         self.knowledge = known._replace(leaders=known.leaders | {(epoch, server)})
 
     def followed(self, server: int, epoch: int, leader: int) -> None:
         """Check that a learner serves clients only under an established leader."""
         if (epoch, leader) not in self.knowledge.leaders:
-            _broken("I13", f"server {server} serves under {leader} in epoch {epoch}, which is not established")
+            _violate("I13", f"server {server} serves under {leader} in epoch {epoch}, which is not established")
 
     def stopped(self, server: int, invariant: str, text: str) -> None:
         """Report a server that stopped on an invariant of its own. No disk here fails, so that is always a bug."""
-        _broken(invariant, f"server {server} stops: {text}")
+        _violate(invariant, f"server {server} stops: {text}")
 
     # --- the history ------------------------------------------------------------------------------
 
@@ -176,13 +178,15 @@ class SmallObserver:
         """Check a proposal by a leader that has applied `applied`. `voters` is set for a reconfiguration."""
         known = self.knowledge
         if (epoch, server) not in known.leaders:
-            _broken("I6", f"server {server} proposes in epoch {epoch}, which it does not lead")
-        twins = {other for other in known.proposed if other[0] == point[0] and other != point}
-        if twins:
-            _broken("I3", f"{_text([point])} of server {server} was {_text(twins)} before")
+            _violate("I6", f"server {server} proposes in epoch {epoch}, which it does not lead")
+        conflicts = {other for other in known.proposed if other[0] == point[0] and other != point}
+        if conflicts:
+            _violate("I3", f"{_text([point])} of server {server} was {_text(conflicts)} before")
         earlier = tuple(other for other in known.committed if epoch_of(other[0]) < epoch)
         if not _begins_with(applied, earlier):
-            _broken("I10", f"server {server} proposes in epoch {epoch} with {_text(applied)}; others: {_text(earlier)}")
+            _violate(
+                "I10", f"server {server} proposes in epoch {epoch} with {_text(applied)}; others: {_text(earlier)}"
+            )
         configs = known.configs if voters is None else known.configs | {(point, voters)}
         self.knowledge = known._replace(proposed=known.proposed | {point}, configs=configs)
 
@@ -190,24 +194,27 @@ class SmallObserver:
         """Check the whole sequence that a server has applied, oldest first."""
         known = self.knowledge
         if not (_begins_with(points, known.committed) or _begins_with(known.committed, points)):
-            _broken("I5", f"server {server} applied {_text(points)}; others: {_text(known.committed)}")
+            _violate("I5", f"server {server} applied {_text(points)}; others: {_text(known.committed)}")
         if not known.proposed.issuperset(points):
-            _broken("I6", f"server {server} applied what nobody proposed: {_text(set(points) - known.proposed)}")
+            _violate(
+                "I6",
+                f"server {server} applied segments that were never proposed: {_text(set(points) - known.proposed)}",
+            )
         for (earlier, _), (later, _) in pairwise(points):
             if epoch_of(earlier) > epoch_of(later):
-                _broken("I9", f"server {server} applied {later:#x} after {earlier:#x}")
+                _violate("I9", f"server {server} applied {later:#x} after {earlier:#x}")
             if later != earlier + 1 and (epoch_of(later) == epoch_of(earlier) or counter_of(later) != 1):
-                _broken("I8", f"server {server} applied {later:#x} after {earlier:#x}: a hole")
+                _violate("I8", f"server {server} applied {later:#x} after {earlier:#x}: a hole")
         if len(points) > len(known.committed):
             self.knowledge = known._replace(committed=points)
 
 
-def _broken(invariant: str, text: str) -> NoReturn:
-    raise InvariantBroken(f"{invariant}: {text}")
+def _violate(invariant: str, text: str) -> NoReturn:
+    raise InvariantViolation(f"{invariant}: {text}")
 
 
-def _begins_with(points: tuple[LogPosition, ...], beginning: tuple[LogPosition, ...]) -> bool:
-    return points[: len(beginning)] == beginning
+def _begins_with(points: tuple[LogPosition, ...], prefix: tuple[LogPosition, ...]) -> bool:
+    return points[: len(prefix)] == prefix
 
 
 def _text(points: Iterable[LogPosition]) -> str:

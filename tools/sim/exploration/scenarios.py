@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from tools.sim.exploration.explorer import Exploration
-from tools.sim.exploration.world import Action, Spent, WorldState
+from tools.sim.exploration.world import Action, EventCounts, WorldState
 
 
 class Scenario(NamedTuple):
@@ -24,15 +24,15 @@ class Scenario(NamedTuple):
 
     what: str
     script: tuple[Action, ...]
-    most: Spent
+    bounds: EventCounts
     voters: frozenset[int] | None = None
     reconfigurations: tuple[tuple[int, ...], ...] = ()
 
     def begin(self) -> tuple[Exploration, WorldState]:
         """Play the script, and return the exploration and its start state."""
         exploration = Exploration(voters=self.voters)
-        state = exploration.play(exploration.beginning(), *self.script)
-        exploration.most, exploration.reconfigurations = self.most, self.reconfigurations
+        state = exploration.play(exploration.initial_state(), *self.script)
+        exploration.bounds, exploration.reconfigurations = self.bounds, self.reconfigurations
         return exploration, state
 
 
@@ -59,70 +59,72 @@ _DEPOSED: Final = (
 
 SCENARIOS: Final = {
     "birth": Scenario(
-        "three empty servers become an ensemble", _UP, Spent(leads=2, follows=3, proposals=1, give_ups=1)
+        "three empty servers become an ensemble", _UP, EventCounts(leads=2, follows=3, proposals=1, give_ups=1)
     ),
     "crash at birth": Scenario(
-        "a server crashes while the first epoch is agreed on", _UP, Spent(leads=2, follows=3, crashes=1, give_ups=1)
+        "a server crashes while the first epoch is agreed on",
+        _UP,
+        EventCounts(leads=2, follows=3, crashes=1, give_ups=1),
     ),
     "broken link": Scenario(
-        "a link breaks under proposals, and is made anew", _ESTABLISHED, Spent(proposals=2, breaks=1, follows=1)
+        "a link breaks during proposals, and is reopened", _ESTABLISHED, EventCounts(proposals=2, breaks=1, follows=1)
     ),
     "new leader": Scenario(
-        "a server crashes under a proposal, and another leads",
+        "a server crashes during a proposal, and another leads",
         _ESTABLISHED,
-        Spent(proposals=1, crashes=1, leads=1, follows=2),
+        EventCounts(proposals=1, crashes=1, leads=1, follows=2),
     ),
     # Letting a leader give up as well makes the state space too large. Random walks cover that case.
     "two new leaders": Scenario(
-        "one new leader after the other, each with one follower, under two proposals",
+        "two successive new leaders, each with one follower, during two proposals",
         _ESTABLISHED,
-        Spent(proposals=2, crashes=1, leads=2, follows=2),
+        EventCounts(proposals=2, crashes=1, leads=2, follows=2),
     ),
     "two new leaders of all": Scenario(
-        "one new leader after the other, under a proposal, and nobody is left over",
+        "two successive new leaders during a proposal, and every server may follow",
         _ESTABLISHED,
-        Spent(proposals=1, crashes=1, leads=2, follows=3),
+        EventCounts(proposals=1, crashes=1, leads=2, follows=3),
     ),
     "deposed leader": Scenario(
         "a leader with a proposal of its own comes back to a later epoch",
         _DEPOSED,
-        Spent(proposals=1, give_ups=1, leads=1, follows=2, crashes=1),
+        EventCounts(proposals=1, give_ups=1, leads=1, follows=2, crashes=1),
     ),
     "left behind": Scenario(
-        "a server that needs a snapshot comes back under a proposal",
+        "a server that needs a snapshot comes back during a proposal",
         _LEFT_BEHIND,
-        Spent(proposals=1, follows=2, crashes=1),
+        EventCounts(proposals=1, follows=2, crashes=1),
     ),
     "left behind twice": Scenario(
         "the log is shortened while a server is brought up to date",
         _LEFT_BEHIND,
-        Spent(proposals=2, follows=2, breaks=1, purges=1),
+        EventCounts(proposals=2, follows=2, breaks=1, purges=1),
     ),
     "one remains": Scenario(
         "the leader becomes the only voter",
         _ESTABLISHED,
-        Spent(reconfigurations=1, crashes=1, leads=1, follows=2),
+        EventCounts(reconfigurations=1, crashes=1, leads=1, follows=2),
         reconfigurations=((3,),),
     ),
     "leader leaves": Scenario(
-        "the leader makes the two others the only voters, under a proposal",
+        "the leader makes the two others the only voters, during a proposal",
         _ESTABLISHED,
-        Spent(reconfigurations=1, proposals=1, breaks=1, leads=1, follows=2),
+        EventCounts(reconfigurations=1, proposals=1, breaks=1, leads=1, follows=2),
         reconfigurations=((1, 2),),
     ),
     "voter replaced": Scenario(
         "one of two voters gives its vote to a third server",
         (*_UP, Action("leads", 2), Action("follows", 1, 2), Action("follows", 3, 2)),
-        Spent(reconfigurations=1, crashes=1, leads=1, follows=2),
+        EventCounts(reconfigurations=1, crashes=1, leads=1, follows=2),
         voters=frozenset({1, 2}),
         reconfigurations=((2, 3),),
     ),
 }
 
 WALK: Final = Scenario(
-    "anything may happen, several times",
+    "every kind of event may happen several times",
     _UP,
-    Spent(leads=30, follows=60, proposals=20, crashes=8, breaks=8, give_ups=8, purges=2, reconfigurations=4),
+    EventCounts(leads=30, follows=60, proposals=20, crashes=8, breaks=8, give_ups=8, purges=2, reconfigurations=4),
     reconfigurations=((1, 2), (2, 3), (3,), (1, 2, 3)),
 )
 """The scenario for random walks. It is far too large to search exhaustively."""

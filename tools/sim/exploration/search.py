@@ -10,7 +10,7 @@ S = TypeVar("S", bound=Hashable)
 A = TypeVar("A")
 
 
-class Found(Protocol):
+class SearchReport(Protocol):
     """The fields that a search updates as it runs. See `explorer.ExplorationReport`."""
 
     states: int
@@ -22,13 +22,13 @@ class Found(Protocol):
 
 
 def breadth_first(
-    report: Found,
+    report: SearchReport,
     start: S,
     actions: Callable[[S], Iterable[A]],
     after: Callable[[S, A], S],
     *,
     states_max: int,
-    met: Callable[[], None] = lambda: None,
+    on_new_state: Callable[[], None] = lambda: None,
 ) -> None:
     """Search until no state is left, `states_max` is reached or `after` raises AssertionError.
 
@@ -45,20 +45,20 @@ def breadth_first(
                 found = after(state, action)
             except AssertionError as error:
                 report.violation = str(error) or repr(error)
-                report.trace = [*_way(origin, state), action]
+                report.trace = [*_trace_to(origin, state), action]
                 break
             if found not in origin:
                 origin[found] = (state, action)
                 frontier.append((found, depth + 1))
                 report.states += 1
                 report.depth = depth + 1
-                met()
+                on_new_state()
     report.is_complete = not frontier and report.violation is None
 
 
-def _way(origin: dict[S, tuple[S, A] | None], state: S) -> list[A]:
-    way = []
+def _trace_to(origin: dict[S, tuple[S, A] | None], state: S) -> list[A]:
+    trace = []
     while (step := origin[state]) is not None:
         state, action = step
-        way.append(action)
-    return way[::-1]
+        trace.append(action)
+    return trace[::-1]

@@ -10,7 +10,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from tools.sim.exploration.disk import SIZE_MAX, SmallDisk, new_config, new_segment
+from tools.sim.exploration.disk import SIZE_MAX, ModelDisk, new_config, new_segment
 from tools.sim.exploration.observer import DiskView
 from zkstore import limits
 from zkstore.consensus import effects as fx
@@ -71,14 +71,14 @@ class DialledLink(NamedTuple):
     server_id: int
 
 
-class Fact(NamedTuple):
+class Observation(NamedTuple):
     """A call to the observer: the name of a `ModelObserver` method, and its arguments."""
 
     name: str
     arguments: tuple[Any, ...]
 
 
-Output: TypeAlias = Sent | DialledLink | Fact
+Output: TypeAlias = Sent | DialledLink | Observation
 
 
 class ServerSummary(NamedTuple):
@@ -96,12 +96,12 @@ class ServerSummary(NamedTuple):
 
 
 @dataclass
-class SmallServer:
+class ModelServer:
     """The state of one server. Each event is a method, which appends its outputs to `out`."""
 
     server_id: int
     config: Membership
-    disk: SmallDisk
+    disk: ModelDisk
     peer: Peer | None = None
     work: deque[fx.DiskEffect] = field(default_factory=deque)
     history: tuple[LogPosition, ...] = (BEGINNING,)
@@ -128,7 +128,7 @@ class SmallServer:
         self.configs = tuple(pending)
         self.peer = Peer(settings, config, state, self.disk, 0)
         self.history = self.disk.points
-        self._tell("applied", self.server_id, self._applied())
+        self._observe("applied", self.server_id, self._applied())
         for changed in pending:
             self.peer.config_logged(changed, changed.version)
         self.peer.start()
@@ -143,9 +143,9 @@ class SmallServer:
         """Complete the oldest pending disk write."""
         before, effect = self.disk.seen(), self.work.popleft()
         gone = self.disk.write(effect)
-        self._tell("wrote", self.server_id, before, self.disk.seen())
+        self._observe("wrote", self.server_id, before, self.disk.seen())
         if gone:
-            self._tell("dropped", self.server_id, gone)
+            self._observe("dropped", self.server_id, gone)
         self._peer.on_disk_done(effect)
 
     def lead(self, event: ServerEvent) -> None:
@@ -197,7 +197,7 @@ class SmallServer:
         segment = new_segment(self.server_id, zxid, self.history[-1], peer.committed_zxid, event.voters)
         config = new_config(segment)
         voters = config.voters if config is not None else None
-        self._tell("proposed", self.server_id, epoch, (zxid, segment.crc), self._applied(), voters)
+        self._observe("proposed", self.server_id, epoch, (zxid, segment.crc), self._applied(), voters)
         self.history += ((zxid, segment.crc),)
         if config is not None:
             self.configs += (config,)
@@ -226,8 +226,8 @@ class SmallServer:
     def _applied(self) -> tuple[LogPosition, ...]:
         return tuple(point for point in self.history if point[0] <= self._peer.committed_zxid)
 
-    def _tell(self, name: str, *arguments: Any) -> None:
-        self.out.append(Fact(name, arguments))
+    def _observe(self, name: str, *arguments: Any) -> None:
+        self.out.append(Observation(name, arguments))
 
     def take(self) -> list[Output]:
         """Carry out the peer's effects, and return the event's outputs."""
@@ -280,7 +280,7 @@ class SmallServer:
                     self.configs += (config,)
                     self._peer.config_logged(config, segment.last_zxid)
             case fx.Committed(zxid):
-                self._tell("applied", self.server_id, self._applied())
+                self._observe("applied", self.server_id, self._applied())
                 for config in [config for config in self.configs if config.version <= zxid]:
                     self._peer.config_committed(config)
                 self.configs = tuple(config for config in self.configs if config.version > zxid)
@@ -289,29 +289,29 @@ class SmallServer:
                 self.configs = tuple(config for config in self.configs if config.version <= zxid)
             case fx.Replaced():
                 self.history, self.configs = self.disk.points, ()
-                self._tell("applied", self.server_id, self._applied())
+                self._observe("applied", self.server_id, self._applied())
                 if self.disk.config is not None:
                     self._peer.config_committed(self.disk.config)
             case fx.Lead(epoch):
                 self.leading = epoch
-                self._tell("led", self.server_id, epoch, self.history)
+                self._observe("led", self.server_id, epoch, self.history)
             case fx.Follow(epoch, leader):
-                self._tell("followed", self.server_id, epoch, leader)
+                self._observe("followed", self.server_id, epoch, leader)
             case fx.Look():
                 self.leading = None
             case fx.Stop(invariant, _, text):
-                self._tell("stopped", self.server_id, invariant, text)
+                self._observe("stopped", self.server_id, invariant, text)
 
     def _check(self, message: LinkMessage) -> None:
         """Have the observer check that whatever a message claims is already on disk (R2)."""
         disk = self.disk.seen()
         match message:
             case NewEpoch(_, epoch) | EpochAck(_, epoch):
-                self._tell("promise_acknowledged", self.server_id, epoch, disk)
+                self._observe("promise_acknowledged", self.server_id, epoch, disk)
             case Ack(_, zxid):
-                self._tell("acknowledged", self.server_id, zxid, disk)
+                self._observe("acknowledged", self.server_id, zxid, disk)
             case NewLeaderAck(_, epoch):
-                self._tell("adoption_acknowledged", self.server_id, epoch, self.initial, disk)
+                self._observe("adoption_acknowledged", self.server_id, epoch, self.initial, disk)
 
     def _send_snapshot(self, link: int) -> None:
         """Send the checkpoint. It is at the log's start, so the learner still needs the log afterwards."""

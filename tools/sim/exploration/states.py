@@ -12,16 +12,16 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Any, Final
 
-from tools.sim.exploration.server import Output, ServerEvent, ServerSummary, SmallServer
+from tools.sim.exploration.server import ModelServer, Output, ServerEvent, ServerSummary
 from zkstore.consensus.membership import Membership
 from zkstore.protocol.segment import Segment
 
-_LEFT_OUT: Final = frozenset(
+_IGNORED: Final = frozenset(
     {"round", "_failures", "_dials", "settings", "_election", "_gone", "_first_choice", "_took_part", "out"}
 )
 
 
-class Servers:
+class StateCache:
     """Every server state seen so far, and the steps between them."""
 
     def __init__(self) -> None:
@@ -30,7 +30,7 @@ class Servers:
         self._numbers: dict[Any, int] = {}
         self._steps: dict[tuple[int, ServerEvent], tuple[int, tuple[Output, ...]]] = {}
 
-    def add(self, server: SmallServer) -> int:
+    def add(self, server: ModelServer) -> int:
         """Return the number of this state, and assign one if the state is new."""
         key = _canonical(server, {})
         number = self._numbers.get(key)
@@ -44,13 +44,13 @@ class Servers:
         """Return the state after the event, and the event's outputs."""
         found = self._steps.get((number, event))
         if found is None:
-            server: SmallServer = pickle.loads(self._frozen[number])
+            server: ModelServer = pickle.loads(self._frozen[number])
             getattr(server, event.kind)(event)
             out = tuple(server.take())
             found = self._steps[number, event] = self.add(server), out
         return found
 
-    def forget_steps(self) -> None:
+    def clear_steps(self) -> None:
         """Clear the cached steps. Call this after patching the servers' code."""
         self._steps.clear()
 
@@ -79,4 +79,4 @@ def _canonical(value: Any, seen: dict[int, int]) -> Any:
 
 
 def _names(value: Any) -> Iterable[str]:
-    return sorted(name for name in vars(value) if name not in _LEFT_OUT and not name.endswith("_ms"))
+    return sorted(name for name in vars(value) if name not in _IGNORED and not name.endswith("_ms"))

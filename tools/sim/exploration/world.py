@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final, NamedTuple
 
-from tools.sim.exploration.observer import Knowledge, SmallObserver
-from tools.sim.exploration.server import DialledLink, Fact, Sent, ServerEvent
-from tools.sim.exploration.states import Servers
+from tools.sim.exploration.observer import ModelObserver, ObserverState
+from tools.sim.exploration.server import DialledLink, Observation, Sent, ServerEvent
+from tools.sim.exploration.states import StateCache
 from zkstore.protocol.messages import LinkMessage
 
 _END: Final = None
@@ -25,7 +25,7 @@ class ExploredLink(NamedTuple):
     down: tuple[LinkMessage | None, ...]
 
 
-class Spent(NamedTuple):
+class EventCounts(NamedTuple):
     """How often each bounded event has happened or, as `Exploration.bounds`, may happen."""
 
     leads: int = 0
@@ -43,8 +43,8 @@ class WorldState(NamedTuple):
 
     servers: tuple[int, ...]
     links: tuple[ExploredLink, ...]
-    knowledge: Knowledge
-    spent: Spent
+    knowledge: ObserverState
+    spent: EventCounts
 
 
 class Action(NamedTuple):
@@ -65,7 +65,7 @@ class Action(NamedTuple):
         if self.voters:
             text += f" {', '.join(map(str, self.voters))}"
         if self.is_lossy:
-            text += ", and what was under way is lost"
+            text += ", losing the messages in flight"
         return text if self.message is None else f"{text}: {self.message!r:.100}"
 
 
@@ -87,12 +87,12 @@ _METHODS: Final = {
 class Transition:
     """Computes the next state. Each kind of action is a method."""
 
-    def __init__(self, database: Servers, checks: Counter[str], voters: frozenset[int], state: WorldState) -> None:
-        self.database = database
+    def __init__(self, cache: StateCache, checks: Counter[str], voters: frozenset[int], state: WorldState) -> None:
+        self.cache = cache
         self.checks = checks
         self.servers = list(state.servers)
         self.links = list(state.links)
-        self.observer = SmallObserver(voters, state.knowledge)
+        self.observer = ModelObserver(voters, state.knowledge)
         self.spent = state.spent
         self._before = state
 
@@ -103,7 +103,7 @@ class Transition:
 
     def _state(self) -> WorldState:
         if self.servers != list(self._before.servers):
-            summaries = self.database.summaries
+            summaries = self.cache.summaries
             disks = {server: summaries[number].disk for server, number in enumerate(self.servers, 1)}
             self.observer.check_durability(disks, len(self._before.knowledge.committed))
         return WorldState(
@@ -183,10 +183,10 @@ class Transition:
     # --- servers' outputs -----------------------------------------------------------------------------
 
     def _do(self, server: int, event: ServerEvent) -> None:
-        number, out = self.database.step(self.servers[server - 1], event)
+        number, out = self.cache.step(self.servers[server - 1], event)
         self.servers[server - 1] = number
         for item in out:
-            if isinstance(item, Fact):
+            if isinstance(item, Observation):
                 self.checks[item.name] += 1
                 getattr(self.observer, item.name)(*item.arguments)
             elif isinstance(item, Sent):
@@ -211,7 +211,7 @@ class Transition:
 
     def _connect(self, server: int, dialled: DialledLink) -> None:
         leader = dialled.server_id
-        summary = self.database.summaries[self.servers[leader - 1]]
+        summary = self.cache.summaries[self.servers[leader - 1]]
         if not summary.is_up:
             self._do(server, ServerEvent("broke", dialled.link))
             return
@@ -224,11 +224,11 @@ class Transition:
         """Close one end of a link. The other end notices after the messages that are still in flight."""
         index = self.links.index(link)
         if server == link.learner:
-            other, under_way = link.leader_link, () if is_lossy else link.up
-            closed = link._replace(learner_link=0, down=(), up=(*under_way, _END))
+            other, in_flight = link.leader_link, () if is_lossy else link.up
+            closed = link._replace(learner_link=0, down=(), up=(*in_flight, _END))
         else:
-            other, under_way = link.learner_link, () if is_lossy else link.down
-            closed = link._replace(leader_link=0, up=(), down=(*under_way, _END))
+            other, in_flight = link.learner_link, () if is_lossy else link.down
+            closed = link._replace(leader_link=0, up=(), down=(*in_flight, _END))
         if other:
             self.links[index] = closed
         else:

@@ -11,7 +11,7 @@ redesign, so if a fast test can show a bug, write that test instead.
 
 from __future__ import annotations
 
-from tools.sim.known_bugs.mutant import Exhibit, Sighting
-from tools.sim.known_bugs.server_bugs import EXHIBITS
+from tools.sim.known_bugs.mutant import Detection, Mutant
+from tools.sim.known_bugs.server_bugs import SERVER_MUTANTS
 
-__all__ = ["EXHIBITS", "Exhibit", "Sighting"]
+__all__ = ["SERVER_MUTANTS", "Detection", "Mutant"]

@@ -16,18 +16,18 @@ from tools.harness.plans.case import Case, LeaderRequest
 from tools.harness.plans.faults import AFTER, BEFORE, LEADER, Fault
 from tools.harness.plans.schedules import SCHEDULES
 
-Focus = Callable[[Case, Random], Case]
+Bias = Callable[[Case, Random], Case]
 """Turns a seed's case into one with different faults."""
 
 
-def plan(*names: str) -> Focus:
+def plan(*names: str) -> Bias:
     """Return a bias that uses only one of the named schedules."""
 
-    def focus(case: Case, random: Random) -> Case:
+    def bias(case: Case, random: Random) -> Case:
         name = random.choice(names)
         return _with(case, name, SCHEDULES[name](case, random))
 
-    return focus
+    return bias
 
 
 def checkpoints(case: Case, random: Random) -> Case:
@@ -48,7 +48,7 @@ def moved(case: Case, random: Random) -> Case:
     return _with(case, "moved", moves[: random.choice((1, 2))])
 
 
-def ordered_back(case: Case, random: Random) -> Case:
+def downgraded(case: Case, random: Random) -> Case:
     """Overflow the sequence numbers, then downgrade all servers with a downgrade request."""
     case = replace(_of_three(case), clients=6, think_us=20_000, has_operator=False, go_over_ms=50, checkpoint_ms=0)
     case = replace(case, children_created=mixed_versions.LAST_NUMBER - random.randrange(3))

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from tools.sim import simulation
-from tools.sim.known_bugs import EXHIBITS, Exhibit, Sighting
+from tools.sim.known_bugs import SERVER_MUTANTS, Detection, Mutant
 
 _TRACE_LINES: Final = 60
 
@@ -24,50 +24,50 @@ _TRACE_LINES: Final = 60
 def main(arguments: Sequence[str]) -> int:
     """Search for the selected bugs. Return 1 if one was missed, and 2 if no name matches."""
     options = _parser().parse_args(arguments)
-    shown = [exhibit for exhibit in EXHIBITS if options.only is None or options.only in exhibit.name]
-    if not shown:
-        print(f"no exhibit has {options.only!r} in its name; without --only, all are shown", file=sys.stderr)
+    selected = [mutant for mutant in SERVER_MUTANTS if options.only is None or options.only in mutant.name]
+    if not selected:
+        print(f"no known bug has {options.only!r} in its name; without --only, all are run", file=sys.stderr)
         return 2
     started = time.monotonic()
-    missed = [exhibit for exhibit in shown if not _show(exhibit, options)]
-    print(f"{len(shown) - len(missed)} of {len(shown)} bugs found, in {time.monotonic() - started:.1f} s")
+    missed = [mutant for mutant in selected if not _search(mutant, options)]
+    print(f"{len(selected) - len(missed)} of {len(selected)} bugs found, in {time.monotonic() - started:.1f} s")
     return 1 if missed else 0
 
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        description="Put bugs of the past back into the simulated servers, and find them.",
+        description="Put known bugs back into the simulated servers, and check that the simulator finds them.",
         epilog="example: python tools/museum.py --only snapshot",
     )
-    parser.add_argument("--only", metavar="WORDS", help="only exhibits with these words in their name")
-    parser.add_argument("--first-seed", type=int, default=0, metavar="S", help="where to begin (default 0)")
+    parser.add_argument("--only", metavar="WORDS", help="run only the bugs with these words in their name")
+    parser.add_argument("--first-seed", type=int, default=0, metavar="S", help="the first seed (default 0)")
     parser.add_argument("--trace", action="store_true", help="print the end of the run that finds the bug")
     return parser
 
 
-def _show(exhibit: Exhibit, options: argparse.Namespace) -> bool:
+def _search(mutant: Mutant, options: argparse.Namespace) -> bool:
     """Search for one bug, print the result, and return whether it was found."""
     first = options.first_seed
     started = time.monotonic()
-    found = exhibit.search(range(first, first + exhibit.seeds_max))
+    found = mutant.search(range(first, first + mutant.seeds_max))
     took_s = time.monotonic() - started
-    print(f"{exhibit.name} [{exhibit.origin}]")
-    print(f"    {exhibit.story}")
-    kind = "agreement alone" if exhibit.is_bare else "servers with clients"
+    print(f"{mutant.name} [{mutant.origin}]")
+    print(f"    {mutant.description}")
+    kind = "consensus only" if mutant.is_bare else "servers with clients"
     if found is None:
-        print(f"    NOT FOUND by {exhibit.seeds_max} seeds from {first} on ({kind}, {took_s:.1f} s)", flush=True)
+        print(f"    NOT FOUND by {mutant.seeds_max} seeds from {first} on ({kind}, {took_s:.1f} s)", flush=True)
         return False
     number = found.seed - first + 1
-    print(f"    found by seed {found.seed}, number {number} of at most {exhibit.seeds_max} ({kind}, {took_s:.1f} s):")
+    print(f"    found by seed {found.seed}, number {number} of at most {mutant.seeds_max} ({kind}, {took_s:.1f} s):")
     print(f"    {found.violation}", flush=True)
     if options.trace:
-        _print_trace(exhibit, found)
+        _print_trace(mutant, found)
     return True
 
 
-def _print_trace(exhibit: Exhibit, found: Sighting) -> None:
-    case = exhibit.case(found.seed)
-    with exhibit.put_in():
+def _print_trace(mutant: Mutant, found: Detection) -> None:
+    case = mutant.case(found.seed)
+    with mutant.applied():
         outcome = simulation.run(case, with_trace=True)
     for line in (*case.describe(), "...", *outcome.lines[-_TRACE_LINES:]):
         print(f"    {line}")

@@ -12,9 +12,9 @@ from typing import Any
 import trio
 
 from tools.harness.plans.case import Case
-from tools.sim.known_bugs.mutant import Exhibit, Patches, exhibit
+from tools.sim.known_bugs.mutant import Mutant, Patches, mutant
 from tools.sim.recipes import world as programs
-from tools.sim.recipes.program import ASLEEP, CANCELLATION, CUT_OFF, LOST_ANSWER, SERVER_CUT_OFF, STOPPED
+from tools.sim.recipes.program import ASLEEP, CANCELLATION, CUT_OFF, LOST_REPLY, SERVER_CUT_OFF, STOPPED
 from zkstore.client.operations import Operations
 from zkstore.client.recipes import claim, lock, mirror_sources
 from zkstore.client.recipes.claim import Claim
@@ -31,14 +31,16 @@ Build = Callable[[Patches], None]
 _TWO_HOLDERS = {"one holder", "belief", "cancelled"}
 
 
-def trap(name: str, origin: str, falls: set[str], *faults: str, **changes: Any) -> Callable[[Build], Exhibit]:
+def client_mutant(
+    name: str, origin: str, violates: set[str], *faults: str, **changes: Any
+) -> Callable[[Build], Mutant]:
     """Like `mutant`, but inject only these `faults`, so that few seeds suffice. `changes` overrides case fields."""
 
-    def focus(case: Case, _: Random) -> Case:
+    def bias(case: Case, _: Random) -> Case:
         fields: dict[str, Any] = {"recipe": "lock", "faults": (), "go_over_ms": 0, "program_faults": faults}
         return replace(programs.make(case.seed), **fields | changes)
 
-    return exhibit(name, origin=origin, falls=falls, seeds_max=30, focus=focus)
+    return mutant(name, origin=origin, violates=violates, seeds_max=30, bias=bias)
 
 
 def always(value: object) -> property:
@@ -49,11 +51,11 @@ def always(value: object) -> property:
 # --- creating and deleting ------------------------------------------------------------------------
 
 
-@trap(
+@client_mutant(
     "a create whose answer is lost is simply repeated",
     "go-zookeeper 229",
     {"turn at last", "nothing left"},
-    LOST_ANSWER,
+    LOST_REPLY,
 )
 def creates_again(patches: Patches) -> None:
     """The first create had succeeded without its owner knowing. Every contender waited behind that znode, including the
@@ -64,14 +66,15 @@ def creates_again(patches: Patches) -> None:
         self.__class__ = forgetful
         return original(self, *arguments)
 
-    forgetful = type("Forgetful", (ProtectedZnode,), {"_lost_an_answer": always(False)})
+    forgetful = type("Forgetful", (ProtectedZnode,), {"_lost_a_reply": always(False)})
     original = patches.set(ProtectedZnode, "create", create)
 
 
-@trap("the search for one's znode finds that of an old session", "Curator 1018, 1121, 1137", _TWO_HOLDERS, CUT_OFF)
+@client_mutant(
+    "the search for one's znode finds that of an old session", "Curator 1018, 1121, 1137", _TWO_HOLDERS, CUT_OFF
+)
 def adopts_old_znode(patches: Patches) -> None:
-    """The GUID outlived the session, and the znode's owner was not checked. The znode vanished while the lock was held.
-    """
+    """The GUID outlived the session, and the znode's owner was not checked. The znode vanished under its holder."""
     prefixes: dict[object, str] = {}
 
     def new_prefix(*arguments: Any) -> str:
@@ -93,7 +96,7 @@ def adopts_old_znode(patches: Patches) -> None:
     patches.set(Session, "_close_abandoned", leave_to_expire)
 
 
-@trap("a repeated unlock deletes the next holder's znode", "etcd 22082", {"own znode", "belief"}, LOST_ANSWER)
+@client_mutant("a repeated unlock deletes the next holder's znode", "etcd 22082", {"own znode", "belief"}, LOST_REPLY)
 def unlocks_twice(patches: Patches) -> None:
     """An unlock named the lock, not its holder. Its reply was lost, and the retry released the next holder's lock."""
 
@@ -111,7 +114,7 @@ def unlocks_twice(patches: Patches) -> None:
     original = patches.set(ProtectedZnode, "_delete", delete)
 
 
-@trap("a release is cancelled half-way", "redis-py 3847, 4258", {"turn at last", "nothing left"}, CANCELLATION)
+@client_mutant("a release is cancelled half-way", "redis-py 3847, 4258", {"turn at last", "nothing left"}, CANCELLATION)
 def releases_unshielded(patches: Patches) -> None:
     """The release awaited in a cancelled task. The program had left the lock, but the znode remained."""
 
@@ -122,7 +125,7 @@ def releases_unshielded(patches: Patches) -> None:
     original = patches.set(lock.Lock, "_withdraw", withdraw)
 
 
-@trap("a lock's parents stay for ever", "kazoo 334, 563", {"nothing left"}, children_created=0)
+@client_mutant("a lock's parents stay for ever", "kazoo 334, 563", {"nothing left"}, children_created=0)
 def keeps_parents(patches: Patches) -> None:
     """The parents were persistent znodes. Every path that had ever been locked remained, with no way to opt out."""
 
@@ -135,7 +138,9 @@ def keeps_parents(patches: Patches) -> None:
 # --- the wait queue -------------------------------------------------------------------------------
 
 
-@trap("the line is sorted by numbers that wrap", "kazoo 730", {"one holder", "fences"}, children_created=2**31 - 6)
+@client_mutant(
+    "the line is sorted by numbers that wrap", "kazoo 730", {"one holder", "fences"}, children_created=2**31 - 6
+)
 def sorts_by_number(patches: Patches) -> None:
     """The sequence number wrapped after 2147483647. A new contender sorted first while another held the lock."""
 
@@ -145,7 +150,7 @@ def sorts_by_number(patches: Patches) -> None:
     patches.set(claim, "in_order", in_order)
 
 
-@trap("every waiter watches the holder", "ZooKeeper's recipes", {"no herd"})
+@client_mutant("every waiter watches the holder", "ZooKeeper's recipes", {"no herd"})
 def wakes_everybody(patches: Patches) -> None:
     """Each release woke all waiters. They all listed the contenders again, and all but one went back to waiting."""
 
@@ -158,7 +163,9 @@ def wakes_everybody(patches: Patches) -> None:
 # --- time -----------------------------------------------------------------------------------------
 
 
-@trap("a holder waits for a server to tell it that its session is gone", "kazoo 2, Curator 727", _TWO_HOLDERS, CUT_OFF)
+@client_mutant(
+    "a holder waits for a server to tell it that its session is gone", "kazoo 2, Curator 727", _TWO_HOLDERS, CUT_OFF
+)
 def has_no_deadline(patches: Patches) -> None:
     """The holder was partitioned, so no server could notify it. It kept running alongside the next holder."""
 
@@ -168,7 +175,7 @@ def has_no_deadline(patches: Patches) -> None:
     patches.set(Deadline, "_update", update)
 
 
-@trap(
+@client_mutant(
     "pings that a cut-off server answers count for the deadline",
     "zkstore's design",
     _TWO_HOLDERS,
@@ -183,7 +190,7 @@ def trusts_pings(patches: Patches) -> None:
     patches.set(Deadline, "stop_relying", lambda self: None)
 
 
-@trap("the deadline is on a clock that stops while the machine sleeps", "etcd 10811", {"belief"}, ASLEEP)
+@client_mutant("the deadline is on a clock that stops while the machine sleeps", "etcd 10811", {"belief"}, ASLEEP)
 def sleeps_through(patches: Patches) -> None:
     """The machine slept for longer than the session timeout. After waking, the holder thought it had time left."""
 
@@ -194,7 +201,7 @@ def sleeps_through(patches: Patches) -> None:
     original = patches.set(Session, "_start", start)
 
 
-@trap("a holder's writes are not guarded", "Kleppmann 2016", {"guarded writes"}, STOPPED)
+@client_mutant("a holder's writes are not guarded", "Kleppmann 2016", {"guarded writes"}, STOPPED)
 def writes_unguarded(patches: Patches) -> None:
     """The holder checked its lock and was then paused. Its write arrived after the lock had changed hands."""
 
@@ -205,7 +212,7 @@ def writes_unguarded(patches: Patches) -> None:
     patches.set(Held, "transaction", transaction)
 
 
-@trap("a blocked event loop loses its locks without a word", "asyncio's clients", {"standstill told"}, STOPPED)
+@client_mutant("a blocked event loop loses its locks without a word", "asyncio's clients", {"standstill told"}, STOPPED)
 def stands_still_silently(patches: Patches) -> None:
     """A blocking call in the user's code kept the client from pinging. The log showed only an expired session."""
     patches.set(Session, "_note_lateness", lambda self, late_s: None)
@@ -216,7 +223,7 @@ def stands_still_silently(patches: Patches) -> None:
 _WRONG_COPY = {"true copy", "each change once", "turn at last"}
 
 
-@trap("a copy tells changes by the version alone", "Curator 911", _WRONG_COPY, CUT_OFF, recipe="mirror")
+@client_mutant("a copy tells changes by the version alone", "Curator 911", _WRONG_COPY, CUT_OFF, recipe="mirror")
 def compares_versions(patches: Patches) -> None:
     """A recreated znode had version 0 again. The cache saw no change and kept the old data."""
 
@@ -232,7 +239,9 @@ def compares_versions(patches: Patches) -> None:
     original = patches.set(MirrorCopy, "compare", compare)
 
 
-@trap("a copy trusts its persistent watch after a reconnection", "Accumulo 5256", _WRONG_COPY, CUT_OFF, recipe="mirror")
+@client_mutant(
+    "a copy trusts its persistent watch after a reconnection", "Accumulo 5256", _WRONG_COPY, CUT_OFF, recipe="mirror"
+)
 def misses_the_gap(patches: Patches) -> None:
     """The watch was restored, but nothing was reread. Changes made while disconnected never reached the cache."""
 
@@ -244,4 +253,4 @@ def misses_the_gap(patches: Patches) -> None:
     original = patches.set(mirror_sources._WatchSource, "__init__", begin)
 
 
-TRAPS = tuple(value for value in list(globals().values()) if isinstance(value, Exhibit))
+CLIENT_MUTANTS = tuple(value for value in list(globals().values()) if isinstance(value, Mutant))

@@ -20,7 +20,7 @@ from tools.harness.checkers.verdict import RECIPE_RULES, RULES
 from tools.harness.plans import plan as planning
 from tools.harness.plans.case import Case
 from tools.sim import simulation
-from tools.sim.known_bugs.biased_plans import Focus
+from tools.sim.known_bugs.biased_plans import Bias
 
 _STOPS: Final = re.compile(r"stops itself: (\w+):")
 _ABSENT: Final = object()
@@ -49,7 +49,7 @@ class Patches:
                 setattr(owner, name, before)
 
 
-class Sighting(NamedTuple):
+class Detection(NamedTuple):
     """The first seed that found a bug, and the violation that it caused."""
 
     seed: int
@@ -57,7 +57,7 @@ class Sighting(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Exhibit:
+class Mutant:
     """One known bug.
 
     Attributes:
@@ -72,19 +72,19 @@ class Exhibit:
 
     name: str
     origin: str
-    story: str
-    falls: frozenset[str]
+    description: str
+    violates: frozenset[str]
     seeds_max: int
     is_bare: bool
-    focus: Focus | None
+    bias: Bias | None
     build: Callable[[Patches], None]
 
     def case(self, seed: int) -> Case:
         """Return the case for a seed, with this mutant's bias."""
-        return case_of(seed, self.focus, is_bare=self.is_bare)
+        return case_of(seed, self.bias, is_bare=self.is_bare)
 
     @contextmanager
-    def put_in(self) -> Iterator[None]:
+    def applied(self) -> Iterator[None]:
         """Patch the bug into all servers for the duration of the block."""
         patches = Patches()
         try:
@@ -93,43 +93,43 @@ class Exhibit:
         finally:
             patches.undo()
 
-    def search(self, seeds: range | None = None) -> Sighting | None:
+    def search(self, seeds: range | None = None) -> Detection | None:
         """Run the seeds in order until one finds the bug."""
         for seed in range(self.seeds_max) if seeds is None else seeds:
-            with self.put_in():
+            with self.applied():
                 outcome = simulation.run(self.case(seed))
             for violation in outcome.violations:
-                if broken(violation) in self.falls:
-                    return Sighting(seed, violation)
+                if violated_invariant(violation) in self.violates:
+                    return Detection(seed, violation)
         return None
 
 
-def case_of(seed: int, focus: Focus | None, *, is_bare: bool) -> Case:
+def case_of(seed: int, bias: Bias | None, *, is_bare: bool) -> Case:
     """Return the case for a seed, with the bias applied if there is one."""
     case = replace(planning.make(seed, is_bare=is_bare), local_sessions=False, upgrades_sessions=False, historians=0)
-    return case if focus is None else focus(case, Random(f"focus {seed}"))
+    return case if bias is None else bias(case, Random(f"focus {seed}"))
 
 
-def broken(violation: Violation) -> str:
+def violated_invariant(violation: Violation) -> str:
     """Return the violated invariant. If a server stopped itself, return the invariant that it named."""
     stop = _STOPS.match(violation.text) if violation.invariant == "code" else None
     return stop[1] if stop else violation.invariant
 
 
-def exhibit(
+def mutant(
     name: str,
     *,
     origin: str,
-    falls: set[str],
+    violates: set[str],
     seeds_max: int,
     is_bare: bool = True,
-    focus: Focus | None = None,
-) -> Callable[[Callable[[Patches], None]], Exhibit]:
+    bias: Bias | None = None,
+) -> Callable[[Callable[[Patches], None]], Mutant]:
     """Turn a function that patches a bug in into a `Mutant`. Its docstring becomes the description."""
-    assert falls <= {*INVARIANTS, *RULES, *RECIPE_RULES}, f"{falls} are not all of them invariants or rules"
+    assert violates <= {*INVARIANTS, *RULES, *RECIPE_RULES}, f"{violates} contains an unknown invariant or rule"
 
-    def make(build: Callable[[Patches], None]) -> Exhibit:
-        story = " ".join(cleandoc(build.__doc__ or "").split())
-        return Exhibit(name, origin, story, frozenset(falls), seeds_max, is_bare, focus, build)
+    def make(build: Callable[[Patches], None]) -> Mutant:
+        description = " ".join(cleandoc(build.__doc__ or "").split())
+        return Mutant(name, origin, description, frozenset(violates), seeds_max, is_bare, bias, build)
 
     return make

@@ -6,7 +6,7 @@ from itertools import pairwise
 from typing import Any
 
 from tools.sim.known_bugs import biased_plans
-from tools.sim.known_bugs.mutant import Patches, exhibit
+from tools.sim.known_bugs.mutant import Patches, mutant
 from tools.sim.world.disk import CheckpointImage, SimulatedDisk
 from tools.sim.world.peer_host import BareState, PeerHost, folded
 from zkstore import native
@@ -29,17 +29,17 @@ from zkstore.replica.role import UNKNOWN_TXN
 # --- elections and epochs -------------------------------------------------------------------------
 
 
-def without_patience(patches: Patches) -> None:
+def disable_election_fallback(patches: Patches) -> None:
     """Stop a server from trusting a leader's claim after a long election. That fallback would hide the bug."""
     patches.set(FastLeaderElection, "_is_late", False)
 
 
-@exhibit(
+@mutant(
     "a server with a log of a later epoch than it has adopted does not start",
     origin="ZooKeeper 1653, 2307",
-    falls={"I2"},
+    violates={"I2"},
     seeds_max=100,
-    focus=biased_plans.lagging,
+    bias=biased_plans.lagging,
 )
 def refuses_to_boot(patches: Patches) -> None:
     """The log and the epoch were separate files, and a crash between the two writes left the log ahead. The server
@@ -57,18 +57,18 @@ def refuses_to_boot(patches: Patches) -> None:
     original = patches.set(Peer, "_elect", elect)
 
 
-@exhibit(
+@mutant(
     "a server that missed changes of members counts votes by the old ones",
     origin="zkstore, found by its simulator once operators replaced members while others were away",
-    falls={"I21"},
+    violates={"I21"},
     seeds_max=50,
-    focus=biased_plans.replaced,
+    bias=biased_plans.replaced,
 )
 def counts_by_old_members(patches: Patches) -> None:
     """A server returned after the others had been replaced. It formed a quorum with one of the new members, but it
     ignored that unknown server and waited for votes from the removed ones.
     """
-    without_patience(patches)
+    disable_election_fallback(patches)
 
     def heard(self: FastLeaderElection, vote: Vote, now_ms: int) -> str | None:
         """Ignore that a vote has a newer configuration."""
@@ -78,13 +78,13 @@ def counts_by_old_members(patches: Patches) -> None:
     original = patches.set(FastLeaderElection, "receive_vote", heard)
 
 
-@exhibit(
+@mutant(
     "servers that have moved look for each other where they were",
     origin="ZooKeeper 2819 (2017)",
-    falls={"I21"},
+    violates={"I21"},
     seeds_max=5,
     is_bare=True,
-    focus=biased_plans.moved,
+    bias=biased_plans.moved,
 )
 def looks_at_the_old_place(patches: Patches) -> None:
     """The committed configuration took precedence over the local `server.N` lines. After a move to new machines, the
@@ -101,12 +101,12 @@ def looks_at_the_old_place(patches: Patches) -> None:
 # --- synchronisation and the disk -----------------------------------------------------------------
 
 
-@exhibit(
+@mutant(
     "the epoch is adopted before the history is on disk",
     origin="ZooKeeper 4643, 4785 (2024)",
-    falls={"I12", "I4", "I14", "I5"},
+    violates={"I12", "I4", "I14", "I5"},
     seeds_max=200,
-    focus=biased_plans.lagging,
+    bias=biased_plans.lagging,
 )
 def adopted_too_early(patches: Patches) -> None:
     """A follower stored the new epoch before that epoch's history had reached its log. After a crash it won the
@@ -123,12 +123,12 @@ def adopted_too_early(patches: Patches) -> None:
     original = patches.set(SimulatedDisk, "ask", ask)
 
 
-@exhibit(
+@mutant(
     "a snapshot is acknowledged before it is on disk",
     origin="ZooKeeper 2872 (2017), 3642 (2020)",
-    falls={"I11"},
+    violates={"I11"},
     seeds_max=50,
-    focus=biased_plans.plan("late joiner"),
+    bias=biased_plans.plan("late joiner"),
 )
 def snapshot_in_memory(patches: Patches) -> None:
     """A follower loaded a snapshot into memory and continued as if it were on disk. The next leader sent only later
@@ -151,12 +151,12 @@ def snapshot_in_memory(patches: Patches) -> None:
     finish = patches.set(Learner, "done", done)
 
 
-@exhibit(
+@mutant(
     "a snapshot holds what is not committed",
     origin="ZooKeeper 1558 (2013)",
-    falls={"I14", "I15", "I16"},
+    violates={"I14", "I15", "I16"},
     seeds_max=100,
-    focus=biased_plans.plan("isolated leader with a tail"),
+    bias=biased_plans.plan("isolated leader with a tail"),
 )
 def snapshot_beyond_the_commit(patches: Patches) -> None:
     """A server took a snapshot of a tree that included the uncommitted tail of its log. The log could be truncated to
@@ -176,12 +176,12 @@ def snapshot_beyond_the_commit(patches: Patches) -> None:
     original = patches.set(PeerHost, "image", image)
 
 
-@exhibit(
+@mutant(
     "a snapshot holds more than its zxid says",
     origin="ZooKeeper 3104 (2018), 3144, 3145",
-    falls={"I15"},
+    violates={"I15"},
     seeds_max=50,
-    focus=biased_plans.checkpoints,
+    bias=biased_plans.checkpoints,
 )
 def fuzzy_snapshot(patches: Patches) -> None:
     """A snapshot was taken while writes continued, so it held changes later than its zxid. Replay then applied some
@@ -197,12 +197,12 @@ def fuzzy_snapshot(patches: Patches) -> None:
     original = patches.set(PeerHost, "image", image)
 
 
-@exhibit(
+@mutant(
     "a snapshot holds less than its zxid says",
     origin="etcd 13766 (2022)",
-    falls={"I15"},
+    violates={"I15"},
     seeds_max=50,
-    focus=biased_plans.checkpoints,
+    bias=biased_plans.checkpoints,
 )
 def index_ahead_of_the_state(patches: Patches) -> None:
     """The applied index was stored before the entry's changes were. After a crash in between, the member skipped
@@ -224,12 +224,12 @@ def index_ahead_of_the_state(patches: Patches) -> None:
     take = patches.set(PeerHost, "image", image)
 
 
-@exhibit(
+@mutant(
     "an empty disk has a vote",
     origin="ZooKeeper 261 (2017)",
-    falls={"I4", "I5", "I14", "I16", "I3"},
+    violates={"I4", "I5", "I14", "I16", "I3"},
     seeds_max=50,
-    focus=biased_plans.wiped,
+    bias=biased_plans.wiped,
 )
 def empty_disk_votes(patches: Patches) -> None:
     """A server with a wiped disk voted as if it were new. It formed a quorum with a lagging server, and acknowledged
@@ -246,12 +246,12 @@ def empty_disk_votes(patches: Patches) -> None:
 # --- broadcast ------------------------------------------------------------------------------------
 
 
-@exhibit(
+@mutant(
     "half of the voters commit",
     origin="Raft libraries: the median of an even number of members",
-    falls={"I18"},
+    violates={"I18"},
     seeds_max=100,
-    focus=biased_plans.plan("reconfigured under fire"),
+    bias=biased_plans.plan("reconfigured under fire"),
 )
 def half_commits(patches: Patches) -> None:
     """The commit point was the median of the members' log positions. With four members, only two of them have reached
@@ -267,12 +267,12 @@ def half_commits(patches: Patches) -> None:
     patches.set(broadcast, "agreed_point", agreed_point)
 
 
-@exhibit(
+@mutant(
     "entries of earlier epochs are committed by counting",
     origin="Raft (2014): figure 8 of the paper, a bug in many implementations",
-    falls={"I18", "I4", "I14"},
+    violates={"I18", "I4", "I14"},
     seeds_max=50,
-    focus=biased_plans.relay,
+    bias=biased_plans.relay,
 )
 def committed_by_counting(patches: Patches) -> None:
     """A new leader considered an entry of an earlier term committed once a majority had it. A server with a later term
@@ -308,15 +308,15 @@ def _count_all(leader: Leader) -> None:
 # --- clients --------------------------------------------------------------------------------------
 
 
-@exhibit(
+@mutant(
     "an answer goes to another request",
     origin="ZooKeeper 1863",
-    falls={"answer order", "survival", "writes", "at most once", "request order", "multi"},
+    violates={"answer order", "survival", "writes", "at most once", "request order", "multi"},
     seeds_max=50,
     is_bare=False,
-    focus=biased_plans.crowded,
+    bias=biased_plans.crowded,
 )
-def answers_exchanged(patches: Patches) -> None:
+def replies_swapped(patches: Patches) -> None:
     """Committed requests were matched to waiting requests by position, but the two orders could differ. A client
     received a reply that was meant for another client.
     """
@@ -338,10 +338,10 @@ def answers_exchanged(patches: Patches) -> None:
     original = patches.set(LearnerRole, "match_proposals", claim)
 
 
-@exhibit(
+@mutant(
     "a request that was under way is sent again",
     origin="jetcd 1444 (2025), found by Jepsen as etcd 14890",
-    falls={"at most once"},
+    violates={"at most once"},
     seeds_max=20,
     is_bare=False,
 )
@@ -365,15 +365,15 @@ def carried_out_twice(patches: Patches) -> None:
 # --- releases -------------------------------------------------------------------------------------
 
 
-@exhibit(
+@mutant(
     "an ensemble returns to what the release before reads, but not its tree",
     origin="downgrades that lower a number and rewrite nothing",
-    falls={"V3"},
+    violates={"V3"},
     seeds_max=20,
     is_bare=False,
-    focus=biased_plans.ordered_back,
+    bias=biased_plans.downgraded,
 )
-def lowered_in_name(patches: Patches) -> None:
+def downgrade_ignores_tree(patches: Patches) -> None:
     """The downgrade request was granted immediately. Some sequence numbers had already wrapped below zero, and servers
     of the older release could not continue them.
     """
@@ -382,15 +382,15 @@ def lowered_in_name(patches: Patches) -> None:
     patches.set(Reconfiguration, "downgrade_blockers", lambda self: ())
 
 
-@exhibit(
+@mutant(
     "a disk forgets what its log has of deleted queues",
     origin="downgrades that look at the present only",
-    falls={"V3"},
+    violates={"V3"},
     seeds_max=20,
     is_bare=False,
-    focus=biased_plans.ordered_back,
+    bias=biased_plans.downgraded,
 )
-def past_forgotten(patches: Patches) -> None:
+def downgrade_ignores_log(patches: Patches) -> None:
     """The queue that blocked the downgrade was deleted, so no znode had a wrapped number any more. The log still had
     one, and a server of the older release replayed that log.
     """
@@ -406,7 +406,7 @@ def past_forgotten(patches: Patches) -> None:
     patches.set(StateMachine, "_note_version", forget)
 
 
-EXHIBITS = (
+SERVER_MUTANTS = (
     refuses_to_boot,
     counts_by_old_members,
     looks_at_the_old_place,
@@ -418,8 +418,8 @@ EXHIBITS = (
     empty_disk_votes,
     half_commits,
     committed_by_counting,
-    answers_exchanged,
+    replies_swapped,
     carried_out_twice,
-    lowered_in_name,
-    past_forgotten,
+    downgrade_ignores_tree,
+    downgrade_ignores_log,
 )

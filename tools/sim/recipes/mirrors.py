@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 
 import trio
 
-from tools.sim.recipes.program import UNANSWERED, Program, ProgramStage
+from tools.sim.recipes.program import TRANSIENT_ERRORS, Program, ProgramContext
 from zkstore.client import Client
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
@@ -33,13 +33,13 @@ def versions_of(znodes: Mapping[str, Znode]) -> Versions:
     return {path: (data, stat.czxid, stat.mzxid) for path, (data, stat) in znodes.items()}
 
 
-class MirroredSubtree:
+class MirrorWorkload:
     """A `RecipeWorkload` of writers and mirrors of one subtree."""
 
-    def __init__(self, stage: ProgramStage) -> None:
-        self.stage = stage
-        self._writers = [SubtreeWriter(stage, f"writer{number}") for number in range(_WRITERS)]
-        mirrors = [Mirrorer(self, number) for number in range(max(1, stage.case.clients - _WRITERS + 1))]
+    def __init__(self, context: ProgramContext) -> None:
+        self.context = context
+        self._writers = [SubtreeWriter(context, f"writer{number}") for number in range(_WRITERS)]
+        mirrors = [MirrorReader(self, number) for number in range(max(1, context.case.clients - _WRITERS + 1))]
         self.programs: list[Program] = [*self._writers, *mirrors]
         self._zxids = [-1]
         self._states: list[dict[str, Znode]] = [{}]
@@ -60,14 +60,14 @@ class MirroredSubtree:
     def committed(self, zxid: int, txn: Txn) -> None:
         """Record the subtree's new state if the txn touched it."""
         if any(is_at_or_below(path, _TOP.encode()) for path in paths_of(txn)):
-            self.stage.tell(f"{type(txn).__name__} of {b', '.join(paths_of(txn)).decode()} at {zxid:#x}")
-            found = {path: self.stage.tree.records.get(path.encode()) for path in _PATHS}
+            self.context.trace_line(f"{type(txn).__name__} of {b', '.join(paths_of(txn)).decode()} at {zxid:#x}")
+            found = {path: self.context.tree.records.get(path.encode()) for path in _PATHS}
             self._zxids.append(zxid)
             self._states.append(
                 {path: Znode(records.data_of(each), records.stat_of(each)) for path, each in found.items() if each}
             )
 
-    def loose_ends(self) -> Iterator[tuple[str, str]]:
+    def unfinished(self) -> Iterator[tuple[str, str]]:
         for program in self.programs:
             if not program.has_finished:
                 yield "turn at last", f"{program.name} has not caught up"
@@ -80,9 +80,9 @@ class SubtreeWriter(Program):
 
     async def work(self, client: Client) -> None:
         """See `Program`."""
-        while not self.stage.is_resting:
+        while not self.context.is_resting:
             await self.think()
-            with suppress(*_REFUSED, *UNANSWERED):
+            with suppress(*_REFUSED, *TRANSIENT_ERRORS):
                 await self._write(client)
 
     async def _write(self, client: Client) -> None:
@@ -99,11 +99,11 @@ class SubtreeWriter(Program):
             await client.delete(path)
 
 
-class Mirrorer(Program):
+class MirrorReader(Program):
     """Keeps a mirror and reads its changes. Every second one sees servers without change streams, like Apache's."""
 
-    def __init__(self, subtree: MirroredSubtree, number: int) -> None:
-        super().__init__(subtree.stage, f"mirror{number}")
+    def __init__(self, subtree: MirrorWorkload, number: int) -> None:
+        super().__init__(subtree.context, f"mirror{number}")
         self._subtree = subtree
         self._has_streams = number % 2 == 0
         if not self._has_streams:
@@ -114,44 +114,46 @@ class Mirrorer(Program):
         while True:
             with self.cancelled_at_any_step(0.4):
                 async with client.mirror(_TOP) as mirror, trio.open_nursery() as nursery:
-                    told: Versions = {}
-                    nursery.start_soon(self._read, mirror, told)
-                    await self._look_on(mirror, told)
+                    reported: Versions = {}
+                    nursery.start_soon(self._read, mirror, reported)
+                    await self._check_until_caught_up(mirror, reported)
                     nursery.cancel_scope.cancel()
                 return
 
-    async def _look_on(self, mirror: Mirror, told: Versions) -> None:
+    async def _check_until_caught_up(self, mirror: Mirror, reported: Versions) -> None:
         """Keep checking the mirror. Return when the writers are done, and the mirror and its reader have caught up."""
-        stage, zxid = self.stage, mirror.zxid
+        context, zxid = self.context, mirror.zxid
         while True:
             await self.think()
-            if not stage.is_calm and self.random.random() < 0.1:
-                zxid = max(zxid, self._subtree.changed_before(stage.tree.zxid + 1))
+            if not context.is_calm and self.random.random() < 0.1:
+                zxid = max(zxid, self._subtree.changed_before(context.tree.zxid + 1))
                 await mirror.sync()
-            stage.check("true copy", mirror.zxid >= zxid, f"{self.name} is as of {mirror.zxid:#x}, before {zxid:#x}")
+            context.check("true copy", mirror.zxid >= zxid, f"{self.name} is as of {mirror.zxid:#x}, before {zxid:#x}")
             zxid, has = mirror.zxid, mirror.snapshot()
             if mirror.is_of_one_moment:
                 was = self._subtree.at(zxid)
-                stage.check("true copy", has == was, f"{self.name} has {has} as of {zxid:#x}, and it was {was}")
-            if self._subtree.is_final and has == self._subtree.at(stage.tree.zxid) and told == versions_of(has):
+                context.check("true copy", has == was, f"{self.name} has {has} as of {zxid:#x}, and it was {was}")
+            if self._subtree.is_final and has == self._subtree.at(context.tree.zxid) and reported == versions_of(has):
                 return
 
-    async def _read(self, mirror: Mirror, told: Versions) -> None:
+    async def _read(self, mirror: Mirror, reported: Versions) -> None:
         subtree, zxid = self._subtree, mirror.zxid
         async for change in mirror.changes():
-            self.stage.counts["exact changes" if change.is_exact else "changes found by comparing"] += 1
-            self.stage.tell(f"{self.name}: {change.path} {change.kind.value} at {change.zxid:#x}")
+            self.context.counts["exact changes" if change.is_exact else "changes found by comparing"] += 1
+            self.context.trace_line(f"{self.name}: {change.path} {change.kind.value} at {change.zxid:#x}")
             self._check(change, change.zxid >= zxid, "goes back in time")
-            self._check(change, (change.path in told) != (change.kind is ChangeKind.CREATED), "does not fit")
+            self._check(change, (change.path in reported) != (change.kind is ChangeKind.CREATED), "does not fit")
             if mirror.is_exact and not change.is_initial:
                 self._check(change, subtree.changed_before(change.zxid) <= zxid, "comes after one that was left out")
-            zxid, before = change.zxid, told.pop(change.path, None)
+            zxid, before = change.zxid, reported.pop(change.path, None)
             if change.kind is not ChangeKind.DELETED:
-                told |= versions_of({change.path: change.znode})
-                self._check(change, told[change.path] != before, "was told before")
+                reported |= versions_of({change.path: change.znode})
+                self._check(change, reported[change.path] != before, "was reported before")
             if change.is_last and self._has_streams:
-                self._check(change, told == versions_of(subtree.at(zxid)), f"leads to {told}, which never was")
+                self._check(
+                    change, reported == versions_of(subtree.at(zxid)), f"leads to {reported}, which never existed"
+                )
 
     def _check(self, change: Change, holds: bool, flaw: str) -> None:
         text = f"{self.name}: {change.path} {change.kind.value} at {change.zxid:#x} {flaw}"
-        self.stage.check("each change once", holds, text)
+        self.context.check("each change once", holds, text)

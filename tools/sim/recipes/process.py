@@ -39,16 +39,16 @@ class SimulatedProcess(trio.abc.Clock):
 
     current: ClassVar[SimulatedProcess | None] = None
 
-    def __init__(self, agenda: Agenda, random: Random, main: Callable[[], Awaitable[None]]) -> None:
+    def __init__(self, scheduler: Agenda, random: Random, main: Callable[[], Awaitable[None]]) -> None:
         self.random = random
         self.error: BaseException | None = None
         self.is_done = False
         self.is_paused = False
         self.ran_since_us = -math.inf
-        self._agenda = agenda
+        self._scheduler = scheduler
         self._main = main
         self._scope = trio.CancelScope()
-        self._scheduler = Random(random.getrandbits(64))
+        self._task_random = Random(random.getrandbits(64))
         self._slept_us = 0
         self._asleep_since_us: int | None = None
         self._alarm_us = -1
@@ -65,7 +65,7 @@ class SimulatedProcess(trio.abc.Clock):
         """Implements `trio.abc.Clock`, as do the next two methods."""
 
     def current_time(self) -> float:
-        now_us = self._agenda.now_us if self._asleep_since_us is None else self._asleep_since_us
+        now_us = self._scheduler.now_us if self._asleep_since_us is None else self._asleep_since_us
         return (now_us - self._slept_us) / 1e6
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
@@ -74,7 +74,7 @@ class SimulatedProcess(trio.abc.Clock):
 
     def time_since_boot(self) -> float:
         """Read the clock that keeps running while the machine sleeps."""
-        return self._agenda.now_us / 1e6
+        return self._scheduler.now_us / 1e6
 
     # --- for the world ----------------------------------------------------------------------------
 
@@ -83,9 +83,9 @@ class SimulatedProcess(trio.abc.Clock):
         on_interrupt = signal.getsignal(signal.SIGINT)
         with self.entered():
             trio.lowlevel.start_guest_run(
-                self._live,
-                run_sync_soon_threadsafe=self._note_step,
-                done_callback=self._note_end,
+                self._run_main,
+                run_sync_soon_threadsafe=self._on_step_ready,
+                done_callback=self._on_done,
                 host_uses_signal_set_wakeup_fd=True,
                 clock=self,
             )
@@ -96,7 +96,7 @@ class SimulatedProcess(trio.abc.Clock):
     def post(self, action: Callable[[], object]) -> None:
         """Call `action` within the run, as soon as the process runs."""
         self._inbox.append(action)
-        self._agenda.call_in(0, self._take_turn)
+        self._scheduler.call_in(0, self._take_turn)
 
     def after_steps(self, count: int, action: Callable[[], object]) -> None:
         """Call `action` within the run, after `count` more steps of trio's scheduler."""
@@ -106,8 +106,8 @@ class SimulatedProcess(trio.abc.Clock):
         """Pause as after SIGSTOP or in a blocking call. With `is_sleep`, suspend the whole machine."""
         if not self.is_paused:
             self.is_paused = True
-            self._asleep_since_us = self._agenda.now_us if is_sleep else None
-            self._agenda.call_in(for_us, self._resume)
+            self._asleep_since_us = self._scheduler.now_us if is_sleep else None
+            self._scheduler.call_in(for_us, self._resume)
 
     def dispose(self) -> None:
         """Cancel the program and skip its waits. Simulated time does not advance meanwhile."""
@@ -118,35 +118,35 @@ class SimulatedProcess(trio.abc.Clock):
             if self.is_done or self._step is None:
                 return
             self._take_turn()
-            self._slept_us -= max(0, self._alarm_us - self._agenda.now_us)
+            self._slept_us -= max(0, self._alarm_us - self._scheduler.now_us)
 
     @contextmanager
     def entered(self) -> Iterator[None]:
         """Make this process's run the thread's current one, in order to step or inspect it."""
         context = vars(_TRIO.GLOBAL_RUN_CONTEXT)
         assert not context, "another trio run has this thread"
-        hooks, scheduler, is_seeded = sys.get_asyncgen_hooks(), _TRIO._r, _TRIO._ALLOW_DETERMINISTIC_SCHEDULING
+        hooks, task_random, is_seeded = sys.get_asyncgen_hooks(), _TRIO._r, _TRIO._ALLOW_DETERMINISTIC_SCHEDULING
         context.update(self._run)
         sys.set_asyncgen_hooks(*self._generator_hooks)
-        _TRIO._r, _TRIO._ALLOW_DETERMINISTIC_SCHEDULING, SimulatedProcess.current = self._scheduler, True, self
+        _TRIO._r, _TRIO._ALLOW_DETERMINISTIC_SCHEDULING, SimulatedProcess.current = self._task_random, True, self
         try:
             yield
         finally:
             self._run, self._generator_hooks = dict(context), sys.get_asyncgen_hooks()
             context.clear()
             sys.set_asyncgen_hooks(*hooks)
-            _TRIO._r, _TRIO._ALLOW_DETERMINISTIC_SCHEDULING, SimulatedProcess.current = scheduler, is_seeded, None
+            _TRIO._r, _TRIO._ALLOW_DETERMINISTIC_SCHEDULING, SimulatedProcess.current = task_random, is_seeded, None
 
     # --- internals ------------------------------------------------------------------------------------
 
-    async def _live(self) -> None:
+    async def _run_main(self) -> None:
         with self._scope:
             await self._main()
 
-    def _note_step(self, step: Callable[[], object]) -> None:
+    def _on_step_ready(self, step: Callable[[], object]) -> None:
         self._step = step
 
-    def _note_end(self, result: outcome.Outcome[None]) -> None:
+    def _on_done(self, result: outcome.Outcome[None]) -> None:
         self.is_done = True
         if isinstance(result, outcome.Error):
             self.error = result.error
@@ -157,11 +157,11 @@ class SimulatedProcess(trio.abc.Clock):
 
     def _resume(self) -> None:
         if self._asleep_since_us is not None:
-            self._slept_us += self._agenda.now_us - self._asleep_since_us
-        self.is_paused, self._asleep_since_us, self.ran_since_us = False, None, self._agenda.now_us
+            self._slept_us += self._scheduler.now_us - self._asleep_since_us
+        self.is_paused, self._asleep_since_us, self.ran_since_us = False, None, self._scheduler.now_us
         self._take_turn()
 
-    def _ring(self, alarm_us: int) -> None:
+    def _on_alarm(self, alarm_us: int) -> None:
         if alarm_us == self._alarm_us:
             self._take_turn()
 
@@ -174,10 +174,10 @@ class SimulatedProcess(trio.abc.Clock):
                 self._inbox.popleft()()
             wait_s = self._step_until_idle()
         if math.isfinite(wait_s):
-            alarm_us = self._agenda.now_us + max(1, math.ceil(wait_s * 1e6))
+            alarm_us = self._scheduler.now_us + max(1, math.ceil(wait_s * 1e6))
             if alarm_us != self._alarm_us:
                 self._alarm_us = alarm_us
-                self._agenda.call_at(alarm_us, self._ring, alarm_us)
+                self._scheduler.call_at(alarm_us, self._on_alarm, alarm_us)
 
     def _step_until_idle(self) -> float:
         for _ in range(_STEPS_MAX):

@@ -34,16 +34,22 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
 from zkstore.protocol.opcodes import Opcode
 
-UNANSWERED: Final = (ConnectionLossError, SessionLostError, SessionExpiredError, SessionMovedError, SystemFailureError)
+TRANSIENT_ERRORS: Final = (
+    ConnectionLossError,
+    SessionLostError,
+    SessionExpiredError,
+    SessionMovedError,
+    SystemFailureError,
+)
 """The errors with which a plain request may fail during faults."""
 
 STOPPED: Final = "stopped process"
 ASLEEP: Final = "sleeping machine"
 CUT_OFF: Final = "client cut off"
 SERVER_CUT_OFF: Final = "client's server cut off"
-LOST_ANSWER: Final = "lost answer"
+LOST_REPLY: Final = "lost answer"
 CANCELLATION: Final = "cancellation"
-FAULTS: Final = (STOPPED, ASLEEP, CUT_OFF, SERVER_CUT_OFF, LOST_ANSWER, CANCELLATION)
+FAULTS: Final = (STOPPED, ASLEEP, CUT_OFF, SERVER_CUT_OFF, LOST_REPLY, CANCELLATION)
 
 _TIMEOUTS_MS: Final = (1_500, 3_000)
 _CONNECT_MS_MAX: Final = 600_000
@@ -51,11 +57,11 @@ _STEPS_MAX: Final = 60
 _BETWEEN_FAULTS_US: Final = 6_000_000
 _TIMEOUTS_LONG: Final = (0.2, 0.75, 1.0, 1.8)
 """How long a fault lasts, in session timeouts."""
-_LOST_ANSWERS: Final = (0.02, 0.05, 0.15)
+_LOST_REPLY_RATES: Final = (0.02, 0.05, 0.15)
 _WRITES: Final = frozenset({Opcode.CREATE, Opcode.CREATE2, Opcode.DELETE, Opcode.MULTI})
 
 
-class ProgramStage(Protocol):
+class ProgramContext(Protocol):
     """The world as programs and their checkers see it.
 
     Attributes:
@@ -65,8 +71,8 @@ class ProgramStage(Protocol):
     """
 
     case: Case
-    agenda: Agenda
-    doors: Doors
+    scheduler: Agenda
+    client_network: Doors
     tree: Tree
     counts: Counter[str]
     is_calm: bool
@@ -75,14 +81,14 @@ class ProgramStage(Protocol):
     def check(self, rule: str, holds: bool, text: str) -> None:
         """Count one check of a rule in `RECIPE_RULES`. Unless it `holds`, report `text` as a violation."""
 
-    def strike_now(self, fault: Fault) -> None:
+    def inject_now(self, fault: Fault) -> None:
         """Inject a server fault that is not in the plan, unless the faults have ended."""
 
-    def tell(self, text: str) -> None:
+    def trace_line(self, text: str) -> None:
         """Add a line to the trace."""
 
 
-class Cast(Protocol):
+class RecipeWorkload(Protocol):
     """The programs of one run, and their checker."""
 
     programs: list[Program]
@@ -90,25 +96,25 @@ class Cast(Protocol):
     def committed(self, zxid: int, txn: Txn) -> None:
         """Observe a txn that has just been applied to the context's tree."""
 
-    def loose_ends(self) -> Iterator[tuple[str, str]]:
+    def unfinished(self) -> Iterator[tuple[str, str]]:
         """Yield (rule, reason) for each rule that does not hold yet. All must hold soon after the faults end."""
 
 
 class Program:
     """One process with one client. It works until `is_resting`, and keeps its session until `leave` is called."""
 
-    def __init__(self, stage: ProgramStage, name: str) -> None:
-        self.stage = stage
+    def __init__(self, context: ProgramContext, name: str) -> None:
+        self.context = context
         self.name = name
-        self.random = Random(f"program {stage.case.seed} {name}")
+        self.random = Random(f"program {context.case.seed} {name}")
         self.timeout_ms = self.random.choice(_TIMEOUTS_MS)
-        self.process = SimulatedProcess(stage.agenda, Random(self.random.getrandbits(64)), self._main)
-        self.uplink = Uplink(stage.doors, self.process, self)
+        self.process = SimulatedProcess(context.scheduler, Random(self.random.getrandbits(64)), self._main)
+        self.uplink = Uplink(context.client_network, self.process, self)
         self.client: Client | None = None
         self.has_finished = False
         self._faults = Random(self.random.getrandbits(64))
-        self._lost_answers = self._faults.choice(_LOST_ANSWERS)
-        self._standstills_told = 0
+        self._lost_reply_rate = self._faults.choice(_LOST_REPLY_RATES)
+        self._stall_warnings = 0
         self._naps: list[trio.CancelScope] = []
         self._leaves = trio.Event()
 
@@ -126,13 +132,15 @@ class Program:
         self.process.post(self._leaves.set)
 
     @property
-    def stood_still_lately(self) -> bool:
+    def was_paused_recently(self) -> bool:
         """Whether it is paused, or its timers may still be late from a sleep."""
-        return self.process.is_paused or self.stage.agenda.now_us - self.process.ran_since_us < self.timeout_ms * 1000
+        return (
+            self.process.is_paused or self.context.scheduler.now_us - self.process.ran_since_us < self.timeout_ms * 1000
+        )
 
     async def think(self) -> None:
         """Sleep for a random think time."""
-        await trio.sleep(self.random.expovariate(1e6 / self.stage.case.think_us))
+        await trio.sleep(self.random.expovariate(1e6 / self.context.case.think_us))
 
     async def nap(self, seconds: float) -> None:
         """Sleep, but wake when a pause ends, so that interrupted work resumes before any server's message is read."""
@@ -145,7 +153,7 @@ class Program:
 
     async def _main(self) -> None:
         async with connect(
-            connect_string(self.stage.case.voters),
+            connect_string(self.context.case.voters),
             timeout_ms=self.timeout_ms,
             connect_timeout_ms=_CONNECT_MS_MAX,
             renew_session=True,
@@ -159,9 +167,9 @@ class Program:
     def logged(self, record: logging.LogRecord) -> None:
         """Trace a log record of this program's client, and fail on errors."""
         text = f"{self.name} logs: {logging.Formatter().format(record)}"
-        self.stage.tell(text)
-        self._standstills_told += "stood still" in text
-        self.stage.check("no crash", record.levelno < logging.ERROR, text)
+        self.context.trace_line(text)
+        self._stall_warnings += "stood still" in text
+        self.context.check("no crash", record.levelno < logging.ERROR, text)
 
     def recipe_tasks(self) -> list[str]:
         """Return the names of the tasks that are inside a recipe's code."""
@@ -180,9 +188,9 @@ class Program:
     def sent(self, data: bytes) -> bool:
         """Count the requests, and decide whether to lose the reply to a write. See `Tap`."""
         opcodes = opcodes_of(data)
-        self.stage.counts["requests"] += len(opcodes)
-        is_lost = not _WRITES.isdisjoint(opcodes) and self._faults.random() < self._lost_answers
-        return is_lost and self._strikes(LOST_ANSWER)
+        self.context.counts["requests"] += len(opcodes)
+        is_lost = not _WRITES.isdisjoint(opcodes) and self._faults.random() < self._lost_reply_rate
+        return is_lost and self._should_inject(LOST_REPLY)
 
     def received(self, data: bytes) -> None: ...
 
@@ -194,7 +202,7 @@ class Program:
         is_inside = True
 
         def cancel() -> None:
-            if is_inside and self._strikes(CANCELLATION):
+            if is_inside and self._should_inject(CANCELLATION):
                 scope.cancel()
 
         with trio.CancelScope() as scope:
@@ -205,22 +213,24 @@ class Program:
             finally:
                 is_inside = False
 
-    def _strikes(self, fault: str) -> bool:
-        if self.stage.is_calm or fault not in self.stage.case.program_faults:
+    def _should_inject(self, fault: str) -> bool:
+        if self.context.is_calm or fault not in self.context.case.program_faults:
             return False
-        self.stage.counts[fault] += 1
-        self.stage.tell(f"FAULT {self.name}: {fault}")
+        self.context.counts[fault] += 1
+        self.context.trace_line(f"FAULT {self.name}: {fault}")
         return True
 
     def _plan_fault(self) -> None:
-        if not self.stage.is_calm:
-            self.stage.agenda.call_in(round(self._faults.expovariate(1 / _BETWEEN_FAULTS_US)), self._strike_and_plan)
+        if not self.context.is_calm:
+            self.context.scheduler.call_in(
+                round(self._faults.expovariate(1 / _BETWEEN_FAULTS_US)), self._inject_and_plan
+            )
 
-    def _strike_and_plan(self) -> None:
-        self.strike_soon()
+    def _inject_and_plan(self) -> None:
+        self.inject_soon()
         self._plan_fault()
 
-    def strike_soon(self) -> None:
+    def inject_soon(self) -> None:
         """Inject a fault into this program within its next few steps."""
         random = self._faults
         for_us = math.ceil(self.timeout_ms * 1000 * random.choice(_TIMEOUTS_LONG) * random.uniform(0.8, 1.2))
@@ -230,32 +240,32 @@ class Program:
             CUT_OFF: partial(self._cut_off, for_us),
             SERVER_CUT_OFF: partial(self._cut_off_server, for_us),
         }
-        if planned := [faults[name] for name in self.stage.case.program_faults if name in faults]:
+        if planned := [faults[name] for name in self.context.case.program_faults if name in faults]:
             self.process.after_steps(random.randint(1, _STEPS_MAX // 4), random.choice(planned))
 
     def _pause(self, for_us: int, *, is_sleep: bool) -> None:
-        if not self.process.is_paused and self._strikes(ASLEEP if is_sleep else STOPPED):
+        if not self.process.is_paused and self._should_inject(ASLEEP if is_sleep else STOPPED):
             self.process.pause(for_us, is_sleep=is_sleep)
             for nap in self._naps:
                 self.process.post(nap.cancel)
             if not is_sleep and for_us > self.timeout_ms * 1000 and self.client and self.client.state.is_connected:
-                self.stage.agenda.call_in(for_us, self._expect_warning, self._standstills_told)
+                self.context.scheduler.call_in(for_us, self._expect_warning, self._stall_warnings)
 
-    def _expect_warning(self, told_before: int) -> None:
+    def _expect_warning(self, warnings_before: int) -> None:
         if not self.process.is_paused and not self.has_finished:
-            is_told = self._standstills_told > told_before
-            self.stage.check("standstill told", is_told, f"{self.name} has lost its session without a word")
+            has_warned = self._stall_warnings > warnings_before
+            self.context.check("standstill told", has_warned, f"{self.name} has lost its session without a warning")
 
     def _cut_off(self, for_us: int) -> None:
-        if self._strikes(CUT_OFF):
+        if self._should_inject(CUT_OFF):
             self.uplink.go_down()
-            self.stage.agenda.call_in(for_us, self.uplink.come_up)
+            self.context.scheduler.call_in(for_us, self.uplink.come_up)
 
     def _cut_off_server(self, for_us: int) -> None:
         """Partition the client's server from the other servers. The client can still reach it."""
-        if self.uplink.streams and self._strikes(SERVER_CUT_OFF):
+        if self.uplink.streams and self._should_inject(SERVER_CUT_OFF):
             server_id = self.uplink.streams[-1].server_id
-            self.stage.strike_now(Partition(self.stage.agenda.now_us // 1000, for_us // 1000, (server_id,)))
+            self.context.inject_now(Partition(self.context.scheduler.now_us // 1000, for_us // 1000, (server_id,)))
 
 
 @contextmanager

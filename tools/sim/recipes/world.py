@@ -17,9 +17,9 @@ from tools.harness.checkers.verdict import RECIPE_RULES
 from tools.harness.plans import faults as fx
 from tools.harness.plans import plan as planning
 from tools.harness.plans.case import Case
-from tools.sim.recipes.locks import Contest
-from tools.sim.recipes.mirrors import MirroredSubtree
-from tools.sim.recipes.program import FAULTS, Cast, simulated_system
+from tools.sim.recipes.locks import LockWorkload
+from tools.sim.recipes.mirrors import MirrorWorkload
+from tools.sim.recipes.program import FAULTS, RecipeWorkload, simulated_system
 from tools.sim.world.history_reads import SimulatedFiles
 from tools.sim.world.host import SimulatedHost
 from tools.sim.world.member_host import MemberHost
@@ -29,17 +29,17 @@ from tools.sim.world.world import World
 from zkstore.model import apply
 from zkstore.replica.mirrors import MirrorStream
 
-CASTS: Final[dict[str, Callable[[ProgramWorld], Cast]]] = {
-    "lock": Contest,
-    "read-write lock": Contest,
-    "semaphore": Contest,
-    "election": Contest,
-    "mirror": MirroredSubtree,
+WORKLOADS: Final[dict[str, Callable[[ProgramWorld], RecipeWorkload]]] = {
+    "lock": LockWorkload,
+    "read-write lock": LockWorkload,
+    "semaphore": LockWorkload,
+    "election": LockWorkload,
+    "mirror": MirrorWorkload,
 }
 
 _VOTERS: Final = (1, 2, 3)
-_RECALL_US: Final = 20_000
-_LOOK_US: Final = 250_000
+_LOG_READ_US: Final = 20_000
+_POLL_US: Final = 250_000
 _SETTLE_US_MAX: Final = 20_000_000
 _LAST_NUMBER: Final = 2**31 - 1
 
@@ -57,7 +57,7 @@ def make(seed: int) -> Case:
         faults.append(random.choice((cut, blocked, fx.Partition(at_ms, for_ms, (server,)))))
     return replace(
         case,
-        recipe=list(CASTS)[seed % len(CASTS)],
+        recipe=list(WORKLOADS)[seed % len(WORKLOADS)],
         program_faults=tuple(fault for fault in FAULTS if random.random() < 0.6),
         clients=random.choice((3, 4, 5)),
         think_us=random.choice((100_000, 300_000)),
@@ -91,61 +91,61 @@ class ProgramWorld(ServingWorld):
         self.checks: Counter[str] = Counter()
         self.is_resting = False
         self._txns_count = 0
-        self.cast = CASTS[case.recipe](self)
-        for program in self.cast.programs:
-            self.agenda.call_in(program.random.randrange(500_000), program.start)
+        self.recipe_workload = WORKLOADS[case.recipe](self)
+        for program in self.recipe_workload.programs:
+            self.scheduler.call_in(program.random.randrange(500_000), program.start)
 
     def check(self, rule: str, holds: bool, text: str) -> None:
         """Implements `ProgramContext`, as do the next two methods."""
         assert rule in RECIPE_RULES, f"there is no rule {rule!r}"
         self.checks[rule] += 1
         if not holds:
-            self.tell(f"VIOLATED {rule}")
+            self.trace_line(f"VIOLATED {rule}")
             self.observer.violate(rule, 0, self.tree.zxid, text)
 
-    def strike_now(self, fault: fx.Fault) -> None:
-        self.agenda.call_in(0, self._strike, fault)
+    def inject_now(self, fault: fx.Fault) -> None:
+        self.scheduler.call_in(0, self._inject, fault)
 
-    def tell(self, text: str) -> None:
-        self.trace.event(self.agenda.now_us, 0, 0, text.encode())
+    def trace_line(self, text: str) -> None:
+        self.trace.event(self.scheduler.now_us, 0, 0, text.encode())
         if self.trace.is_on:
-            self.trace.line(self.agenda.now_us, 0, text)
+            self.trace.line(self.scheduler.now_us, 0, text)
 
     def make_host(self, node: Node) -> SimulatedHost:
         """Return a host that resumes mirrors from its log, after a delay."""
         host, life = super().make_host(node), node.life
-        assert isinstance(host, MemberHost), "servers with clients are whole"
-        replica, files = host.replica, SimulatedFiles(node.disk, self._recollection)
+        assert isinstance(host, MemberHost), "a world with clients uses MemberHost"
+        replica, files = host.replica, SimulatedFiles(node.disk, self._history_store)
 
-        def recall(feed: MirrorStream) -> None:
+        def read_gap(feed: MirrorStream) -> None:
             if feed.is_open and feed.gap is not None:
                 piece = files.next_piece(feed.gap, replica)
                 self.counts["mirrors resumed from the log"] += piece is not None
                 replica.mirrors.on_gap_read(feed, piece)
 
-        replica.mirrors.read_gap = lambda feed: self.agenda.call_in(_RECALL_US, node.post, life, recall, feed)
+        replica.mirrors.read_gap = lambda feed: self.scheduler.call_in(_LOG_READ_US, node.post, life, read_gap, feed)
         return host
 
-    def is_told(self, message: object) -> bool:
+    def is_traced(self, message: object) -> bool:
         """Keep the servers' messages out of the trace, where they would bury the programs' lines."""
         return False
 
     def run(self) -> None:
         """See `World`."""
-        with simulated_system(self.cast.programs):
+        with simulated_system(self.recipe_workload.programs):
             self._run()
 
     def _run(self) -> None:
         try:
             World.run(self)
             self.is_resting = True
-            self._settle(lambda: list(self.cast.loose_ends()))
-            for program in self.cast.programs:
+            self._settle(lambda: list(self.recipe_workload.unfinished()))
+            for program in self.recipe_workload.programs:
                 program.leave()
             self._settle(self._unclosed)
         finally:
             violations = list(self.observer.violations)
-            for program in self.cast.programs:
+            for program in self.recipe_workload.programs:
                 program.process.dispose()
             self.observer.violations[:] = violations  # Disposal stops time, so it causes false violations.
 
@@ -159,26 +159,26 @@ class ProgramWorld(ServingWorld):
             zxid, txn = txns[self._txns_count]
             self._txns_count += 1
             apply.apply_segment(self.tree, zxid, [txn])
-            self.cast.committed(zxid, txn)
-        for program in self.cast.programs:
+            self.recipe_workload.committed(zxid, txn)
+        for program in self.recipe_workload.programs:
             if program.process.error is not None:
                 text = "".join(traceback.format_exception(program.process.error, limit=-6))
                 self.check("no crash", False, f"{program.name} has ended with\n{text}")
         return bool(self.observer.violations)
 
-    def _settle(self, loose_ends: Callable[[], list[tuple[str, str]]]) -> None:
+    def _settle(self, unfinished: Callable[[], list[tuple[str, str]]]) -> None:
         """Run until nothing is unfinished. Whatever is still unfinished at the deadline is a violation."""
-        until_us = self.agenda.now_us + _SETTLE_US_MAX
-        while not self.observer.violations and loose_ends() and self.agenda.now_us < until_us:
-            self.agenda.run(self.agenda.now_us + _LOOK_US, self._has_failed)
+        until_us = self.scheduler.now_us + _SETTLE_US_MAX
+        while not self.observer.violations and unfinished() and self.scheduler.now_us < until_us:
+            self.scheduler.run(self.scheduler.now_us + _POLL_US, self._has_failed)
         if not self.observer.violations:
             self.checks.update(("turn at last", "nothing left"))
-            for rule, text in loose_ends():
+            for rule, text in unfinished():
                 self.check(rule, False, text)
 
     def _unclosed(self) -> list[tuple[str, str]]:
         return [
-            ("nothing left", f"{program.name} has closed its client, and a task or a connection stays")
-            for program in self.cast.programs
+            ("nothing left", f"{program.name} has closed its client, and a task or a connection remains")
+            for program in self.recipe_workload.programs
             if not program.process.is_done or program.uplink.streams
         ]

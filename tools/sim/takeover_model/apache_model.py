@@ -17,10 +17,10 @@ from typing import Any, Final, NamedTuple
 from zkstore.model.zxid import make
 
 NOBODY: Final = -1
-ANSWER: Final = 0
+BARRIER_REPLY: Final = 0
 """The reply to a barrier request. Other items from the leader are a proposal's zxid or a commit's negated zxid."""
 
-QUESTION: Final = 0
+BARRIER_REQUEST: Final = 0
 """A barrier request. Other items to the leader are acknowledged zxids."""
 
 
@@ -86,7 +86,7 @@ class OldEnsemble(NamedTuple):
         return self.voters[number].leader == number and self.voters[number].runs
 
 
-def beginning(voters: int, learners: int) -> OldEnsemble:
+def initial_ensemble(voters: int, learners: int) -> OldEnsemble:
     """Return an empty ensemble in which the last voter leads and all other servers have joined it."""
     old = elect(OldEnsemble((OldVoter(),) * voters, (None,) * (voters + learners)), tuple(range(voters)))
     for learner in range(voters, voters + learners):
@@ -111,10 +111,10 @@ def hear(old: OldEnsemble, learner: int) -> OldEnsemble:
     """Deliver a learner's oldest message to its leader, which commits what a quorum has logged."""
     link = old.links[learner]
     assert link is not None
-    said, up = link.up[0], link.up[1:]
-    if said == QUESTION:
-        return _linked(old, learner, link._replace(up=up, down=(*link.down, ANSWER)))
-    old = _linked(old, learner, link._replace(up=up, acked=said))
+    message, up = link.up[0], link.up[1:]
+    if message == BARRIER_REQUEST:
+        return _linked(old, learner, link._replace(up=up, down=(*link.down, BARRIER_REPLY)))
+    old = _linked(old, learner, link._replace(up=up, acked=message))
     acked = sorted(
         last_zxid(voter.log) if number == link.leader else each.acked if each and each.leader == link.leader else 0
         for number, (voter, each) in enumerate(zip(old.voters, old.links, strict=False))
@@ -146,18 +146,18 @@ def take(old: OldEnsemble, learner: int) -> tuple[OldEnsemble, int]:
     """Deliver the leader's oldest message to a learner, and return it too. A voter logs and acks a proposal."""
     link = old.links[learner]
     assert link is not None
-    said, down = link.down[0], link.down[1:]
+    message, down = link.down[0], link.down[1:]
     old = _linked(old, learner, link._replace(down=down))
-    if learner < len(old.voters) and said != ANSWER:
-        old = say(_changed(old, learner, log=(*old.voters[learner].log, said)), learner, said)
-    return old, said
+    if learner < len(old.voters) and message != BARRIER_REPLY:
+        old = send_to_leader(_changed(old, learner, log=(*old.voters[learner].log, message)), learner, message)
+    return old, message
 
 
-def say(old: OldEnsemble, learner: int, said: int) -> OldEnsemble:
+def send_to_leader(old: OldEnsemble, learner: int, message: int) -> OldEnsemble:
     """Queue an ack or a barrier request from a learner."""
     link = old.links[learner]
     assert link is not None
-    return _linked(old, learner, link._replace(up=(*link.up, said)))
+    return _linked(old, learner, link._replace(up=(*link.up, message)))
 
 
 def join(old: OldEnsemble, learner: int, leader: int) -> OldEnsemble:

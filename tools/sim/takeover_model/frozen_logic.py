@@ -34,7 +34,7 @@ def after(frozen: Frozen, method: str, *arguments: Any) -> tuple[Frozen, Any]:
 
 
 @lru_cache(maxsize=1 << 18)
-def succession(frozen: Frozen) -> ParticipantState:
+def participant(frozen: Frozen) -> ParticipantState:
     """Unpickle a `ParticipantState`. The object is cached, so do not modify it."""
     found: ParticipantState = pickle.loads(frozen)
     return found
@@ -55,7 +55,7 @@ def without_action(frozen: Frozen, place: int) -> Frozen:
     return freeze(command)
 
 
-def forget() -> None:
+def clear_caches() -> None:
     """Clear the caches. Call this after patching the code under test."""
-    for remembered in (after, succession, takeover, without_action):
+    for remembered in (after, participant, takeover, without_action):
         remembered.cache_clear()

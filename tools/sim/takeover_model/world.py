@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from tools.sim.takeover_model import apache_model, frozen_logic
-from tools.sim.takeover_model.apache_model import ANSWER, NOBODY, QUESTION, OldEnsemble, last_zxid
+from tools.sim.takeover_model.apache_model import BARRIER_REPLY, BARRIER_REQUEST, NOBODY, OldEnsemble, last_zxid
 from tools.sim.takeover_model.frozen_logic import GONE, Frozen
 from zkstore.server.takeover.coordinator import (
     CallServer,
@@ -28,25 +28,25 @@ HOLD: Final = 2
 NAME: Final = "1" * 32
 
 
-class Successor(NamedTuple):
+class NewServer(NamedTuple):
     """One of the new servers: its takeover state, and the contents of its disk."""
 
     decider: Frozen
     log: tuple[int, ...] = ()
-    note: tuple[Founding, bool] | None = None
+    record: tuple[Founding, bool] | None = None
 
     @property
     def part(self) -> ParticipantState:
         """Its takeover state, for reading only."""
-        return frozen_logic.succession(self.decider)
+        return frozen_logic.participant(self.decider)
 
     @property
     def has_succeeded(self) -> bool:
         """Whether it has taken over, and serves in the new ensemble."""
-        return self.note is not None and self.note[1]
+        return self.record is not None and self.record[1]
 
 
-class Chances(NamedTuple):
+class EventCounts(NamedTuple):
     """How often each bounded event has happened or, as the explorer's bounds, may happen.
 
     Attributes:
@@ -65,18 +65,18 @@ class Chances(NamedTuple):
     failures: int = 0
 
 
-class Moment(NamedTuple):
+class ModelState(NamedTuple):
     """The global state. `thaws_at` holds the earliest time at which each old voter may resume, or 0 if not stopped."""
 
     old: OldEnsemble
-    successors: tuple[Successor, ...]
+    new_servers: tuple[NewServer, ...]
     command: Frozen
     thaws_at: tuple[int, ...]
     clock: int = 0
-    spent: Chances = Chances()
+    spent: EventCounts = EventCounts()
 
 
-class Happening(NamedTuple):
+class Event(NamedTuple):
     """One step: the name of a `Transition` method, and the numbers of the servers that it concerns."""
 
     kind: str
@@ -96,47 +96,49 @@ def place_of(voter: int) -> Place:
     return f"old{voter}", 3888
 
 
-def first_moment(voters: int, successors: int) -> Moment:
+def initial_state(voters: int, new_servers: int) -> ModelState:
     """Return the state in which the last voter leads, all others follow, and the command has just started."""
-    old = apache_model.beginning(voters, successors)
+    old = apache_model.initial_ensemble(voters, new_servers)
     places = [place_of(voter) for voter in range(voters)]
     order = TakeoverRequest(NAME, old.voters[-1].epoch, tuple(places[:-1]), HOLD, 0, left=tuple(places[-1:]))
-    command = Coordinator(order, range(successors), held(voters), [voters - 1])
-    part = Successor(frozen_logic.freeze(ParticipantState()))
-    return Moment(old, (part,) * successors, frozen_logic.freeze(command), (0,) * voters)
+    command = Coordinator(order, range(new_servers), held(voters), [voters - 1])
+    part = NewServer(frozen_logic.freeze(ParticipantState()))
+    return ModelState(old, (part,) * new_servers, frozen_logic.freeze(command), (0,) * voters)
 
 
-class Unfolding:
+class Transition:
     """Computes the next state. Each kind of event is a method."""
 
-    def __init__(self, moment: Moment) -> None:
-        self._before = moment
-        self._old = moment.old
-        self._successors = list(moment.successors)
-        self._command = moment.command
-        self._thaws_at = list(moment.thaws_at)
-        self._clock = moment.clock
-        self._spent = moment.spent
-        self._voters = len(moment.thaws_at)
+    def __init__(self, state: ModelState) -> None:
+        self._before = state
+        self._old = state.old
+        self._new_servers = list(state.new_servers)
+        self._command = state.command
+        self._thaws_at = list(state.thaws_at)
+        self._clock = state.clock
+        self._spent = state.spent
+        self._voters = len(state.thaws_at)
 
-    def take(self, happening: Happening) -> Moment:
+    def take(self, event: Event) -> ModelState:
         """Return the state after the event. Raises UnsafeTakeoverError."""
-        getattr(self, happening.kind)(happening.who, happening.whom)
-        self._check_laws()
-        successors, thaws_at = tuple(self._successors), tuple(self._thaws_at)
-        return Moment(self._old, successors, self._command, thaws_at, self._clock, self._spent)
+        getattr(self, event.kind)(event.who, event.whom)
+        self._check_invariants()
+        new_servers, thaws_at = tuple(self._new_servers), tuple(self._thaws_at)
+        return ModelState(self._old, new_servers, self._command, thaws_at, self._clock, self._spent)
 
-    def _check_laws(self) -> None:
+    def _check_invariants(self) -> None:
         """Check that all new servers that serve have the same history, and that it has every txn ever acknowledged."""
         histories = set()
-        for number, successor in enumerate(self._successors):
-            if successor.note is not None and successor.note[1]:
-                founding = successor.note[0]
-                history = tuple(zxid for zxid in successor.log if zxid <= founding.after_zxid)
+        for number, new_server in enumerate(self._new_servers):
+            if new_server.record is not None and new_server.record[1]:
+                founding = new_server.record[0]
+                history = tuple(zxid for zxid in new_server.log if zxid <= founding.after_zxid)
                 histories.add((founding, history))
                 if missing := self._old.acknowledged.difference(history):
-                    law = "two truths" if self._before.successors[number].has_succeeded else "lost"
-                    raise UnsafeTakeoverError(f"{law}: new server {number} has taken over without {min(missing):#x}")
+                    invariant = "two truths" if self._before.new_servers[number].has_succeeded else "lost"
+                    raise UnsafeTakeoverError(
+                        f"{invariant}: new server {number} has taken over without {min(missing):#x}"
+                    )
         if len(histories) > 1:
             raise UnsafeTakeoverError("different histories: the new servers do not begin with the same txns")
 
@@ -156,17 +158,17 @@ class Unfolding:
 
     def take_in(self, learner: int, _: int) -> None:
         """Deliver the leader's oldest message to this learner."""
-        self._old, said = apache_model.take(self._old, learner)
+        self._old, message = apache_model.take(self._old, learner)
         number = learner - self._voters
         if number < 0:
             return
-        successor = self._successors[number]
-        if said == ANSWER:
-            self._decide(number, "passed", last_zxid(successor.log))
-        elif said < 0:
-            self._decide(number, "committed", -said)
+        new_server = self._new_servers[number]
+        if message == BARRIER_REPLY:
+            self._decide(number, "passed", last_zxid(new_server.log))
+        elif message < 0:
+            self._decide(number, "committed", -message)
         else:
-            self._successors[number] = successor._replace(log=(*successor.log, said))
+            self._new_servers[number] = new_server._replace(log=(*new_server.log, message))
 
     def lose(self, learner: int, _: int) -> None:
         """Close a learner's connection to its leader."""
@@ -179,7 +181,7 @@ class Unfolding:
         self._old = apache_model.join(self._old, learner, leader)
         number, voter = learner - self._voters, self._old.voters[leader]
         if number >= 0:
-            self._successors[number] = self._successors[number]._replace(log=voter.log)
+            self._new_servers[number] = self._new_servers[number]._replace(log=voter.log)
             self._decide(number, "led", voter.epoch)
             self._decide(number, "committed", apache_model.committed_zxid(self._old, leader))
 
@@ -220,13 +222,13 @@ class Unfolding:
         """Crash a new server, and restart it from its disk."""
         self._count("failures")
         self._old = apache_model.lose(self._old, self._voters + number)
-        successor = self._successors[number]
+        new_server = self._new_servers[number]
         part = (
             ParticipantState()
-            if successor.note is None
-            else ParticipantState(successor.note[0], has_succeeded=successor.note[1])
+            if new_server.record is None
+            else ParticipantState(new_server.record[0], has_succeeded=new_server.record[1])
         )
-        self._successors[number] = successor._replace(decider=frozen_logic.freeze(part))
+        self._new_servers[number] = new_server._replace(decider=frozen_logic.freeze(part))
 
     def die(self, *_: int) -> None:
         """Kill the operator's command."""
@@ -238,19 +240,19 @@ class Unfolding:
     def pass_time(self, *_: int) -> None:
         """Advance the global clock by one step."""
         self._clock += 1
-        for number in range(len(self._successors)):
+        for number in range(len(self._new_servers)):
             self._decide(number, "tick", self._clock)
 
     def look_at(self, number: int, voter: int) -> None:
         """Let a new server probe an old server's port. A stopped process still accepts the connection."""
         if self._old.voters[voter].is_alive:
-            self._decide(number, "answered", place_of(voter))
+            self._decide(number, "accepted", place_of(voter))
         else:
             self._decide(number, "refused", place_of(voter), self._clock)
 
     def ask(self, number: int, _: int) -> None:
         """Send the request whose reply is the barrier."""
-        self._old = apache_model.say(self._old, self._voters + number, QUESTION)
+        self._old = apache_model.send_to_leader(self._old, self._voters + number, BARRIER_REQUEST)
 
     def doubt(self, number: int, _: int) -> None:
         """Let a new server have its leader propose a txn. A commit shows that the old ensemble is alive."""
@@ -264,12 +266,12 @@ class Unfolding:
 
     def _decide(self, number: int, method: str, *arguments: object) -> str:
         """Call a method of the real `ParticipantState`, and store its record on disk."""
-        successor = self._successors[number]
-        decider, reply = frozen_logic.after(successor.decider, method, *arguments)
-        part = frozen_logic.succession(decider)
+        new_server = self._new_servers[number]
+        decider, reply = frozen_logic.after(new_server.decider, method, *arguments)
+        part = frozen_logic.participant(decider)
         has_succeeded = part.stage is TakeoverStage.SUCCEEDED
-        note = None if part.founding is None else (part.founding, has_succeeded)
-        self._successors[number] = successor._replace(decider=decider, note=note)
+        record = None if part.founding is None else (part.founding, has_succeeded)
+        self._new_servers[number] = new_server._replace(decider=decider, record=record)
         if has_succeeded and self._old.links[self._voters + number] is not None:
             self._old = apache_model.lose(self._old, self._voters + number)
         return str(reply or "")
@@ -282,7 +284,7 @@ class Unfolding:
         self._command = frozen_logic.without_action(self._command, place)
         match action:
             case CallServer(number, verb, after_zxid):
-                self.report(number, 0, self._tell(number, verb, after_zxid))
+                self.report(number, 0, self._call_server(number, verb, after_zxid))
             case StopVoter(voter):
                 self._stop(voter)
             case KillVoter(voter):
@@ -290,14 +292,14 @@ class Unfolding:
             case ReleaseVoter(voter):
                 self.thaw(voter, 0)
 
-    def _tell(self, number: int, verb: TakeoverVerb, after_zxid: int) -> str:
+    def _call_server(self, number: int, verb: TakeoverVerb, after_zxid: int) -> str:
         match verb:
             case TakeoverVerb.PREPARE:
                 link = self._old.links[self._voters + number]
                 order = frozen_logic.takeover(self._command)._order
                 return self._decide(number, "prepare", order, link.epoch if link else 0, self._clock)
             case TakeoverVerb.ASK:
-                return self._decide(number, "ask", NAME, self._clock)
+                return self._decide(number, "start_barrier", NAME, self._clock)
             case TakeoverVerb.ARM:
                 return self._decide(number, "arm", NAME, after_zxid, self._clock)
             case TakeoverVerb.SUCCEED:
@@ -308,12 +310,12 @@ class Unfolding:
     def _stop(self, voter: int) -> None:
         """Stop a voter, unless it no longer follows the original leader."""
         if not self._follows(voter):
-            self._hear_of("fail", "it does not follow the leader")
+            self._notify_command("fail", "it does not follow the leader")
             return
         if self._old.voters[voter].is_alive:
             self._old = apache_model.freeze(self._old, voter)
             self._thaws_at[voter] = self._clock + HOLD
-        self._hear_of("stopped", voter)
+        self._notify_command("stopped", voter)
 
     def _follows(self, voter: int) -> bool:
         return self._old.voters[voter].leader == self._voters - 1
@@ -321,20 +323,20 @@ class Unfolding:
     def _kill(self, voter: int) -> None:
         """Kill a voter. A held voter is killed only if it has stayed stopped."""
         if voter in held(self._voters) and not self._old.voters[voter].is_frozen:
-            self._hear_of("ran_again", voter)
+            self._notify_command("ran_again", voter)
         else:
             self._old = apache_model.kill(self._old, voter)
-            self._hear_of("killed", voter)
+            self._notify_command("killed", voter)
 
     def report(self, number: int, _: int, wrong: str = "") -> None:
         """Deliver a new server's progress report to the command."""
-        part = self._successors[number].part
+        part = self._new_servers[number].part
         name = NAME if part.stage is not TakeoverStage.FOLLOWING else ""
-        self._hear_of(
+        self._notify_command(
             "reported", number, ParticipantReport(part.stage, name, 0, part.barrier_zxid, reason=wrong or part.reason)
         )
 
-    def _hear_of(self, method: str, *arguments: object) -> None:
+    def _notify_command(self, method: str, *arguments: object) -> None:
         self._command, _ = frozen_logic.after(self._command, method, *arguments)
 
 

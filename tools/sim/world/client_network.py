@@ -22,7 +22,7 @@ _RETRY_US_MAX: Final = 100_000
 _HELD_US: Final = 5_000
 
 
-class Porch(Protocol):
+class SimulatedListener(Protocol):
     """A server as the client network sees it. Calls for an earlier incarnation are ignored."""
 
     server_id: int
@@ -40,17 +40,17 @@ class Porch(Protocol):
     def is_choked(self) -> bool:
         """Whether it has stopped reading for now."""
 
-    def client_accepted(self, life: int, door: int) -> None:
+    def client_accepted(self, life: int, socket_id: int) -> None:
         """Handle a new connection."""
 
-    def client_came(self, life: int, door: int, data: bytes) -> None:
+    def client_came(self, life: int, socket_id: int, data: bytes) -> None:
         """Handle bytes from a client."""
 
-    def client_broke(self, life: int, door: int) -> None:
+    def client_broke(self, life: int, socket_id: int) -> None:
         """Handle a closed connection."""
 
 
-class _Way:
+class _Direction:
     """One direction of a connection: the data in flight, in order. None marks the close."""
 
     __slots__ = ("arrives_us", "data", "is_open", "is_pumping")
@@ -62,28 +62,28 @@ class _Way:
         self.is_pumping = False
 
 
-class Door:
-    """The client's end of a connection. `incarnation` is that of the server that accepted it, or -1 until then."""
+class SimulatedSocket:
+    """The client's end of a connection. `life` is the server incarnation that accepted it, or -1 until then."""
 
-    __slots__ = ("_doors", "down", "ear", "is_heard", "life", "number", "porch", "up")
+    __slots__ = ("_network", "down", "is_open", "life", "listener", "number", "server", "up")
 
-    def __init__(self, doors: Doors, number: int, porch: Porch, ear: Ear) -> None:
-        self._doors = doors
+    def __init__(self, network: Doors, number: int, server: SimulatedListener, listener: Ear) -> None:
+        self._network = network
         self.number = number
-        self.porch = porch
-        self.ear = ear
-        self.is_heard = True
+        self.server = server
+        self.listener = listener
+        self.is_open = True
         self.life = -1
-        self.up = _Way()
-        self.down = _Way()
+        self.up = _Direction()
+        self.down = _Direction()
 
     def send(self, data: bytes) -> None:
         """Send bytes to the server."""
-        self._doors.put(self, self.up, data)
+        self._network.put(self, self.up, data)
 
     def close(self) -> None:
-        self.is_heard = False
-        self._doors.put(self, self.up, None)
+        self.is_open = False
+        self._network.put(self, self.up, None)
 
 
 class Doors:
@@ -93,11 +93,11 @@ class Doors:
         counts: the numbers of connections made, connections broken by `cut`, and chunks delivered to servers.
     """
 
-    def __init__(self, agenda: Agenda, random: Random) -> None:
-        self._agenda = agenda
+    def __init__(self, scheduler: Agenda, random: Random) -> None:
+        self._scheduler = scheduler
         self._random = random
-        self._porches: dict[int, Porch] = {}
-        self._doors: dict[int, Door] = {}
+        self._servers: dict[int, SimulatedListener] = {}
+        self._sockets: dict[int, SimulatedSocket] = {}
         self._blocked: dict[int, int] = {}
         self._number = 0
         self.counts = dict.fromkeys(("connections", "cut", "bursts"), 0)
@@ -105,46 +105,48 @@ class Doors:
     @property
     def now_us(self) -> int:
         """The simulated time."""
-        return self._agenda.now_us
+        return self._scheduler.now_us
 
-    def connect(self, server_id: int, ear: Ear) -> Door:
+    def connect(self, server_id: int, listener: Ear) -> SimulatedSocket:
         """Start to connect. The socket closes if no process listens, and hangs while the machine is unreachable."""
         self._number += 1
         self.counts["connections"] += 1
-        door = Door(self, self._number, self._porches[server_id], ear)
-        self._agenda.call_in(self._delay(), self._knock, door)
-        return door
+        socket = SimulatedSocket(self, self._number, self._servers[server_id], listener)
+        self._scheduler.call_in(self._delay(), self._try_connect, socket)
+        return socket
 
     def call_at(self, time_us: int, action: Callable[[], None]) -> None:
-        self._agenda.call_at(time_us, action)
+        self._scheduler.call_at(time_us, action)
 
     # --- for servers ------------------------------------------------------------------------------
 
-    def join(self, porch: Porch) -> None:
+    def join(self, server: SimulatedListener) -> None:
         """Register a server that clients can connect to, whether or not it is up."""
-        self._porches[porch.server_id] = porch
+        self._servers[server.server_id] = server
 
-    def answer(self, door: int, data: bytes) -> None:
+    def answer(self, socket_id: int, data: bytes) -> None:
         """Send bytes to a client. They are dropped if it is gone."""
-        found = self._doors.get(door)
+        found = self._sockets.get(socket_id)
         if found is not None:
             self.put(found, found.down, data)
 
-    def hang_up(self, door: int) -> None:
+    def hang_up(self, socket_id: int) -> None:
         """Close a connection. The client receives the data in flight, and then the close."""
-        found = self._doors.pop(door, None)
+        found = self._sockets.pop(socket_id, None)
         if found is not None:
             self.put(found, found.down, None)
             found.up.is_open = False
 
     def end_life(self, server_id: int, life: int, *, is_power: bool) -> None:
         """Handle a server's crash. Its OS closes the connections, unless the machine lost power."""
-        for door in [door for door in self._doors.values() if (door.porch.server_id, door.life) == (server_id, life)]:
+        for socket in [
+            socket for socket in self._sockets.values() if (socket.server.server_id, socket.life) == (server_id, life)
+        ]:
             if is_power:
-                del self._doors[door.number]
-                door.down.data.clear()
+                del self._sockets[socket.number]
+                socket.down.data.clear()
             else:
-                self.hang_up(door.number)
+                self.hang_up(socket.number)
 
     # --- faults -----------------------------------------------------------------------------------
 
@@ -162,89 +164,91 @@ class Doors:
 
     def cut(self, server_id: int, share: float) -> int:
         """Reset a random share of a server's connections, losing the data in flight. Return how many were reset."""
-        doors = [door for door in self._doors.values() if door.porch.server_id == server_id]
-        doors = [door for door in doors if self._random.random() < share]
-        for door in doors:
+        sockets = [socket for socket in self._sockets.values() if socket.server.server_id == server_id]
+        sockets = [socket for socket in sockets if self._random.random() < share]
+        for socket in sockets:
             self.counts["cut"] += 1
-            door.up.data.clear()
-            door.down.data.clear()
-            self.put(door, door.up, None)
-            self.put(door, door.down, None)
-        return len(doors)
+            socket.up.data.clear()
+            socket.down.data.clear()
+            self.put(socket, socket.up, None)
+            self.put(socket, socket.down, None)
+        return len(sockets)
 
     # --- internals ------------------------------------------------------------------------------------
 
     def _delay(self) -> int:
         return _LATENCY_US + self._random.randrange(_JITTER_US)
 
-    def _is_away(self, door: Door) -> bool:
-        return not door.porch.has_power or self._blocked.get(door.porch.server_id, 0) > 0
+    def _is_unreachable(self, socket: SimulatedSocket) -> bool:
+        return not socket.server.has_power or self._blocked.get(socket.server.server_id, 0) > 0
 
-    def _knock(self, door: Door) -> None:
+    def _try_connect(self, socket: SimulatedSocket) -> None:
         """Try to establish the connection, and retry for as long as the client waits."""
-        if not door.is_heard:
+        if not socket.is_open:
             return
-        if self._is_away(door):
-            self._agenda.call_in(1 + self._random.randrange(_RETRY_US_MAX), self._knock, door)
-        elif not door.porch.is_up:
-            self.put(door, door.down, None)
+        if self._is_unreachable(socket):
+            self._scheduler.call_in(1 + self._random.randrange(_RETRY_US_MAX), self._try_connect, socket)
+        elif not socket.server.is_up:
+            self.put(socket, socket.down, None)
         else:
-            door.life = door.porch.life
-            self._doors[door.number] = door
-            door.porch.client_accepted(door.life, door.number)
-            self._start(door, door.up)
+            socket.life = socket.server.life
+            self._sockets[socket.number] = socket
+            socket.server.client_accepted(socket.life, socket.number)
+            self._start(socket, socket.up)
 
-    def put(self, door: Door, way: _Way, data: bytes | None) -> None:
+    def put(self, socket: SimulatedSocket, direction: _Direction, data: bytes | None) -> None:
         """Send in one direction; None closes it."""
-        if not way.is_open:
+        if not direction.is_open:
             return
-        way.is_open = data is not None
+        direction.is_open = data is not None
         size = 0 if data is None else len(data)
-        way.arrives_us = max(way.arrives_us, self._agenda.now_us + self._delay()) + size * _BYTE_NS // 1000
-        way.data.append((way.arrives_us, data))
-        if way is door.down or door.life >= 0:
-            self._start(door, way)
+        direction.arrives_us = (
+            max(direction.arrives_us, self._scheduler.now_us + self._delay()) + size * _BYTE_NS // 1000
+        )
+        direction.data.append((direction.arrives_us, data))
+        if direction is socket.down or socket.life >= 0:
+            self._start(socket, direction)
 
-    def _start(self, door: Door, way: _Way) -> None:
-        if way.data and not way.is_pumping:
-            way.is_pumping = True
-            self._agenda.call_at(way.data[0][0], self._pump, door, way)
+    def _start(self, socket: SimulatedSocket, direction: _Direction) -> None:
+        if direction.data and not direction.is_pumping:
+            direction.is_pumping = True
+            self._scheduler.call_at(direction.data[0][0], self._pump, socket, direction)
 
-    def _pump(self, door: Door, way: _Way) -> None:
+    def _pump(self, socket: SimulatedSocket, direction: _Direction) -> None:
         """Deliver the next chunk, or retry later if it cannot be delivered."""
-        way.is_pumping = False
-        if not way.data:
+        direction.is_pumping = False
+        if not direction.data:
             return
-        if self._is_away(door):
-            self._wait(door, way, 1 + self._random.randrange(_RETRY_US_MAX))
-        elif way is door.up and door.porch.is_choked:
-            self._wait(door, way, _HELD_US)
+        if self._is_unreachable(socket):
+            self._wait(socket, direction, 1 + self._random.randrange(_RETRY_US_MAX))
+        elif direction is socket.up and socket.server.is_choked:
+            self._wait(socket, direction, _HELD_US)
         else:
-            _, data = way.data.popleft()
-            if way is door.up:
-                self._arrive_up(door, data)
-            elif door.is_heard:
-                self._arrive_down(door, data)
-            self._start(door, way)
+            _, data = direction.data.popleft()
+            if direction is socket.up:
+                self._arrive_up(socket, data)
+            elif socket.is_open:
+                self._arrive_down(socket, data)
+            self._start(socket, direction)
 
-    def _wait(self, door: Door, way: _Way, delay_us: int) -> None:
-        way.is_pumping = True
-        self._agenda.call_in(delay_us, self._pump, door, way)
+    def _wait(self, socket: SimulatedSocket, direction: _Direction, delay_us: int) -> None:
+        direction.is_pumping = True
+        self._scheduler.call_in(delay_us, self._pump, socket, direction)
 
-    def _arrive_up(self, door: Door, data: bytes | None) -> None:
-        if door.number not in self._doors:
-            if door.porch.life != door.life:
-                self.put(door, door.down, None)  # The restarted server resets the unknown connection.
+    def _arrive_up(self, socket: SimulatedSocket, data: bytes | None) -> None:
+        if socket.number not in self._sockets:
+            if socket.server.life != socket.life:
+                self.put(socket, socket.down, None)  # The restarted server resets the unknown connection.
         elif data is None:
-            del self._doors[door.number]
-            door.porch.client_broke(door.life, door.number)
+            del self._sockets[socket.number]
+            socket.server.client_broke(socket.life, socket.number)
         else:
             self.counts["bursts"] += 1
-            door.porch.client_came(door.life, door.number, data)
+            socket.server.client_came(socket.life, socket.number, data)
 
-    def _arrive_down(self, door: Door, data: bytes | None) -> None:
+    def _arrive_down(self, socket: SimulatedSocket, data: bytes | None) -> None:
         if data is None:
-            door.is_heard = False
-            door.ear.closed()
+            socket.is_open = False
+            socket.listener.closed()
         else:
-            door.ear.received(data)
+            socket.listener.received(data)

@@ -22,31 +22,31 @@ class Guests:
         held_bytes_max: the most input that was ever buffered for one blocked client.
     """
 
-    def __init__(self, doors: Doors, replica: Replica) -> None:
-        self._doors = doors
+    def __init__(self, client_network: Doors, replica: Replica) -> None:
+        self._client_network = client_network
         self._replica = replica
-        self._by_door: dict[int, ClientConnection] = {}
-        self._door_of: dict[ClientConnection, int] = {}
+        self._by_socket_id: dict[int, ClientConnection] = {}
+        self._socket_id_of: dict[ClientConnection, int] = {}
         self._held: dict[ClientConnection, bytes] = {}
         self.held_bytes_max = 0
 
     def __len__(self) -> int:
-        return len(self._by_door)
+        return len(self._by_socket_id)
 
     @property
     def holds_up(self) -> bool:
         """Whether input from a blocked client is buffered."""
         return bool(self._held)
 
-    def accepted(self, door: int) -> None:
+    def accepted(self, socket_id: int) -> None:
         """Open a connection for a new client."""
-        connection = self._replica.open_connection(("10.0.0.1", _FIRST_PORT + door % _PORTS))
-        self._by_door[door] = connection
-        self._door_of[connection] = door
+        connection = self._replica.open_connection(("10.0.0.1", _FIRST_PORT + socket_id % _PORTS))
+        self._by_socket_id[socket_id] = connection
+        self._socket_id_of[connection] = socket_id
 
-    def came(self, door: int, data: bytes) -> None:
+    def came(self, socket_id: int, data: bytes) -> None:
         """Feed a client's bytes to the replica, or buffer them while its connection is blocked."""
-        connection = self._by_door.get(door)
+        connection = self._by_socket_id.get(socket_id)
         if connection is None:
             return
         if self._replica.is_blocked(connection) or connection in self._held:
@@ -57,11 +57,11 @@ class Guests:
         # A reply to an immediate read does not mark the connection ready. The caller must collect the output.
         self._replica.ready[connection] = None
 
-    def broke(self, door: int) -> None:
+    def broke(self, socket_id: int) -> None:
         """Close the connection of a client that has gone."""
-        connection = self._by_door.pop(door, None)
+        connection = self._by_socket_id.pop(socket_id, None)
         if connection is not None:
-            del self._door_of[connection]
+            del self._socket_id_of[connection]
             self._held.pop(connection, None)
             connection.on_socket_closed()
 
@@ -73,30 +73,30 @@ class Guests:
             ready = list(self._replica.ready)
             self._replica.ready.clear()
             for connection in ready:
-                door = self._door_of.get(connection)
-                if door is not None:
-                    self._empty(door, connection)
+                socket_id = self._socket_id_of.get(connection)
+                if socket_id is not None:
+                    self._drain(socket_id, connection)
 
     def _feed_held(self, connection: ClientConnection) -> None:
         self._replica.receive(connection, self._held.pop(connection))
         self._replica.ready[connection] = None
 
-    def _empty(self, door: int, connection: ClientConnection) -> None:
+    def _drain(self, socket_id: int, connection: ClientConnection) -> None:
         replica = self._replica
-        self._send(door, connection)
+        self._send(socket_id, connection)
         while connection.paused and not replica.is_blocked(connection) and connection.state == ConnectionState.SERVING:
             replica.receive(connection, b"")
             if not connection.out:
                 break
-            self._send(door, connection)
+            self._send(socket_id, connection)
         if connection.state == ConnectionState.ENDED:
-            del self._by_door[door], self._door_of[connection]
+            del self._by_socket_id[socket_id], self._socket_id_of[connection]
             self._held.pop(connection, None)
-            self._doors.hang_up(door)
+            self._client_network.hang_up(socket_id)
 
-    def _send(self, door: int, connection: ClientConnection) -> None:
+    def _send(self, socket_id: int, connection: ClientConnection) -> None:
         if connection.out:
             data = b"".join(connection.out)
             connection.out.clear()
             connection.out_bytes = 0
-            self._doors.answer(door, data)
+            self._client_network.answer(socket_id, data)

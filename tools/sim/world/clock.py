@@ -55,8 +55,8 @@ class Clock:
     `drift_ppm` is how fast they run, in parts per million. `offset_ms` is the monotonic clock's initial value.
     """
 
-    def __init__(self, agenda: Agenda, drift_ppm: int, offset_ms: int) -> None:
-        self._agenda = agenda
+    def __init__(self, scheduler: Agenda, drift_ppm: int, offset_ms: int) -> None:
+        self._scheduler = scheduler
         self._rate = 1_000_000 + drift_ppm
         self._offset_ms = offset_ms
         self._jumped_ms = 0
@@ -64,12 +64,12 @@ class Clock:
     @property
     def now_ms(self) -> int:
         """The monotonic clock."""
-        return self._offset_ms + self._agenda.now_us * self._rate // 1_000_000_000
+        return self._offset_ms + self._scheduler.now_us * self._rate // 1_000_000_000
 
     @property
     def time_ms(self) -> int:
         """The wall clock, in milliseconds since 1970."""
-        return EPOCH_MS + self._agenda.now_us * self._rate // 1_000_000_000 + self._jumped_ms
+        return EPOCH_MS + self._scheduler.now_us * self._rate // 1_000_000_000 + self._jumped_ms
 
     def jump(self, by_ms: int) -> None:
         """Step the wall clock."""

@@ -40,8 +40,8 @@ from zkstore.protocol.messages import ENROLLED, FRESH
 from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import FIRST
 
-_JOINED_MAX: Final = 64
-_TOLD_US_MAX: Final = 200
+_BATCH_MAX: Final = 64
+_REPORT_DELAY_US_MAX: Final = 200
 
 Sessions = tuple[tuple[int, int, bytes], ...]
 Row = tuple[bytes, bytes]
@@ -56,7 +56,7 @@ class CheckpointImage(NamedTuple):
     content: Any
 
 
-class Images(Protocol):
+class ImageBuilder(Protocol):
     """Builds checkpoint images for the disk, which does not know their format."""
 
     def built(self, zxid: int, crc: int, digest: int, rows: list[Row], sessions: Sessions) -> CheckpointImage | None:
@@ -64,7 +64,7 @@ class Images(Protocol):
 
 
 @dataclass(slots=True)
-class DiskPace:
+class DiskCondition:
     """A disk's current speed and faults. Fault injection changes these fields."""
 
     write_us: int
@@ -199,7 +199,9 @@ class SimulatedDisk:
         trusted: False from a failure until the server restarts.
     """
 
-    def __init__(self, agenda: Agenda, random: Random, pace: DiskPace, images: Images, owner: DiskOwner) -> None:
+    def __init__(
+        self, scheduler: Agenda, random: Random, condition: DiskCondition, images: ImageBuilder, owner: DiskOwner
+    ) -> None:
         self.promised_epoch = 0
         self.adopted_epoch = 0
         self.ensemble_id: bytes | None = None
@@ -208,27 +210,27 @@ class SimulatedDisk:
         self.checkpoint: CheckpointImage | None = None
         self.ensemble_version = FIRST
         self.overflowed_zxid = 0
-        self.pace = pace
+        self.condition = condition
         self.trusted = True
-        self._agenda = agenda
+        self._scheduler = scheduler
         self._random = random
         self._images = images
         self._owner = owner
         self._queue: deque[DiskEffect | SetEnsembleVersion] = deque()
-        self._to_note: SetEnsembleVersion | None = None
+        self._pending_version: SetEnsembleVersion | None = None
         self._writing: list[DiskEffect] = []
-        self._untold: list[DiskEffect] = []
-        self._turn = 0
-        self._told_us = 0
+        self._unreported: list[DiskEffect] = []
+        self._write_generation = 0
+        self._reported_us = 0
         self._incoming: tuple[InstallBegin, list[Row]] | None = None
-        self._drafts = 0
+        self._checkpoint_generation = 0
 
     # --- requests from the server ---------------------------------------------------------------------
 
     @property
     def is_busy(self) -> bool:
         """Whether a write is in progress, or is complete but not yet reported."""
-        return bool(self._writing or self._untold)
+        return bool(self._writing or self._unreported)
 
     def ask(self, effect: DiskEffect | SetEnsembleVersion) -> None:
         """Queue an effect after all earlier ones. The completion of a `SetEnsembleVersion` is not reported."""
@@ -248,8 +250,8 @@ class SimulatedDisk:
 
     def settle(self, image: CheckpointImage, kept: int, ensemble_version: int, overflowed_zxid: int) -> bool:
         """Write the checkpoint and version of a clean shutdown. Return False if the disk is full or failing."""
-        assert not self.is_busy, "something is under way"
-        if self.pace.is_full or self.pace.is_failing:
+        assert not self.is_busy, "a write is in progress"
+        if self.condition.is_full or self.condition.is_failing:
             return False
         if image.zxid:
             self.checkpoint = image
@@ -259,33 +261,35 @@ class SimulatedDisk:
 
     def take_checkpoint(self, image: CheckpointImage, kept: int, lasts_us: int) -> None:
         """Write a checkpoint in the background, then purge the log before it, except for `kept` segments."""
-        turn = self._drafts
+        generation = self._checkpoint_generation
 
         def finish() -> None:
             """Keep the checkpoint, unless a crash or a snapshot install has happened meanwhile."""
-            if turn == self._drafts and (self.checkpoint is None or self.checkpoint.zxid <= image.zxid):
+            if generation == self._checkpoint_generation and (
+                self.checkpoint is None or self.checkpoint.zxid <= image.zxid
+            ):
                 self.checkpoint = image
                 self.log.drop_before(image.zxid, kept)
 
-        if not self.pace.is_full and not self.pace.is_failing:
-            self._agenda.call_in(lasts_us * self.pace.factor, finish)
+        if not self.condition.is_full and not self.condition.is_failing:
+            self._scheduler.call_in(lasts_us * self.condition.factor, finish)
 
     def crash(self, part: float) -> None:
         """Crash the server. The first `part` (0 to 1) of the write in progress becomes durable."""
         writing, self._writing = self._writing, []
         self._queue.clear()
-        self._untold.clear()
-        self._turn += 1
-        self._drafts += 1
+        self._unreported.clear()
+        self._write_generation += 1
+        self._checkpoint_generation += 1
         for effect in writing[: round(part * len(writing))]:
             self._carry_out(effect)
-        self._to_note = None
+        self._pending_version = None
         self._incoming = None
         self.trusted = True
 
     def wipe(self) -> None:
         """Erase the disk. Its server must be down."""
-        assert not self._writing, "nobody wipes the disk of a server that runs"
+        assert not self._writing, "the server must be down before its disk is wiped"
         self.promised_epoch = self.adopted_epoch = 0
         self.ensemble_id, self.enrolment = None, FRESH
         self.ensemble_version, self.overflowed_zxid = FIRST, 0
@@ -295,14 +299,14 @@ class SimulatedDisk:
     # --- internals ------------------------------------------------------------------------------------
 
     def _begin(self) -> None:
-        queue, pace = self._queue, self.pace
+        queue, condition = self._queue, self.condition
         while queue and isinstance(queue[0], SetEnsembleVersion):
-            self._to_note = queue[0]
+            self._pending_version = queue[0]
             queue.popleft()
-            if not pace.is_full and not pace.is_failing:
-                self._note_version()
+            if not condition.is_full and not condition.is_failing:
+                self._record_version()
         writing: list[DiskEffect] = []
-        while queue and len(writing) < _JOINED_MAX and not isinstance(effect := queue[0], SetEnsembleVersion):
+        while queue and len(writing) < _BATCH_MAX and not isinstance(effect := queue[0], SetEnsembleVersion):
             if writing and not (isinstance(effect, Append) and isinstance(writing[0], Append)):
                 break
             writing.append(effect)
@@ -312,58 +316,62 @@ class SimulatedDisk:
         self._writing = writing
         size = sum(len(effect.segment.data) for effect in writing if isinstance(effect, Append))
         lasts_us = (
-            pace.write_us + self._random.randrange(pace.jitter_us + 1) + size * pace.byte_ns // 1000
-        ) * pace.factor
-        self._agenda.call_in(lasts_us, self._end, self._turn)
+            condition.write_us + self._random.randrange(condition.jitter_us + 1) + size * condition.byte_ns // 1000
+        ) * condition.factor
+        self._scheduler.call_in(lasts_us, self._end, self._write_generation)
 
-    def _note_version(self) -> None:
+    def _record_version(self) -> None:
         """Record a pending version before any later write, like the real server's disk writer."""
-        if self._to_note is not None:
-            self.go_over(*self._to_note)
-            self._to_note = None
+        if self._pending_version is not None:
+            self.go_over(*self._pending_version)
+            self._pending_version = None
 
-    def _end(self, turn: int) -> None:
-        if turn != self._turn:
+    def _end(self, generation: int) -> None:
+        if generation != self._write_generation:
             return
-        pace = self.pace
-        if self._agenda.now_us < pace.stalled_until_us:
-            self._agenda.call_at(pace.stalled_until_us, self._end, turn)
+        condition = self.condition
+        if self._scheduler.now_us < condition.stalled_until_us:
+            self._scheduler.call_at(condition.stalled_until_us, self._end, generation)
             return
         writing, self._writing = self._writing, []
-        if pace.is_full or pace.is_failing or not self.trusted:
+        if condition.is_full or condition.is_failing or not self.trusted:
             self._fail(writing)
             return
         for effect in writing:
             if not self._carry_out(effect):
-                self._turn += 1
+                self._write_generation += 1
                 self._queue.clear()
                 self._owner.disk_failed(effect, False, "a snapshot does not have the digest that it was announced with")
                 return
-        self._untold += writing
-        self._told_us = max(self._told_us, self._agenda.now_us + self._random.randrange(_TOLD_US_MAX))
-        self._agenda.call_at(self._told_us, self._tell, self._turn, writing)
+        self._unreported += writing
+        self._reported_us = max(
+            self._reported_us, self._scheduler.now_us + self._random.randrange(_REPORT_DELAY_US_MAX)
+        )
+        self._scheduler.call_at(self._reported_us, self._report, self._write_generation, writing)
         self._begin()
 
-    def _tell(self, turn: int, effects: list[DiskEffect]) -> None:
-        if turn == self._turn:
-            del self._untold[: len(effects)]
+    def _report(self, generation: int, effects: list[DiskEffect]) -> None:
+        if generation == self._write_generation:
+            del self._unreported[: len(effects)]
             self._owner.disk_done(effects)
 
     def _fail(self, writing: list[DiskEffect]) -> None:
         """Fail the current write. Earlier writes that succeeded are reported first."""
-        untold, self._untold = self._untold, []
-        self._turn += 1
+        unreported, self._unreported = self._unreported, []
+        self._write_generation += 1
         self._queue.clear()
-        if untold:
-            self._owner.disk_done(untold)
-        if not self.pace.is_full:
+        if unreported:
+            self._owner.disk_done(unreported)
+        if not self.condition.is_full:
             self.trusted = False
             for effect in writing[: self._random.randrange(len(writing) + 1)]:
                 self._carry_out(effect)
-        self._owner.disk_failed(writing[0], self.pace.is_full, "no space is left" if self.pace.is_full else "I/O error")
+        self._owner.disk_failed(
+            writing[0], self.condition.is_full, "no space is left" if self.condition.is_full else "I/O error"
+        )
 
     def _carry_out(self, effect: DiskEffect) -> bool:
-        self._note_version()
+        self._record_version()
         removed: list[Segment] = []
         if isinstance(effect, Append):
             self.log.append(effect.segment)
@@ -381,16 +389,16 @@ class SimulatedDisk:
         elif isinstance(effect, InstallBegin):
             self._incoming = effect, []
         elif isinstance(effect, InstallRows):
-            assert self._incoming is not None, "rows of no snapshot"
+            assert self._incoming is not None, "rows arrived without InstallBegin"
             self._incoming[1].extend(effect.rows)
         else:
-            assert isinstance(effect, Install) and self._incoming is not None, f"{effect!r:.60} is no disk effect"
+            assert isinstance(effect, Install) and self._incoming is not None, f"{effect!r:.60} is not a disk effect"
             (begin, rows), self._incoming = self._incoming, None
             assert begin.zxid == effect.zxid, "the snapshot that ends is the one that began"
             image = self._images.built(begin.zxid, begin.crc, begin.digest, rows, effect.sessions)
             if image is None:
                 return False
-            self._drafts += 1
+            self._checkpoint_generation += 1
             removed = self.log.cut(self.log.start[0])
             self.checkpoint = image
             self.log.restart((image.zxid, image.crc))

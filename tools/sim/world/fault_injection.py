@@ -11,7 +11,7 @@ from tools.harness.clients.reconfig import regrouped, spec
 from tools.harness.plans import faults as fx
 from tools.harness.plans.faults import CrashAt, Fault
 from tools.sim.world.host import SimulatedHost
-from tools.sim.world.network import Wire
+from tools.sim.world.network import SimulatedLink
 from tools.sim.world.node import Node, NodeWorld
 from zkstore.consensus import reconfiguration
 from zkstore.consensus.membership import Member, parse_member
@@ -28,39 +28,39 @@ class GhostServer:
     has_power = True
     is_choked = False
 
-    def __init__(self, world: NodeWorld, server_id: int, haunted: int, first_word: bytes) -> None:
+    def __init__(self, world: NodeWorld, server_id: int, target: int, join: bytes) -> None:
         self.server_id = server_id
         world.ghosts += 1
         self.life = -world.ghosts  # No real incarnation has a negative number.
         self._world = world
-        self._haunted = haunted
-        self._first_word = first_word
+        self._target = target
+        self._join = join
 
-    def haunt(self, for_ms: int) -> None:
+    def connect(self, for_ms: int) -> None:
         """Dial the target, and close the connection after `for_ms`."""
         network = self._world.network
-        network.dial(self, _GHOST_LINK, self._haunted)
-        self._world.agenda.call_in(for_ms * 1000, network.hang_up, self.server_id, self.life, _GHOST_LINK)
+        network.dial(self, _GHOST_LINK, self._target)
+        self._world.scheduler.call_in(for_ms * 1000, network.hang_up, self.server_id, self.life, _GHOST_LINK)
 
-    def link_dialled(self, life: int, link: int, server_id: int) -> None:
+    def on_link_dialled(self, life: int, link: int, server_id: int) -> None:
         """Send the recorded Join."""
-        self._world.network.send(self.server_id, self.life, link, self._first_word)
+        self._world.network.send(self.server_id, self.life, link, self._join)
 
-    def gossip_came(self, life: int, data: bytes) -> None:
+    def on_gossip(self, life: int, data: bytes) -> None:
         """Ignore the event, as do the methods below."""
 
-    def link_accepted(self, life: int, wire: Wire) -> int:
+    def on_link_accepted(self, life: int, wire: SimulatedLink) -> int:
         return 1
 
-    def link_came(self, life: int, link: int, data: bytes) -> None: ...
+    def on_link_data(self, life: int, link: int, data: bytes) -> None: ...
 
-    def link_broke(self, life: int, link: int) -> None: ...
+    def on_link_broken(self, life: int, link: int) -> None: ...
 
 
 _CHECKPOINT_US: Final = 10_000
 
 
-def strike(world: NodeWorld, fault: Fault) -> bool:
+def inject(world: NodeWorld, fault: Fault) -> bool:
     """Inject a fault. Return False if it has no target right now."""
     if isinstance(fault, fx.Partition):
         return _partition(world, fault)
@@ -80,24 +80,24 @@ def strike(world: NodeWorld, fault: Fault) -> bool:
     if node is None:
         return False
     if isinstance(fault, fx.Crash | fx.CrashAt | fx.Pause | fx.ClockJump | fx.WipeDisk):
-        return _strike_process(world, node, fault)
+        return _inject_process_fault(world, node, fault)
     if isinstance(fault, fx.DiskSlow | fx.DiskStall | fx.DiskFull | fx.DiskFails | fx.BitRot | fx.TakeCheckpoint):
-        return _strike_disk(world, node, fault)
+        return _inject_disk_fault(world, node, fault)
     if isinstance(fault, fx.Mute | fx.Flap | fx.Reset | fx.SlowLinks | fx.Ghost):
-        return _strike_links(world, node, fault)
+        return _inject_link_fault(world, node, fault)
     if isinstance(fault, fx.Resign):
         return node.do(_hand_over)
     if isinstance(fault, fx.ClientsCut | fx.ClientsBlocked):
-        return world.strike_clients(node, fault)
+        return world.inject_client_fault(node, fault)
     if isinstance(fault, fx.Replace):
         return world.replace_release(node, fault)
     if isinstance(fault, fx.NewLines):
         return _new_lines(world, node.server_id, fault)
-    assert isinstance(fault, fx.Reconfigure), f"{fault!r} is no fault"
+    assert isinstance(fault, fx.Reconfigure), f"{fault!r} is not a fault"
     return _reconfigure(world, node, fault)
 
 
-def _strike_process(
+def _inject_process_fault(
     world: NodeWorld, node: Node, fault: fx.Crash | CrashAt | fx.Pause | fx.ClockJump | fx.WipeDisk
 ) -> bool:
     if isinstance(fault, fx.WipeDisk):
@@ -154,41 +154,41 @@ def lose_servers(world: NodeWorld) -> None:
             world.nodes[server_id].is_lost = True
 
 
-def _strike_disk(
+def _inject_disk_fault(
     world: NodeWorld,
     node: Node,
     fault: fx.DiskSlow | fx.DiskStall | fx.DiskFull | fx.DiskFails | fx.BitRot | fx.TakeCheckpoint,
 ) -> bool:
-    pace = node.disk.pace
+    condition = node.disk.condition
     if isinstance(fault, fx.BitRot):
         return node.disk.log.rot(fault.place_permille / 1000, fault.bit)
     if isinstance(fault, fx.TakeCheckpoint):
         return take_checkpoint(node, fault.kept)
     if isinstance(fault, fx.DiskSlow):
-        pace.factor = fault.factor
+        condition.factor = fault.factor
 
         def speed_up() -> None:
-            pace.factor = 1
+            condition.factor = 1
 
         world.later(fault.for_ms, speed_up)
     elif isinstance(fault, fx.DiskStall):
-        pace.stalled_until_us = max(pace.stalled_until_us, world.agenda.now_us + fault.for_ms * 1000)
+        condition.stalled_until_us = max(condition.stalled_until_us, world.scheduler.now_us + fault.for_ms * 1000)
     elif isinstance(fault, fx.DiskFull):
-        pace.is_full = True
+        condition.is_full = True
 
         def empty() -> None:
             """Free the space, and notify the server if it still trusts this disk."""
-            pace.is_full = False
+            condition.is_full = False
             if node.host is not None and node.disk.trusted:
                 node.post(node.life, node.host.disk_ok)
 
         world.later(fault.for_ms, empty)
     else:
-        pace.is_failing = True
+        condition.is_failing = True
 
         def repair() -> None:
             """Repair the disk, and restart the server if one of its writes has failed."""
-            pace.is_failing = False
+            condition.is_failing = False
             if not node.disk.trusted:
                 node.crash(0)
                 node.boot()
@@ -216,7 +216,7 @@ def _hand_over(host: SimulatedHost) -> bool:
 
 def _reconfigure(world: NodeWorld, node: Node, fault: fx.Reconfigure) -> bool:
     leader = world.find(fx.LEADER)
-    if leader is None or not _has_arrived(world):
+    if leader is None or not _has_current_addresses(world):
         return False
     server_id = node.server_id
     if fault.role == "leave":
@@ -231,7 +231,7 @@ def _reconfigure(world: NodeWorld, node: Node, fault: fx.Reconfigure) -> bool:
 def _new_lines(world: NodeWorld, server_id: int, fault: fx.NewLines) -> bool:
     joining = f"server.{server_id}={spec(server_id, is_voter=fault.role == 'voter', site=world.site)}"
     change = (None, str(server_id)) if fault.role == "leave" else (joining, None)
-    if not _has_arrived(world):
+    if not _has_current_addresses(world):
         return False
     try:
         lines = reconfiguration.apply_incremental(world.observer.config, *change, version=0)
@@ -285,7 +285,9 @@ def _lossy(world: NodeWorld, fault: fx.LossyGossip) -> bool:
     return True
 
 
-def _strike_links(world: NodeWorld, node: Node, fault: fx.Mute | fx.Flap | fx.Reset | fx.SlowLinks | fx.Ghost) -> bool:
+def _inject_link_fault(
+    world: NodeWorld, node: Node, fault: fx.Mute | fx.Flap | fx.Reset | fx.SlowLinks | fx.Ghost
+) -> bool:
     me = node.server_id
     others = [server_id for server_id in world.nodes if server_id != me]
     if isinstance(fault, fx.Mute):
@@ -308,7 +310,7 @@ def _strike_links(world: NodeWorld, node: Node, fault: fx.Mute | fx.Flap | fx.Re
     else:
         if node.join is None:
             return False
-        GhostServer(world, me, *node.join).haunt(fault.for_ms)
+        GhostServer(world, me, *node.join).connect(fault.for_ms)
     return True
 
 
@@ -333,7 +335,7 @@ def _move_servers(world: NodeWorld, fault: fx.Move) -> bool:
     return True
 
 
-def _has_arrived(world: NodeWorld) -> bool:
+def _has_current_addresses(world: NodeWorld) -> bool:
     """Return whether the committed configuration has the current addresses. A reconfig must wait for that."""
     members = world.observer.config.members
     return all(member.spec == spec(member.server_id, is_voter=member.is_voter, site=world.site) for member in members)

@@ -40,7 +40,7 @@ class Recollection:
 
     def source_up_to(self, end_zxid: int) -> NoReturn:
         """Fail, because simulated clients never ask how far back history reaches."""
-        raise StorageError("nobody asks here how far history reaches")
+        raise StorageError("the simulator does not track how far back history reaches")
 
     def view(self, zxid: int) -> TreeState:
         if self._states is None:
@@ -78,9 +78,9 @@ class Recollection:
 class SimulatedFiles:
     """The part of `HistoryFiles` and `AclHistory` that resuming a mirror needs, backed by a simulated log."""
 
-    def __init__(self, disk: SimulatedDisk, recollection: Recollection) -> None:
+    def __init__(self, disk: SimulatedDisk, history_store: Recollection) -> None:
         self._disk = disk
-        self._recollection = recollection
+        self._history_store = history_store
 
     def next_piece(self, gap: Gap, replica: Replica) -> Piece | None:
         """Return the first part of what a mirror has missed, or None if the log cannot provide it."""
@@ -102,7 +102,7 @@ class SimulatedFiles:
 
     def before(self, gap: Gap, today: object, may_read: object, path: bytes) -> tuple[Acl, ...]:
         """See `AclHistory`."""
-        record = self._recollection.view(gap.after_zxid).get(path)
+        record = self._history_store.view(gap.after_zxid).get(path)
         assert record is not None, "only the ACLs of znodes that were there are asked for"
         return acl_of(record)
 
@@ -110,14 +110,14 @@ class SimulatedFiles:
 class Remembering:
     """One server process's pending history reads."""
 
-    def __init__(self, replica: Replica, recollection: Recollection) -> None:
-        self._past = HistoryReader(recollection, lambda: replica.tree)
+    def __init__(self, replica: Replica, history_store: Recollection) -> None:
+        self._reader = HistoryReader(history_store, lambda: replica.tree)
         self._waiting: deque[tuple[HistoryRead, HistoryQuery]] = deque()
-        replica.read_history = lambda recall: self._waiting.append((recall, decode_query(replica, recall)))
+        replica.read_history = lambda read: self._waiting.append((read, decode_query(replica, read)))
 
     def tick(self) -> None:
         """Reply to all pending reads. Their connections then have output to flush."""
         while self._waiting:
-            recall, question = self._waiting.popleft()
-            if recall.is_wanted:
-                recall.reply(*self._past.execute(question))
+            read, query = self._waiting.popleft()
+            if read.is_wanted:
+                read.reply(*self._reader.execute(query))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from tools.sim.world.disk import CheckpointImage, Images, Row, Sessions
+from tools.sim.world.disk import CheckpointImage, ImageBuilder, Row, Sessions
 from zkstore.consensus.effects import DiskEffect, Effect
 from zkstore.consensus.log_reader import LogPosition
 from zkstore.consensus.membership import Membership
@@ -12,7 +12,7 @@ from zkstore.consensus.peer import Peer
 from zkstore.protocol.messages import LinkMessage, Vote
 
 
-class HostImages(Images, Protocol):
+class HostImages(ImageBuilder, Protocol):
     """The checkpoint format of one kind of host."""
 
     def blank(self, config: Membership) -> CheckpointImage:
@@ -52,7 +52,7 @@ class SimulatedHost(Protocol):
     def tick(self) -> None:
         """Run the timers. This and the following methods pass their events to `Peer`."""
 
-    def heard(self, vote: Vote) -> None: ...
+    def on_vote(self, vote: Vote) -> None: ...
 
     def dialled(self, link: int, server_id: int) -> None: ...
 

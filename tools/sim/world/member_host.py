@@ -98,33 +98,33 @@ def tree_of(image: CheckpointImage) -> Tree:
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class HostContext:
     """A host's environment: the checkers that it reports to, its client network, and the initial image."""
 
     observer: Observer
     history: RunHistory
-    doors: Doors
-    recollection: Recollection
+    client_network: Doors
+    history_store: Recollection
     first: CheckpointImage
 
 
-class WatchedReplica(Replica):
+class ObservedReplica(Replica):
     """A replica that reports what it proposes and applies, and the resulting digests."""
 
-    surroundings: Surroundings
+    context: HostContext
     is_booting = True
 
     def add_pending(self, segment: Segment, proposals: list[Proposal]) -> None:
         """Report a leader's proposal to the observer."""
         role = self.role
         if isinstance(role, LeaderRole):
-            self.surroundings.observer.proposed(self.settings.server_id, segment, role.new_members)
+            self.context.observer.proposed(self.settings.server_id, segment, role.new_members)
         super().add_pending(segment, proposals)
 
     def commit_to(self, zxid: int) -> None:
         """Commit one segment at a time, and report each."""
-        observer, history = self.surroundings.observer, self.surroundings.history
-        server_id, now_us = self.settings.server_id, self.surroundings.doors.now_us
+        observer, history = self.context.observer, self.context.history
+        server_id, now_us = self.settings.server_id, self.context.client_network.now_us
         for segment in [segment for segment, _ in self._pending if segment.last_zxid <= zxid]:
             super().commit_to(segment.last_zxid)
             observer.applied(server_id, segment)
@@ -137,14 +137,14 @@ class WatchedReplica(Replica):
     def replace(self, tree: Tree, crc: int) -> None:
         """Report an installed snapshot."""
         super().replace(tree, crc)
-        self.surroundings.observer.installed(self.settings.server_id, tree.zxid, crc)
-        self.surroundings.history.digest(self.settings.server_id, tree.zxid, tree.digest)
+        self.context.observer.installed(self.settings.server_id, tree.zxid, crc)
+        self.context.history.digest(self.settings.server_id, tree.zxid, tree.digest)
 
 
-class WatchedMember(StateMachine):
+class ObservedStateMachine(StateMachine):
     """A state machine that reports its role changes and leadership confirmations."""
 
-    surroundings: Surroundings
+    context: HostContext
     life = 0
 
     def _end_downgrade(self) -> None:
@@ -156,30 +156,30 @@ class WatchedMember(StateMachine):
         """Report the start of a leadership confirmation."""
         ticket = super().confirm_leadership()
         if ticket:
-            self.surroundings.observer.confirm_asked(self.replica.settings.server_id, self.life, ticket)
+            self.context.observer.confirm_asked(self.replica.settings.server_id, self.life, ticket)
         return ticket
 
     def _confirmed(self, effect: Confirmed) -> None:
         replica = self.replica
-        self.surroundings.observer.confirmed(replica.settings.server_id, self.life, effect.ticket, replica.learned_zxid)
+        self.context.observer.confirmed(replica.settings.server_id, self.life, effect.ticket, replica.learned_zxid)
         super()._confirmed(effect)
 
     def _lead(self, effect: Lead) -> None:
-        self.surroundings.observer.led(self.replica.settings.server_id, effect.epoch)
+        self.context.observer.led(self.replica.settings.server_id, effect.epoch)
         super()._lead(effect)
 
     def _follow(self, effect: Follow) -> None:
-        self.surroundings.observer.followed(self.replica.settings.server_id, effect.epoch, effect.leader)
+        self.context.observer.followed(self.replica.settings.server_id, effect.epoch, effect.leader)
         super()._follow(effect)
 
     def _look(self, effect: Look) -> None:
-        self.surroundings.observer.forget_asked(self.replica.settings.server_id)
+        self.context.observer.forget_asked(self.replica.settings.server_id)
         had_forwarded = isinstance(self.replica.role, LearnerRole)
         super()._look(effect)
         # The server will request sessions again for waiting clients, maybe from the same leader. The first ones expire.
         for request in self.replica.pending_connections.values():
             if had_forwarded and not request.session_id:
-                self.surroundings.history.session_asked()
+                self.context.history.session_asked()
 
 
 class MemberHost:
@@ -191,17 +191,17 @@ class MemberHost:
         replica_settings: ReplicaSettings,
         config: Membership,
         disk: SimulatedDisk,
-        surroundings: Surroundings,
+        context: HostContext,
         random: Random,
         life: int,
         times_ms: tuple[int, int],
     ) -> None:
         self.server_id = settings.server_id
         self._disk = disk
-        self._surroundings = surroundings
-        observer = surroundings.observer
+        self._context = context
+        observer = context.observer
         log = disk.log.all()
-        image = disk.checkpoint or surroundings.first
+        image = disk.checkpoint or context.first
         tree, crc = tree_of(image), image.crc
         committed_zxid = max(image.zxid, log[-1].digest_zxid if log else 0)
         tail = [segment for segment in log if segment.last_zxid > image.zxid]
@@ -212,11 +212,11 @@ class MemberHost:
             crc = segment.crc
             observer.applied(self.server_id, segment)
             observer.digest(self.server_id, segment.last_zxid, tree.digest)
-            surroundings.history.applied(self.server_id, segment, surroundings.doors.now_us)
+            context.history.applied(self.server_id, segment, context.client_network.now_us)
         if log and tree.zxid == log[-1].digest_zxid and tree.digest != log[-1].digest:
             raise DamageError("the log's digest is not the tree's", zxid=tree.zxid)
         now_ms, time_ms = times_ms
-        self.replica = WatchedReplica(
+        self.replica = ObservedReplica(
             tree,
             replica_settings,
             now_ms=now_ms,
@@ -224,15 +224,15 @@ class MemberHost:
             last_crc=crc,
             make_password=lambda: random.randbytes(16),
         )
-        self.replica.surroundings = surroundings
+        self.replica.context = context
         end_zxid, end_crc = disk.log.end
         promised, adopted = disk.promised_epoch, disk.adopted_epoch
         state = DurableState(promised, adopted, end_zxid, end_crc, tree.zxid, disk.ensemble_id, disk.enrolment)
-        self.member = WatchedMember(settings, config, state, disk.log, self.replica, tail)
-        self.member.surroundings = surroundings
+        self.member = ObservedStateMachine(settings, config, state, disk.log, self.replica, tail)
+        self.member.context = context
         self.member.life = life
-        self.guests = Guests(surroundings.doors, self.replica)
-        self._remembering = Remembering(self.replica, surroundings.recollection)
+        self.client_port = Guests(context.client_network, self.replica)
+        self._history_reads = Remembering(self.replica, context.history_store)
 
     @property
     def peer(self) -> Peer:
@@ -257,10 +257,10 @@ class MemberHost:
 
     def tick(self) -> None:
         self.member.tick()
-        self._remembering.tick()
+        self._history_reads.tick()
         self._measure()
 
-    def heard(self, vote: Vote) -> None:
+    def on_vote(self, vote: Vote) -> None:
         self.member.on_vote(vote)
 
     def dialled(self, link: int, server_id: int) -> None:
@@ -289,7 +289,7 @@ class MemberHost:
         self.member.on_disk_failed(effect, is_full, text)
         peer = self.member.peer
         if peer.role == LEADING:
-            self._surroundings.observer.took_back(self.server_id, peer.epoch, peer.logged_zxid)
+            self._context.observer.took_back(self.server_id, peer.epoch, peer.logged_zxid)
 
     def disk_ok(self) -> None:
         self.member.on_disk_ok()
@@ -321,10 +321,10 @@ class MemberHost:
         leading = self.replica.role
         if not isinstance(leading, LeaderRole):
             return False
-        asking = RequestContext(0, 0, self.replica.time_ms, leading.proposed_zxid + 1, ())
+        request_context = RequestContext(0, 0, self.replica.time_ms, leading.proposed_zxid + 1, ())
         request = ReconfigRequest(joining, leaving, new_members, -1)
         try:
-            txn = leading.reconfiguration.prepare(asking, request, leading.prepare)
+            txn = leading.reconfiguration.prepare(request_context, request, leading.prepare)
         except RequestError:
             return False
         leading.propose(Proposal(txn, None, 0, Opcode.RECONFIG, self.replica.now_ms))
@@ -332,24 +332,24 @@ class MemberHost:
 
     # --- clients ----------------------------------------------------------------------------------
 
-    def client_accepted(self, door: int) -> None:
+    def client_accepted(self, socket_id: int) -> None:
         """Handle a new connection. See `client_network.SimulatedListener`."""
-        self.guests.accepted(door)
+        self.client_port.accepted(socket_id)
 
-    def client_came(self, door: int, data: bytes) -> None:
-        self.guests.came(door, data)
+    def client_came(self, socket_id: int, data: bytes) -> None:
+        self.client_port.came(socket_id, data)
 
-    def client_broke(self, door: int) -> None:
-        self.guests.broke(door)
+    def client_broke(self, socket_id: int) -> None:
+        self.client_port.broke(socket_id)
 
     # --- effects ----------------------------------------------------------------------------------
 
     def take_effects(self) -> list[Effect]:
         """Send replies and propose pending writes, then return the effects that the world must carry out."""
-        member, replica, guests = self.member, self.replica, self.guests
+        member, replica, client_port = self.member, self.replica, self.client_port
         while True:
-            if replica.ready or guests.holds_up:
-                guests.flush()
+            if replica.ready or client_port.holds_up:
+                client_port.flush()
             member.flush()
             if not replica.ready:
                 break
@@ -358,25 +358,25 @@ class MemberHost:
 
     def _measure(self) -> None:
         """Report the queue lengths, so that their bounds are checked."""
-        history, role = self._surroundings.history, self.replica.role
+        history, role = self._context.history, self.replica.role
         self.replica.notices.clear()
         if role.is_serving:
             history.queued(self.server_id, "clients' writes under way", role.outstanding_count, OUTSTANDING_MAX * 4)
-            history.queued(self.server_id, "clients' bytes held up", self.guests.held_bytes_max, _HELD_BYTES_MAX)
+            history.queued(self.server_id, "clients' bytes held up", self.client_port.held_bytes_max, _HELD_BYTES_MAX)
 
 
 class ServingNode(Node):
     """A node that accepts clients: a `client_network.SimulatedListener`."""
 
-    def client_accepted(self, life: int, door: int) -> None:
+    def client_accepted(self, life: int, socket_id: int) -> None:
         """Implements `SimulatedListener`, as do the following methods."""
         if isinstance(self.host, MemberHost):
-            self.post(life, self.host.client_accepted, door)
+            self.post(life, self.host.client_accepted, socket_id)
 
-    def client_came(self, life: int, door: int, data: bytes) -> None:
+    def client_came(self, life: int, socket_id: int, data: bytes) -> None:
         if isinstance(self.host, MemberHost):
-            self.post(life, self.host.client_came, door, data)
+            self.post(life, self.host.client_came, socket_id, data)
 
-    def client_broke(self, life: int, door: int) -> None:
+    def client_broke(self, life: int, socket_id: int) -> None:
         if isinstance(self.host, MemberHost):
-            self.post(life, self.host.client_broke, door)
+            self.post(life, self.host.client_broke, socket_id)

@@ -15,7 +15,7 @@ from tools.harness.plans import faults as fx
 from tools.sim.world.clock import Clock
 from tools.sim.world.host import SimulatedHost
 from tools.sim.world.member_host import MemberHost, ServingNode
-from tools.sim.world.network import Wire
+from tools.sim.world.network import SimulatedLink
 from tools.sim.world.node import LIFE, NodeWorld
 from zkstore.consensus.effects import Append, DiskEffect, Effect, Gossip
 from zkstore.net.peers.admission import PeerAdmission
@@ -23,12 +23,12 @@ from zkstore.net.peers.frames import LINK
 from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import DEFAULT_SUPPORT, SUPPORTED_BY_0_1, VersionSupport
 
-BEFORE: Final = VersionSupport(SUPPORTED_BY_0_1)
-LATER: Final = DEFAULT_SUPPORT
+OLDER: Final = VersionSupport(SUPPORTED_BY_0_1)
+NEWER: Final = DEFAULT_SUPPORT
 
 _STOP_US_MAX: Final = 2_000_000
-_LOOK_US: Final = 1_000
-_HELP_US: Final = 300_000
+_POLL_US: Final = 1_000
+_OPERATOR_DELAY_US: Final = 300_000
 """The time that the operator takes to notice that a server is too old."""
 
 
@@ -52,12 +52,12 @@ class MixedNode(ServingNode):
     ) -> None:
         super().__init__(world, server_id, clock, random)
         self.ability = ability
-        self.greeting = PeerAdmission(server_id, _is_member, ability=ability)
+        self.admission = PeerAdmission(server_id, _is_member, ability=ability)
         self._releases = releases
         self._history = history
         self._ensemble_version = 0
         self._met: set[tuple[int, int]] = set()
-        self._is_helped = False
+        self._awaits_operator = False
 
     # --- starting and stopping --------------------------------------------------------------------
 
@@ -67,86 +67,86 @@ class MixedNode(ServingNode):
             return
         disk, most = self.disk, self.ability.versions.most
         if disk.ensemble_version > most:
-            self._refused(f"its disk may hold version {disk.ensemble_version}, and it speaks {most}")
+            self._refused(f"its disk may hold version {disk.ensemble_version}, but it supports only {most}")
             return
-        self.greeting = PeerAdmission(self.server_id, _is_member, ability=self.ability)
+        self.admission = PeerAdmission(self.server_id, _is_member, ability=self.ability)
         self._met.clear()
         self._ensemble_version = 0
         if not disk.log.rotten:
             start = disk.checkpoint.zxid if disk.checkpoint is not None else 0
             self._releases.found(self.server_id, (one for one in disk.log.all() if one.last_zxid > start), most)
         super().boot()
-        self._note_version()
+        self._record_version()
 
-    def _note_version(self) -> None:
+    def _record_version(self) -> None:
         if isinstance(self.host, MemberHost):
-            self.disk.go_over(*_to_be_noted(self.host))
+            self.disk.go_over(*_version_to_record(self.host))
 
     def replace(self, fault: fx.Replace) -> bool:
         """Restart as another release. A server that is down or paused is not downgraded: that needs a clean stop."""
         is_well = self.host is not None and not self.is_paused
         if not is_well and not fault.is_later:
             return False
-        ability = LATER._replace(holds=fault.holds) if fault.is_later else BEFORE
+        ability = NEWER._replace(holds=fault.holds) if fault.is_later else OLDER
 
         def start(is_settled: bool) -> None:
             if self.host is None:
-                self._history.disturbed(self.world.agenda.now_us)
+                self._history.disturbed(self.world.scheduler.now_us)
                 if is_settled or fault.is_later or fault.crashes:
                     self.ability = ability
                 self.boot()
 
         def end(is_settled: bool) -> None:
             self.crash(0)
-            self.world.agenda.call_in(fault.down_ms * 1000, start, is_settled)
+            self.world.scheduler.call_in(fault.down_ms * 1000, start, is_settled)
 
         if fault.crashes or not is_well:
             end(False)
         else:
             self.do(_retire)
-            self._wind_down(self.life, self.world.agenda.now_us + _STOP_US_MAX, end)
+            self._wind_down(self.life, self.world.scheduler.now_us + _STOP_US_MAX, end)
         return True
 
     def _wind_down(self, life: int, until_us: int, end: Callable[[bool], None]) -> None:
         """Shut down cleanly: finish pending work and record the disk's version. Kill the server if that times out."""
-        host, agenda = self.host, self.world.agenda
+        host, scheduler = self.host, self.world.scheduler
         if life != self.life or not isinstance(host, MemberHost):
             return
-        is_late = agenda.now_us >= until_us
+        is_late = scheduler.now_us >= until_us
         if (self.leads or self.disk.is_busy) and not is_late:
-            agenda.call_in(_LOOK_US, self._wind_down, life, until_us, end)
+            scheduler.call_in(_POLL_US, self._wind_down, life, until_us, end)
             return
-        end(not is_late and self.disk.settle(host.image(), self.world.case.checkpoint_kept, *_to_be_noted(host)))
+        end(not is_late and self.disk.settle(host.image(), self.world.case.checkpoint_kept, *_version_to_record(host)))
 
     def _refused(self, reason: str) -> None:
         """Handle a server that is too old. After a delay, the operator restarts it as the newer release."""
-        if self._is_helped:
+        if self._awaits_operator:
             return
-        self._is_helped = True
+        self._awaits_operator = True
         self.world.counts["too old"] += 1
-        self._say(LIFE, f"is refused: {reason}")
+        self._trace(LIFE, f"is refused: {reason}")
 
-        def help_it() -> None:
-            self._is_helped = False
-            self._history.disturbed(self.world.agenda.now_us)
+        def upgrade() -> None:
+            self._awaits_operator = False
+            self._history.disturbed(self.world.scheduler.now_us)
             self.crash(0)
-            self.ability = LATER
+            self.ability = NEWER
             self.boot()
 
-        self.world.agenda.call_in(_HELP_US, help_it)
+        self.world.scheduler.call_in(_OPERATOR_DELAY_US, upgrade)
 
     # --- handshakes -----------------------------------------------------------------------------------
 
     def admits(self, other: MixedNode) -> bool:
         """Return whether this server accepts `other` as a peer. If `other` is too old, it is notified."""
         if self.host is not None:
-            self.greeting.ensemble_version = self.host.peer.required_version
-        refusal = self.greeting.refusal_of(other.greeting.hello(LINK, self.server_id))
+            self.admission.ensemble_version = self.host.peer.required_version
+        refusal = self.admission.refusal_of(other.admission.hello(LINK, self.server_id))
         if refusal:
             other._refused(refusal)
         return not refusal
 
-    def _meets(self, other: MixedNode) -> bool:
+    def _exchanges_votes_with(self, other: MixedNode) -> bool:
         """Return whether the two servers exchange votes. One handshake lasts until either of them restarts."""
         if (other.server_id, other.life) not in self._met:
             if other.host is not None and not (other.admits(self) and self.admits(other)):
@@ -154,31 +154,31 @@ class MixedNode(ServingNode):
             self._met.add((other.server_id, other.life))
         return True
 
-    def link_accepted(self, life: int, wire: Wire) -> int:
+    def on_link_accepted(self, life: int, wire: SimulatedLink) -> int:
         """Accept a link, and close it at once if the caller is not admitted."""
-        caller = wire.stations[0]
+        caller = wire.endpoints[0]
         if not isinstance(caller, MixedNode) or self.admits(caller):
-            return super().link_accepted(life, wire)
+            return super().on_link_accepted(life, wire)
         link = self._next_link
         self._next_link += 1
-        self.world.agenda.call_in(0, self.world.network.hang_up, self.server_id, life, link)
+        self.world.scheduler.call_in(0, self.world.network.hang_up, self.server_id, life, link)
         return link
 
-    def link_dialled(self, life: int, link: int, server_id: int) -> None:
+    def on_link_dialled(self, life: int, link: int, server_id: int) -> None:
         other = self.world.nodes[server_id]
-        assert isinstance(other, MixedNode), "all servers of such a world are"
+        assert isinstance(other, MixedNode), "all nodes of this world are MixedNodes"
         if other.admits(self) and self.admits(other):
-            super().link_dialled(life, link, server_id)
+            super().on_link_dialled(life, link, server_id)
         else:
             self.world.network.hang_up(self.server_id, life, link)
-            self.link_broke(life, link)
+            self.on_link_broken(life, link)
 
     # --- checks ---------------------------------------------------------------------------------------
 
     def _carry_out(self, effect: Effect) -> None:
         if isinstance(effect, Gossip):
             other = self.world.nodes.get(effect.to)
-            if isinstance(other, MixedNode) and not self._meets(other):
+            if isinstance(other, MixedNode) and not self._exchanges_votes_with(other):
                 return
         super()._carry_out(effect)
 
@@ -212,7 +212,7 @@ def _is_member(server_id: int) -> bool:
     return True
 
 
-def _to_be_noted(host: MemberHost) -> tuple[int, int]:
+def _version_to_record(host: MemberHost) -> tuple[int, int]:
     """Return the version and overflowed zxid to record on an idle disk, like `server.member.boot.record_version`."""
     member = host.member
     pending = member.peer.pending_config or member.members

@@ -21,7 +21,7 @@ _RESUME_US_MAX: Final = 200_000
 _HELD_US: Final = 5_000
 
 
-class Station(Protocol):
+class Endpoint(Protocol):
     """A server as the network sees it. Calls for an earlier incarnation are ignored."""
 
     server_id: int
@@ -39,24 +39,24 @@ class Station(Protocol):
     def is_choked(self) -> bool:
         """Whether it has stopped reading for now."""
 
-    def gossip_came(self, life: int, data: bytes) -> None:
+    def on_gossip(self, life: int, data: bytes) -> None:
         """Handle a vote."""
 
-    def link_accepted(self, life: int, wire: Wire) -> int:
+    def on_link_accepted(self, life: int, wire: SimulatedLink) -> int:
         """Accept a connection, and return this server's link number for it."""
 
-    def link_dialled(self, life: int, link: int, server_id: int) -> None:
+    def on_link_dialled(self, life: int, link: int, server_id: int) -> None:
         """Handle a successful dial."""
 
-    def link_came(self, life: int, link: int, data: bytes) -> None:
+    def on_link_data(self, life: int, link: int, data: bytes) -> None:
         """Handle a message."""
 
-    def link_broke(self, life: int, link: int) -> None:
+    def on_link_broken(self, life: int, link: int) -> None:
         """Handle a broken connection or a failed dial."""
 
 
 @dataclass(slots=True)
-class Direction:
+class Route:
     """The current state of one direction between two servers. Fault injection changes these fields."""
 
     latency_us: int
@@ -67,12 +67,12 @@ class Direction:
     lossy: float = 0.0
 
 
-class Half:
+class HalfLink:
     """One direction of a connection: the data in flight, in order."""
 
     __slots__ = ("arrives_us", "data", "is_pumping", "queued_bytes", "sender", "unanswered_us", "wire")
 
-    def __init__(self, wire: Wire, sender: int) -> None:
+    def __init__(self, wire: SimulatedLink, sender: int) -> None:
         self.wire = wire
         self.sender = sender
         self.data: deque[tuple[int, bytes | None]] = deque()  # None marks the close
@@ -82,17 +82,17 @@ class Half:
         self.unanswered_us = -1
 
 
-class Wire:
+class SimulatedLink:
     """One connection, dialled by side 0. `links` holds each side's number for it."""
 
-    __slots__ = ("halves", "is_open", "links", "lives", "stations")
+    __slots__ = ("endpoints", "halves", "is_open", "links", "lives")
 
-    def __init__(self, dialler: Station, link: int, acceptor: Station) -> None:
-        self.stations = (dialler, acceptor)
+    def __init__(self, dialler: Endpoint, link: int, acceptor: Endpoint) -> None:
+        self.endpoints = (dialler, acceptor)
         self.lives = (dialler.life, acceptor.life)
         self.links = [link, 0]
         self.is_open = [True, True]
-        self.halves = (Half(self, 0), Half(self, 1))
+        self.halves = (HalfLink(self, 0), HalfLink(self, 1))
 
 
 class Network:
@@ -101,24 +101,24 @@ class Network:
     `timeout_us` is how long a sender retransmits before it gives up on a connection.
     """
 
-    def __init__(self, agenda: Agenda, random: Random, timeout_us: int) -> None:
-        self._agenda = agenda
+    def __init__(self, scheduler: Agenda, random: Random, timeout_us: int) -> None:
+        self._scheduler = scheduler
         self._random = random
         self._timeout_us = timeout_us
-        self.routes: dict[tuple[int, int], Direction] = {}
-        self.stations: dict[int, Station] = {}
-        self.wires: dict[tuple[int, int, int], tuple[Wire, int]] = {}
+        self.routes: dict[tuple[int, int], Route] = {}
+        self.endpoints: dict[int, Endpoint] = {}
+        self.wires: dict[tuple[int, int, int], tuple[SimulatedLink, int]] = {}
         self.counts = dict.fromkeys(("gossip", "gossip lost", "dials", "messages", "broken"), 0)
         self.longest_bytes = 0
         self._gossiped: dict[tuple[int, int], tuple[int, int]] = {}
 
-    def join(self, station: Station, others: dict[int, Direction], back: dict[int, Direction]) -> None:
+    def join(self, endpoint: Endpoint, others: dict[int, Route], back: dict[int, Route]) -> None:
         """Add a server, with its routes to the other servers and back."""
-        self.stations[station.server_id] = station
+        self.endpoints[endpoint.server_id] = endpoint
         for other, route in others.items():
-            self.routes[station.server_id, other] = route
+            self.routes[endpoint.server_id, other] = route
         for other, route in back.items():
-            self.routes[other, station.server_id] = route
+            self.routes[other, endpoint.server_id] = route
 
     # --- gossip -----------------------------------------------------------------------------------
 
@@ -126,7 +126,7 @@ class Network:
         """Send a vote, which may be lost or duplicated. Return how many were sent on this route in this second."""
         route = self.routes.get((sender, receiver))
         self.counts["gossip"] += 1
-        second = self._agenda.now_us // 1_000_000
+        second = self._scheduler.now_us // 1_000_000
         since, sent = self._gossiped.get((sender, receiver), (second, 0))
         sent = sent + 1 if since == second else 1
         self._gossiped[sender, receiver] = (second, sent)
@@ -137,51 +137,53 @@ class Network:
         for _ in range(copies):
             spread_us = route.jitter_us * (50 if route.lossy else 1)
             delay_us = route.latency_us * route.slow + self._random.randrange(spread_us + 1)
-            self._agenda.call_in(delay_us, self._hear, sender, receiver, data)
+            self._scheduler.call_in(delay_us, self._deliver_gossip, sender, receiver, data)
         return sent
 
-    def _hear(self, sender: int, receiver: int, data: bytes) -> None:
-        station = self.stations[receiver]
-        if not self.routes[sender, receiver].blocked and station.is_up:
-            station.gossip_came(station.life, data)
+    def _deliver_gossip(self, sender: int, receiver: int, data: bytes) -> None:
+        endpoint = self.endpoints[receiver]
+        if not self.routes[sender, receiver].blocked and endpoint.is_up:
+            endpoint.on_gossip(endpoint.life, data)
 
     # --- connections ------------------------------------------------------------------------------
 
-    def dial(self, station: Station, link: int, server_id: int) -> None:
+    def dial(self, endpoint: Endpoint, link: int, server_id: int) -> None:
         """Open a connection. The dialler is notified when that succeeds or fails."""
         self.counts["dials"] += 1
-        if server_id not in self.stations:
-            self._agenda.call_in(_RETRY_US, station.link_broke, station.life, link)
+        if server_id not in self.endpoints:
+            self._scheduler.call_in(_RETRY_US, endpoint.on_link_broken, endpoint.life, link)
             return
-        wire = Wire(station, link, self.stations[server_id])
-        self.wires[station.server_id, station.life, link] = (wire, 0)
-        self._agenda.call_in(self._delay(station.server_id, server_id), self._knock, wire, self._agenda.now_us)
+        wire = SimulatedLink(endpoint, link, self.endpoints[server_id])
+        self.wires[endpoint.server_id, endpoint.life, link] = (wire, 0)
+        self._scheduler.call_in(
+            self._delay(endpoint.server_id, server_id), self._try_connect, wire, self._scheduler.now_us
+        )
 
-    def _knock(self, wire: Wire, since_us: int) -> None:
-        dialler, acceptor = wire.stations
+    def _try_connect(self, wire: SimulatedLink, since_us: int) -> None:
+        dialler, acceptor = wire.endpoints
         there, back = self._pair(wire)
         if not wire.is_open[0] or dialler.life != wire.lives[0]:
             return
         if there.blocked or back.blocked or not acceptor.has_power:
-            if self._agenda.now_us - since_us >= _DIAL_TIMEOUT_US:
+            if self._scheduler.now_us - since_us >= _DIAL_TIMEOUT_US:
                 self._lose(wire, 0)
             else:
-                self._agenda.call_in(_RETRY_US, self._knock, wire, since_us)
+                self._scheduler.call_in(_RETRY_US, self._try_connect, wire, since_us)
             return
         back_us = self._delay(acceptor.server_id, dialler.server_id)
-        wire.halves[1].arrives_us = self._agenda.now_us + back_us  # no data overtakes the accept
+        wire.halves[1].arrives_us = self._scheduler.now_us + back_us  # no data overtakes the accept
         if not acceptor.is_up:
-            self._agenda.call_in(back_us, self._lose, wire, 0)
+            self._scheduler.call_in(back_us, self._lose, wire, 0)
             return
         wire.lives = (wire.lives[0], acceptor.life)
-        wire.links[1] = acceptor.link_accepted(acceptor.life, wire)
+        wire.links[1] = acceptor.on_link_accepted(acceptor.life, wire)
         self.wires[acceptor.server_id, acceptor.life, wire.links[1]] = (wire, 1)
-        self._agenda.call_in(back_us, self._answer, wire)
+        self._scheduler.call_in(back_us, self._complete_dial, wire)
 
-    def _answer(self, wire: Wire) -> None:
+    def _complete_dial(self, wire: SimulatedLink) -> None:
         if wire.is_open[0]:
-            dialler, acceptor = wire.stations
-            dialler.link_dialled(wire.lives[0], wire.links[0], acceptor.server_id)
+            dialler, acceptor = wire.endpoints
+            dialler.on_link_dialled(wire.lives[0], wire.links[0], acceptor.server_id)
 
     def send(self, server_id: int, life: int, link: int, data: bytes) -> int:
         """Send on a connection, and return how many bytes are queued on it. A broken connection drops the data."""
@@ -227,14 +229,14 @@ class Network:
         """Reset all connections between two servers, losing the data in flight. Return how many there were."""
         wires = [
             wire for (_, _, _), (wire, side) in self.wires.items()
-            if side == 0 and {wire.stations[0].server_id, wire.stations[1].server_id} == {one, other}
+            if side == 0 and {wire.endpoints[0].server_id, wire.endpoints[1].server_id} == {one, other}
         ]  # fmt: skip
         for wire in wires:
             for side in (0, 1):
                 wire.halves[side].data.clear()
                 wire.halves[side].queued_bytes = 0
                 if wire.is_open[side] and (side == 0 or wire.links[1]):
-                    self._agenda.call_in(self._random.randrange(_RESUME_US_MAX), self._lose, wire, side)
+                    self._scheduler.call_in(self._random.randrange(_RESUME_US_MAX), self._lose, wire, side)
         return len(wires)
 
     # --- routes -----------------------------------------------------------------------------------
@@ -258,15 +260,15 @@ class Network:
         route = self.routes[sender, receiver]
         return (route.latency_us + self._random.randrange(route.jitter_us + 1)) * route.slow
 
-    def _pair(self, wire: Wire) -> tuple[Direction, Direction]:
-        one, other = (station.server_id for station in wire.stations)
+    def _pair(self, wire: SimulatedLink) -> tuple[Route, Route]:
+        one, other = (endpoint.server_id for endpoint in wire.endpoints)
         return self.routes[one, other], self.routes[other, one]
 
-    def _put(self, half: Half, data: bytes | None) -> None:
-        sender, receiver = half.wire.stations[half.sender], half.wire.stations[1 - half.sender]
+    def _put(self, half: HalfLink, data: bytes | None) -> None:
+        sender, receiver = half.wire.endpoints[half.sender], half.wire.endpoints[1 - half.sender]
         route = self.routes[sender.server_id, receiver.server_id]
         size = len(data) if data is not None else 0
-        now_us = self._agenda.now_us
+        now_us = self._scheduler.now_us
         half.arrives_us = max(half.arrives_us, now_us + self._delay(sender.server_id, receiver.server_id))
         half.arrives_us += size * route.byte_ns * route.slow // 1000
         half.data.append((half.arrives_us, data))
@@ -274,14 +276,14 @@ class Network:
         self.longest_bytes = max(self.longest_bytes, half.queued_bytes)
         if not half.is_pumping:
             half.is_pumping = True
-            self._agenda.call_at(half.arrives_us, self._pump, half)
+            self._scheduler.call_at(half.arrives_us, self._pump, half)
 
-    def _pump(self, half: Half) -> None:
+    def _pump(self, half: HalfLink) -> None:
         """Deliver the next message, or retry later if it cannot be delivered."""
         wire, side = half.wire, 1 - half.sender
-        sender, receiver = wire.stations[half.sender], wire.stations[side]
+        sender, receiver = wire.endpoints[half.sender], wire.endpoints[side]
         route = self.routes[sender.server_id, receiver.server_id]
-        now_us = self._agenda.now_us
+        now_us = self._scheduler.now_us
         half.is_pumping = False
         if not half.data:
             return
@@ -293,11 +295,11 @@ class Network:
             # The receiving socket is gone, so the sender gets a reset.
             half.data.clear()
             half.queued_bytes = 0
-            self._agenda.call_in(self._delay(receiver.server_id, sender.server_id), self._lose, wire, half.sender)
+            self._scheduler.call_in(self._delay(receiver.server_id, sender.server_id), self._lose, wire, half.sender)
             return
         if receiver.is_choked:
             half.is_pumping = True
-            self._agenda.call_in(_HELD_US, self._pump, half)
+            self._scheduler.call_in(_HELD_US, self._pump, half)
             return
         arrives_us, data = half.data[0]
         if arrives_us <= now_us:
@@ -306,12 +308,12 @@ class Network:
                 self._lose(wire, side)
                 return
             half.queued_bytes -= len(data)
-            receiver.link_came(wire.lives[side], wire.links[side], data)
+            receiver.on_link_data(wire.lives[side], wire.links[side], data)
         if half.data and not half.is_pumping:
             half.is_pumping = True
-            self._agenda.call_at(half.data[0][0], self._pump, half)
+            self._scheduler.call_at(half.data[0][0], self._pump, half)
 
-    def _wait(self, half: Half, now_us: int) -> None:
+    def _wait(self, half: HalfLink, now_us: int) -> None:
         """Retransmit until the sender times out."""
         if half.unanswered_us < 0:
             half.unanswered_us = now_us
@@ -322,13 +324,13 @@ class Network:
             return
         half.is_pumping = True
         half.arrives_us = max(half.arrives_us, now_us)
-        self._agenda.call_in(1 + self._random.randrange(_RESUME_US_MAX), self._pump, half)
+        self._scheduler.call_in(1 + self._random.randrange(_RESUME_US_MAX), self._pump, half)
 
-    def _lose(self, wire: Wire, side: int) -> None:
+    def _lose(self, wire: SimulatedLink, side: int) -> None:
         """Notify one end that the connection is gone."""
         if wire.is_open[side]:
             wire.is_open[side] = False
             self.counts["broken"] += 1
-            station = wire.stations[side]
-            self.wires.pop((station.server_id, wire.lives[side], wire.links[side]), None)
-            station.link_broke(wire.lives[side], wire.links[side])
+            endpoint = wire.endpoints[side]
+            self.wires.pop((endpoint.server_id, wire.lives[side], wire.links[side]), None)
+            endpoint.on_link_broken(wire.lives[side], wire.links[side])

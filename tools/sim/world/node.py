@@ -28,7 +28,7 @@ from tools.harness.plans.faults import (
 from tools.sim.world.clock import Agenda, Clock
 from tools.sim.world.disk import CheckpointImage, SimulatedDisk
 from tools.sim.world.host import HostImages, SimulatedHost
-from tools.sim.world.network import Network, Wire
+from tools.sim.world.network import Network, SimulatedLink
 from tools.sim.world.trace import Trace, show
 from zkstore.consensus.effects import (
     Adopt,
@@ -54,10 +54,10 @@ from zkstore.protocol import message_codec, messages
 from zkstore.protocol.messages import LEADING, Join, LinkMessage, SnapshotBegin, SnapshotEnd, SnapshotRows, Vote
 from zkstore.protocol.segment import Segment
 
-BROKEN: Final = (AssertionError, LookupError, ValueError, TypeError, AttributeError, ArithmeticError, RuntimeError)
+CODE_ERRORS: Final = (AssertionError, LookupError, ValueError, TypeError, AttributeError, ArithmeticError, RuntimeError)
 """The exceptions that indicate a bug in the server's code."""
 
-(_HEARD, _SAID, _DISK, _ROLE, LIFE) = range(5)
+(_RECEIVED, _SAID, _DISK, _ROLE, LIFE) = range(5)
 _ON_DISK: Final = {kind: f"disk {kind.__name__}" for kind in DISK_EFFECTS.values()}
 _SENT: Final = {kind: f"sent {kind.__name__}" for kind in get_args(LinkMessage)}
 _CHOKED_BYTES: Final = 64 << 10
@@ -66,7 +66,7 @@ _QUEUE_SLACK_BYTES: Final = 8 << 20
 """What a link may queue beyond the window: the last segment, snapshot rows, heartbeats and forwarded requests."""
 
 _PUMP_US: Final = 2_000
-_NOBODY_US: Final = 10_000  # the time until a dial to a wrong address fails
+_WRONG_ADDRESS_US: Final = 10_000  # the time until a dial to a wrong address fails
 _CHUNK_ROWS: Final = 8
 
 
@@ -74,7 +74,7 @@ class NodeWorld(Protocol):
     """The part of `world.World` that nodes and fault injection use."""
 
     case: Case
-    agenda: Agenda
+    scheduler: Agenda
     trace: Trace
     observer: Observer
     network: Network
@@ -88,13 +88,13 @@ class NodeWorld(Protocol):
     def make_host(self, node: Node) -> SimulatedHost: ...
     def find(self, server: int) -> Node | None: ...
     def later(self, delay_ms: int, action: Callable[[], None]) -> None: ...
-    def counted(self, fault: Fault) -> None: ...
+    def record_fault(self, fault: Fault) -> None: ...
     def role_changed(self, node: Node, effect: Lead | Follow | Look) -> None: ...
-    def lost_life(self, node: Node) -> None: ...
-    def strike_clients(self, node: Node, fault: ClientsCut | ClientsBlocked) -> bool: ...
+    def on_crash(self, node: Node) -> None: ...
+    def inject_client_fault(self, node: Node, fault: ClientsCut | ClientsBlocked) -> bool: ...
     def roll(self, fault: Roll) -> bool: ...
     def replace_release(self, node: Node, fault: Replace) -> bool: ...
-    def is_told(self, message: object) -> bool: ...
+    def is_traced(self, message: object) -> bool: ...
 
 
 class Node:
@@ -102,7 +102,7 @@ class Node:
 
     Attributes:
         host: the process, or None while it is down.
-        incarnation: identifies the current process. It increases at each start and crash.
+        life: the number of the current incarnation. It increases at each start and crash.
         has_power: whether the machine responds.
         is_lost: it will never start again.
         site: the machine's location, as named by a `Move`.
@@ -147,17 +147,17 @@ class Node:
         self.has_power = True
         self.is_paused = False
         self._next_link = 1
-        self._say(LIFE, f"starts, life {self.life}")
+        self._trace(LIFE, f"starts, life {self.life}")
         try:
             host = self.world.make_host(self)
         except DamageError as error:
             self.is_damaged = True
-            self._say(LIFE, f"refuses to start: {error}")
+            self._trace(LIFE, f"refuses to start: {error}")
             if not self.disk.log.rotten:
-                self.world.observer.violate("code", self.server_id, 0, f"refuses a sound disk: {error}")
+                self.world.observer.violate("code", self.server_id, 0, f"refuses an intact disk: {error}")
             return
-        except BROKEN as error:
-            self._broke_down(error)
+        except CODE_ERRORS as error:
+            self._report_exception(error)
             return
         self.host = host
         self._step(host.start, ())
@@ -167,14 +167,14 @@ class Node:
         """Kill the process. `part_permille` of the disk write in progress survives."""
         if self.host is None:
             return
-        self._say(LIFE, "loses its power" if is_power else "crashes")
+        self._trace(LIFE, "loses its power" if is_power else "crashes")
         self.host = None
         self.has_power = not is_power
         self.is_paused = False
         self._inbox.clear()
         self._dials.clear()
         self.world.network.end_life(self.server_id, self.life, is_power=is_power)
-        self.world.lost_life(self)
+        self.world.on_crash(self)
         self.life += 1
         self.disk.crash(part_permille / 1000)
 
@@ -188,14 +188,14 @@ class Node:
     def pause(self) -> None:
         """Pause the process."""
         self.is_paused = True
-        self._say(LIFE, "stands still")
+        self._trace(LIFE, "is paused")
 
     def resume(self) -> None:
         """Resume the process and deliver the queued events. Its timer fires either first or last."""
         if not self.is_paused:
             return
         self.is_paused = False
-        self._say(LIFE, "goes on")
+        self._trace(LIFE, "resumes")
         inbox, self._inbox = self._inbox, []
         host = self.host
         if host is None:
@@ -211,7 +211,7 @@ class Node:
     def _tick(self, life: int) -> None:
         host = self.host
         if host is not None and self.life == life:
-            self.world.agenda.call_in(self.world.case.tick_ms * 100, self._tick, life)
+            self.world.scheduler.call_in(self.world.case.tick_ms * 100, self._tick, life)
             if not self.is_paused:
                 self._step(host.tick, ())
 
@@ -237,20 +237,20 @@ class Node:
 
     def _step(self, event: Callable[..., None], arguments: tuple[Any, ...]) -> None:
         host = self.host
-        assert host is not None, "only a process has events"
+        assert host is not None, "only a running process receives events"
         try:
             host.set_time(self.clock.now_ms, self.clock.time_ms)
             event(*arguments)
             effects = host.take_effects()
         except DamageError as error:
-            self._say(LIFE, f"finds damage: {error}")
+            self._trace(LIFE, f"finds damage: {error}")
             if not self.disk.log.rotten:
-                self.world.observer.violate("code", self.server_id, 0, f"finds damage on a sound disk: {error}")
+                self.world.observer.violate("code", self.server_id, 0, f"finds corruption on an intact disk: {error}")
             self.is_damaged = True
             self.crash(0)
             return
-        except BROKEN as error:
-            self._broke_down(error)
+        except CODE_ERRORS as error:
+            self._report_exception(error)
             return
         if self.wanted is not None and host.peer.local_members is None:
             self.wanted = None
@@ -259,7 +259,7 @@ class Node:
                 return
             self._carry_out(effect)
 
-    def _broke_down(self, error: BaseException) -> None:
+    def _report_exception(self, error: BaseException) -> None:
         frames = traceback.extract_tb(error.__traceback__)[-3:]
         where = " < ".join(
             f"{frame.name} ({frame.filename.rpartition('/')[2]}:{frame.lineno})" for frame in frames[::-1]
@@ -273,44 +273,44 @@ class Node:
         """Implements `Endpoint`, as do the following methods."""
         return self.host is not None and self.host.peer.backlog_bytes > _CHOKED_BYTES
 
-    def gossip_came(self, life: int, data: bytes) -> None:
+    def on_gossip(self, life: int, data: bytes) -> None:
         vote = message_codec.decode(data)
-        assert isinstance(vote, Vote), "gossip is votes"
-        self._hear(vote, data)
+        assert isinstance(vote, Vote), "gossip carries only votes"
+        self._trace_received(vote, data)
         if self.host is not None:
-            self.post(life, self.host.heard, vote)
+            self.post(life, self.host.on_vote, vote)
 
-    def link_accepted(self, life: int, wire: Wire) -> int:
+    def on_link_accepted(self, life: int, wire: SimulatedLink) -> int:
         link = self._next_link
         self._next_link += 1
         if self.host is not None:
             self.post(life, self.host.accepted, link)
         return link
 
-    def link_dialled(self, life: int, link: int, server_id: int) -> None:
+    def on_link_dialled(self, life: int, link: int, server_id: int) -> None:
         if self.host is not None:
             self.post(life, self.host.dialled, link, server_id)
 
-    def link_came(self, life: int, link: int, data: bytes) -> None:
+    def on_link_data(self, life: int, link: int, data: bytes) -> None:
         try:
             message = message_codec.decode(data)
         except PeerMessageError as error:
-            self.world.observer.violate("code", self.server_id, 0, f"was sent what it cannot read: {error}")
+            self.world.observer.violate("code", self.server_id, 0, f"received a message that it cannot decode: {error}")
             return
-        assert not isinstance(message, Vote), "votes are gossip"
-        self._hear(message, data, link)
+        assert not isinstance(message, Vote), "votes travel only as gossip"
+        self._trace_received(message, data, link)
         if self.host is not None:
             self.post(life, self.host.received, link, message)
 
-    def link_broke(self, life: int, link: int) -> None:
+    def on_link_broken(self, life: int, link: int) -> None:
         if self.host is not None:
             self.post(life, self.host.broke, link)
 
-    def _hear(self, message: Any, data: bytes, link: int = 0) -> None:
+    def _trace_received(self, message: Any, data: bytes, link: int = 0) -> None:
         trace = self.world.trace
-        trace.event(self.world.agenda.now_us, _HEARD, self.server_id, data)
-        if trace.is_on and self.world.is_told(message):
-            trace.line(self.world.agenda.now_us, self.server_id, f"<- {f'({link}) ' if link else ''}{show(message)}")
+        trace.event(self.world.scheduler.now_us, _RECEIVED, self.server_id, data)
+        if trace.is_on and self.world.is_traced(message):
+            trace.line(self.world.scheduler.now_us, self.server_id, f"<- {f'({link}) ' if link else ''}{show(message)}")
 
     # --- disk events ----------------------------------------------------------------------------------
 
@@ -323,15 +323,17 @@ class Node:
         elif isinstance(effect, Adopt) and effect.enrols:
             observer.enrolled(self.server_id)
         observer.disk_changed(self.server_id, removed)
-        self._say(_DISK, f"on disk: {show(effect)}" if self.world.trace.is_on and self.world.is_told(effect) else "")
-        self._spring(effect, AFTER)
+        self._trace(
+            _DISK, f"on disk: {show(effect)}" if self.world.trace.is_on and self.world.is_traced(effect) else ""
+        )
+        self._trigger_trap(effect, AFTER)
 
     def disk_done(self, effects: list[DiskEffect]) -> None:
         if self.host is not None:
             self.post(self.life, self.host.disk_done, effects)
 
     def disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
-        self._say(_DISK, f"not on disk: {show(effect)}: {text}" if self.world.trace.is_on else "")
+        self._trace(_DISK, f"not on disk: {show(effect)}: {text}" if self.world.trace.is_on else "")
         if self.host is not None:
             self.post(self.life, self.host.disk_failed, effect, is_full, text)
 
@@ -339,7 +341,7 @@ class Node:
         """Arrange a crash at the disk effect that `trap` names."""
         self.traps.append((trap, trap.nth))
 
-    def _spring(self, effect: DiskEffect, moment: str) -> bool:
+    def _trigger_trap(self, effect: DiskEffect, moment: str) -> bool:
         """Schedule a crash that waits for this effect. Return True if it must come before the effect is written."""
         for index, (trap, left) in enumerate(self.traps):
             if trap.moment == moment and isinstance(effect, DISK_EFFECTS[trap.effect]):
@@ -347,15 +349,15 @@ class Node:
                 if left == 1:
                     del self.traps[index]
                     # The disk may be in the middle of a call, so crash right after this step.
-                    self.world.agenda.call_in(0, self._trapped, trap, self.life)
+                    self.world.scheduler.call_in(0, self._trapped, trap, self.life)
                     return moment == BEFORE
         return False
 
     def _trapped(self, trap: CrashAt, life: int) -> None:
         if self.life == life and self.host is not None:
-            self.world.counted(trap)
+            self.world.record_fault(trap)
             self.crash(0)
-            self.world.agenda.call_in(trap.down_ms * 1000, self.boot)
+            self.world.scheduler.call_in(trap.down_ms * 1000, self.boot)
 
     # --- effects ----------------------------------------------------------------------------------
 
@@ -366,13 +368,13 @@ class Node:
         elif isinstance(effect, SetEnsembleVersion):
             self.disk.ask(effect)
         elif isinstance(effect, DiskEffect):
-            if self._spring(effect, BEFORE):
+            if self._trigger_trap(effect, BEFORE):
                 self.is_paused = True  # Nothing may run between this effect and the crash.
             self.disk.ask(effect)
         elif isinstance(effect, Gossip):
             world.observer.said(self.server_id, effect.vote)
             other = world.nodes.get(effect.to)
-            if world.site and other is not None and not (finds(self, other) or finds(other, self)):
+            if world.site and other is not None and not (can_reach(self, other) or can_reach(other, self)):
                 return
             sent = world.network.gossip(self.server_id, effect.to, message_codec.encode(effect.vote))
             if sent > PEER_VOTES_PER_SECOND_MAX:
@@ -380,30 +382,30 @@ class Node:
         elif isinstance(effect, Dial):
             self._dials[effect.link] = effect.server_id
             other = world.nodes.get(effect.server_id)
-            if world.site and other is not None and not finds(self, other):
-                world.agenda.call_in(_NOBODY_US, self.link_broke, self.life, effect.link)
+            if world.site and other is not None and not can_reach(self, other):
+                world.scheduler.call_in(_WRONG_ADDRESS_US, self.on_link_broken, self.life, effect.link)
                 return
             world.network.dial(self, effect.link, effect.server_id)
         elif isinstance(effect, CloseLink):
-            self._say(_SAID, f"hangs up ({effect.link}): {effect.reason}")
+            self._trace(_SAID, f"closes link ({effect.link}): {effect.reason}")
             world.network.hang_up(self.server_id, self.life, effect.link)
         elif isinstance(effect, SendSnapshot):
             image = self.disk.checkpoint or world.images.blank(world.config)
-            self._say(_SAID, f"sends a snapshot of {image.zxid:#x} ({effect.link})")
+            self._trace(_SAID, f"sends a snapshot of {image.zxid:#x} ({effect.link})")
             self._send(effect.link, SnapshotBegin(messages.SNAPSHOT_BEGIN, image.zxid, image.crc, image.digest))
             self._pump(self.life, effect.link, image, world.images.rows(image))
         elif isinstance(effect, Lead | Follow | Look):
-            self._say(_ROLE, show(effect))
+            self._trace(_ROLE, show(effect))
             world.role_changed(self, effect)
         elif isinstance(effect, LogLine):
-            self._say(_ROLE, f"notes: {effect.text}")
+            self._trace(_ROLE, f"logs: {effect.text}")
         elif isinstance(effect, Stop):
-            self._say(_ROLE, show(effect))
+            self._trace(_ROLE, show(effect))
             world.observer.violate(
                 "code", self.server_id, effect.zxid, f"stops itself: {effect.invariant}: {effect.text}"
             )
         else:
-            raise AssertionError(f"{effect!r:.80} is nothing that a world can do")
+            raise AssertionError(f"{effect!r:.80} is not an effect that the world supports")
 
     def _send(self, link: int, message: LinkMessage) -> None:
         world = self.world
@@ -412,8 +414,8 @@ class Node:
         world.counts[_SENT[type(message)]] += 1
         if isinstance(message, Join) and link in self._dials:
             self.join = (self._dials[link], data)
-        if world.trace.is_on and world.is_told(message):
-            world.trace.line(world.agenda.now_us, self.server_id, f"-> ({link}) {show(message)}")
+        if world.trace.is_on and world.is_traced(message):
+            world.trace.line(world.scheduler.now_us, self.server_id, f"-> ({link}) {show(message)}")
         queued = world.network.send(self.server_id, self.life, link, data)
         if queued > world.case.window_bytes + _QUEUE_SLACK_BYTES:
             world.observer.violate(
@@ -435,10 +437,10 @@ class Node:
                 self._send(link, SnapshotEnd(messages.SNAPSHOT_END, world.images.sessions(image)))
                 self.post(life, self.host.snapshot_sent, link, image.zxid, image.crc)
                 return
-        world.agenda.call_in(_PUMP_US, self._pump, life, link, image, rows)
+        world.scheduler.call_in(_PUMP_US, self._pump, life, link, image, rows)
 
-    def _say(self, kind: int, text: str) -> None:
-        trace, now_us = self.world.trace, self.world.agenda.now_us
+    def _trace(self, kind: int, text: str) -> None:
+        trace, now_us = self.world.trace, self.world.scheduler.now_us
         trace.event(now_us, kind, self.server_id, b"")
         if trace.is_on and text:
             trace.line(now_us, self.server_id, text)
@@ -451,7 +453,7 @@ class Node:
         return self.host is not None and self.host.peer.role == LEADING
 
 
-def finds(caller: Node, called: Node) -> bool:
+def can_reach(caller: Node, called: Node) -> bool:
     """Return whether `caller` has an address on which `called` listens, or can dial back a server that called it."""
     if caller.host is None or called.host is None:
         return True  # the network refuses the connection

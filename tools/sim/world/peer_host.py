@@ -158,7 +158,7 @@ class PeerHost:
     def tick(self) -> None:
         self.peer.tick()
 
-    def heard(self, vote: Vote) -> None:
+    def on_vote(self, vote: Vote) -> None:
         self.peer.on_vote(vote)
 
     def dialled(self, link: int, server_id: int) -> None:
@@ -212,8 +212,8 @@ class PeerHost:
         if new is None:
             return False
         learners = [learner for learner in peer.learners() if learner.is_up_to_date and learner.is_enrolled]
-        in_step = {self.server_id} | {learner.server_id for learner in learners}
-        if not new.has_quorum(in_step):
+        in_sync = {self.server_id} | {learner.server_id for learner in learners}
+        if not new.has_quorum(in_sync):
             return False
         txn = SetDataTxn(SET_DATA, 0, 0, self._time_ms, CONFIG_PATH, new.format().encode(), 0)
         self._seal([txn], new)
@@ -324,7 +324,7 @@ class PeerHost:
             segment = self._learned.popleft()
             known = self._digests.get(segment.digest_zxid)
             if known is not None and known != segment.digest:
-                observer.violate("I15", self.server_id, segment.first_zxid, "the leader's digest is another")
+                observer.violate("I15", self.server_id, segment.first_zxid, "the leader's digest differs")
             observer.applied(self.server_id, segment)
             self.applied = (segment.last_zxid, segment.crc)
             self.digest = folded(self.digest, segment)

@@ -12,7 +12,7 @@ from typing import Final
 from tools.harness.plans import faults as fx
 from tools.sim.world.host import SimulatedHost
 from tools.sim.world.member_host import MemberHost
-from tools.sim.world.mixed_versions import BEFORE, LATER, MixedNode
+from tools.sim.world.mixed_versions import NEWER, OLDER, MixedNode
 from tools.sim.world.world import World
 from zkstore.model import downgrade_request
 from zkstore.model.acl import OPEN_ACL
@@ -25,8 +25,8 @@ from zkstore.protocol.records import CreateRequest, DeleteRequest
 from zkstore.replica import server_writes
 from zkstore.replica.leading.downgrade import WITHDRAW_DOWNGRADE
 
-_LOOK_US: Final = 100_000
-_PATIENCE_US: Final = 5_000_000
+_POLL_US: Final = 100_000
+_BLOCKED_US_MAX: Final = 5_000_000
 """How long the operator waits for the blockers of a downgrade to clear."""
 
 
@@ -36,43 +36,43 @@ class ManualOperator:
     def __init__(self, world: World, fault: fx.Roll) -> None:
         self._world = world
         self._fault = fault
-        self._ability = LATER if fault.is_later else BEFORE
-        self._until_us = world.agenda.now_us + _PATIENCE_US
+        self._ability = NEWER if fault.is_later else OLDER
+        self._until_us = world.scheduler.now_us + _BLOCKED_US_MAX
         self._replaced: tuple[MixedNode, int] | None = None
 
     def begin(self) -> None:
         """Schedule the first step. Each step schedules the next."""
-        self._soon(self._replace_next if self._fault.is_later else self._order)
+        self._soon(self._replace_next if self._fault.is_later else self._request_downgrade)
 
     def _soon(self, action: Callable[[], None]) -> None:
         world = self._world
-        world.agenda.call_in(_LOOK_US, lambda: None if world.is_calm else action())
+        world.scheduler.call_in(_POLL_US, lambda: None if world.is_calm else action())
 
     # --- zkstore downgrade ------------------------------------------------------------------------
 
-    def _order(self) -> None:
+    def _request_downgrade(self) -> None:
         world, leader = self._world, self._world.find(fx.LEADER)
         if not isinstance(leader, MixedNode) or not isinstance(leader.host, MemberHost):
-            self._soon(self._order)
+            self._soon(self._request_downgrade)
             return
         tree = leader.host.replica.tree
-        order = downgrade_request.find(tree)
-        if leader.ability.versions == BEFORE.versions or (order is not None and order.hindrances == ()):
+        request = downgrade_request.find(tree)
+        if leader.ability.versions == OLDER.versions or (request is not None and request.hindrances == ()):
             world.counts["orders done"] += 1
             self._replace_next()
-        elif world.agenda.now_us > self._until_us:
+        elif world.scheduler.now_us > self._until_us:
             _write(leader, WITHDRAW_DOWNGRADE)
         else:
-            if order is None:
+            if request is None:
                 _write(
                     leader,
                     _multi(
                         _create(DOWNGRADE, b""), _create(ORDER, downgrade_request.encode(DowngradeRequest("alice")))
                     ),
                 )
-            for path in sorted(tree.overflowed) if order is not None and order.hindrances else ():
-                _write(leader, _multi(*_begun_anew(tree, path)))
-            self._soon(self._order)
+            for path in sorted(tree.overflowed) if request is not None and request.hindrances else ():
+                _write(leader, _multi(*_recreate_ops(tree, path)))
+            self._soon(self._request_downgrade)
 
     # --- one server after the other ---------------------------------------------------------------
 
@@ -114,7 +114,7 @@ def _create(path: bytes, data: bytes) -> Op:
     return Op(Opcode.CREATE, CreateRequest(path, data, SUPER_ACL, 0))
 
 
-def _begun_anew(tree: Tree, path: bytes) -> list[Op]:
+def _recreate_ops(tree: Tree, path: bytes) -> list[Op]:
     """Return the ops that delete and recreate a queue whose sequence numbers have passed 2147483647."""
     below = sorted((each for each in tree.records if each.startswith(path + b"/")), reverse=True)
     deleted = [Op(Opcode.DELETE, DeleteRequest(each, -1)) for each in (*below, path)]

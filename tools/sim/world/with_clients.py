@@ -23,8 +23,8 @@ from tools.sim.world.client_network import Doors
 from tools.sim.world.clock import Clock
 from tools.sim.world.history_reads import Recollection
 from tools.sim.world.host import SimulatedHost
-from tools.sim.world.member_host import OUTSTANDING_MAX, MemberHost, ServingNode, Surroundings, TreeImages
-from tools.sim.world.mixed_versions import BEFORE, LATER, MixedNode
+from tools.sim.world.member_host import OUTSTANDING_MAX, HostContext, MemberHost, ServingNode, TreeImages
+from tools.sim.world.mixed_versions import NEWER, OLDER, MixedNode
 from tools.sim.world.node import Node
 from tools.sim.world.rolling_upgrade import ManualOperator
 from tools.sim.world.world import SERVE_US_MAX, World
@@ -45,7 +45,7 @@ _NUMBERED: Final = (b"/queue", b"/members", b"/tree")
 """Clients create sequential znodes below these paths."""
 
 _WORK_ON_US: Final = 2_000_000
-_FAREWELL_US: Final = 1_000_000
+_FINAL_READS_US: Final = 1_000_000
 _QUIET_TICKS: Final = 3
 _ASKED_ONE_IN: Final = 8
 
@@ -54,7 +54,7 @@ class ServingWorld(World):
     """A world of whole servers with a client workload.
 
     Attributes:
-        doors, history, workload: the client network, the recorded operations, and the clients.
+        history: the recorded operations of the clients in `workload`.
         verdict: the checkers' result, once the run is over.
     """
 
@@ -65,13 +65,13 @@ class ServingWorld(World):
             local_sessions=case.local_sessions,
             upgrades=case.upgrades_sessions,
         )
-        self._recollection = Recollection(self.history)
+        self._history_store = Recollection(self.history)
         self.verdict: Verdict | None = None
         self._asks = 0
         super().__init__(case, with_trace=with_trace)
         random = Random(f"clients {case.seed}")
         self.workload = Workload(
-            self.doors,
+            self.client_network,
             self.history,
             random,
             case.servers,
@@ -82,13 +82,13 @@ class ServingWorld(World):
             has_operator=case.has_operator,
             historians=case.historians,
         )
-        self.agenda.call_in(200_000, self.workload.start)
+        self.scheduler.call_in(200_000, self.workload.start)
 
     # --- the servers ------------------------------------------------------------------------------
 
     def make_images(self) -> TreeImages:
         """Build the client network too, because this is the first hook that `World.__init__` calls."""
-        self.doors = Doors(self.agenda, Random(f"doors {self.case.seed}"))
+        self.client_network = Doors(self.scheduler, Random(f"doors {self.case.seed}"))
         self._releases = Releases(self.observer)
         images = TreeImages(first_tree(self.case.children_created))
         self._first = images.blank(self.config)
@@ -97,11 +97,11 @@ class ServingWorld(World):
     def make_node(self, server_id: int, clock: Clock, random: Random) -> Node:
         """See `World`."""
         if self.case.go_over_ms:
-            ability = BEFORE if server_id in self.case.older else LATER
+            ability = OLDER if server_id in self.case.older else NEWER
             node: ServingNode = MixedNode(self, server_id, clock, random, ability, self._releases, self.history)
         else:
             node = ServingNode(self, server_id, clock, random)
-        self.doors.join(node)
+        self.client_network.join(node)
         return node
 
     def settings_of(self, node: Node) -> PeerSettings:
@@ -131,41 +131,41 @@ class ServingWorld(World):
             settings,
             self.config_of(node),
             node.disk,
-            Surroundings(self.observer, self.history, self.doors, self._recollection, self._first),
+            HostContext(self.observer, self.history, self.client_network, self._history_store, self._first),
             Random(f"passwords {case.seed} {node.server_id} {node.life}"),
             node.life,
             (node.clock.now_ms, node.clock.time_ms),
         )
         if isinstance(node, MixedNode):
-            host.peer.abilities = node.greeting.abilities
+            host.peer.abilities = node.admission.abilities
         return host
 
     def role_changed(self, node: Node, effect: Lead | Follow | Look) -> None:
         """See `World`."""
         super().role_changed(node, effect)
         if not isinstance(effect, Look):
-            self.history.serves(node.server_id, self.agenda.now_us)
+            self.history.serves(node.server_id, self.scheduler.now_us)
         if isinstance(effect, Lead):
-            self.history.led(self.agenda.now_us)
+            self.history.led(self.scheduler.now_us)
 
-    def lost_life(self, node: Node) -> None:
+    def on_crash(self, node: Node) -> None:
         """See `World`."""
-        self.history.disturbed(self.agenda.now_us)
-        self.history.forgot(node.server_id, self.agenda.now_us)
-        self.doors.end_life(node.server_id, node.life, is_power=not node.has_power)
+        self.history.disturbed(self.scheduler.now_us)
+        self.history.forgot(node.server_id, self.scheduler.now_us)
+        self.client_network.end_life(node.server_id, node.life, is_power=not node.has_power)
 
     # --- faults -----------------------------------------------------------------------------------
 
-    def counted(self, fault: Fault) -> None:
+    def record_fault(self, fault: Fault) -> None:
         """See `World`."""
-        super().counted(fault)
-        self.history.disturbed(self.agenda.now_us)
+        super().record_fault(fault)
+        self.history.disturbed(self.scheduler.now_us)
 
     def later(self, delay_ms: int, action: Callable[[], None]) -> None:
         """See `World`."""
 
         def act() -> None:
-            self.history.disturbed(self.agenda.now_us)
+            self.history.disturbed(self.scheduler.now_us)
             action()
 
         super().later(delay_ms, act)
@@ -176,13 +176,13 @@ class ServingWorld(World):
         if self._asks % _ASKED_ONE_IN == 0:
             super()._ask(ask)
 
-    def strike_clients(self, node: Node, fault: ClientsCut | ClientsBlocked) -> bool:
+    def inject_client_fault(self, node: Node, fault: ClientsCut | ClientsBlocked) -> bool:
         """See `World`."""
         server_id = node.server_id
         if isinstance(fault, ClientsCut):
-            return self.doors.cut(server_id, fault.share_permille / 1000) > 0
-        self.doors.block(server_id)
-        self.later(fault.for_ms, lambda: self.doors.unblock(server_id))
+            return self.client_network.cut(server_id, fault.share_permille / 1000) > 0
+        self.client_network.block(server_id)
+        self.later(fault.for_ms, lambda: self.client_network.unblock(server_id))
         return True
 
     def replace_release(self, node: Node, fault: Replace) -> bool:
@@ -198,21 +198,21 @@ class ServingWorld(World):
 
     # --- one run ----------------------------------------------------------------------------------
 
-    def _calm_down(self) -> None:
-        self.doors.heal()
-        self.history.disturbed(self.agenda.now_us)
-        super()._calm_down()
+    def _heal_all(self) -> None:
+        self.client_network.heal()
+        self.history.disturbed(self.scheduler.now_us)
+        super()._heal_all()
 
     def run(self) -> None:
         """Run the world. If no server invariant was violated, wind down the clients and check their history."""
         super().run()
         if self.observer.violations:
             return
-        self._go_on(_WORK_ON_US)
+        self._run_for(_WORK_ON_US)
         self.workload.rest()
-        self._go_on(2 * max(TIMEOUTS_MS) * 1000 + 4 * self.case.tick_ms * 1000)
+        self._run_for(2 * max(TIMEOUTS_MS) * 1000 + 4 * self.case.tick_ms * 1000)
         self.workload.look_once_more()
-        self._go_on(_FAREWELL_US)
+        self._run_for(_FINAL_READS_US)
         for member in sorted(self.observer.config.by_id):
             host = self.nodes[member].host
             if host is not None:
@@ -220,7 +220,7 @@ class ServingWorld(World):
         for node in self.nodes.values():
             if isinstance(node.host, MemberHost) and node.host.replica.role.is_serving:
                 self.history.left_local[node.server_id] = tuple(node.host.replica.local_sessions.timeouts())
-        self.history.ended(self.agenda.now_us)
+        self.history.ended(self.scheduler.now_us)
         if is_peaceful(self.case):
             self._releases.went_on(self.history, self.case.faults[0].at_ms * 1000, self.case.calm_ms * 1000)
         if not self.observer.violations:
@@ -235,8 +235,8 @@ class ServingWorld(World):
             )
             self.verdict = check(self.history, allowances)
 
-    def _go_on(self, for_us: int) -> None:
-        self.agenda.run(self.agenda.now_us + for_us, lambda: bool(self.observer.violations))
+    def _run_for(self, for_us: int) -> None:
+        self.scheduler.run(self.scheduler.now_us + for_us, lambda: bool(self.observer.violations))
 
 
 def first_tree(children_created: int) -> Tree:

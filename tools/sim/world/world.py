@@ -17,9 +17,9 @@ from tools.harness.plans.case import Case, LeaderRequest
 from tools.harness.plans.faults import LEADER, ClientsBlocked, ClientsCut, CrashAt, Fault, Replace, Roll
 from tools.sim.world import fault_injection
 from tools.sim.world.clock import Agenda, Clock
-from tools.sim.world.disk import DiskPace, SimulatedDisk
+from tools.sim.world.disk import DiskCondition, SimulatedDisk
 from tools.sim.world.host import HostImages, SimulatedHost
-from tools.sim.world.network import Direction, Network
+from tools.sim.world.network import Network, Route
 from tools.sim.world.node import Node
 from tools.sim.world.peer_host import BareImages, PeerHost
 from tools.sim.world.trace import Trace
@@ -51,12 +51,12 @@ class World:
 
     def __init__(self, case: Case, *, with_trace: bool = False) -> None:
         self.case = case
-        self.agenda = Agenda()
+        self.scheduler = Agenda()
         self.trace = Trace(is_on=with_trace)
         self.config = _membership(case, case.observers)
         self.observer = Observer(self.config)
         self.images = self.make_images()
-        self.network = Network(self.agenda, Random(f"network {case.seed}"), 2_000 * case.tick_ms * case.sync_limit)
+        self.network = Network(self.scheduler, Random(f"network {case.seed}"), 2_000 * case.tick_ms * case.sync_limit)
         self.nodes: dict[int, Node] = {}
         self.counts: Counter[str] = Counter()
         self.served_us = -1
@@ -70,16 +70,16 @@ class World:
     def _add(self, server_id: int, drift_ppm: int) -> None:
         case = self.case
         random = Random(f"server {case.seed} {server_id}")
-        node = self.make_node(server_id, Clock(self.agenda, drift_ppm, random.randrange(10**6)), random)
-        pace = DiskPace(case.disk_us, case.disk_us)
-        node.disk = SimulatedDisk(self.agenda, Random(f"disk {case.seed} {server_id}"), pace, self.images, node)
-        there, back = ({other: Direction(case.latency_us, case.jitter_us) for other in self.nodes} for _ in range(2))
+        node = self.make_node(server_id, Clock(self.scheduler, drift_ppm, random.randrange(10**6)), random)
+        condition = DiskCondition(case.disk_us, case.disk_us)
+        node.disk = SimulatedDisk(self.scheduler, Random(f"disk {case.seed} {server_id}"), condition, self.images, node)
+        there, back = ({other: Route(case.latency_us, case.jitter_us) for other in self.nodes} for _ in range(2))
         self.network.join(node, there, back)
         self.observer.watch(server_id, node.disk)
         self.nodes[server_id] = node
-        self.agenda.call_at(random.randrange(50_000), node.boot)
+        self.scheduler.call_at(random.randrange(50_000), node.boot)
         if case.checkpoint_ms:
-            self.agenda.call_at(random.randrange(case.checkpoint_ms * 1000), self._checkpoint, node)
+            self.scheduler.call_at(random.randrange(case.checkpoint_ms * 1000), self._checkpoint, node)
 
     def make_images(self) -> HostImages:
         """Return the checkpoint format. This is called before any node exists."""
@@ -122,13 +122,13 @@ class World:
 
     def run(self) -> None:
         """Run the plan, then check that the ensemble recovers."""
-        case, agenda = self.case, self.agenda
+        case, scheduler = self.case, self.scheduler
         for fault in case.faults:
-            agenda.call_at(fault.at_ms * 1000, self._strike, fault)
+            scheduler.call_at(fault.at_ms * 1000, self._inject, fault)
         for ask in case.asks:
-            agenda.call_at(ask.at_ms * 1000, self._ask, ask)
-        agenda.call_at(case.calm_ms * 1000, self._calm_down)
-        agenda.run(case.calm_ms * 1000 + SERVE_US_MAX, self._is_done)
+            scheduler.call_at(ask.at_ms * 1000, self._ask, ask)
+        scheduler.call_at(case.calm_ms * 1000, self._heal_all)
+        scheduler.run(case.calm_ms * 1000 + SERVE_US_MAX, self._is_done)
         if not self.observer.violations:
             self.observer.counts["I21"] += 1
             if self.served_us < 0:
@@ -139,15 +139,15 @@ class World:
     def _is_done(self) -> bool:
         return self.served_us >= 0 or bool(self.observer.violations)
 
-    def _strike(self, fault: Fault) -> None:
-        if not self.is_calm and fault_injection.strike(self, fault) and not isinstance(fault, CrashAt):
-            self.counted(fault)
+    def _inject(self, fault: Fault) -> None:
+        if not self.is_calm and fault_injection.inject(self, fault) and not isinstance(fault, CrashAt):
+            self.record_fault(fault)
 
-    def counted(self, fault: Fault) -> None:
+    def record_fault(self, fault: Fault) -> None:
         """Count and trace a fault that was injected."""
         self.counts[type(fault).__name__] += 1
         if self.trace.is_on:
-            self.trace.line(self.agenda.now_us, 0, f"FAULT {fault}")
+            self.trace.line(self.scheduler.now_us, 0, f"FAULT {fault}")
 
     def later(self, delay_ms: int, action: Callable[[], None]) -> None:
         """Schedule the end of a fault. It is skipped if all faults have already been healed."""
@@ -156,11 +156,11 @@ class World:
             if not self.is_calm:
                 action()
 
-        self.agenda.call_in(delay_ms * 1000, act)
+        self.scheduler.call_in(delay_ms * 1000, act)
 
     def _checkpoint(self, node: Node) -> None:
         fault_injection.take_checkpoint(node, self.case.checkpoint_kept)
-        self.agenda.call_in(self.case.checkpoint_ms * 1000, self._checkpoint, node)
+        self.scheduler.call_in(self.case.checkpoint_ms * 1000, self._checkpoint, node)
 
     def _ask(self, ask: LeaderRequest) -> None:
         """Send a request to every server that believes it leads, including a deposed leader that has not noticed."""
@@ -172,15 +172,15 @@ class World:
 
     # --- the end ----------------------------------------------------------------------------------
 
-    def _calm_down(self) -> None:
+    def _heal_all(self) -> None:
         """Heal all faults, and inject no more."""
         self.is_calm = True
         if self.trace.is_on:
-            self.trace.line(self.agenda.now_us, 0, "ALL IS WELL AGAIN")
+            self.trace.line(self.scheduler.now_us, 0, "ALL FAULTS HEALED")
         self.network.heal()
         for node in self.nodes.values():
-            pace = node.disk.pace
-            pace.factor, pace.stalled_until_us, pace.is_full, pace.is_failing = 1, 0, False, False
+            condition = node.disk.condition
+            condition.factor, condition.stalled_until_us, condition.is_full, condition.is_failing = 1, 0, False, False
             node.traps.clear()
             node.disk.log.rotten.clear()
             node.resume()
@@ -200,12 +200,12 @@ class World:
         if 0 <= self._probed_from < len(observer.committed):
             ends = {(node.host.applied, node.host.digest) if node.host else None for node in members}
             if len(ends) == 1 and {end[0] for end in ends if end} == {observer.committed[-1]}:
-                self.served_us = self.agenda.now_us - self.case.calm_ms * 1000
+                self.served_us = self.scheduler.now_us - self.case.calm_ms * 1000
                 return
         node = self.find(LEADER)
         if node is not None and node.do(lambda host: host.write(1, 20)) and self._probed_from < 0:
             self._probed_from = len(observer.committed)
-        self.agenda.call_in(_PROBE_US, self._probe)
+        self.scheduler.call_in(_PROBE_US, self._probe)
 
     def _state(self) -> str:
         texts = []
@@ -237,10 +237,10 @@ class World:
         """Count a role change."""
         self.counts[f"role {type(effect).__name__}"] += 1
 
-    def lost_life(self, node: Node) -> None:
+    def on_crash(self, node: Node) -> None:
         """Handle a server's crash. Subclasses override this."""
 
-    def strike_clients(self, node: Node, fault: ClientsCut | ClientsBlocked) -> bool:
+    def inject_client_fault(self, node: Node, fault: ClientsCut | ClientsBlocked) -> bool:
         """Inject a fault into a server's clients. This world has none."""
         return False
 
@@ -252,10 +252,9 @@ class World:
         """Start a rolling upgrade or downgrade. This world has only one release."""
         return False
 
-    def is_told(self, message: object) -> bool:
-        """Return whether the trace shows a message. It omits heartbeats, commits and, after the faults, routine writes.
-        """
-        if self.is_calm and self.agenda.now_us - self.case.calm_ms * 1000 > _QUIET_US:
+    def is_traced(self, message: object) -> bool:
+        """Return whether to trace a message. Heartbeats, commits and writes long after the faults are omitted."""
+        if self.is_calm and self.scheduler.now_us - self.case.calm_ms * 1000 > _QUIET_US:
             return not isinstance(message, Ping | Pong | Commit | Propose | Ack | Append)
         return not isinstance(message, Ping | Pong | Commit)
 

@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 import pytest
 
-from tools.sim.exploration.disk import SmallDisk
+from tools.sim.exploration.disk import ModelDisk
 from tools.sim.exploration.explorer import Exploration, ExplorationReport
-from tools.sim.exploration.server import ServerEvent, SmallServer
-from tools.sim.exploration.world import Action, Spent, WorldState
+from tools.sim.exploration.server import ModelServer, ServerEvent
+from tools.sim.exploration.world import Action, EventCounts, WorldState
 from zkstore.consensus import effects as fx
 from zkstore.consensus.core import Core
 from zkstore.consensus.leading.broadcast import Broadcast
@@ -25,15 +25,15 @@ UP = tuple(Action("starts", server) for server in (1, 2, 3))
 ESTABLISHED = (*UP, Action("leads", 3), Action("follows", 1, 3), Action("follows", 2, 3))
 
 
-def prepared(script: tuple[Action, ...], most: Spent) -> tuple[Exploration, WorldState]:
+def prepared(script: tuple[Action, ...], bounds: EventCounts) -> tuple[Exploration, WorldState]:
     exploration = Exploration()
-    start = exploration.play(exploration.beginning(), *script)
-    exploration.most, exploration.reconfigurations = most, ((3,), (1, 2))
+    start = exploration.play(exploration.initial_state(), *script)
+    exploration.bounds, exploration.reconfigurations = bounds, ((3,), (1, 2))
     return exploration, start
 
 
-def explored(script: tuple[Action, ...], most: Spent, states_max: int) -> ExplorationReport:
-    exploration, start = prepared(script, most)
+def explored(script: tuple[Action, ...], bounds: EventCounts, states_max: int) -> ExplorationReport:
+    exploration, start = prepared(script, bounds)
     return exploration.explore(start, states_max=states_max)
 
 
@@ -66,13 +66,13 @@ def a_learner_acknowledges_before_its_disk(patch: Patch) -> None:
 
 def a_disk_forgets(patch: Patch, kind: type[fx.DiskEffect]) -> None:
     def write(
-        self: SmallDisk,
+        self: ModelDisk,
         effect: fx.DiskEffect,
-        once: Callable[[SmallDisk, fx.DiskEffect], tuple[tuple[int, int], ...]] = SmallDisk.write,
+        once: Callable[[ModelDisk, fx.DiskEffect], tuple[tuple[int, int], ...]] = ModelDisk.write,
     ) -> tuple[tuple[int, int], ...]:
         return () if isinstance(effect, kind) else once(self, effect)
 
-    patch.setattr(SmallDisk, "write", write)
+    patch.setattr(ModelDisk, "write", write)
 
 
 def promises_are_not_put_on_disk(patch: Patch) -> None:
@@ -91,9 +91,9 @@ def the_epoch_goes_on_disk_before_the_history(patch: Patch) -> None:
         self.effects.append(fx.Adopt(epoch))
 
     def carry_out(
-        self: SmallServer,
+        self: ModelServer,
         effect: fx.Effect,
-        once: Callable[[SmallServer, fx.Effect], None] = SmallServer._carry_out,
+        once: Callable[[ModelServer, fx.Effect], None] = ModelServer._carry_out,
     ) -> None:
         if isinstance(effect, fx.Adopt):
             self.work.appendleft(effect)
@@ -101,7 +101,7 @@ def the_epoch_goes_on_disk_before_the_history(patch: Patch) -> None:
             once(self, effect)
 
     patch.setattr(Core, "adopt", adopt)
-    patch.setattr(SmallServer, "_carry_out", carry_out)
+    patch.setattr(ModelServer, "_carry_out", carry_out)
 
 
 def the_leader_does_not_compare_histories(patch: Patch) -> None:
@@ -119,7 +119,7 @@ def the_leader_does_not_compare_histories(patch: Patch) -> None:
 
 def a_promise_does_not_keep_others_from_leading_that_epoch(patch: Patch) -> None:
     def receive(
-        self: SmallServer, event: ServerEvent, once: Callable[[SmallServer, ServerEvent], None] = SmallServer.receive
+        self: ModelServer, event: ServerEvent, once: Callable[[ModelServer, ServerEvent], None] = ModelServer.receive
     ) -> None:
         message = event.message
         if isinstance(message, Join):
@@ -128,7 +128,7 @@ def a_promise_does_not_keep_others_from_leading_that_epoch(patch: Patch) -> None
             message = message._replace(adopted_epoch=max(message.adopted_epoch, 0))
         once(self, event._replace(message=message))
 
-    patch.setattr(SmallServer, "receive", receive)
+    patch.setattr(ModelServer, "receive", receive)
 
 
 def a_leader_believes_itself_established_too_early(patch: Patch) -> None:
@@ -146,15 +146,15 @@ def truncation_takes_one_segment_too_many(patch: Patch) -> None:
     """ZOOKEEPER-1156."""
 
     def write(
-        self: SmallDisk,
+        self: ModelDisk,
         effect: fx.DiskEffect,
-        once: Callable[[SmallDisk, fx.DiskEffect], tuple[tuple[int, int], ...]] = SmallDisk.write,
+        once: Callable[[ModelDisk, fx.DiskEffect], tuple[tuple[int, int], ...]] = ModelDisk.write,
     ) -> tuple[tuple[int, int], ...]:
         if isinstance(effect, fx.TruncateLog):
             effect = fx.TruncateLog(effect.zxid - 1)
         return once(self, effect)
 
-    patch.setattr(SmallDisk, "write", write)
+    patch.setattr(ModelDisk, "write", write)
 
 
 def a_pending_configuration_has_no_say(patch: Patch) -> None:
@@ -180,33 +180,33 @@ def a_pending_configuration_decides_alone(patch: Patch) -> None:
 
 
 BUGS = [
-    (everybody_is_a_quorum, UP, Spent(leads=1, follows=1), {"I1"}),
-    (one_acknowledgement_commits, ESTABLISHED, Spent(proposals=1), {"I4"}),
-    (the_leader_counts_itself_before_its_disk, ESTABLISHED, Spent(proposals=1), {"I4"}),
-    (a_learner_acknowledges_before_its_disk, ESTABLISHED, Spent(proposals=1), {"I11"}),
-    (promises_are_not_put_on_disk, UP, Spent(leads=1, follows=1), {"I2"}),
-    (adopted_epochs_are_not_put_on_disk, UP, Spent(leads=1, follows=1), {"I1", "I12"}),
+    (everybody_is_a_quorum, UP, EventCounts(leads=1, follows=1), {"I1"}),
+    (one_acknowledgement_commits, ESTABLISHED, EventCounts(proposals=1), {"I4"}),
+    (the_leader_counts_itself_before_its_disk, ESTABLISHED, EventCounts(proposals=1), {"I4"}),
+    (a_learner_acknowledges_before_its_disk, ESTABLISHED, EventCounts(proposals=1), {"I11"}),
+    (promises_are_not_put_on_disk, UP, EventCounts(leads=1, follows=1), {"I2"}),
+    (adopted_epochs_are_not_put_on_disk, UP, EventCounts(leads=1, follows=1), {"I1", "I12"}),
     (
         the_epoch_goes_on_disk_before_the_history,
         (*ESTABLISHED, Action("crashes", 1), Action("proposes", 3), Action("crashes", 3), Action("starts", 3)),
-        Spent(leads=1, follows=2),
+        EventCounts(leads=1, follows=2),
         {"I12"},
     ),
     (
         the_leader_does_not_compare_histories,
         (*ESTABLISHED, Action("crashes", 1), Action("proposes", 3), Action("crashes", 3), Action("starts", 1)),
-        Spent(leads=1, follows=1, give_ups=1),
+        EventCounts(leads=1, follows=1, give_ups=1),
         {"I4", "I14"},
     ),
     (
         a_promise_does_not_keep_others_from_leading_that_epoch,
         (*UP, Action("leads", 3), Action("follows", 1, 3)),
-        Spent(leads=1, follows=1, breaks=1),
+        EventCounts(leads=1, follows=1, breaks=1),
         {"I1"},
     ),
-    (a_pending_configuration_has_no_say, ESTABLISHED, Spent(reconfigurations=1), {"I18"}),
-    (a_pending_configuration_decides_alone, ESTABLISHED, Spent(reconfigurations=1), {"I18"}),
-    (a_leader_believes_itself_established_too_early, UP, Spent(leads=1, follows=1), {"I1"}),
+    (a_pending_configuration_has_no_say, ESTABLISHED, EventCounts(reconfigurations=1), {"I18"}),
+    (a_pending_configuration_decides_alone, ESTABLISHED, EventCounts(reconfigurations=1), {"I18"}),
+    (a_leader_believes_itself_established_too_early, UP, EventCounts(leads=1, follows=1), {"I1"}),
     (
         truncation_takes_one_segment_too_many,
         (
@@ -219,7 +219,7 @@ BUGS = [
             Action("follows", 1, 2),
             Action("gives up", 3),
         ),
-        Spent(follows=1),
+        EventCounts(follows=1),
         {"I14"},
     ),
 ]

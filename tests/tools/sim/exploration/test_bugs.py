@@ -9,24 +9,24 @@ import pytest
 
 from tests.tools.sim.exploration.bugs import BUGS, Patch, explored, prepared, the_leader_does_not_compare_histories
 from tools.sim.exploration.scenarios import WALK
-from tools.sim.exploration.world import Action, Spent
+from tools.sim.exploration.world import Action, EventCounts
 
 
 @pytest.mark.parametrize(
-    ("bug", "script", "most", "invariants"), BUGS, ids=lambda value: getattr(value, "__name__", "")
+    ("bug", "script", "bounds", "invariants"), BUGS, ids=lambda value: getattr(value, "__name__", "")
 )
 def test_a_bug_is_found(
     bug: Callable[[Patch], None],
     script: tuple[Action, ...],
-    most: Spent,
+    bounds: EventCounts,
     invariants: set[str],
     monkeypatch: Patch,
 ) -> None:
     with monkeypatch.context() as patch:
         # Patch the bug in after the script, so that it is the search that finds it.
-        exploration, start = prepared(script, most)
+        exploration, start = prepared(script, bounds)
         bug(patch)
-        exploration.servers.forget_steps()
+        exploration.servers.clear_steps()
         report = exploration.explore(start, states_max=20_000)
     assert report.violation is not None
     assert report.violation.partition(":")[0] in invariants, report.violation
@@ -57,5 +57,5 @@ def test_a_seed_reproduces_its_walk() -> None:
 
 
 def test_the_same_start_states_pass_without_the_bugs() -> None:
-    for _, script, most, _ in BUGS:
-        assert explored(script, most, 1_000).violation is None
+    for _, script, bounds, _ in BUGS:
+        assert explored(script, bounds, 1_000).violation is None

@@ -11,7 +11,7 @@ from tests.tools.sim.exploration.bugs import (
 from tests.trials import trials
 from tools.sim.exploration.explorer import Exploration
 from tools.sim.exploration.scenarios import SCENARIOS
-from tools.sim.exploration.world import Action, Spent
+from tools.sim.exploration.world import Action, EventCounts
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
@@ -35,17 +35,17 @@ def test_a_server_that_needs_a_snapshot_is_explored_to_the_end() -> None:
 
 
 def test_the_state_space_of_two_proposals_keeps_its_size() -> None:
-    report = explored(ESTABLISHED, Spent(proposals=2), 10_000)
+    report = explored(ESTABLISHED, EventCounts(proposals=2), 10_000)
     assert report.is_complete
     assert report.violation is None
-    again = explored(ESTABLISHED, Spent(proposals=2), 10_000)
+    again = explored(ESTABLISHED, EventCounts(proposals=2), 10_000)
     assert (again.states, again.transitions, again.depth) == (report.states, report.transitions, report.depth)
 
 
 def test_a_crashed_leaders_uncommitted_proposal_is_truncated() -> None:
     exploration = Exploration()
     state = exploration.play(
-        exploration.beginning(),
+        exploration.initial_state(),
         *ESTABLISHED,
         Action("loses its link to", 1, 3, 0, is_lossy=True),
         Action("loses its link to", 2, 3, 0, is_lossy=True),

@@ -6,20 +6,20 @@ from collections.abc import Callable
 
 import pytest
 
-from tools.sim.exploration.observer import DiskView, InvariantBroken, Knowledge, SmallObserver
+from tools.sim.exploration.observer import DiskView, InvariantViolation, ModelObserver, ObserverState
 
 A1, A2, B1 = (1 << 32 | 1, 11), (1 << 32 | 2, 12), (2 << 32 | 1, 21)
 ZERO = (0, 0)
 
 
-def observer(*committed: tuple[int, int]) -> SmallObserver:
-    known = Knowledge(
+def observer(*committed: tuple[int, int]) -> ModelObserver:
+    known = ObserverState(
         committed=(ZERO, *committed),
         proposed=frozenset({ZERO, A1, A2, B1}),
         leaders=frozenset({(1, 3), (2, 2)}),
         adopted=frozenset({(1, 3), (1, 2), (3, 1)}),
     )
-    return SmallObserver(frozenset({1, 2, 3}), known)
+    return ModelObserver(frozenset({1, 2, 3}), known)
 
 
 DISK = DiskView(2, 1, (ZERO, A1))
@@ -55,10 +55,10 @@ DISK = DiskView(2, 1, (ZERO, A1))
         ("I16", lambda seen: seen.stopped(1, "I16", "the log is short")),
     ],
 )
-def test_the_observer_names_the_invariant(invariant: str, step: Callable[[SmallObserver], None]) -> None:
+def test_the_observer_names_the_invariant(invariant: str, step: Callable[[ModelObserver], None]) -> None:
     seen = observer(A1)
     seen.knowledge = seen.knowledge._replace(proposed=seen.knowledge.proposed | {(2 << 32 | 2, 22)})
-    with pytest.raises(InvariantBroken, match=f"^{invariant}: "):
+    with pytest.raises(InvariantViolation, match=f"^{invariant}: "):
         step(seen)
 
 
@@ -66,7 +66,7 @@ def test_a_leader_that_lacks_a_committed_segment_is_reported() -> None:
     seen = observer(A1)
     seen.knowledge = seen.knowledge._replace(adopted=frozenset({(4, 1), (4, 2)}))
     with pytest.raises(
-        InvariantBroken, match=r"^I4: server 1 leads epoch 4 with \[0x0/00000000\]; committed: .*0x100000001"
+        InvariantViolation, match=r"^I4: server 1 leads epoch 4 with \[0x0/00000000\]; committed: .*0x100000001"
     ):
         seen.led(1, 4, (ZERO,))
 

@@ -9,47 +9,47 @@ import pytest
 from tools.harness.checkers.invariants import Violation
 from tools.harness.plans import plan as planning
 from tools.sim import simulation
-from tools.sim.known_bugs import EXHIBITS, Exhibit
-from tools.sim.known_bugs.biased_plans import Focus
-from tools.sim.known_bugs.mutant import Patches, broken, case_of, exhibit
+from tools.sim.known_bugs import SERVER_MUTANTS, Mutant
+from tools.sim.known_bugs.biased_plans import Bias
+from tools.sim.known_bugs.mutant import Patches, case_of, mutant, violated_invariant
 
 ELSEWHERE = 10_000
 
 
-def by_name(one: Exhibit) -> str:
+def by_name(one: Mutant) -> str:
     return one.name
 
 
 @cache
-def violations_without(focus: Focus | None, is_bare: bool, seed: int) -> tuple[Violation, ...]:
-    return simulation.run(case_of(seed, focus, is_bare=is_bare)).violations
+def violations_without(bias: Bias | None, is_bare: bool, seed: int) -> tuple[Violation, ...]:
+    return simulation.run(case_of(seed, bias, is_bare=is_bare)).violations
 
 
-@pytest.mark.parametrize("shown", EXHIBITS, ids=by_name)
-def test_a_known_bug_is_found_and_its_seed_passes_without_it(shown: Exhibit) -> None:
-    found = shown.search()
-    assert found is not None, f"{shown.seeds_max} seeds did not find it: {shown.story}"
-    assert not violations_without(shown.focus, shown.is_bare, found.seed), f"the sound servers fail: {found.seed}"
+@pytest.mark.parametrize("bug", SERVER_MUTANTS, ids=by_name)
+def test_a_known_bug_is_found_and_its_seed_passes_without_it(bug: Mutant) -> None:
+    found = bug.search()
+    assert found is not None, f"{bug.seeds_max} seeds did not find it: {bug.description}"
+    assert not violations_without(bug.bias, bug.is_bare, found.seed), f"the unpatched servers fail: {found.seed}"
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("shown", EXHIBITS, ids=by_name)
-def test_other_seeds_find_it_as_well(shown: Exhibit) -> None:
-    assert shown.search(range(ELSEWHERE, ELSEWHERE + shown.seeds_max)) is not None
+@pytest.mark.parametrize("bug", SERVER_MUTANTS, ids=by_name)
+def test_other_seeds_find_it_as_well(bug: Mutant) -> None:
+    assert bug.search(range(ELSEWHERE, ELSEWHERE + bug.seeds_max)) is not None
 
 
 def test_every_mutant_has_an_origin_and_a_description() -> None:
-    assert len(EXHIBITS) >= 15
-    assert len({shown.name for shown in EXHIBITS}) == len(EXHIBITS)
-    assert all(shown.origin and shown.falls and shown.story.count(".") >= 2 for shown in EXHIBITS)
-    assert max(shown.seeds_max for shown in EXHIBITS) <= 200
+    assert len(SERVER_MUTANTS) >= 15
+    assert len({bug.name for bug in SERVER_MUTANTS}) == len(SERVER_MUTANTS)
+    assert all(bug.origin and bug.violates and bug.description.count(".") >= 2 for bug in SERVER_MUTANTS)
+    assert max(bug.seeds_max for bug in SERVER_MUTANTS) <= 200
 
 
 def test_a_bug_is_gone_when_its_run_is_over() -> None:
     case = planning.make(0, is_bare=True)
     before = simulation.run(case).digest
-    for shown in EXHIBITS:
-        with shown.put_in():
+    for bug in SERVER_MUTANTS:
+        with bug.applied():
             pass
     assert simulation.run(case).digest == before
 
@@ -76,20 +76,20 @@ def test_patches_are_undone_in_reverse_order_and_leave_nothing_in_a_subclass() -
 
 
 def test_a_mutant_must_name_existing_invariants() -> None:
-    with pytest.raises(AssertionError, match="not all of them invariants"):
-        exhibit("a bug", origin="nobody's", falls={"I99"}, seeds_max=1)
+    with pytest.raises(AssertionError, match="unknown invariant"):
+        mutant("a bug", origin="nobody's", violates={"I99"}, seeds_max=1)
 
 
 def test_a_server_that_stops_itself_says_which_invariant_it_was() -> None:
-    assert broken(Violation("code", 1, 0, "stops itself: I14: the log is to be cut back")) == "I14"
-    assert broken(Violation("code", 1, 0, "AssertionError: stops itself: I14: no")) == "code"
-    assert broken(Violation("I4", 1, 0, "stops itself: I14: no")) == "I4"
+    assert violated_invariant(Violation("code", 1, 0, "stops itself: I14: the log is to be cut back")) == "I14"
+    assert violated_invariant(Violation("code", 1, 0, "AssertionError: stops itself: I14: no")) == "code"
+    assert violated_invariant(Violation("I4", 1, 0, "stops itself: I14: no")) == "I4"
 
 
 def test_a_bug_that_breaks_nothing_is_not_found() -> None:
-    @exhibit("nothing", origin="nobody's", falls={"I4"}, seeds_max=1)
+    @mutant("nothing", origin="nobody's", violates={"I4"}, seeds_max=1)
     def nothing(patches: Patches) -> None:
         """Nothing is wrong. Nothing falls."""
 
     assert nothing.search() is None
-    assert nothing.story == "Nothing is wrong. Nothing falls."
+    assert nothing.description == "Nothing is wrong. Nothing falls."

@@ -11,26 +11,26 @@ from tools.sim.recipes.process import SimulatedProcess
 from tools.sim.world.clock import Agenda
 
 
-def run_for(agenda: Agenda, seconds: float) -> None:
-    agenda.run(round(seconds * 1e6), lambda: False)
+def run_for(scheduler: Agenda, seconds: float) -> None:
+    scheduler.run(round(seconds * 1e6), lambda: False)
 
 
 @pytest.mark.parametrize(("is_sleep", "woken_s", "loop_s"), [(False, 6.0, 6.0), (True, 7.0, 2.0)])
 def test_a_pause_holds_up_one_process_and_only_a_sleep_stops_its_loop_clock(
     is_sleep: bool, woken_s: float, loop_s: float
 ) -> None:
-    agenda = Agenda()
+    scheduler = Agenda()
     woken = []
 
     async def main() -> None:
         await trio.sleep(2)
-        woken.append((agenda.now_us / 1e6, trio.current_time()))
+        woken.append((scheduler.now_us / 1e6, trio.current_time()))
 
-    paused, other = SimulatedProcess(agenda, Random(1), main), SimulatedProcess(agenda, Random(2), main)
+    paused, other = SimulatedProcess(scheduler, Random(1), main), SimulatedProcess(scheduler, Random(2), main)
     paused.start()
     other.start()
-    agenda.call_at(1_000_000, lambda: paused.pause(5_000_000, is_sleep=is_sleep))
-    run_for(agenda, 10)
+    scheduler.call_at(1_000_000, lambda: paused.pause(5_000_000, is_sleep=is_sleep))
+    run_for(scheduler, 10)
     assert woken == [(2.0, 2.0), (woken_s, loop_s)]
     assert paused.is_done and other.is_done
 

@@ -11,8 +11,8 @@ import pytest
 from tools.harness.checkers.verdict import RECIPE_RULES
 from tools.harness.plans.case import Case
 from tools.sim import simulate, simulation
-from tools.sim.known_bugs import Exhibit
-from tools.sim.known_bugs.client_bugs import TRAPS
+from tools.sim.known_bugs import Mutant
+from tools.sim.known_bugs.client_bugs import CLIENT_MUTANTS
 from tools.sim.recipes import world
 from tools.sim.recipes.program import FAULTS
 from zkstore.client.recipes import claim
@@ -36,13 +36,13 @@ FOUND_BY = {
 """The seed that finds each mutant. Any change to the client shifts all runs, so the search continues from there."""
 
 
-def by_function(trap: Exhibit) -> str:
-    return trap.build.__name__
+def by_function(mutant: Mutant) -> str:
+    return mutant.build.__name__
 
 
 def test_every_recipe_keeps_every_rule_through_all_faults() -> None:
     checks: Counter[str] = Counter()
-    for seed in range(len(world.CASTS)):
+    for seed in range(len(world.WORKLOADS)):
         outcome = simulation.run(replace(world.make(seed), program_faults=FAULTS))
         assert not outcome.violations, f"seed {seed}: {outcome.violations[0]}"
         checks += outcome.checks
@@ -56,27 +56,27 @@ def test_the_markers_of_a_long_wait_queue_keep_every_rule(recipe: str, monkeypat
     assert not outcome.violations, outcome.violations[0]
 
 
-@pytest.mark.parametrize("trap", TRAPS, ids=by_function)
-def test_a_client_mutant_is_found(trap: Exhibit) -> None:
-    first = FOUND_BY[by_function(trap)]
-    found = trap.search(range(first, first + trap.seeds_max))
-    assert found is not None, f"{trap.seeds_max} seeds did not find it: {trap.story}"
+@pytest.mark.parametrize("mutant", CLIENT_MUTANTS, ids=by_function)
+def test_a_client_mutant_is_found(mutant: Mutant) -> None:
+    first = FOUND_BY[by_function(mutant)]
+    found = mutant.search(range(first, first + mutant.seeds_max))
+    assert found is not None, f"{mutant.seeds_max} seeds did not find it: {mutant.description}"
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("trap", TRAPS, ids=by_function)
-def test_the_seed_that_finds_a_mutant_passes_without_it(trap: Exhibit) -> None:
-    found = trap.search()
+@pytest.mark.parametrize("mutant", CLIENT_MUTANTS, ids=by_function)
+def test_the_seed_that_finds_a_mutant_passes_without_it(mutant: Mutant) -> None:
+    found = mutant.search()
     assert found is not None
-    assert not simulation.run(trap.case(found.seed)).violations
+    assert not simulation.run(mutant.case(found.seed)).violations
 
 
 def test_a_stored_case_gives_the_same_run_as_its_seed(capsys: pytest.CaptureFixture[str]) -> None:
     assert simulate.main(["--recipes", "--seed", "0"]) == 0
-    said = capsys.readouterr().out
+    output = capsys.readouterr().out
     stored = Case.from_json(json.loads(json.dumps(world.make(0).to_json())))
-    assert "of the recipe lock" in said
-    assert said.endswith(f"hash {simulation.run(stored).digest}\n")
+    assert "of the recipe lock" in output
+    assert output.endswith(f"hash {simulation.run(stored).digest}\n")
 
 
 def test_recipes_need_whole_servers(capsys: pytest.CaptureFixture[str]) -> None:

@@ -11,30 +11,30 @@ import pytest
 from tests.trials import trials
 from tools.sim.takeover_model import apache_model, frozen_logic
 from tools.sim.takeover_model.apache_model import last_zxid
-from tools.sim.takeover_model.transitions import Courses, is_served
+from tools.sim.takeover_model.transitions import TakeoverExplorer, is_served
 from tools.sim.takeover_model.world import (
-    Chances,
-    Happening,
-    Unfolding,
-    first_moment,
+    Event,
+    EventCounts,
+    Transition,
+    initial_state,
 )
 from zkstore.server.takeover.participant_state import ParticipantState, Place, TakeoverStage
 
 Patch = pytest.MonkeyPatch
 
-ANYTHING = Chances(proposals=3, partings=1, deaths=1, crashes=1, returns=1, failures=2)
+ANYTHING = EventCounts(proposals=3, partings=1, deaths=1, crashes=1, returns=1, failures=2)
 
 
 @pytest.fixture
 def patch(monkeypatch: Patch) -> Iterator[Patch]:
     """Patch in bugs, and keep their results out of the step cache."""
-    frozen_logic.forget()
+    frozen_logic.clear_caches()
     yield monkeypatch
-    frozen_logic.forget()
+    frozen_logic.clear_caches()
 
 
 def test_every_execution_without_faults_ends_with_an_ensemble_that_serves() -> None:
-    report = Courses(Chances(), is_prompt=True).explore(first_moment(3, 2), states_max=20_000)
+    report = TakeoverExplorer(EventCounts(), is_prompt=True).explore(initial_state(3, 2), states_max=20_000)
     assert report.violation is None, report.trace
     assert report.is_complete and report.states > 1_000
 
@@ -42,41 +42,41 @@ def test_every_execution_without_faults_ends_with_an_ensemble_that_serves() -> N
 @pytest.mark.parametrize("voters", [3, 5])
 @pytest.mark.parametrize("stage", [TakeoverStage.FOLLOWING, TakeoverStage.PASSED, TakeoverStage.ARMED])
 def test_no_fault_loses_an_acknowledged_write(voters: int, stage: TakeoverStage) -> None:
-    courses = Courses(ANYTHING)
-    start = courses.lead_on(first_moment(voters, 3), stage)
-    reports = [courses.walk(start, Random(seed)) for seed in range(trials(100))]
+    explorer = TakeoverExplorer(ANYTHING)
+    start = explorer.advance_to(initial_state(voters, 3), stage)
+    reports = [explorer.walk(start, Random(seed)) for seed in range(trials(100))]
     assert [(seed, each.violation, each.trace) for seed, each in enumerate(reports) if each.violation] == []
 
 
 @pytest.mark.parametrize("voters", [3, 5])
 def test_all_new_servers_take_over_when_there_is_no_fault(voters: int) -> None:
-    courses = Courses(Chances(proposals=3), is_prompt=True)
+    explorer = TakeoverExplorer(EventCounts(proposals=3), is_prompt=True)
     for seed in range(trials(20)):
-        assert courses.walk(first_moment(voters, 3), Random(seed)).successes == 3
+        assert explorer.walk(initial_state(voters, 3), Random(seed)).successes == 3
 
 
 @pytest.mark.parametrize("stage", [TakeoverStage.FOLLOWING, TakeoverStage.ARMED])
 def test_a_takeover_ends_in_time_even_if_the_command_or_a_new_server_dies(stage: TakeoverStage) -> None:
-    courses = Courses(Chances(proposals=1, deaths=1, failures=1), is_prompt=True)
-    start = courses.lead_on(first_moment(3, 3), stage)
-    reports = [courses.walk(start, Random(seed)) for seed in range(trials(100))]
+    explorer = TakeoverExplorer(EventCounts(proposals=1, deaths=1, failures=1), is_prompt=True)
+    start = explorer.advance_to(initial_state(3, 3), stage)
+    reports = [explorer.walk(start, Random(seed)) for seed in range(trials(100))]
     assert [(seed, each.violation, each.trace) for seed, each in enumerate(reports) if each.violation] == []
 
 
 @pytest.mark.parametrize("voters", [3, 5])
 def test_an_ensemble_serves_without_a_timeout_whenever_the_old_leader_dies(voters: int) -> None:
-    courses = Courses(Chances(proposals=1, crashes=1), is_prompt=True)
+    explorer = TakeoverExplorer(EventCounts(proposals=1, crashes=1), is_prompt=True)
     for seed in range(trials(100)):
-        dice, moment = Random(seed), first_moment(voters, 2)
-        dies_at = dice.randrange(40)
+        random, state = Random(seed), initial_state(voters, 2)
+        dies_at = random.randrange(40)
         for step in count():
-            work = [each for each in courses.work(moment) if each.kind not in ("pass_time", "thaw")]
-            if step == dies_at and moment.old.voters[-1].is_alive:
-                work = [Happening("crash", voters - 1)]
+            work = [each for each in explorer.work(state) if each.kind not in ("pass_time", "thaw")]
+            if step == dies_at and state.old.voters[-1].is_alive:
+                work = [Event("crash", voters - 1)]
             if not work:
                 break
-            moment = courses.after(moment, dice.choice(work))
-        assert is_served(moment), f"with seed {seed} nobody serves"
+            state = explorer.after(state, random.choice(work))
+        assert is_served(state), f"with seed {seed} nobody serves"
 
 
 def test_equal_states_compare_equal_whatever_path_led_to_them() -> None:
@@ -92,18 +92,18 @@ def test_equal_states_compare_equal_whatever_path_led_to_them() -> None:
 
 
 def there_is_no_barrier(patch: Patch) -> None:
-    def ask(self: Unfolding, number: int, _: int) -> None:
-        self._decide(number, "passed", last_zxid(self._successors[number].log))
+    def ask(self: Transition, number: int, _: int) -> None:
+        self._decide(number, "passed", last_zxid(self._new_servers[number].log))
 
-    patch.setattr(Unfolding, "ask", ask)
+    patch.setattr(Transition, "ask", ask)
 
 
 def who_runs_again_is_killed_all_the_same(patch: Patch) -> None:
-    def kill(self: Unfolding, voter: int) -> None:
+    def kill(self: Transition, voter: int) -> None:
         self._old = apache_model.kill(self._old, voter)
-        self._hear_of("killed", voter)
+        self._notify_command("killed", voter)
 
-    patch.setattr(Unfolding, "_kill", kill)
+    patch.setattr(Transition, "_kill", kill)
 
 
 def a_refused_connection_is_believed_at_any_time(patch: Patch) -> None:
@@ -131,30 +131,35 @@ def each_begins_at_its_own_end(patch: Patch) -> None:
     patch.setattr(ParticipantState, "arm", arm)
 
 
-def found(stage: TakeoverStage, most: Chances) -> str:
+def found(stage: TakeoverStage, bounds: EventCounts) -> str:
     """Return the invariant that some execution from this stage violates."""
-    courses = Courses(most)
-    start = courses.lead_on(first_moment(3, 2), stage)
-    reports = (courses.walk(start, Random(seed)) for seed in range(2_000))
+    explorer = TakeoverExplorer(bounds)
+    start = explorer.advance_to(initial_state(3, 2), stage)
+    reports = (explorer.walk(start, Random(seed)) for seed in range(2_000))
     return next((each.violation.partition(":")[0] for each in reports if each.violation is not None), "")
 
 
 @pytest.mark.parametrize(
-    ("bug", "stage", "most", "laws"),
+    ("bug", "stage", "bounds", "laws"),
     [
-        (there_is_no_barrier, TakeoverStage.PREPARED, Chances(proposals=3), {"lost"}),
-        (who_runs_again_is_killed_all_the_same, TakeoverStage.ARMED, Chances(proposals=3), {"lost"}),
+        (there_is_no_barrier, TakeoverStage.PREPARED, EventCounts(proposals=3), {"lost"}),
+        (who_runs_again_is_killed_all_the_same, TakeoverStage.ARMED, EventCounts(proposals=3), {"lost"}),
         (
             a_refused_connection_is_believed_at_any_time,
             TakeoverStage.ARMED,
-            Chances(proposals=3, crashes=2, deaths=1),
+            EventCounts(proposals=3, crashes=2, deaths=1),
             {"lost", "two truths"},
         ),
-        (each_begins_at_its_own_end, TakeoverStage.FOLLOWING, Chances(proposals=3), {"different histories", "lost"}),
+        (
+            each_begins_at_its_own_end,
+            TakeoverStage.FOLLOWING,
+            EventCounts(proposals=3),
+            {"different histories", "lost"},
+        ),
     ],
 )
 def test_a_weakened_rule_is_found(
-    bug: Callable[[Patch], None], stage: TakeoverStage, most: Chances, laws: set[str], patch: Patch
+    bug: Callable[[Patch], None], stage: TakeoverStage, bounds: EventCounts, laws: set[str], patch: Patch
 ) -> None:
     bug(patch)
-    assert found(stage, most) in laws
+    assert found(stage, bounds) in laws

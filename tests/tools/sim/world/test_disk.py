@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from tools.sim.world.clock import Agenda
-from tools.sim.world.disk import CheckpointImage, DiskPace, Row, Sessions, SimulatedDisk
+from tools.sim.world.disk import CheckpointImage, DiskCondition, Row, Sessions, SimulatedDisk
 from zkstore.consensus.effects import (
     Adopt,
     Append,
@@ -44,23 +44,23 @@ class Owner:
         self.failures.append((effect, is_full))
 
 
-class Images:
+class ImageBuilder:
     def built(self, zxid: int, crc: int, digest: int, rows: list[Row], sessions: Sessions) -> CheckpointImage | None:
         return CheckpointImage(zxid, crc, digest, tuple(rows)) if digest == len(rows) else None
 
 
 class Bench:
     def __init__(self) -> None:
-        self.agenda = Agenda()
+        self.scheduler = Agenda()
         self.owner = Owner()
-        self.disk = SimulatedDisk(self.agenda, Random(1), DiskPace(1000, 0), Images(), self.owner)
+        self.disk = SimulatedDisk(self.scheduler, Random(1), DiskCondition(1000, 0), ImageBuilder(), self.owner)
 
     def ask(self, *effects: DiskEffect) -> None:
         for effect in effects:
             self.disk.ask(effect)
 
     def run(self, us: int) -> None:
-        self.agenda.run(self.agenda.now_us + us, lambda: False)
+        self.scheduler.run(self.scheduler.now_us + us, lambda: False)
 
 
 def chain(count: int) -> list[Segment]:
@@ -94,9 +94,7 @@ def test_effects_complete_in_order_and_are_reported_afterwards(bench: Bench) -> 
 
 
 @pytest.mark.parametrize(("part", "kept"), [(0.0, 1), (0.5, 3), (1.0, 5)])
-def test_a_crash_keeps_a_prefix_of_a_batch_of_appends(
-    bench: Bench, part: float, kept: int
-) -> None:
+def test_a_crash_keeps_a_prefix_of_a_batch_of_appends(bench: Bench, part: float, kept: int) -> None:
     appends = [Append(segment) for segment in chain(5)]
     bench.ask(*appends)
     bench.run(1_500)  # The first append is written by itself, and the rest as one batch.
@@ -150,23 +148,23 @@ def test_a_full_disk_refuses_and_loses_nothing(bench: Bench) -> None:
     one, two, three = chain(3)
     bench.ask(Append(one))
     bench.run(5_000)
-    bench.disk.pace.is_full = True
+    bench.disk.condition.is_full = True
     bench.ask(Append(two), Append(three))
     bench.run(5_000)
     assert bench.owner.failures == [(Append(two), True)]
     assert bench.disk.log.end == (one.last_zxid, one.crc) and bench.disk.trusted
-    bench.disk.pace.is_full = False
+    bench.disk.condition.is_full = False
     bench.ask(Append(two))
     bench.run(5_000)
     assert bench.disk.log.end == (two.last_zxid, two.crc)
 
 
 def test_a_failing_disk_is_not_trusted_until_a_restart(bench: Bench) -> None:
-    bench.disk.pace.is_failing = True
+    bench.disk.condition.is_failing = True
     bench.ask(Promise(1))
     bench.run(5_000)
     assert bench.owner.failures == [(Promise(1), False)] and not bench.disk.trusted
-    bench.disk.pace.is_failing = False
+    bench.disk.condition.is_failing = False
     bench.ask(Promise(2))
     bench.run(5_000)
     assert len(bench.owner.failures) == 2
@@ -179,8 +177,8 @@ def test_a_failing_disk_is_not_trusted_until_a_restart(bench: Bench) -> None:
 def test_completed_writes_are_reported_before_a_later_failure(bench: Bench) -> None:
     bench.ask(Promise(1))
     bench.run(1_001)
-    bench.disk.pace.is_full = True
-    bench.disk.pace.write_us = 0
+    bench.disk.condition.is_full = True
+    bench.disk.condition.write_us = 0
     bench.ask(Promise(2))
     bench.run(5_000)
     assert bench.owner.told == [Promise(1)]
@@ -188,7 +186,7 @@ def test_completed_writes_are_reported_before_a_later_failure(bench: Bench) -> N
 
 
 def test_a_stalled_disk_completes_no_write_until_the_stall_ends(bench: Bench) -> None:
-    bench.disk.pace.stalled_until_us = 50_000
+    bench.disk.condition.stalled_until_us = 50_000
     bench.ask(Promise(1))
     bench.run(49_000)
     assert bench.disk.promised_epoch == 0

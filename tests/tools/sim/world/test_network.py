@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from tools.sim.world.clock import Agenda
-from tools.sim.world.network import Direction, Network, Wire
+from tools.sim.world.network import Network, Route, SimulatedLink
 
 TIMEOUT_US = 3_000_000
 
@@ -24,33 +24,33 @@ class Server:
         self.heard: list[object] = []
         self._bench = bench
 
-    def gossip_came(self, life: int, data: bytes) -> None:
+    def on_gossip(self, life: int, data: bytes) -> None:
         self.heard.append(data)
 
-    def link_accepted(self, life: int, wire: Wire) -> int:
+    def on_link_accepted(self, life: int, wire: SimulatedLink) -> int:
         self.heard.append("accepted")
         return 7
 
-    def link_dialled(self, life: int, link: int, server_id: int) -> None:
+    def on_link_dialled(self, life: int, link: int, server_id: int) -> None:
         self.heard.append(("dialled", link, server_id))
 
-    def link_came(self, life: int, link: int, data: bytes) -> None:
+    def on_link_data(self, life: int, link: int, data: bytes) -> None:
         self.heard.append((link, data))
 
-    def link_broke(self, life: int, link: int) -> None:
+    def on_link_broken(self, life: int, link: int) -> None:
         self.heard.append(("broke", link))
 
 
 class Bench:
     def __init__(self) -> None:
-        self.agenda = Agenda()
-        self.net = Network(self.agenda, Random(5), TIMEOUT_US)
+        self.scheduler = Agenda()
+        self.net = Network(self.scheduler, Random(5), TIMEOUT_US)
         self.one, self.two = Server(self, 1), Server(self, 2)
         self.net.join(self.one, {}, {})
-        self.net.join(self.two, {1: Direction(1000, 5000)}, {1: Direction(1000, 5000)})
+        self.net.join(self.two, {1: Route(1000, 5000)}, {1: Route(1000, 5000)})
 
     def run(self, us: int = 100_000) -> None:
-        self.agenda.run(self.agenda.now_us + us, lambda: False)
+        self.scheduler.run(self.scheduler.now_us + us, lambda: False)
 
     def connect(self) -> None:
         self.net.dial(self.one, -1, 2)
