@@ -85,7 +85,7 @@ class BlockingConnection:
             self._socket.sendall(data)
 
     def read_frame(self) -> bytes | None:
-        """Return the next frame's payload, or None if the server closed the connection. Raise SilentError on timeout."""
+        """Return the next frame's payload, or None once the server has closed. Raise SilentError on timeout."""
         while True:
             if len(self._received) >= 4:
                 (length,) = _LENGTH.unpack_from(self._received)

@@ -84,7 +84,7 @@ class Pair:
 
 
 def _merge(sides: Sequence[ServerDriver], steps: Sequence[Step]) -> list[Log]:
-    """Collect what each server sent for these steps: first the replies on their connection, then all up to the fences."""
+    """Collect each server's output for these steps: first the replies on their connection, then up to the fences."""
     replies = [side.end(steps) for side in sides]
     for side in sides:
         if any(isinstance(step, SendRequest) and step.hangs_up for step in steps):

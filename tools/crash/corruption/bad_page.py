@@ -82,7 +82,7 @@ class BadPage:
 
 
 def is_available(scratch: Path) -> bool:
-    """Return whether this user can mount a `BadPage`. The attempt runs in a child, as it changes the mount namespace."""
+    """Return whether this user can mount a `BadPage`. A child tries it, as it changes the mount namespace."""
     scratch.write_bytes(bytes(PAGE_BYTES))
     child = os.fork()
     if child == 0:

@@ -269,7 +269,7 @@ class FaultInjector:
         self._context.later(_POLL_MS, self.watch)
 
     def _finds_no_space(self, server: EnsembleServer) -> bool:
-        """Return whether the server exited because it was started on the full disk. That is allowed, and it is retried."""
+        """Return whether the server exited because it was started on the full disk. That is allowed and retried."""
         disk = self._context.sandbox.small_disk
         return disk is not None and disk.is_full and server.exit_code == 1 and _NO_SPACE in server.last_words()
 
@@ -398,7 +398,7 @@ class FaultInjector:
         return True
 
     def _add_spare(self, for_ms: int) -> list[EnsembleServer] | None:
-        """Add the spare server for `for_ms`, first as an observer and then as a voter, unless it is a member already."""
+        """Add the spare server for `for_ms`, first as an observer and then as a voter, unless it is already in use."""
         reconfig_client = self._reconfig_client
         assert reconfig_client is not None, "membership faults need a reconfig client"
         (spare,) = self._ensemble.visitors()

@@ -43,7 +43,7 @@ class InjectedFault(NamedTuple):
 
 
 class RecoveryTime(NamedTuple):
-    """The time until a new write got a reply. It counts from the fault's start, or from its end if it hit all servers."""
+    """The time until a new write got a reply. It counts from the fault, or from its end if it hit all servers."""
 
     kind: str
     at_us: int

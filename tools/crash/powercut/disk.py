@@ -343,7 +343,7 @@ def _names(disk: RecordedDisk, random: Random) -> frozenset[int]:
 
 
 def _until(disk: RecordedDisk, node: int, random: Random) -> Callable[[int], int]:
-    """Choose which sectors or pages of a file reach the disk: all, none, some, all but one, one, or a prefix of events."""
+    """Choose which sectors or pages reach the disk: all, none, some, all but one, one, or a prefix of events."""
     last, versions = disk.taken, disk.files[node].versions
     how = random.choice(("all", "none", "half", "half", "but one", "one", "up to"))
     grain = random.choice((1, _PAGE_SECTORS))

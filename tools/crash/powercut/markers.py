@@ -69,7 +69,7 @@ class _StoragePatches:
         replace(Snapshots, "take", self._taking)
         replace(Snapshots, "remove", marked("remove", lambda _, zxid: zxid))
         replace(Store, "install", marked("install", self._arrived))
-        replace(Checkpoint, "put_for_good", self._collecting)
+        replace(Checkpoint, "put_incoming", self._collecting)
         replace(Checkpoint, "finish", self._finishing)
 
     def restore(self) -> None:

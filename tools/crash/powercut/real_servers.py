@@ -141,7 +141,7 @@ def _record_standalone(seed: int, root: Path) -> Iterator[Recording]:
 
 
 def _record_learner(seed: int, root: Path) -> Iterator[Recording]:
-    """Record a server that joins an ensemble twice: first through a snapshot, as history was purged, then by segments."""
+    """Record a server that joins an ensemble twice: first by snapshot, as history was purged, then by segments."""
     about = {"load": "learner", "seed": seed, "is_member": True}
     random = Random(seed)
     others = root.with_name("others")

@@ -241,7 +241,7 @@ def _keep(outcome: BatchOutcome, recording: Recording, finding: Defect) -> None:
 
 
 def replay(case: Path, scratch: Path, tell: Callable[[str], None]) -> str | None:
-    """Replay a saved case, and return its problem or None. Raise OSError, ValueError or TypeError if it is not a case."""
+    """Replay a saved case. Return its problem or None. Raise OSError, ValueError or TypeError if it is not a case."""
     recording = Recording.load(case / _RECORDING)
     plan = PowerCut(*json.loads((case / _PLAN).read_text()))
     image: Image = image_of(recording, plan)

@@ -36,7 +36,7 @@ _LAST_LAP: Final = b"last"
 
 
 def digest_of_changes(changes: Iterable[tuple[int, str, str, bytes]]) -> int:
-    """Return a digest that depends on the order, except among adjacent deletions: ephemerals are deleted in any order."""
+    """Return a digest that depends on the order, except among adjacent deletions: ephemerals go in any order."""
     digest = position = 0
     for zxid, what, path, data in changes:
         position += what != DELETED

@@ -213,7 +213,7 @@ class _Torture:
                 faults.start_soon(inject, kind, random.uniform(0, timeout_s / 3), context)
 
     async def _calm(self, turns: int) -> bool:
-        """Wait until every actor has completed a turn and the total reaches `turns`. Return False if an actor is stuck."""
+        """Wait until every actor has completed a turn and the total reaches `turns`. Return False if one is stuck."""
         await self._cluster.wait_until_serving()
         return await self._wait_for_all("completed", time.monotonic(), turns)
 
@@ -241,7 +241,7 @@ class _Torture:
             for place in sorted({place for place, _ in actors}):
                 workers = [number for at, number in actors if at == place]
                 standing = await ephemerals_below(client, place)
-                text = f"{place}: workers {workers} made no progress in {for_s:.0f} s without faults; ephemerals: {standing}"
+                text = f"{place}: workers {workers} made no progress in {for_s:.0f} s after healing; znodes: {standing}"
                 self.outcome.violations.append(Violation(kind, text))
 
     async def _rest(self) -> None:

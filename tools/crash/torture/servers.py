@@ -106,7 +106,7 @@ class TortureServers:
             await trio.sleep(0.1)
 
     def changes(self) -> list[LoggedChange]:
-        """Return the changes in the longest complete log of the stopped servers. Raise an error if all logs have gaps."""
+        """Return the changes in the longest complete log of the stopped servers. Raise an error if all have gaps."""
         logs = [ServerLog() for _ in self.servers]
         for log, server in zip(logs, self.servers.values(), strict=True):
             (log.read_apache if self._is_apache else log.read_zkstore)(server.directory)

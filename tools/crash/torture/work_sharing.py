@@ -201,7 +201,7 @@ class DoubleBarrierRecipe(Recipe):
 
 
 class PartitionerRecipe(Recipe):
-    """No partition has two holders, fences grow, and plans are balanced. A turn ends only once all partitions are held."""
+    """No partition has two holders, fences grow, and plans are balanced. A turn ends once all partitions are held."""
 
     async def turn(self, actor: RecipeActor) -> bool:
         work = partial(self._work, actor, time.monotonic() + actor.random.uniform(0.1, 1))
