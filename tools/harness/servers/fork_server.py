@@ -29,7 +29,7 @@ from typing import Any, Final, NoReturn
 
 from zkstore.testing import environment
 
-_PRELOADED: Final = ("zkstore.cli.main", "zkstore.cli.serve", "zkstore.cli.serve.program", "zkstore.cli.shell")
+_PRELOADED: Final = ("zkstore.cli.main", "zkstore.cli.serve", "zkstore.cli.shell")
 
 
 class Child:
@@ -61,7 +61,7 @@ class Nursery:
     """A handle to the fork server process. It is thread-safe, and must be closed."""
 
     def __init__(self, environ: Mapping[str, str] | None = None, preloaded: Sequence[str] = ()) -> None:
-        """`environ` selects which zkstore is imported, by default this one. `preloaded` names more modules to import."""
+        """`environ` selects which zkstore is imported, by default this one. `preloaded` names more modules."""
         self._socket, theirs = socket.socketpair()
         command = [sys.executable, "-m", __name__, str(theirs.fileno()), *preloaded]
         self._process = subprocess.Popen(
@@ -133,8 +133,7 @@ def serve(descriptor: int, preloaded: Sequence[str]) -> None:
     """Fork processes on request until the socket closes."""
     gc.disable()
     for name in (*_PRELOADED, *preloaded):
-        with suppress(ModuleNotFoundError):  # An older release has other modules.
-            __import__(name)
+        __import__(name)
     if hasattr(sys.modules["zkstore.cli.serve"], "__path__"):  # Up to release 735a9d00 it is a single module.
         __import__("zkstore.cli.serve.program")
     gc.freeze()  # A collection in a child would write to these objects, and so copy their pages.

@@ -83,10 +83,10 @@ def test_a_new_child_is_not_confused_with_one_that_exited_meanwhile(
     ours, theirs = socket.socketpair()
     with ours, theirs, monkeypatch.context() as patch:
         patch.setattr(nursery, "_socket", ours)
-        patch.setitem(nursery._codes, 7, None)
+        patch.setitem(nursery._running, 7, earlier := Child(nursery, 7))
         theirs.sendall(b"[8, null]\n[7, -9]\n")
         child = nursery.start("any", [], {}, tmp_path / "log")
-        assert (child.pid, child.poll(), nursery.code_of(7)) == (8, None, -9)
+        assert (child.pid, child.poll(), earlier.poll()) == (8, None, -9)
 
 
 def test_a_reused_pid_is_another_child(nursery: Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
