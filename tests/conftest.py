@@ -31,7 +31,7 @@ pytest_plugins = ["tests.plugins.selection", "tests.plugins.scheduling", "tests.
 if not environment.allows_compiled():
     native.extension = None
 
-# The same examples at every run, others with --hypothesis-seed, and no failure for a machine that has much else to do.
+# Use the same examples in every run (--hypothesis-seed gives others), and never fail because the machine is busy.
 settings.register_profile(
     "steady",
     max_examples=trials(100),
@@ -56,14 +56,14 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_unconfigure() -> None:
-    """pytest empties its folder in the system's temporary one, but leaves it there."""
+    """Remove pytest's folder in the system's temporary directory, which pytest empties but leaves behind."""
     with suppress(OSError):
         Path(tempfile.gettempdir(), f"pytest-of-{getpass.getuser()}").rmdir()
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
-    """What is collected lives to the end, so the garbage collector need not walk through it again and again."""
+    """Keep the garbage collector from rescanning the collected tests, which live until the end of the run."""
     gc.disable()
     try:
         return (yield)
@@ -76,7 +76,7 @@ def pytest_collection() -> Generator[None, object, object]:
 
 @pytest.fixture(autouse=True)
 def _process_as_it_was() -> Iterator[None]:
-    """A command that runs in this process takes SIGTERM, and logs to the test's stderr, which is closed afterwards."""
+    """Restore the SIGTERM handler and the logging setup, which commands that run in this process change."""
     root = logging.getLogger()
     handlers, level, on_sigterm = list(root.handlers), root.level, signal.getsignal(signal.SIGTERM)
     yield
@@ -87,7 +87,7 @@ def _process_as_it_was() -> Iterator[None]:
 
 @pytest.fixture
 def disk_path(tmp_path: Path) -> Iterator[Path]:
-    """As `tmp_path`, but on a disk. Many systems keep /tmp in memory, where a file counts as memory and as no write."""
+    """Like `tmp_path`, but on a disk. On a /tmp in memory, files count as memory and not as disk writes."""
     for parent in (tmp_path, "/var/tmp"):
         if subprocess.check_output(["stat", "-f", "-c", "%T", parent], text=True).strip() != "tmpfs":
             with tempfile.TemporaryDirectory(dir=parent) as made:
@@ -98,7 +98,7 @@ def disk_path(tmp_path: Path) -> Iterator[Path]:
 
 @pytest.fixture(scope="session")
 def released_code(pytestconfig: pytest.Config) -> Callable[[str], Path]:
-    """Finds the code of a release, which later runs find unpacked and compiled; skips the test where there is none."""
+    """Return a function that finds a release's code, cached between runs. It skips the test if there is none."""
 
     def find(kept: Path, release: str) -> Path:
         try:

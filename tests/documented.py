@@ -93,13 +93,13 @@ def run(markdown: str, directory: Path) -> None:
 
 
 def matches(stated: str, output: str) -> bool:
-    """Whether `output` is what a `text` block states."""
+    """Return whether `output` matches what a `text` block states."""
     pattern = ".*".join(re.escape(" ".join(part.split())) for part in stated.split("..."))
     return re.fullmatch(pattern, " ".join(output.split())) is not None
 
 
 def _script(markdown: str) -> tuple[str, dict[int, str]]:
-    """The script for bash, and the stated outputs by the numbers of their blocks."""
+    """Return the bash script for a page, and the stated outputs by block number."""
     parts, outputs = [_BEGIN], {}
     end_of_run = None
     for number, block in enumerate(_BLOCK.finditer(markdown)):
@@ -127,7 +127,7 @@ def _program(lines: list[str], name: str) -> list[str]:
 
 
 def _commands(lines: list[str]) -> Iterator[tuple[str, str]]:
-    """Each command as one line, and its here-document."""
+    """Yield each command as one line, with its here-document."""
     rest = iter(lines)
     for first in rest:
         line, document = first, ""
@@ -163,7 +163,7 @@ def _command(line: str, name: str) -> str:
 
 
 def _place(line: str) -> str:
-    """A word of the shell that stands for the data directory of a `zkstore serve`; empty for the default."""
+    """Return the shell word for the data directory of a `zkstore serve` line, or "" for the default."""
     if flag := re.search(r"--data-dir[ =](\S+)", line):
         return flag[1]
     if file := re.search(r" (\S+\.(?:cfg|toml))\b", line):

@@ -14,7 +14,7 @@ _INSTALL_S = 120
 
 
 def install(config: pytest.Config, package: str) -> Path:
-    """The folder node_modules with `package` (NAME@VERSION) in it; pytest's cache keeps it from run to run."""
+    """Return a node_modules folder with `package` (NAME@VERSION). pytest's cache keeps it between runs."""
     require("node", "npm")
     home = config.cache.mkdir(package.replace("@", "-"))
     modules = home / "node_modules"

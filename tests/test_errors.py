@@ -49,7 +49,7 @@ def test_codes_are_zookeepers() -> None:
 
 
 @pytest.mark.parametrize("error", ALL, ids=lambda error: error.__name__)
-def test_every_error_is_ours_and_says_what_it_is(error: type[BaseException]) -> None:
+def test_every_error_is_a_zkstore_error_with_a_description(error: type[BaseException]) -> None:
     assert issubclass(error, ZkStoreError)
     assert error.__doc__
     assert error.__name__.endswith("Error")

@@ -180,7 +180,7 @@ def test_the_client_does_not_load_the_extension() -> None:
 
 @needs_extension
 def test_an_extension_that_does_not_know_a_class_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("passes", "error", "_why_absent"):
+    for name in ("extension", "error", "_why_absent"):
         monkeypatch.setattr(native, name, getattr(native, name))
     native.bind(Connection=int)
 
@@ -199,14 +199,14 @@ def checkout(tmp_path: Path) -> Path:
 
 
 def built(hook: str, source: Path, **variables: str) -> Path:
-    """Call a hook of the backend as pip does; the file that it made."""
+    """Call a hook of the build backend as pip does, and return the file that it made."""
     call = f"from zkstore import installation; print(installation.{hook}('dist'))"
     said = subprocess.check_output([sys.executable, "-E", "-c", call], cwd=source, env=os.environ | variables)
     return source / "dist" / said.decode().splitlines()[-1]
 
 
 def unpacked(wheel: Path, target: Path) -> dict[str, bytes]:
-    """Unpack a wheel whose list of files and whose tag are right; its files by name."""
+    """Check a wheel's file list and tag, unpack it, and return its files by name."""
     with zipfile.ZipFile(wheel) as archive:
         archive.extractall(target)
         files = {name: archive.read(name) for name in archive.namelist()}
@@ -223,7 +223,7 @@ def unpacked(wheel: Path, target: Path) -> dict[str, bytes]:
 
 
 def served(code: Path, capsys: pytest.CaptureFixture[str], *flags: str) -> tuple[str, str]:
-    """Run a server of this code, and write to it. What `status` says of the extension, and the server's own line."""
+    """Run a server of this code, and write to it. Return what `status` and the server's log say about the extension."""
     variables = environment.for_servers() | {"PYTHONPATH": str(code), "ZKSTORE_COMPILED": ""}
     command = [sys.executable, "-m", "zkstore", "serve", "--host=127.0.0.1", "--client-port=0", "--until-stdin-ends"]
     command += ["--four-letter-words=*", *flags]

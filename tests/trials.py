@@ -1,4 +1,4 @@
-"""How much a run demands: how often randomised tests are tried, and whether a test may be skipped for a program."""
+"""How often randomised tests are tried, and whether a test may be skipped if a program is missing."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ PART: Final = 1 if os.environ.get("TESTS_ALL_TRIALS") else 4
 
 
 def trials(many: int) -> int:
-    """So many with `TESTS_ALL_TRIALS=true`, and else a quarter."""
+    """Return `many` with `TESTS_ALL_TRIALS=true`, and otherwise a quarter of it."""
     return -(-many // PART)
 
 

@@ -1,4 +1,4 @@
-"""The one deadline of all tests, and how a test waits for what another thread, task or process decides."""
+"""Waits for a condition that another thread, task or process fulfils, with one deadline for all tests."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ DEADLINE_S: Final = 120.0
 DEADLINE_MS: Final = int(DEADLINE_S * 1000)
 
 _POLL_S: Final = 0.005
-_POLL_MAX_S: Final = 0.1  # A long wait leaves the processor to what it waits for.
+_POLL_MAX_S: Final = 0.1  # A long wait polls rarely, to leave the CPU to the work that it waits for.
 
 
 def _pause_s(waited_s: float, condition: Callable[[], object], complaint: str | Callable[[], object]) -> float:
-    """How long to sleep before the next look. Fails the test once the deadline has passed."""
+    """Return how long to sleep before the next poll. Fail the test once the deadline has passed."""
     if waited_s >= DEADLINE_S:
         said = complaint if isinstance(complaint, str) else complaint()
         raise AssertionError(f"after {DEADLINE_S:.0f} s: {said or f'{condition} is still false'}")

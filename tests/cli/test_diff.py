@@ -1,4 +1,4 @@
-"""`zkstore diff` as it is typed: moments, directories, backups, and a live server."""
+"""`zkstore diff` on points in time, directories, backups and a live server."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     server.close()
 
 
-def test_two_moments_of_a_directory(made: Made, capsys: Captured) -> None:
+def test_two_points_in_time_of_a_directory_are_compared(made: Made, capsys: Captured) -> None:
     begin = str(EPOCH + 5)
     assert diff.main([str(made.root), "--from", begin, "--to", str(EPOCH + 0x23), "--data", "--path", "/app"]) == 1
     out = capsys.readouterr().out
@@ -95,7 +95,7 @@ def test_a_backup_beside_a_live_server(server: ServerProcess, tmp_path: Path, ca
     client.close()
 
 
-def test_who_may_not_read_a_znode_is_told_how_to_say_who_they_are(
+def test_an_unreadable_znode_gives_a_hint_on_how_to_authenticate(
     server: ServerProcess, tmp_path: Path, capsys: Captured
 ) -> None:
     client = KazooClient(f"127.0.0.1:{server.port}")
@@ -138,7 +138,7 @@ def test_an_acl_whose_digests_the_server_hides_is_no_difference(
     client.close()
 
 
-def test_a_moment_of_a_live_server_is_refused_with_what_to_do(
+def test_a_point_in_time_of_a_live_server_is_refused_with_advice(
     server: ServerProcess, made: Made, capsys: Captured
 ) -> None:
     place = f"127.0.0.1:{server.port}"
@@ -153,7 +153,7 @@ def test_wrong_usage_exits_with_two(arguments: list[str]) -> None:
     assert stop.value.code == 2
 
 
-def test_what_cannot_be_compared_is_told_in_a_line(made: Made, tmp_path: Path, capsys: Captured) -> None:
+def test_sources_that_cannot_be_compared_are_reported_in_one_line(made: Made, tmp_path: Path, capsys: Captured) -> None:
     for arguments, words in (
         ([str(made.root), str(tmp_path / "nothing")], "nothing"),
         ([str(made.root), str(made.root), "--path", "/nowhere"], "there is no /nowhere in "),

@@ -1,4 +1,4 @@
-"""`zkstore digest` prints what a server compares log-ins with."""
+"""`zkstore digest` prints the digest with which a server checks a login."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def test_the_algorithm_is_found_as_a_server_finds_it(
 
 
 @pytest.mark.parametrize(("content", "why"), [(b"", "is empty"), (b"a\nb\n", "one line"), (b"\xe4", "not UTF-8")])
-def test_what_is_no_password_is_refused(
+def test_an_invalid_password_is_refused(
     content: bytes, why: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     pipe(monkeypatch, content)

@@ -78,7 +78,7 @@ def test_a_note_says_which_znodes_not_every_zookeeper_knows(tmp_path: Path, caps
     assert "note: 1 TTL znode: start the server with" in shown
 
 
-def test_what_stood_alone_is_not_said_to_come_from_an_ensemble(
+def test_a_standalone_export_is_not_said_to_come_from_an_ensemble(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     alone = History()
@@ -91,7 +91,7 @@ def test_what_stood_alone_is_not_said_to_come_from_an_ensemble(
     assert "ensemble" not in capsys.readouterr().out
 
 
-def test_the_past_is_exported_as_far_as_there_is_one(
+def test_an_earlier_state_is_exported_as_far_as_history_reaches(
     tmp_path: Path, directory: Path, history: History, capsys: pytest.CaptureFixture[str]
 ) -> None:
     zxid = history.tree.zxid - 5
@@ -132,7 +132,7 @@ def test_a_snapshot_for_apache_cannot_go_to_stdout(directory: Path, capsys: pyte
     assert "writes a directory; name one" in capsys.readouterr().err
 
 
-def test_what_is_no_source_is_told(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_invalid_source_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert export.main(["--format", "jsonl", str(tmp_path / "none"), str(tmp_path / "out")]) == 1
     shown = capsys.readouterr().err
     assert shown.startswith("zkstore export: ")

@@ -1,4 +1,4 @@
-"""`zkstore failpoints`, and a server that is armed."""
+"""`zkstore failpoints`, and a server with armed failpoints."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from zkstore.cli.serve import program as serve
 from zkstore.common.failpoints import FAILPOINTS, VARIABLE
 
 
-def test_all_are_listed_with_what_they_are(capsys: pytest.CaptureFixture[str]) -> None:
+def test_all_failpoints_are_listed_with_descriptions(capsys: pytest.CaptureFixture[str]) -> None:
     assert command.main([]) == 0
     lines = capsys.readouterr().out.splitlines()
     assert len(lines) == len(FAILPOINTS)
     assert any(line.startswith("log.journal.before_write ") and line.endswith("EROFS]") for line in lines)
 
 
-def test_a_word_chooses_and_json_is_for_programs(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_list_can_be_filtered_and_printed_as_json(capsys: pytest.CaptureFixture[str]) -> None:
     assert command.main(["log.cut", "--json"]) == 0
     listed = json.loads(capsys.readouterr().out)
     assert [one["name"] for one in listed] == ["log.cut.before_write", "log.cut.before_sync", "log.cut.after_sync"]

@@ -1,4 +1,4 @@
-"""Whatever holds znodes, or sessions' passwords, can be read by its owner alone, also where the umask is generous."""
+"""Files that hold znodes or session passwords are readable only by their owner, whatever the umask."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def umask(request: pytest.FixtureRequest) -> Iterator[None]:
 
 
 def open_to_others(root: Path) -> dict[str, str]:
-    """Every file from `root` down that others may do something with."""
+    """Return the files below `root` on which other users have any permission."""
     files = [path for path in (root, *root.rglob("*")) if path.is_file()]
     assert files
     modes = {str(path.relative_to(root)): path.stat().st_mode & 0o777 for path in files}
@@ -31,7 +31,7 @@ def open_to_others(root: Path) -> dict[str, str]:
 
 
 def fill(root: Path) -> None:
-    """A directory with everything in it: a log, a checkpoint and a snapshot."""
+    """Create a data directory with a log, a checkpoint and a snapshot."""
     history = History()
     store = Store.open(root)
     store.recover()
@@ -49,13 +49,13 @@ def test_a_servers_files_are_for_its_owner_alone(tmp_path: Path) -> None:
 
 
 @pytest.mark.heavy
-def test_so_are_those_of_an_ensemble(tmp_path: Path) -> None:
+def test_an_ensembles_files_are_for_its_owner_alone(tmp_path: Path) -> None:
     with Ensemble(3, tmp_path) as ensemble:
         for server in ensemble.servers.values():
             assert open_to_others(server.data_dir) == {}
 
 
-def test_so_is_all_that_is_made_of_a_directory(tmp_path: Path) -> None:
+def test_files_derived_from_a_directory_are_for_their_owner_alone(tmp_path: Path) -> None:
     data = tmp_path / "data"
     fill(data)
     assert (data / "snapshots").exists()
@@ -71,7 +71,7 @@ def test_so_is_all_that_is_made_of_a_directory(tmp_path: Path) -> None:
     assert open_to_others(tmp_path) == {}
 
 
-def test_what_an_earlier_version_left_open_is_narrowed_by_the_next_start_and_other_files_are_not(
+def test_a_start_tightens_the_modes_of_an_earlier_versions_files_and_of_no_others(
     tmp_path: Path,
 ) -> None:
     fill(tmp_path)

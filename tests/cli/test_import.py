@@ -40,7 +40,7 @@ def source(root: Path) -> Path:
     return written.place(root, {"snapshot.0": written.snapshot(), "log.1": written.log(bodies())})
 
 
-def test_the_summary_says_what_came_from_where_and_what_was_left_out(
+def test_the_summary_lists_the_source_and_what_was_imported_or_skipped(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     root = source(tmp_path / "apache")
@@ -62,7 +62,7 @@ def test_the_summary_says_what_came_from_where_and_what_was_left_out(
     store.close()
 
 
-def test_the_summary_is_there_for_programs_too(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_summary_is_available_as_json(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert import_.main([str(source(tmp_path / "apache")), str(tmp_path / "new"), "--json", "--up-to", "0x3"]) == 0
     found = json.loads(capsys.readouterr().out)
     assert (found["znodes"], found["sessions"], found["zxid"], found["txns"]) == (6, 1, "0x3", 3)
@@ -82,13 +82,13 @@ def test_a_member_of_an_ensemble_comes_with_its_epochs_and_a_warning(
     store.close()
 
 
-def test_a_source_without_logs_is_told(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_source_without_logs_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     root = written.place(tmp_path / "apache", {"snapshot.0": written.snapshot()})
     assert import_.main([str(root), str(tmp_path / "new")]) == 0
     assert "if the server had a dataLogDir, import again with --log-directory" in capsys.readouterr().out
 
 
-def test_logs_are_read_where_they_are_said_to_be(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_logs_are_read_from_the_given_directory(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     written.place(tmp_path / "data", {"snapshot.0": written.snapshot()})
     written.place(tmp_path / "log", {"log.1": written.log(bodies())})
     arguments = [str(tmp_path / "data"), str(tmp_path / "new"), "--log-directory", str(tmp_path / "log")]
@@ -133,7 +133,7 @@ def test_a_configuration_may_have_any_name_and_stand_beside_its_directory(
     assert f"start it with: zkstore serve {tmp_path / name} --data-dir {tmp_path / 'new'}\n" in shown
 
 
-def test_a_path_that_nobody_has_filled_in_is_told_by_its_line(
+def test_an_unfilled_placeholder_path_is_reported_with_its_line(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "zoo.cfg").write_text("tickTime=2000\ndataDir=${data}\n")
@@ -141,7 +141,7 @@ def test_a_path_that_nobody_has_filled_in_is_told_by_its_line(
     assert "zoo.cfg:2: dataDir=${data}: give the path of a directory as it is" in capsys.readouterr().err
 
 
-def test_logs_that_somebody_has_packed_are_read_and_strange_names_are_told(
+def test_compressed_logs_are_read_and_unexpected_names_are_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     files = {
@@ -184,7 +184,7 @@ def test_bad_input_is_one_line_and_nothing_is_written(
     assert not (tmp_path / "new").exists()
 
 
-def test_what_there_is_already_is_never_overwritten(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_existing_data_is_never_overwritten(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     root = source(tmp_path / "apache")
     (tmp_path / "new").mkdir()
     (tmp_path / "new" / "mine").write_text("")
@@ -214,7 +214,9 @@ def archived() -> bytes:
     return content.getvalue()
 
 
-def test_where_nothing_is_all_that_may_be_named_is_told(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_empty_source_is_reported_with_the_accepted_kinds(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert import_.main([str(tmp_path / "tree.jsonl"), str(tmp_path / "new")]) == 1
     assert "its zoo.cfg, or a tree in JSON lines" in capsys.readouterr().err
 
@@ -236,10 +238,10 @@ def test_files_of_other_kinds_are_told_apart(tmp_path: Path, capsys: pytest.Capt
 
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
-def test_a_snapshot_that_somebody_keeps_by_itself_is_enough_if_nobody_wrote_meanwhile(
+def test_a_lone_snapshot_is_enough_if_there_were_no_concurrent_writes(
     pack: Callable[[bytes], bytes], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """As the admin command `snapshot` gives it, under whatever name."""
+    """The snapshot comes from the admin command `snapshot`, and may have any name."""
     server = Server(3)
     server.run(20)
     kept, new = tmp_path / "monday", str(tmp_path / "new")
@@ -278,7 +280,7 @@ def test_a_dash_is_standard_input(tmp_path: Path) -> None:
     assert "/dev/stdin: line 3 is neither a session nor a znode ('/ü' appears in two lines)" in run.stderr.decode()
 
 
-def test_options_that_make_no_sense_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_options_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     lines = tmp_path / "tree.jsonl"
     lines.write_text('{"format": "zkstore tree", "version": 1, "zxid": "0x1"}\n')
     assert import_.main([str(lines), str(tmp_path / "new"), "--up-to", "1"]) == 1

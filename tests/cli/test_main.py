@@ -1,4 +1,4 @@
-"""`zkstore`: which command runs, and what is said where there is none."""
+"""The `zkstore` command: dispatch to subcommands, help and usage errors."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def test_without_a_command_the_help_comes_with_the_exit_code_of_wrong_usage(
 
 
 @pytest.mark.parametrize("arguments", [["--version"], ["-V"], ["version"]])
-def test_the_version_is_told(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_version_is_printed(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(arguments) == 0
     assert capsys.readouterr().out == f"zkstore {VERSION}\n"
     assert zkstore.__version__ == VERSION
@@ -63,7 +63,7 @@ def test_an_unknown_command_is_refused_in_one_line(capsys: pytest.CaptureFixture
         ("deleteall", "`shell deleteall`?"),
     ],
 )
-def test_habits_of_zookeepers_scripts_are_understood(
+def test_the_arguments_of_zookeepers_scripts_are_understood(
     typed: str, meant: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert cli.main([typed, "/a"]) == 2
@@ -88,7 +88,7 @@ def test_every_command_explains_itself(name: str, capsys: pytest.CaptureFixture[
         (PermissionError(13, "Permission denied", "/root/x"), 1, "zkstore verify: /root/x: Permission denied\n"),
     ],
 )
-def test_no_traceback_is_for_who_runs_a_command(
+def test_users_see_no_traceback(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], raised: BaseException, code: int, told: str
 ) -> None:
     def end(arguments: list[str]) -> int:
@@ -99,7 +99,7 @@ def test_no_traceback_is_for_who_runs_a_command(
     assert capsys.readouterr().err == told
 
 
-def test_a_current_directory_that_is_gone_is_told(
+def test_a_deleted_working_directory_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     gone = tmp_path / "gone"

@@ -1,4 +1,4 @@
-"""What `zkstore observe` makes of its arguments: flags for a server."""
+"""How `zkstore observe` translates its arguments into server flags."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ server.3=zk3:2888:3888:observer;2181
 
 
 @pytest.fixture
-def told(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+def server_flags(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The flags that the server was started with."""
     flags: list[str] = []
 
@@ -37,24 +37,24 @@ def told(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return flags
 
 
-def test_servers_that_are_named_go_on_as_they_are(told: list[str]) -> None:
+def test_named_servers_are_passed_on_unchanged(server_flags: list[str]) -> None:
     assert observe.main(["zk1:2888,zk2:2888", "--new", "--client-port", "2182"]) == 0
-    assert told == ["--observe", "zk1:2888,zk2:2888", "--client-port", "2182"]
+    assert server_flags == ["--observe", "zk1:2888,zk2:2888", "--client-port", "2182"]
 
 
-def test_servers_may_be_named_one_by_one(told: list[str]) -> None:
+def test_servers_may_be_named_one_by_one(server_flags: list[str]) -> None:
     assert observe.main(["zk1:2888", "zk2:2888,", "zk3:2888", "--client-port", "2182"]) == 0
-    assert told == ["--observe", "zk1:2888,zk2:2888,,zk3:2888", "--client-port", "2182"]
+    assert server_flags == ["--observe", "zk1:2888,zk2:2888,,zk3:2888", "--client-port", "2182"]
 
 
-def test_a_servers_file_says_who_votes_and_what_all_have_alike(tmp_path: Path, told: list[str]) -> None:
+def test_a_config_file_supplies_the_voters_and_the_shared_settings(tmp_path: Path, server_flags: list[str]) -> None:
     path = tmp_path / "zoo.cfg"
     path.write_text(f"dataDir=/var/lib/zookeeper\nclientPort=2181\ntickTime=3000\n{LINES}", encoding="utf-8")
     assert observe.main([str(path)]) == 0
-    assert told == ["--observe", "1=zk1:2888,2=[2001:db8:0:0:0:0:0:2]:2889", "--tick-ms", "3000"]
+    assert server_flags == ["--observe", "1=zk1:2888,2=[2001:db8:0:0:0:0:0:2]:2889", "--tick-ms", "3000"]
 
 
-def test_who_has_to_log_in_there_has_to_here(tmp_path: Path, told: list[str]) -> None:
+def test_required_authentication_carries_over_to_the_observer(tmp_path: Path, server_flags: list[str]) -> None:
     said = {
         "maxSessionTimeout": "90000",
         "sessionRequireClientSASLAuth": "true",
@@ -67,43 +67,45 @@ def test_who_has_to_log_in_there_has_to_here(tmp_path: Path, told: list[str]) ->
     lines = "".join(f"{key}={value}\n" for key, value in said.items())
     (tmp_path / "zoo.cfg").write_text(LINES + lines, encoding="utf-8")
     assert observe.main([str(tmp_path / "zoo.cfg")]) == 0
-    flags = dict(zip(told[::2], told[1::2], strict=True))
+    flags = dict(zip(server_flags[::2], server_flags[1::2], strict=True))
     config, _ = load(None, {name.removeprefix("--").replace("-", "_"): value for name, value in flags.items()}, {})
     assert config.require_sasl and config.enforce_auth_schemes == {"digest"} and config.skip_acl
     assert config.digest_algorithm == "sha256" and config.super_digest and config.session_timeout_ms_max == 90_000
 
 
 @pytest.mark.parametrize("line", ["secureClientPort=2281\n", "server.9=zk9:2888:3888;;2281\n"])
-def test_where_clients_come_by_tls_alone_they_do_here(tmp_path: Path, told: list[str], line: str) -> None:
+def test_a_tls_only_client_port_carries_over_to_the_observer(
+    tmp_path: Path, server_flags: list[str], line: str
+) -> None:
     lines = LINES.replace(";2181", "") + line + "ssl.keyStore.location=/etc/zk.pem\nssl.clientAuth=need\n"
     (tmp_path / "zoo.cfg").write_text(lines, encoding="utf-8")
     assert observe.main([str(tmp_path / "zoo.cfg")]) == 0
-    flags = dict(zip(told[::2], told[1::2], strict=True))
+    flags = dict(zip(server_flags[::2], server_flags[1::2], strict=True))
     assert (flags["--secure-client-port"], flags["--tls-certificate-file"]) == ("2281", "/etc/zk.pem")
     assert "--client-port" not in flags
 
 
-def test_who_listens_on_one_address_of_this_machine_does_so_as_an_observer(tmp_path: Path, told: list[str]) -> None:
+def test_a_local_listen_address_carries_over_to_the_observer(tmp_path: Path, server_flags: list[str]) -> None:
     here = ["--client-host", "127.0.0.1"]
     (tmp_path / "zoo.cfg").write_text(LINES.replace(";2181", ";127.0.0.1:2181"), encoding="utf-8")
     assert observe.main([str(tmp_path / "zoo.cfg")]) == 0
-    assert told[2:] == here
+    assert server_flags[2:] == here
     for host, flags in (("127.0.0.1", here), ("192.0.2.1", [])):
         (tmp_path / "zoo.cfg").write_text(f"clientPort=2181\nclientPortAddress={host}\n{LINES}", encoding="utf-8")
-        told.clear()
+        server_flags.clear()
         assert observe.main([str(tmp_path / "zoo.cfg")]) == 0
-        assert told[2:] == flags
+        assert server_flags[2:] == flags
 
 
-def test_all_addresses_of_a_voter_are_named(tmp_path: Path, told: list[str]) -> None:
+def test_all_addresses_of_a_voter_are_named(tmp_path: Path, server_flags: list[str]) -> None:
     lines = "server.1=zk1:2888:3888|zk1b:2889:3889;2181\nserver.2=zk2:2888:3888;2181\n"
     (tmp_path / "zoo.cfg").write_text(lines, encoding="utf-8")
     assert observe.main([str(tmp_path / "zoo.cfg")]) == 0
-    assert told == ["--observe", "1=zk1:2888|zk1b:2889,2=zk2:2888"]
+    assert server_flags == ["--observe", "1=zk1:2888|zk1b:2889,2=zk2:2888"]
 
 
-def test_an_only_voter_is_observed_where_it_was_told_not_to_stand_alone(
-    tmp_path: Path, told: list[str], capsys: pytest.CaptureFixture[str]
+def test_a_single_voter_is_observed_if_standalone_mode_is_disabled(
+    tmp_path: Path, server_flags: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "zoo.cfg"
     path.write_text("server.1=zk1:2888:3888\n", encoding="utf-8")
@@ -111,28 +113,30 @@ def test_an_only_voter_is_observed_where_it_was_told_not_to_stand_alone(
     assert "server.1 is the only voter" in capsys.readouterr().err
     path.write_text("server.1=zk1:2888:3888\nstandaloneEnabled=false\n", encoding="utf-8")
     assert observe.main([str(path)]) == 0
-    assert told == ["--observe", "1=zk1:2888"]
+    assert server_flags == ["--observe", "1=zk1:2888"]
 
 
 @pytest.mark.parametrize("whom", ["/nowhere/zoo.cfg", "zoo.cfg.dynamic.100000000", "http://zk1:2888", "zk1:2888/app"])
-def test_what_is_no_file_is_answered_by_both_ways_to_name_an_ensemble(
-    whom: str, told: list[str], capsys: pytest.CaptureFixture[str]
+def test_a_missing_file_gets_a_hint_with_both_ways_to_name_an_ensemble(
+    whom: str, server_flags: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert observe.main([whom]) == 2
     complaint = capsys.readouterr().err
     assert "give a server's zoo.cfg, or name the voters, as in zk1:2888,zk2:2888" in complaint
-    assert told == []
+    assert server_flags == []
 
 
 @pytest.mark.parametrize(
     ("name", "line"), [("zoo.cfg", "dynamicConfigFile={}"), ("zoo.toml", 'dynamic_config_file = "{}"')]
 )
-def test_the_servers_may_stand_in_a_file_of_their_own(tmp_path: Path, told: list[str], name: str, line: str) -> None:
+def test_the_servers_may_stand_in_a_file_of_their_own(
+    tmp_path: Path, server_flags: list[str], name: str, line: str
+) -> None:
     members = tmp_path / "zoo.cfg.dynamic"
     members.write_text(LINES, encoding="utf-8")
     (tmp_path / name).write_text(line.format(members) + "\n", encoding="utf-8")
     assert observe.main([str(tmp_path / name)]) == 0
-    assert told == ["--observe", "1=zk1:2888,2=[2001:db8:0:0:0:0:0:2]:2889"]
+    assert server_flags == ["--observe", "1=zk1:2888,2=[2001:db8:0:0:0:0:0:2]:2889"]
 
 
 @pytest.mark.parametrize(
@@ -143,9 +147,9 @@ def test_the_servers_may_stand_in_a_file_of_their_own(tmp_path: Path, told: list
         (["--nwe", "zk1"], "there is no option --nwe"),
     ],
 )
-def test_what_makes_no_sense_starts_no_server(
+def test_invalid_arguments_start_no_server(
     tmp_path: Path,
-    told: list[str],
+    server_flags: list[str],
     arguments: list[str],
     complaint: str,
     capsys: pytest.CaptureFixture[str],
@@ -155,11 +159,11 @@ def test_what_makes_no_sense_starts_no_server(
     monkeypatch.chdir(tmp_path)
     assert observe.main(arguments) == 2
     assert complaint in capsys.readouterr().err
-    assert told == []
+    assert server_flags == []
 
 
 @pytest.mark.parametrize("arguments", [["--client-prot", "2182"], ["--client-port", "none"]])
-def test_a_flag_that_makes_no_sense_is_answered_in_the_name_of_observe(
+def test_an_invalid_flag_is_reported_under_the_name_observe(
     arguments: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     with suppress(SystemExit):
@@ -171,7 +175,7 @@ def test_a_flag_that_makes_no_sense_is_answered_in_the_name_of_observe(
 
 @pytest.fixture
 def started(monkeypatch: pytest.MonkeyPatch) -> list[Config]:
-    """The configurations that came as far as a server."""
+    """The configurations with which a server was started."""
     configs: list[Config] = []
 
     def run(config: Config) -> int:
@@ -208,7 +212,7 @@ def test_an_observers_own_directory_is_used_again(tmp_path: Path, started: list[
     assert observe.main([voter.address, "--data-dir", str(tmp_path), "--admin-enabled", "false"]) == 0
 
 
-def test_the_page_moves_to_another_port_unless_the_taken_one_was_asked_for(
+def test_the_web_ui_moves_to_another_port_unless_the_taken_one_was_requested(
     tmp_path: Path, started: list[Config], caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     taken, free = free_ports(2)

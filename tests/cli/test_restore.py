@@ -1,4 +1,4 @@
-"""`zkstore backup` and `zkstore restore` as people use them, beside a live server."""
+"""`zkstore backup` and `zkstore restore` with a live server."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def test_a_long_restore_into_a_server_tells_how_far_it_is(
     assert "4 of 4 writes are made" in told
 
 
-def test_what_is_there_is_not_touched_unless_told(
+def test_existing_znodes_are_not_overwritten_by_default(
     server: ServerProcess, client: KazooClient, saved: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     client.set("/app/1", b"later")
@@ -90,7 +90,7 @@ def test_what_is_there_is_not_touched_unless_told(
     assert client.get("/app/1")[0] == b"later"
 
 
-def test_the_root_is_not_touched_unless_told(
+def test_the_root_is_not_overwritten_by_default(
     server: ServerProcess, client: KazooClient, saved: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     client.create("/copy", b"made after the backup")
@@ -100,7 +100,7 @@ def test_the_root_is_not_touched_unless_told(
     assert client.get("/copy")[0] == b"made after the backup"
 
 
-def test_a_server_that_nobody_has_used_takes_all_without_being_told(saved: Path, tmp_path: Path) -> None:
+def test_an_unused_server_takes_the_whole_backup_without_a_flag(saved: Path, tmp_path: Path) -> None:
     with Server(tmp_path / "unused") as unused:
         to = ["--to", unused.address]
         assert restore.main([str(saved), "--subtree", "/", *to]) == 0
@@ -135,7 +135,7 @@ def test_a_dry_run_shows_and_overwrite_makes_it_what_it_was(
 
 
 @pytest.mark.parametrize("flag", [["--dry-run"], ["--overwrite"], ["--as", "/copy"]])
-def test_what_is_for_a_live_server_makes_no_directory(
+def test_options_for_a_live_server_create_no_directory(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], flag: list[str]
 ) -> None:
     with pytest.raises(SystemExit) as stopped:
@@ -152,7 +152,7 @@ def test_what_is_for_a_live_server_makes_no_directory(
         (["n"], False),
     ],
 )
-def test_who_stops_it_is_told_what_may_be_written_already(
+def test_an_interrupted_restore_reports_what_may_have_been_written(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, told: list[str], is_begun: bool
 ) -> None:
     def interrupted(*_: object, **__: object) -> None:
@@ -163,7 +163,7 @@ def test_who_stops_it_is_told_what_may_be_written_already(
     assert ("Run the same command again to finish" in capsys.readouterr().err) is is_begun
 
 
-def test_what_came_later_goes_unless_it_stands_above_a_living_ephemeral(
+def test_newer_znodes_are_deleted_unless_they_have_a_live_ephemeral_below(
     server: ServerProcess, client: KazooClient, saved: Path
 ) -> None:
     client.create("/app/workers/group/w1", ephemeral=True, makepath=True)
@@ -185,7 +185,7 @@ def test_a_living_ephemeral_in_the_way_is_named_before_anything_is_written(
 
 
 @pytest.mark.parametrize("command", [backup.main, restore.main])
-def test_who_one_is_has_to_be_said_in_full(command: Callable[[list[str]], int], saved: Path) -> None:
+def test_incomplete_credentials_are_refused(command: Callable[[list[str]], int], saved: Path) -> None:
     for wrong in ("digest", ":me:secret"):
         with pytest.raises(SystemExit) as stop:
             command([str(saved), "out", "--auth", wrong])

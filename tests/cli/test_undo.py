@@ -1,4 +1,4 @@
-"""`zkstore undo` against a live server: shown, compared, applied, and refused where somebody was there meanwhile."""
+"""`zkstore undo` against a live server: preview, apply, and refusal after concurrent changes."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def disturb(client: KazooClient) -> None:
     client.set_acls("/app", [make_acl("world", "anyone", all=True), make_acl("ip", "127.0.0.1", read=True)])
 
 
-def test_a_subtree_is_shown_and_taken_back(
+def test_a_subtree_is_previewed_and_undone(
     server: ServerProcess, client: KazooClient, since: str, capsys: Captured
 ) -> None:
     disturb(client)
@@ -77,7 +77,7 @@ def test_a_subtree_is_shown_and_taken_back(
     assert len(client.get_acls("/app")[0]) == 1
 
 
-def test_one_txn_is_taken_back(server: ServerProcess, client: KazooClient, capsys: Captured) -> None:
+def test_one_txn_is_undone(server: ServerProcess, client: KazooClient, capsys: Captured) -> None:
     with client.transaction() as multi:
         multi.set_data("/app/a", b"multi")
         multi.create("/app/m", b"m")
@@ -94,7 +94,7 @@ def test_one_txn_is_taken_back(server: ServerProcess, client: KazooClient, capsy
     assert client.exists("/app/m") is None
 
 
-def test_a_create_is_not_taken_back_below_znodes_that_came_later(
+def test_a_create_is_not_undone_if_the_znode_has_newer_children(
     server: ServerProcess, client: KazooClient, capsys: Captured
 ) -> None:
     zxid = hex(client.exists("/app/b").czxid)
@@ -104,7 +104,7 @@ def test_a_create_is_not_taken_back_below_znodes_that_came_later(
     assert client.exists("/app/b/c") is not None
 
 
-def test_what_stood_below_a_znode_that_is_gone_too_waits_for_that(
+def test_a_deleted_znode_is_not_restored_before_its_deleted_parent(
     server: ServerProcess, client: KazooClient, capsys: Captured
 ) -> None:
     client.delete("/app/b/c")
@@ -119,7 +119,7 @@ def test_what_stood_below_a_znode_that_is_gone_too_waits_for_that(
     assert client.get("/app/b/c")[0] == b"deep"
 
 
-def test_what_stands_above_a_living_ephemeral_stays(
+def test_the_ancestors_of_a_live_ephemeral_stay(
     server: ServerProcess, client: KazooClient, since: str, capsys: Captured
 ) -> None:
     client.create("/app/workers/group/w1", ephemeral=True, makepath=True)
@@ -159,7 +159,7 @@ def test_wrong_usage_exits_with_two(arguments: list[str]) -> None:
     assert stop.value.code == 2
 
 
-def test_a_source_that_is_none_is_told(tmp_path: pytest.TempPathFactory, capsys: Captured) -> None:
+def test_an_invalid_source_is_reported(tmp_path: pytest.TempPathFactory, capsys: Captured) -> None:
     assert undo.main([f"{tmp_path}/nothing", "--txn", "1"]) == 1
     assert "nothing" in capsys.readouterr().err
 

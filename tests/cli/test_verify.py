@@ -1,4 +1,4 @@
-"""`zkstore verify` as people and scripts see it."""
+"""The output and exit codes of `zkstore verify`."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ def directory(tmp_path: Path) -> Path:
     return tmp_path / "data"
 
 
-def test_a_sound_directory_is_said_to_be_well(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_intact_directory_is_reported_as_intact(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert verify.main([str(directory)]) == 0
     assert capsys.readouterr().out.startswith("all is well: 1 segments with 2 txns")
 
 
-def test_damage_is_listed_and_told_by_the_exit_code(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_damage_is_listed_and_sets_the_exit_code(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     log = directory / "log" / "data.mdb"
     content = bytearray(log.read_bytes())
     at = content.index(b"zkS\x01") + 60
@@ -51,7 +51,7 @@ def test_a_directory_in_use_is_not_read(directory: Path, capsys: pytest.CaptureF
     store.close()
 
 
-def test_who_may_not_read_a_directory_is_not_sent_to_another_command(
+def test_an_unreadable_directory_does_not_suggest_another_command(
     directory: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refused(*_: object, **__: object) -> None:
@@ -63,7 +63,7 @@ def test_who_may_not_read_a_directory_is_not_sent_to_another_command(
     assert capsys.readouterr().err == f"zkstore verify: {directory}: cannot be read\n"
 
 
-def test_what_is_no_directory_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_path_that_is_not_a_directory_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert verify.main([str(tmp_path / "nowhere")]) == 1
     assert "nowhere" in capsys.readouterr().err
     (tmp_path / "backup").touch()
@@ -88,7 +88,7 @@ def test_a_backup_is_checked_and_saved_from_like_a_directory(
     assert "6 znodes" in capsys.readouterr().out
 
 
-def test_what_is_right_is_saved_into_a_new_directory(
+def test_intact_data_is_saved_into_a_new_directory(
     directory: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     new = tmp_path / "new"
@@ -102,7 +102,7 @@ def test_what_is_right_is_saved_into_a_new_directory(
     assert "this directory is not empty" in capsys.readouterr().err
 
 
-def test_damage_names_the_command_that_saves_what_is_right_and_that_tells_what_it_left_out(
+def test_damage_names_the_repair_command_which_reports_what_it_left_out(
     directory: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     log = directory / "log" / "data.mdb"

@@ -1,4 +1,4 @@
-"""A server for the client's tests: it speaks frames over memory and does what each test tells it, nothing else."""
+"""A scripted in-memory server for the client's tests. It sends only the frames that a test tells it to."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class FakeConnection:
         self.received = b""
 
     async def frame(self) -> bytes | None:
-        """The next frame's payload; None once either side has closed."""
+        """Return the next frame's payload, or None once either side has closed."""
         while len(self.received) < 4 or len(self.received) < 4 + int.from_bytes(self.received[:4], "big"):
             try:
                 data = await self.stream.receive_some()
@@ -46,7 +46,7 @@ class FakeConnection:
         return payload
 
     async def handshake(self, *, session_id: int = 7, timeout_ms: int | None = None, read_only: bool = False) -> Any:
-        """Take the ConnectRequest, grant the session, and return what was asked. A timeout of 0 refuses it."""
+        """Read the ConnectRequest, grant the session, and return the request. A timeout of 0 refuses the session."""
         payload = await self.frame()
         assert payload is not None
         asked = ConnectRequest.decode(Reader(payload))
@@ -56,7 +56,7 @@ class FakeConnection:
         return asked
 
     async def request(self) -> tuple[int, int, Reader]:
-        """The next request's xid, opcode and body. Pings are answered and left out."""
+        """Return the next request's xid, opcode and body. Pings get a reply and are skipped."""
         while True:
             payload = await self.frame()
             assert payload is not None, "the client closed the connection"
@@ -73,13 +73,13 @@ class FakeConnection:
         await self.reply(XID_NOTIFICATION, WatcherEvent(event_type, 3, path).encode(), zxid=zxid)
 
     async def answer(self, body: bytes = b"", *, code: int = 0, zxid: int = 1) -> tuple[int, Reader]:
-        """Take one request and answer it; return its opcode and body."""
+        """Read one request, reply to it, and return its opcode and body."""
         xid, opcode, reader = await self.request()
         await self.reply(xid, body, code=code, zxid=zxid)
         return opcode, reader
 
     async def until_closed(self) -> None:
-        """Let the client close its session, or just go."""
+        """Wait until the client closes its session or disconnects."""
         while (payload := await self.frame()) is not None:
             header = RequestHeader.decode(Reader(payload))
             with suppress(trio.BrokenResourceError):
@@ -90,7 +90,7 @@ class FakeConnection:
 
 
 class FakeServer:
-    """Every address that the client dials; `accept` gives the connections in order."""
+    """Stands in for every address that the client dials. `accept` returns the connections in order."""
 
     def __init__(self) -> None:
         self.dialled: list[Address] = []
@@ -123,7 +123,7 @@ def server() -> FakeServer:
 
 @pytest.fixture
 def connect(server: FakeServer) -> Callable[..., zkstore.client.Client]:
-    """`zkstore.client.connect` to the fake server, with the dice fixed."""
+    """`zkstore.client.connect` to the fake server, with a fixed random seed."""
 
     def connect_to_fake(servers: str = "one:1", **options: Any) -> zkstore.client.Client:
         return zkstore.client.connect(servers, dial=server.dial, rng=random.Random(1), **options)

@@ -1,4 +1,4 @@
-"""What a user gives that no server can be asked, and what is said of it in the line that gave it."""
+"""Invalid arguments raise in the call that passes them, before any request is sent."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ WRONG: dict[str, tuple[Any, str]] = {
 @pytest.mark.parametrize("wrong", WRONG)
 async def test_a_value_of_another_type_is_refused_before_anything_is_sent(wrong: str) -> None:
     ask, complaint = WRONG[wrong]
-    client: Client = connect("one:1")  # never entered: what waited for a server would hang
+    client: Client = connect("one:1")  # It is never entered, so a call that waited for a server would hang.
 
     with pytest.raises(TypeError, match=complaint):
         await ask(client)
@@ -57,7 +57,7 @@ async def test_a_value_of_another_type_is_refused_before_anything_is_sent(wrong:
         (lambda client: client.delete("/zookeeper/quota", recursive=True), "belongs to the server"),
     ],
 )
-async def test_what_no_server_would_take_is_refused_before_anything_is_sent(ask: Any, complaint: str) -> None:
+async def test_an_invalid_value_is_refused_before_anything_is_sent(ask: Any, complaint: str) -> None:
     with pytest.raises(BadArgumentsError, match=complaint):
         await ask(connect("one:1"))
 
@@ -89,7 +89,7 @@ async def test_a_path_with_half_a_character_is_refused_and_not_read_as_another()
     ],
     ids=str,
 )
-def test_what_would_end_the_session_s_task_is_refused_by_connect(options: dict[str, Any], complaint: str) -> None:
+def test_connect_refuses_arguments_that_would_crash_the_session_task(options: dict[str, Any], complaint: str) -> None:
     with pytest.raises((TypeError, ConfigError), match=complaint) as refused:
         connect(**{"servers": "one:1", **options})
 

@@ -1,4 +1,4 @@
-"""What people reach for first, with a real server: parents, recursive deletes, transactions, retries, and errors."""
+"""The client's conveniences on a real server: parents, recursive deletes, transactions, retries and errors."""
 
 from __future__ import annotations
 
@@ -62,13 +62,13 @@ def test_every_blocking_class_that_a_user_can_hold_is_exported() -> None:
     from zkstore.client.threads import objects
 
     names = {name for name in vars(objects) if name.startswith("Blocking")}
-    assert names - set(zkstore.client.__all__) == {"BlockingMembers"}  # only a base class
+    assert names - set(zkstore.client.__all__) == {"BlockingMembers", "BlockingWrapper"}  # only base classes
 
 
 # --- parents --------------------------------------------------------------------------------------
 
 
-def test_makepath_creates_lasting_parents_and_the_chroot(servers: str, client: BlockingClient) -> None:
+def test_makepath_creates_persistent_parents_and_the_chroot(servers: str, client: BlockingClient) -> None:
     with connect_blocking(f"{servers}/a/b") as below:
         assert below.create("/c/", ephemeral=True, sequential=True, makepath=True) == "/c/0000000000"
         assert below.create_with_stat("/d/e", b"x", makepath=True)[1].data_length == 1
@@ -77,7 +77,9 @@ def test_makepath_creates_lasting_parents_and_the_chroot(servers: str, client: B
     assert (client.children("/a/b/c"), client.get("/x/y")[0]) == ([], b"top")
 
 
-def test_a_stranger_can_add_to_the_parents_of_a_secret_but_not_replace_it(servers: str, client: BlockingClient) -> None:
+def test_an_anonymous_client_can_add_to_the_parents_of_a_secret_but_not_replace_it(
+    servers: str, client: BlockingClient
+) -> None:
     with connect_blocking(servers, auth=[("digest", b"alice:secret")], acl=ALICE) as alice:
         alice.create("/teams/alice/password", b"x", makepath=True)
         assert alice.get_acl("/teams/alice/password")[0] == ALICE
@@ -115,7 +117,7 @@ def test_a_missing_parent_and_a_missing_chroot_are_named(real: Server) -> None:
 # --- recursive deletes ----------------------------------------------------------------------------
 
 
-def test_a_wide_and_deep_tree_is_deleted_and_its_neighbour_stays(client: BlockingClient) -> None:
+def test_a_wide_and_deep_tree_is_deleted_and_its_sibling_stays(client: BlockingClient) -> None:
     with client.transaction() as tree:
         tree.create("/top").create("/top-2")
         for number in range(1200):
@@ -147,7 +149,7 @@ def test_an_unreadable_znode_is_deleted_unless_it_has_children(client: BlockingC
 
 
 @pytest.mark.parametrize("rounds", [3, 1000])
-def test_a_recursive_delete_takes_along_what_others_change_meanwhile_but_not_for_ever(
+def test_a_recursive_delete_retries_after_concurrent_changes_but_not_for_ever(
     servers: str, client: BlockingClient, monkeypatch: pytest.MonkeyPatch, rounds: int
 ) -> None:
     client.ensure_path("/top/a/0")

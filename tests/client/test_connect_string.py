@@ -40,7 +40,7 @@ def test_a_connect_string_names_servers_and_a_chroot(text: str, addresses: list[
 @pytest.mark.parametrize(
     "text", ["", ",", "/app", "a:x", "a:0", "a:65536", "::1", "a:1//b", "a:1/b/../c", "a:1/\udcff"]
 )
-def test_a_connect_string_that_makes_no_sense_is_refused_with_its_text(text: str) -> None:
+def test_an_invalid_connect_string_is_refused_with_its_text(text: str) -> None:
     with pytest.raises(ConfigError) as caught:
         parse(text)
     assert repr(text) in str(caught.value)
@@ -80,7 +80,7 @@ def test_an_address_is_written_as_it_is_read() -> None:
 
 
 @pytest.mark.parametrize(("user", "server"), [("/", "/app"), ("/a", "/app/a"), ("/a/b", "/app/a/b"), ("/ä", "/app/ä")])
-def test_a_chroot_stands_in_front_of_every_path(user: str, server: str) -> None:
+def test_a_chroot_prefixes_every_path(user: str, server: str) -> None:
     chroot = Chroot("/app")
     assert chroot.to_server(user) == server.encode()
     assert chroot.to_user(server.encode()) == user
@@ -91,7 +91,7 @@ def test_without_a_chroot_paths_stay_as_they_are() -> None:
     assert Chroot("").to_user(b"/a") == "/a"
 
 
-def test_a_path_beside_the_chroot_stays_whole() -> None:
+def test_a_path_outside_the_chroot_is_unchanged() -> None:
     assert Chroot("/app").to_user(b"/apple") == "/apple"
 
 

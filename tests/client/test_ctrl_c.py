@@ -15,14 +15,14 @@ from zkstore.testing.servers import Server
 
 @pytest.fixture(autouse=True)
 def usual_signals() -> Iterator[None]:
-    """Trio leaves Ctrl-C alone where somebody else has taken it."""
+    """Restore the default SIGINT handler. Trio handles Ctrl-C only if no other handler is installed."""
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     yield
     signal.signal(signal.SIGINT, before)
 
 
 @pytest.mark.own_process
-def test_ctrl_c_amid_the_client_s_own_work_closes_the_session_in_order(zk_server: Server) -> None:
+def test_ctrl_c_inside_the_client_closes_the_session_cleanly(zk_server: Server) -> None:
     class Interrupting(Watch):
         def put(self, event: WatchEvent) -> None:
             signal.raise_signal(signal.SIGINT)

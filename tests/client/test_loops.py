@@ -1,4 +1,4 @@
-"""The same client under asyncio and trio, at a real server; and asyncio's own ways to cancel."""
+"""The client under asyncio and trio on a real server, including asyncio's kinds of cancellation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What recipes create on their way: lasting znodes, with an ACL that keeps secrets and shuts no team out."""
+"""The parents that recipes create: persistent znodes whose ACL protects secrets and locks no team out."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def _below(client: BlockingClient, path: str) -> list[str]:
 
 
 @pytest.mark.parametrize("recipe", USES)
-def test_two_teams_share_parents_that_no_stranger_can_empty(address: str, recipe: str) -> None:
+def test_two_teams_share_parents_that_no_anonymous_client_can_empty(address: str, recipe: str) -> None:
     with (
         _team(address, "red") as red,
         _team(address, "blue") as blue,

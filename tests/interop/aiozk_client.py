@@ -15,7 +15,7 @@ PATIENCE_S = 30.0
 
 
 def tell(step: str, value: object) -> None:
-    """One line."""
+    """Print a step's result as a line of JSON."""
     sys.stdout.write(json.dumps([step, value]) + "\n")
     sys.stdout.flush()
 

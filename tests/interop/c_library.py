@@ -1,4 +1,4 @@
-"""The C client, as Debian's libzookeeper_mt has it, through ctypes: what the tests need of zookeeper.h."""
+"""ctypes bindings for the parts of Apache's C client (Debian's libzookeeper_mt) that the tests use."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ class CClient:
         assert self._handle, "zookeeper_init gave no handle"
 
     def _called(self, handle: int, kind: int, state: int, path: bytes, context: int) -> None:
-        """In a thread of the library's."""
+        """Record an event. This runs in one of the library's threads."""
         events = self._sessions if kind == SESSION_EVENT else self._events
         events.put(Event(kind, state, path))
 
@@ -97,7 +97,7 @@ class CClient:
             pass
 
     def next_event(self) -> Event:
-        """The next that is not about the session."""
+        """Return the next event that is not a session event."""
         return self._events.get(timeout=DEADLINE_S)
 
     @property
@@ -105,7 +105,7 @@ class CClient:
         return int(self._library.zoo_client_id(self._handle)[0])
 
     def create(self, path: bytes, value: bytes | None, flags: int = 0) -> tuple[int, bytes]:
-        """The code and the path as it came to be."""
+        """Return the code and the created path."""
         made = ctypes.create_string_buffer(256)
         length = -1 if value is None else len(value)
         code = self._library.zoo_create(
@@ -114,7 +114,7 @@ class CClient:
         return int(code), made.value
 
     def get(self, path: bytes, *, watch: bool = False) -> tuple[int, bytes | None, Stat]:
-        """The code, the data, and the Stat."""
+        """Return the code, the data and the Stat."""
         buffer = ctypes.create_string_buffer(_BUFFER_BYTES)
         length, stat = ctypes.c_int(_BUFFER_BYTES), Stat()
         watcher = self._on_event if watch else None
@@ -129,7 +129,7 @@ class CClient:
         return int(self._library.zoo_wexists(self._handle, path, watcher, None, ctypes.byref(stat)))
 
     def children(self, path: bytes, *, watch: bool = False) -> tuple[int, set[bytes]]:
-        """The code and the names."""
+        """Return the code and the children's names."""
         strings = _Strings()
         watcher = self._on_event if watch else None
         code = int(self._library.zoo_wget_children(self._handle, path, watcher, None, ctypes.byref(strings)))
@@ -144,7 +144,7 @@ class CClient:
         return int(self._library.zoo_delete(self._handle, path, version))
 
     def add_auth(self, scheme: bytes, credential: bytes) -> None:
-        """Without waiting for what comes of it."""
+        """Send the request without waiting for its result."""
         code = self._library.zoo_add_auth(self._handle, scheme, credential, len(credential), None, None)
         assert code == 0, f"zoo_add_auth gave {code}"
 

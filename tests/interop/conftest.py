@@ -21,7 +21,7 @@ Connect = Callable[..., KazooClient]
 StartServer = Callable[..., ServerProcess]
 
 USUAL_FLAGS = ("--tick-ms", "200", "--session-timeout-ms-max", str(DEADLINE_MS), "--four-letter-words", "*")
-"""A session that is meant to expire can be short, and every other one outlasts a busy machine's stalls."""
+"""With this tick, a session that should expire can be short, and the others outlast a busy machine's stalls."""
 
 
 @pytest.fixture
@@ -48,7 +48,7 @@ def server(start_server: StartServer) -> ServerProcess:
 
 @pytest.fixture(scope="session")
 def lasting_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    """One server for all tests that leave it as it is, but for znodes under names of their own."""
+    """A server shared by all tests that change only their own znodes."""
     directory = tmp_path_factory.mktemp("lasting-server")
     server = ServerProcess(directory / "data", *USUAL_FLAGS, "--connections-per-address-max", "0")
     server.start()
@@ -57,14 +57,14 @@ def lasting_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerP
 
 
 class Servers(NamedTuple):
-    """Several, in a connect string."""
+    """Several servers, as a connect string."""
 
     hosts: str
 
 
 @pytest.fixture(scope="session")
 def observed_ensemble(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
-    """Three of Apache's servers and an observer of ours, for all tests that leave them as they are."""
+    """Three Apache servers and a zkstore observer, shared by the tests that do not disturb them."""
     require_apache()
     home = tmp_path_factory.mktemp("observed-ensemble")
     with apache_ensemble.ensemble(home) as ensemble, ObservingServer(home, ensemble.quorum_addresses) as observer:
@@ -75,13 +75,13 @@ def observed_ensemble(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Serv
 
 @pytest.fixture(params=["zkstore", pytest.param("zkstore-and-apache", marks=pytest.mark.heavy)])
 def servers(request: pytest.FixtureRequest) -> ServerProcess | Servers:
-    """Where applications that work together find each other: one server of ours, or Apache's with our observer."""
+    """One zkstore server, or an Apache ensemble with a zkstore observer."""
     return request.getfixturevalue("lasting_server" if request.param == "zkstore" else "observed_ensemble")
 
 
 @pytest.fixture
 def root(request: pytest.FixtureRequest, lasting_server: ServerProcess) -> str:
-    """A znode of this test's own on the lasting server."""
+    """A znode for this test on the shared server."""
     path = f"/{request.node.name}".replace("[", "-").replace("]", "")
     with RawClient(lasting_server.port) as client:
         client.hello()

@@ -32,7 +32,7 @@ app.conf.update(worker_prefetch_multiplier=0, worker_enable_remote_control=False
 
 
 def order():
-    """Two holders at a time would give two orders the same number."""
+    """Create an order. Two concurrent lock holders would give two orders the same number."""
     with lock as held, connection.cursor() as cursor:
         (number,) = cursor.execute("select count(*) from orders").fetchone()
         time.sleep(0.005)

@@ -1,4 +1,4 @@
-"""Requests for the HTTP port that are mostly right, so that they get far, and wrong in a field or two."""
+"""Generates HTTP requests that are valid except for a field or two, so that they get past the first checks."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _RIGHT: Final[dict[str, Sequence[Any]]] = {
     "acl": (_OPEN,),
     "znodes": ({"/f": None},),
 }
-"""What each field may be, in a query or a body. `percentage` is never right: that would shed the bystander."""
+"""Candidate values of each query or body field. `percentage` is never valid, as that would disconnect the bystander."""
 
 _WRONG: Final[Sequence[Any]] = (
     *(_LEFT_OUT,) * 4,
@@ -88,7 +88,7 @@ class FuzzedRequest(NamedTuple):
 
 
 def routes_of(service: Service) -> list[tuple[str, str]]:
-    """Method and path of all routes that a server has, so that a new one is tried without a word here."""
+    """Return the method and path of every route of a server, so that new routes are fuzzed automatically."""
     routes = [*(each for source in http_routes.SOURCES for each in source(service.view))]
     return sorted({(route.method, route.path) for route in [*routes, *factory.for_server(service).routes]})
 

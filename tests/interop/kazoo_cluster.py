@@ -42,7 +42,7 @@ _SETTINGS: Final = (
     "readonlymode.enabled=true",
 )
 
-# And what more it has for an ensemble, in ticks.
+# The extra settings for an ensemble, in ticks.
 _ENSEMBLE_SETTINGS: Final = ("initLimit=4", "syncLimit=2")
 
 # Apache serves TLS through Netty, and Debian's zookeeper.jar names only some of Netty's parts.
@@ -64,7 +64,7 @@ class _Certificates:
     def _issue(authority: trustme.CA, *names: str) -> tuple[bytes, bytes]:
         issued = authority.issue_cert(*names)
         key = serialization.load_pem_private_key(issued.private_key_pem.bytes(), password=None)
-        # Apache reads no key in another envelope.
+        # Apache reads keys only in this format.
         envelope = serialization.PrivateFormat.PKCS8
         pem = key.private_bytes(serialization.Encoding.PEM, envelope, serialization.NoEncryption())
         return pem, b"".join(blob.bytes() for blob in issued.cert_chain_pems)
@@ -80,13 +80,13 @@ class _Ports(NamedTuple):
 
 
 def _free_ports(servers: int) -> list[_Ports]:
-    """Ports of so many servers, all different."""
+    """Return distinct free ports for this many servers."""
     numbers = iter(free_ports(servers * len(_Ports._fields)))
     return [_Ports(*itertools.islice(numbers, len(_Ports._fields))) for _ in range(servers)]
 
 
 class _Process(Protocol):
-    """What a server's process is started and stopped by."""
+    """The interface for starting and stopping a server process."""
 
     port: int
 
@@ -98,7 +98,7 @@ class _Process(Protocol):
 
 
 class _Apache:
-    """Debian's Apache ZooKeeper, for the comparison: the same calls as `ServerProcess` has."""
+    """Debian's Apache ZooKeeper, with the same methods as `ServerProcess`."""
 
     def __init__(self, home: Path, config: Path, jaas: Path, port: int) -> None:
         contestant = under_test.apache()
@@ -138,7 +138,7 @@ class _Apache:
         return under_test.is_serving(("127.0.0.1", self.port))
 
     def stop(self) -> int:
-        """SIGTERM, and wait; the exit code."""
+        """Send SIGTERM, wait, and return the exit code."""
         assert self._process is not None
         self._process.send_signal(signal.SIGTERM)
         return self._process.wait()
@@ -150,7 +150,7 @@ class _Apache:
             self._process.wait()
 
     def log_text(self) -> str:
-        """All that it wrote, over all starts."""
+        """Return its log of all runs."""
         log = self._home / "apache.log"
         return log.read_text(errors="replace") if log.exists() else ""
 
@@ -207,19 +207,19 @@ class ManagedZooKeeper:
         self._process.wait_until_ready()
 
     def stop(self) -> None:
-        """Stop the server in order, and keep its data."""
+        """Shut the server down, and keep its data."""
         if not self.running:
             return
         self._process.stop()
         self.running = False
 
     def reset(self) -> None:
-        """Stop the server and forget its data."""
+        """Stop the server and delete its data."""
         self.stop()
         shutil.rmtree(self._home / "data", ignore_errors=True)
 
     def destroy(self) -> None:
-        """Stop the server and forget all of it; it may be run again, at the same port."""
+        """Stop the server and delete all its files. It can be run again on the same port."""
         try:
             self.stop()
         finally:
@@ -228,12 +228,12 @@ class ManagedZooKeeper:
 
     @property
     def address(self) -> str:
-        """As clients want it."""
+        """The address for clients."""
         return f"{self.host}:{self.client_port}"
 
     @property
     def secure_address(self) -> str:
-        """As clients of TLS want it."""
+        """The address for TLS clients."""
         return f"{self.host}:{self.secure_client_port}"
 
     def get_logs(self, num_lines: int = 100) -> list[str]:
@@ -289,12 +289,12 @@ class ZookeeperCluster:
         self._servers = []
 
     def terminate(self) -> None:
-        """Stop all servers and forget their data; they may be started again."""
+        """Stop all servers and delete their data. They can be started again."""
         for server in self:
             server.destroy()
 
     def reset(self) -> None:
-        """Stop all servers and forget their data."""
+        """Stop all servers and delete their data."""
         for server in self:
             server.reset()
 
@@ -321,7 +321,7 @@ def test_name(nodeid: str) -> str:
 
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
-    """Note the outcome: the worst of setting up, running and tearing down."""
+    """Record a test's outcome: the worst of its setup, call and teardown."""
     name = test_name(report.nodeid)
     if report.failed or (report.skipped and _outcomes.get(name) != "failed"):
         _outcomes[name] = report.outcome

@@ -1,4 +1,4 @@
-"""A real server process: started, spoken to, killed, and started again at the same port on the same data."""
+"""Real server processes that a test can start, query, kill, and restart on the same port and data."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ _LOADED_LATER: Final = (
     "zkstore.server.cluster.ensemble_peers",
     "zkstore.server.metrics.reading",
 )
-"""Many servers import these after their start. The tests of the manual start servers that do so themselves."""
+"""Modules that many servers import after their start. The manual's tests start servers without this preloading."""
 
 
 @cache
 def nursery(code: str) -> Nursery:
-    """What all processes of this run that import this code are copied from."""
+    """Return the fork server for all processes of this run that import this code."""
     is_today = code == ENVIRONMENT["PYTHONPATH"]
     made = Nursery({**ENVIRONMENT, "PYTHONPATH": code, "PYTHONSAFEPATH": "1"}, _LOADED_LATER if is_today else ())
     atexit.register(made.close)
@@ -54,7 +54,7 @@ class _ForkedProcess(process.ServerProcess):
 
 
 def run_zkstore(*arguments: str, given: str = "") -> subprocess.CompletedProcess[str]:
-    """`zkstore ARGUMENTS` to its end, with `given` on its standard input."""
+    """Run `zkstore ARGUMENTS` to completion, with `given` on its standard input."""
     with TemporaryDirectory() as folder:
         stdin, stdout, stderr = (Path(folder) / name for name in ("in", "out", "errors"))
         stdin.write_text(given)
@@ -90,7 +90,7 @@ class ServerProcess(_ForkedProcess):
 
     @property
     def hosts(self) -> str:
-        """As clients want it."""
+        """The connect string for clients."""
         return f"127.0.0.1:{self.port}"
 
     def start(self) -> None:
@@ -117,7 +117,7 @@ class ServerProcess(_ForkedProcess):
         return self._stdout.read_bytes()
 
     def stop(self) -> int:
-        """SIGTERM, and wait; the exit code."""
+        """Send SIGTERM, wait, and return the exit code."""
         self.send(signal.SIGTERM)
         return self.wait()
 
@@ -127,7 +127,7 @@ class ServerProcess(_ForkedProcess):
             self.kill()
 
     def log_text(self) -> str:
-        """All that it wrote to stderr, over all starts."""
+        """Return its stderr of all runs."""
         return self.log().decode()
 
     def log_records(self) -> list[dict[str, Any]]:
@@ -136,17 +136,17 @@ class ServerProcess(_ForkedProcess):
         return [json.loads(line) for line in lines]
 
     def logged(self, *parts: str) -> list[str]:
-        """The messages that have all the parts in them."""
+        """Return the log messages that contain all of `parts`."""
         messages = [str(record["message"]) for record in self.log_records()]
         return [message for message in messages if all(part in message for part in parts)]
 
     def resident_bytes(self) -> int:
-        """What the process holds in memory now."""
+        """Return the process's resident memory."""
         fields = Path(f"/proc/{self.pid}/statm").read_text().split()
         return int(fields[1]) * os.sysconf("SC_PAGE_SIZE")
 
     def ask(self, word: bytes) -> bytes:
-        """The answer to a four-letter word."""
+        """Send a four-letter word, and return the response."""
         with socket.create_connection(("127.0.0.1", self.port), DEADLINE_S) as asking:
             asking.sendall(word)
             return b"".join(iter(partial(asking.recv, 65536), b""))

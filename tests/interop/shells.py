@@ -1,4 +1,4 @@
-"""The two command-line shells: Apache's zkCli.sh and `zkstore shell`, told what to do through their standard input."""
+"""Drives Apache's zkCli.sh and `zkstore shell` through their standard input."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from tools.harness.servers.under_test import BRIEF_JAVA
 ZKCLI: Final = Path("/usr/share/zookeeper/bin/zkCli.sh")
 
 
-class Said(NamedTuple):
-    """What a shell's session came to. `out` and `err` are lines."""
+class ShellOutput(NamedTuple):
+    """The result of a shell session. `out` and `err` are lists of lines."""
 
     code: int
     out: list[str]
@@ -34,28 +34,28 @@ class Shell:
         self.name = name
         self._command = tuple(command)
 
-    def run(self, server: ServerProcess, *lines: str) -> Said:
-        """One session from connect to `quit`."""
+    def run(self, server: ServerProcess, *lines: str) -> ShellOutput:
+        """Run one session, from connecting to `quit`."""
         return self._finish([*self._command, "-server", server.hosts], "\n".join([*lines, "quit", ""]))
 
-    def run_once(self, server: ServerProcess, *words: str) -> Said:
-        """One command, given as arguments."""
+    def run_once(self, server: ServerProcess, *words: str) -> ShellOutput:
+        """Run one command, given as arguments."""
         return self._finish([*self._command, "-server", server.hosts, *words], "")
 
-    def _finish(self, command: list[str], given: str) -> Said:
+    def _finish(self, command: list[str], given: str) -> ShellOutput:
         done = subprocess.run(
             command, input=given, env=ENVIRONMENT, capture_output=True, text=True, timeout=DEADLINE_S, check=False
         )
         err = [line for line in done.stderr.splitlines() if not line.startswith("SLF4J:")]
-        return Said(done.returncode, done.stdout.splitlines(), err)
+        return ShellOutput(done.returncode, done.stdout.splitlines(), err)
 
     def open(self, server: ServerProcess) -> OpenShell:
-        """A session that goes on; close it."""
+        """Start an interactive session. The caller must close it."""
         return OpenShell([*self._command, "-server", server.hosts])
 
 
 class OpenShell:
-    """A shell that somebody sits at."""
+    """A running interactive shell."""
 
     def __init__(self, command: list[str]) -> None:
         self._process = subprocess.Popen(
@@ -84,7 +84,7 @@ class OpenShell:
         self._process.stdin.flush()
 
     def wait_for(self, text: str) -> None:
-        """Until a line with this in it has been printed; what was printed before it counts no more."""
+        """Wait for a line that contains this text, and discard the output before it."""
         wait_until(lambda: any(text in line for line in self._lines))
         while text not in self._lines.pop(0):
             pass
@@ -93,7 +93,7 @@ class OpenShell:
         return any(text in line for line in self._lines)
 
     def close(self) -> None:
-        """Whether it wants to or not."""
+        """Kill the shell."""
         os.killpg(self._process.pid, signal.SIGKILL)
         self._process.wait()
         self._reader.join()
@@ -119,5 +119,5 @@ def zkcli(*flags: str) -> Shell:
 
 
 def zkstore_shell() -> Shell:
-    """Our own."""
+    """Return `zkstore shell`."""
     return Shell("zkstore shell", [sys.executable, "-m", "zkstore", "shell"])

@@ -1,4 +1,4 @@
-"""The admin commands of a server in use, beside those of Apache's: the same names and kinds of values."""
+"""The admin commands return the same field names and value types as Apache's."""
 
 from __future__ import annotations
 
@@ -41,8 +41,8 @@ def in_use(hosts: str) -> Iterator[None]:
         client.close()
 
 
-def told(hosts: str, admin_port: int) -> dict[str, Any]:
-    """What each command tells."""
+def responses(hosts: str, admin_port: int) -> dict[str, Any]:
+    """Return each command's response."""
 
     def get(path: str) -> str:
         asked = urllib.request.Request(f"http://127.0.0.1:{admin_port}/commands{path}", headers={"Authorization": "ip"})
@@ -56,7 +56,7 @@ def told(hosts: str, admin_port: int) -> dict[str, Any]:
 
 
 def shape(value: Any) -> Any:
-    """Names and kinds; what ids and paths lead to is looked at once."""
+    """Reduce a value to its names and types. A map keyed by ids or paths is represented by one entry."""
     if isinstance(value, dict):
         if all(re.fullmatch(r"[0-9]+|/.*", key) for key in value):
             return {"": shape(list(value.values()))}
@@ -83,11 +83,11 @@ def test_the_same_names_and_kinds_of_values(tmp_path: Path) -> None:
     apache = ApacheServer(tmp_path / "apache", settings=settings)
     try:
         apache.start()
-        theirs = told(apache.hosts, port)
+        theirs = responses(apache.hosts, port)
     finally:
         apache.kill()
     with Server(admin_port=port) as server:
-        ours = told(server.address, port)
+        ours = responses(server.address, port)
     assert ours.keys() == theirs.keys()
     for name in theirs.keys() - VALUES_DIFFER:
         assert shape(ours[name]) == shape(theirs[name]), name

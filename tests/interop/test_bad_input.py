@@ -1,4 +1,4 @@
-"""Clients that break the protocol, or only behave badly: each gets what it deserves, and the others notice nothing."""
+"""Clients that break the protocol or misbehave are refused or disconnected, and other clients are unaffected."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def assert_one_line_tells(server: ServerProcess, client_name: str, reason: str, 
     ],
     ids=["http", "tls", "empty", "negative", "huge", "too-long", "cut-short", "password-outside", "password-negative"],
 )
-def test_a_greeting_that_makes_no_sense_ends_the_connection(
+def test_an_invalid_handshake_ends_the_connection(
     lasting_server: ServerProcess, bystander: RawClient, sent: bytes, reason: str
 ) -> None:
     with RawClient(lasting_server.port) as client:
@@ -83,7 +83,7 @@ def test_a_greeting_that_makes_no_sense_ends_the_connection(
     ],
     ids=["negative", "huge", "too-long", "empty", "header-cut", "auth-cut", "auth-outside"],
 )
-def test_a_frame_that_makes_no_sense_ends_the_connection(
+def test_an_invalid_frame_ends_the_connection(
     lasting_server: ServerProcess, bystander: RawClient, sent: bytes, reason: str
 ) -> None:
     with RawClient(lasting_server.port) as client:
@@ -94,7 +94,7 @@ def test_a_frame_that_makes_no_sense_ends_the_connection(
         wait_until(lambda: lasting_server.logged(client.name, session, reason))
 
 
-def test_what_stood_before_a_broken_frame_is_answered(lasting_server: ServerProcess, root: str) -> None:
+def test_requests_before_a_broken_frame_get_their_replies(lasting_server: ServerProcess, root: str) -> None:
     path = root.encode() + b"/made"
     with RawClient(lasting_server.port) as client:
         client.hello()
@@ -184,7 +184,7 @@ def test_a_client_that_never_reads_costs_little_and_is_cut_off(server: ServerPro
         assert other.ask(create(1, b"/large", bytes(1_000_000))).code == 0
         before = server.resident_bytes()
         client.hello(timeout_ms=2000)
-        client.send(b"".join(get_data(xid, b"/large") for xid in range(3000)))  # three gigabytes of answers
+        client.send(b"".join(get_data(xid, b"/large") for xid in range(3000)))  # The replies add up to three gigabytes.
         for _ in range(200):
             assert other.ping().code == 0
         assert server.resident_bytes() - before < 64 << 20
@@ -216,7 +216,7 @@ def test_a_client_that_vanishes_in_the_middle_of_a_frame_leaves_nothing_behind(
     assert bystander.get(path) is None
 
 
-def test_a_request_of_a_vanished_client_that_was_whole_is_carried_out(
+def test_a_complete_request_of_a_vanished_client_is_executed(
     lasting_server: ServerProcess, root: str, bystander: RawClient
 ) -> None:
     path = root.encode() + b"/whole"
@@ -228,7 +228,7 @@ def test_a_request_of_a_vanished_client_that_was_whole_is_carried_out(
 
 
 @pytest.mark.parametrize("sent", [b"", b"ru", greeting()[:20]], ids=["silent", "half-a-word", "half-a-greeting"])
-def test_a_client_that_does_not_say_hello_in_time_is_sent_away(start_server: StartServer, sent: bytes) -> None:
+def test_a_client_without_a_timely_handshake_is_disconnected(start_server: StartServer, sent: bytes) -> None:
     server = start_server("--handshake-timeout-ms", "300")
     with RawClient(server.port) as client, RawClient(server.port) as other:
         other.hello()
@@ -239,7 +239,7 @@ def test_a_client_that_does_not_say_hello_in_time_is_sent_away(start_server: Sta
 
 
 def is_let_in(server: ServerProcess) -> bool:
-    """Whether one more gets a session now."""
+    """Return whether one more client gets a session now."""
     with RawClient(server.port) as late, contextlib.suppress(OSError):
         late.send(greeting())
         return late.receive_frame() is not None
@@ -261,7 +261,7 @@ def test_one_address_may_not_take_more_connections_than_allowed(start_server: St
         client.close()
 
 
-def test_all_together_may_not_take_more_connections_than_allowed(start_server: StartServer) -> None:
+def test_the_total_number_of_connections_is_limited(start_server: StartServer) -> None:
     server = start_server("--connections-max", "2")
     with RawClient(server.port) as one, RawClient(server.port) as two, RawClient(server.port) as refused:
         one.hello()
@@ -290,7 +290,7 @@ def test_two_thousand_idle_connections_slow_nobody_down(lasting_server: ServerPr
     wait_until(lambda: b"\nConnections: 20" not in lasting_server.ask(b"srvr"))
 
 
-def test_a_server_without_descriptors_serves_those_who_are_in(start_server: StartServer) -> None:
+def test_a_server_without_descriptors_serves_its_connected_clients(start_server: StartServer) -> None:
     flags = ("--connections-per-address-max", "0", "--checkpoint-txns", "20")
     server = start_server(*USUAL_FLAGS, *flags, open_files_max=160)
     clients = [RawClient(server.port) for _ in range(300)]

@@ -34,8 +34,8 @@ def ensemble(tmp_path: Path) -> Iterator[Ensemble]:
         server.close()
 
 
-def last_words(server: ServerProcess) -> re.Match[str]:
-    """The one line that says why a server has ended."""
+def exit_message(server: ServerProcess) -> re.Match[str]:
+    """Return the log line that says why a server exited."""
     [line] = [record["message"] for record in server.log_records() if record["level"] == "critical"]
     assert "Traceback" not in server.log_text()
     found = LAST_WORDS.fullmatch(line)
@@ -43,8 +43,8 @@ def last_words(server: ServerProcess) -> re.Match[str]:
     return found
 
 
-def spoil(directory: Path, path: bytes, old: bytes, new: bytes) -> None:
-    """Other data in a znode of a server that is down, in a checkpoint that is sound by itself."""
+def corrupt(directory: Path, path: bytes, old: bytes, new: bytes) -> None:
+    """Change a znode's data in a stopped server's checkpoint, and keep the checkpoint valid."""
     (directory / "clean").unlink()  # It names the digest, too.
     store = Store.open(directory)
     loaded = store.checkpoint.load()
@@ -69,14 +69,14 @@ def test_a_member_whose_tree_differs_from_its_leaders_ends_and_the_others_go_on(
     for server in ensemble.servers.values():
         assert server.stop() == 0
     wrong = ensemble.servers[1]
-    spoil(wrong.data_dir, b"/a", b"right", b"wrong")
+    corrupt(wrong.data_dir, b"/a", b"right", b"wrong")
     ensemble.start()
     with RawClient(ensemble.servers[ensemble.leader()].port) as client:
         client.hello()
         assert client.ask(create(1, b"/b")).code == 0
         assert wrong.wait() == 1
         assert client.ask(create(2, b"/c")).code == 0
-    told = last_words(wrong)
+    told = exit_message(wrong)
     assert told["invariant"] == "I15"
     evidence = Path(told["path"])
     assert evidence.parent == Path(told["root"]) == wrong.data_dir
@@ -90,7 +90,7 @@ def test_a_member_whose_tree_differs_from_its_leaders_ends_and_the_others_go_on(
     assert "/a" in differences.stdout
 
 
-def test_a_server_alone_ends_too_and_fills_no_disk_however_often_it_is_started(start_server: StartServer) -> None:
+def test_a_standalone_server_exits_too_and_restarts_do_not_fill_the_disk(start_server: StartServer) -> None:
     server = start_server()
     with RawClient(server.port) as client:
         client.hello()
@@ -102,7 +102,7 @@ def test_a_server_alone_ends_too_and_fills_no_disk_however_often_it_is_started(s
     store.close()
     server.launch()
     assert server.wait() == 1
-    told = last_words(server)
+    told = exit_message(server)
     assert (told["invariant"], told["text"]) == ("I2", "epoch 7 is adopted, but only 2 promised")
     assert run_zkstore("inspect", told["path"], "get", "/a").stdout == "kept\n"
     facts = json.loads((Path(told["path"]) / "facts.json").read_text())

@@ -1,4 +1,4 @@
-"""The examples of the manual's recipes that need more than its runner gives: both loops, Apache, three processes."""
+"""The manual's recipe examples that need both event loops, Apache, or three processes."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def test_the_web_service_has_at_most_40_lines() -> None:
 
 
 def settings_at(port: int, new: bytes | None = None) -> bytes | None:
-    """What a worker answers; None while it does not listen."""
+    """Return a worker's response, or None while it is not listening."""
     connection = HTTPConnection("127.0.0.1", port, timeout=DEADLINE_S)
     try:
         connection.request("GET" if new is None else "PUT", "/settings", new)

@@ -1,4 +1,4 @@
-"""Files that Apache's own reader takes are taken here, and mean the same."""
+"""Configuration files that Apache's parser accepts are accepted by zkstore, with the same meaning."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ class Writer:
 
 
 def meaning(config: Config) -> str:
-    """What the reader prints of a file."""
+    """Return what ConfigurationReader.java would print for this configuration."""
     ensemble = config.ensemble
     members = "" if ensemble is None else " ".join(sorted(ensemble.membership.format().split("\n")))
     server_id = "" if ensemble is None else str(ensemble.server_id)
@@ -104,7 +104,7 @@ def test_a_file_means_what_apaches_server_reads_in_it(tmp_path: Path) -> None:
         apaches = line.split("\t")
         ours = meaning(load(path, {}, {})[0]).split("\t")
         if not apaches[-1]:
-            apaches[-2] = ""  # a server alone has no use for its number
+            apaches[-2] = ""  # A standalone server does not use its id.
         if "tickTime" not in path.read_text():
             apaches[3:6] = ours[3:6]  # the defaults differ
         assert ours == apaches, f"seed {seed}, {path}:\n{path.read_text()}"

@@ -31,7 +31,7 @@ _SESSION_MS: Final = 3_000
 
 
 class Found(NamedTuple):
-    """What stands below a writer's znode."""
+    """The state below a writer's znode."""
 
     value: bytes | None
     pair: bytes | None
@@ -96,7 +96,7 @@ class Writer:
         return request(number, Opcode.MULTI, MultiRequest(ops).encode())
 
     def expect(self, count: int, *, with_ephemerals: bool) -> Found:
-        """What the first `count` writes make."""
+        """Return the state that the first `count` writes produce."""
         value = pair = 0
         names = [b"value", b"pair"]
         for number in range(1, count + 1):
@@ -114,12 +114,12 @@ class Writer:
         return Found(b"%d" % value, b"%d" % pair, frozenset(names))
 
     def find(self, client: RawClient) -> Found:
-        """What is there."""
+        """Read the actual state."""
         names = client.children(self.path)
         return Found(client.get(self.path + b"/value"), client.get(self.path + b"/pair"), frozenset(names))
 
     def check(self, found: Found, *, with_ephemerals: bool = True) -> int:
-        """Assert that `found` is what some first writes make, all acknowledged ones among them; how many."""
+        """Assert that `found` results from a prefix of the writes that has all acknowledged ones; return its length."""
         for count in range(self.acknowledged, self.sent + 1):
             if found == self.expect(count, with_ephemerals=with_ephemerals):
                 return count
@@ -132,7 +132,7 @@ class Writer:
 
 
 def crash_and_check(server: ServerProcess, round_: int, chance: random.Random) -> list[Writer]:
-    """A load, a kill in its middle, a start, and a look at everything that the load has done."""
+    """Kill the server under load, restart it, and check everything that the load wrote."""
     with RawClient(server.port) as client:
         client.hello()
         assert client.ask(create(1, b"/r%d" % round_)).code == 0

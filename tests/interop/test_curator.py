@@ -1,4 +1,4 @@
-"""Curator, which most Java programs use: its recipes, with applications at different servers and on the move."""
+"""Curator's recipes work with applications on different servers, and when sessions move between servers."""
 
 from __future__ import annotations
 

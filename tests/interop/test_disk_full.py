@@ -1,4 +1,4 @@
-"""A disk that fills up under a server: writes are refused, all else goes on, and with space writes go on, too."""
+"""On a full disk, a server refuses writes and keeps serving reads. Writes resume once there is space."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ def test_a_server_on_a_full_disk_can_be_stopped_and_started(
 def test_a_full_disk_of_any_kind_costs_writes_and_nothing_else(
     start_server: StartServer, connect: Connect, tmp_path: Path, kind: str, megabytes: int
 ) -> None:
-    """Some need space to write what is there already: btrfs always, XFS once files were copied."""
+    """Some file systems need free space to overwrite data: btrfs always, and XFS after files were copied."""
     with disks.disk_of(tmp_path, kind, megabytes) as disk:
         server = start_server("--tick-ms", "2000", data_dir=disk / "data", log_file=tmp_path / "log")
         client = connect(server)

@@ -1,4 +1,4 @@
-"""Three server processes that are one ensemble, under a real client: what it is for, and what it survives."""
+"""An ensemble of three server processes with real clients: replication, failover and recovery."""
 
 from __future__ import annotations
 
@@ -47,14 +47,14 @@ class Ensemble:
         return ",".join(server.hosts for server in self.servers.values())
 
     def mode(self, number: int) -> str:
-        """What a server says it is."""
+        """Return the mode that a server reports."""
         for line in self.servers[number].ask(b"srvr").decode().splitlines():
             if line.startswith("Mode: "):
                 return line.removeprefix("Mode: ")
         return "not serving"
 
     def leader(self) -> int:
-        """The one that says it leads, once there is one."""
+        """Wait for a leader, and return it."""
         found: list[int] = []
 
         def is_found() -> bool:
@@ -126,7 +126,7 @@ class Writer:
             try:
                 self._client.create(f"/load/{number}")
             except (KazooException, KazooTimeoutError):
-                continue  # Whether it was done is not known.
+                continue  # The outcome is unknown.
             self.acknowledged.append(str(number))
 
     def wait_for_more(self, count: int = 20) -> None:
@@ -138,7 +138,7 @@ class Writer:
         self._thread.join()
 
 
-def test_servers_say_what_they_are_when_they_are_ready(ensemble: Ensemble) -> None:
+def test_servers_report_their_mode_when_they_are_ready(ensemble: Ensemble) -> None:
     modes = sorted(server.ready_line.split(", ")[1] for server in ensemble.servers.values())
     assert modes == ["follower", "follower", "leader"]
     assert sorted(map(ensemble.mode, ensemble.servers)) == modes
@@ -271,8 +271,8 @@ def test_a_server_with_an_empty_directory_gets_everything(ensemble: Ensemble, co
     assert reader.get("/kept")[0] == b"data"
 
 
-def spoil_log(data_dir: Path) -> None:
-    """Change a bit of what was written, as a disk does that grows old."""
+def corrupt_log(data_dir: Path) -> None:
+    """Flip a bit in the log, as a failing disk would."""
     contents = {file: file.read_bytes() for file in (data_dir / "log").iterdir()}
     assert any(b"precious" in content for content in contents.values())
     for file, content in contents.items():
@@ -290,7 +290,7 @@ def test_a_member_with_a_damaged_log_sets_it_aside_and_gets_everything_from_the_
     reader.sync("/")
     reader.stop()
     damaged.kill()
-    spoil_log(damaged.data_dir)
+    corrupt_log(damaged.data_dir)
     damaged.start()
     [line] = damaged.logged("the data of this server is damaged", "set aside", "zxid")
     [aside] = damaged.data_dir.glob("damaged-*-log")
@@ -307,7 +307,7 @@ def test_a_member_with_a_damaged_log_sets_it_aside_and_gets_everything_from_the_
     assert len(damaged.logged("the data of this server is damaged")) == 1
 
 
-def test_a_wiped_server_and_one_that_lags_do_not_forget_for_the_one_that_knows(
+def test_a_wiped_server_and_a_lagging_one_do_not_outvote_the_one_with_the_data(
     ensemble: Ensemble, connect_to: Connect
 ) -> None:
     leader = ensemble.leader()
@@ -353,7 +353,7 @@ def test_two_new_servers_of_three_begin_without_the_third(tmp_path: Path, connec
 
 
 @pytest.mark.parametrize("number", [3, 1])
-def test_a_disk_that_gets_full_costs_its_server_its_part_until_there_is_space(
+def test_a_server_with_a_full_disk_drops_out_until_there_is_space(
     tmp_path: Path, connect_to: Connect, number: int
 ) -> None:
     ensemble = Ensemble(tmp_path)
@@ -380,9 +380,7 @@ def test_a_disk_that_gets_full_costs_its_server_its_part_until_there_is_space(
             each.close()
 
 
-def test_without_a_quorum_nobody_is_served_and_with_one_everybody_again(
-    ensemble: Ensemble, connect_to: Connect
-) -> None:
+def test_clients_are_served_only_while_there_is_a_quorum(ensemble: Ensemble, connect_to: Connect) -> None:
     client = connect_to(ensemble.hosts)
     client.create("/kept", b"data")
     alone, *others = ensemble.servers
@@ -408,7 +406,7 @@ def test_a_server_that_waits_for_others_can_be_stopped(tmp_path: Path) -> None:
     assert server.stdout() == b"", "it never served, and said so"
 
 
-def test_what_was_under_way_at_a_kill_of_all_is_there_for_all_or_for_nobody(
+def test_writes_in_flight_when_all_are_killed_survive_on_all_servers_or_on_none(
     ensemble: Ensemble, connect_to: Connect
 ) -> None:
     writer = Writer(connect_to(ensemble.hosts))

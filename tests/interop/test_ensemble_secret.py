@@ -1,4 +1,4 @@
-"""An ensemble that is given a secret while it serves, and servers that know of none."""
+"""Adding a secret to a running ensemble, also one with servers of a release that has no secrets."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ OTHER = SECRET[::-1]
 
 
 class Writer:
-    """Creates one znode after the other until it is told to stop; what it was promised is in `written`."""
+    """Creates znodes until it is stopped. `written` holds the acknowledged ones."""
 
     def __init__(self, hosts: str) -> None:
         self.written: list[str] = []
@@ -40,13 +40,13 @@ class Writer:
         number = 0
         while not self._stops.is_set():
             path = f"/w{number}"
-            with contextlib.suppress(NodeExistsError):  # The answer to an earlier attempt was lost with its server.
+            with contextlib.suppress(NodeExistsError):  # The reply to an earlier attempt was lost with its server.
                 self._client.retry(self._client.create, path)
             self.written.append(path)
             number += 1
 
     def writes_on(self) -> None:
-        """Returns when there is something new."""
+        """Wait until another write is acknowledged."""
         before = len(self.written)
         wait_until(lambda: len(self.written) > before + 3)
 
@@ -98,7 +98,7 @@ def test_a_running_ensemble_is_given_a_secret_and_then_another_one() -> None:
 
 
 class Mixed:
-    """Two servers of today's and a third one of the release."""
+    """Two servers of the current code and one of the first release."""
 
     def __init__(self, directory: Path, released: Path) -> None:
         self._directory = directory
@@ -116,7 +116,7 @@ class Mixed:
         return self._directory / f"{number}.cfg"
 
     def tell(self, number: int, *settings: str) -> None:
-        """What counts from its next start."""
+        """Write a server's configuration, which applies from its next start."""
         common = ["tickTime=200", "initLimit=25", "syncLimit=10", "4lw.commands.whitelist=*"]
         self._file(number).write_text("\n".join([*common, *settings, *self._lines, ""]), encoding="utf-8")
 
@@ -133,7 +133,7 @@ class Mixed:
         self.start(number)
 
     def leader(self) -> int:
-        """Waits for one."""
+        """Wait for a leader, and return it."""
         leading: list[int] = []
 
         def is_there() -> bool:
@@ -145,7 +145,7 @@ class Mixed:
         return leading[0]
 
     def work_together(self, name: str) -> None:
-        """Each writes, and all have it."""
+        """Write through each server, and check that all have the data."""
         for number, server in self.servers.items():
             client = KazooClient(server.hosts)
             client.start(timeout=DEADLINE_S)
@@ -164,7 +164,7 @@ def mixed(tmp_path: Path, released_code: Callable[[str], Path]) -> Iterator[Mixe
         server.close()
 
 
-def test_a_server_of_the_first_release_stays_welcome_until_a_secret_is_demanded(mixed: Mixed) -> None:
+def test_a_server_of_the_first_release_is_accepted_until_a_secret_is_required(mixed: Mixed) -> None:
     for number in IDS:
         mixed.tell(number)
     mixed.start(1, 3)

@@ -1,4 +1,4 @@
-"""Three server processes that speak TLS with each other, and whom they keep out."""
+"""TLS between three server processes, and the peers that they reject."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class SecureEnsemble:
         self.servers = {n: self.server(n) for n in IDS}
 
     def server(self, number: int, *settings: str, certificate: Path | None = None) -> ServerProcess:
-        """One that is not started."""
+        """Configure a server without starting it."""
         config = self.directory / f"zoo-{number}.cfg"
         given = [
             "tickTime=200",
@@ -54,7 +54,7 @@ class SecureEnsemble:
             self.servers[number].wait_until_ready()
 
     def create(self, path: str) -> None:
-        """By one server; seen at all that run."""
+        """Write through one server, and check that all running servers see it."""
         running = [server for server in self.servers.values() if server.is_running and server.port]
         clients = [KazooClient(server.hosts) for server in running]
         try:
@@ -85,7 +85,7 @@ def make(tmp_path: Path) -> Iterator[Callable[[], SecureEnsemble]]:
 
 
 def until_closed(connection: socket.socket) -> bytes:
-    """What comes until the other side closes."""
+    """Read until the other side closes."""
     connection.settimeout(DEADLINE_S)
     try:
         return b"".join(iter(partial(connection.recv, 4096), b""))
@@ -93,7 +93,7 @@ def until_closed(connection: socket.socket) -> bytes:
         return b""
 
 
-def test_servers_with_certificates_of_one_authority_are_an_ensemble_that_no_stranger_enters(
+def test_servers_with_certificates_of_one_authority_form_an_ensemble_and_reject_others(
     make: Callable[[], SecureEnsemble],
 ) -> None:
     ensemble = make()
@@ -112,7 +112,7 @@ def test_servers_with_certificates_of_one_authority_are_an_ensemble_that_no_stra
                 secure.sendall(b"\0\0\0\x05hello")
                 assert until_closed(secure) == b""
         except ssl.SSLError:
-            pass  # as soon as the handshake, by the version of TLS
+            pass  # Depending on the TLS version, the handshake itself fails.
     wait_until(lambda: first.logged("is refused", "shows no certificate"))
     ensemble.create("/still-sealed")
 
@@ -143,7 +143,7 @@ def test_a_server_that_calls_itself_by_another_ones_id_is_refused_by_name(make: 
 
 
 def test_an_ensemble_changes_to_tls_server_by_server(make: Callable[[], SecureEnsemble]) -> None:
-    """As ZooKeeper's administrators do it: take both, then dial with TLS, then take only that."""
+    """The steps are ZooKeeper's: accept both, then dial with TLS, then accept only TLS."""
     ensemble = make()
     steps = (
         ("sslQuorum=false", "portUnification=true"),

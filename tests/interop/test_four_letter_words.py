@@ -1,4 +1,4 @@
-"""Four-letter words over real sockets, asked as kazoo, nc and monitoring scripts ask them."""
+"""Four-letter words over real sockets, sent as kazoo, nc and monitoring scripts send them."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ WORDS = [
 ]
 
 
-def test_kazoo_asks(lasting_server: ServerProcess, connect: Connect) -> None:
+def test_kazoo_can_send_words(lasting_server: ServerProcess, connect: Connect) -> None:
     client = connect(lasting_server)
     assert client.command(b"ruok") == "imok"
     assert client.command(b"isro") == "rw"
@@ -44,7 +44,7 @@ def test_a_newline_after_the_word_and_a_half_closed_socket_change_nothing(lastin
         assert b"".join(iter(partial(asking.recv, 100), b"")) == b"imok"
 
 
-def test_a_large_answer_reaches_a_half_closed_socket_as_a_whole(
+def test_a_large_response_reaches_a_half_closed_socket_in_full(
     lasting_server: ServerProcess, root: str, connect: Connect
 ) -> None:
     client = connect(lasting_server, root)
@@ -59,7 +59,7 @@ def test_a_large_answer_reaches_a_half_closed_socket_as_a_whole(
 
 
 @pytest.mark.skipif(shutil.which("nc") is None, reason="there is no nc here")
-def test_nc_asks(lasting_server: ServerProcess) -> None:
+def test_nc_can_send_words(lasting_server: ServerProcess) -> None:
     asked = subprocess.run(
         ["nc", "-w", "5", "127.0.0.1", str(lasting_server.port)], input=b"ruok\n", capture_output=True, check=False
     )
@@ -84,7 +84,7 @@ def test_by_default_only_srvr_is_answered(start_server: StartServer) -> None:
             assert server.ask(word.encode()) == refusal.encode()
 
 
-def test_figures_follow_what_clients_do(start_server: StartServer, connect: Connect) -> None:
+def test_stats_follow_what_clients_do(start_server: StartServer, connect: Connect) -> None:
     server = start_server("--four-letter-words", "mntr,stat,cons,srst,dump,wchp,wchc")
 
     def stats() -> dict[str, str]:

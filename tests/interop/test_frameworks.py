@@ -105,7 +105,7 @@ class Shop:
         wait_until(lambda: sessions.isdisjoint(self.ensemble.leader(DEADLINE_S).sessions), self.log)
 
     def keep_ordering(self, order: Callable[[], None]) -> int:
-        """Order from several threads, before and after the leader is killed. Returns how often."""
+        """Place orders from several threads, before and after the leader is killed. Return their number."""
         is_enough = threading.Event()
 
         def go_on() -> int:

@@ -1,4 +1,4 @@
-"""Bytes that nobody chose, over real connections: the server answers or hangs up, and serves the others."""
+"""Random bytes over real connections: the server replies or disconnects, and keeps serving other clients."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ def check_that_others_are_served(server: ServerProcess) -> None:
 
 
 def check_every_request_is_answered(server: ServerProcess, requests: list[tuple[int, int, bytes]]) -> None:
-    """Each in order with its own xid; where one ends the connection, answers under way are lost with it."""
+    """Check that replies come in order with the right xids. If the connection ends, those in flight are lost."""
     is_ended = any(opcode in ENDING for _, opcode, _ in requests)
     with RawClient(server.port) as client:
         client.hello(timeout_ms=3000)
@@ -111,8 +111,8 @@ def check_every_request_is_answered(server: ServerProcess, requests: list[tuple[
         client.send(request(XID_PING, Opcode.PING))
         for xid, opcode, _ in requests:
             if opcode == Opcode.PING:
-                continue  # answered at once, whatever else is under way
-            reply = next_answer(client)
+                continue  # The reply comes at once, regardless of other requests in flight.
+            reply = next_reply(client)
             if reply is None and is_ended:
                 break
             assert reply is not None, f"no answer to opcode {opcode}"
@@ -123,8 +123,8 @@ def check_every_request_is_answered(server: ServerProcess, requests: list[tuple[
     check_that_others_are_served(server)
 
 
-def next_answer(client: RawClient) -> Reply | None:
-    """The next that is neither a watch event nor a ping's."""
+def next_reply(client: RawClient) -> Reply | None:
+    """Return the next reply that is neither a watch event nor a ping reply."""
     while (reply := client.reply()) is not None and reply.xid < 0:
         pass
     return reply

@@ -1,4 +1,4 @@
-"""Bad input at the HTTP port of three servers: the caller gets a sentence, and nobody else notices anything."""
+"""Bad input at the HTTP port of an ensemble gets a clear error, and affects no other client."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ ERROR_BYTES_MAX = 30_000  # JSON may need six bytes for a character
 LOG_LINE_BYTES_MAX = 10_000
 
 
-class Heard(NamedTuple):
+class Response(NamedTuple):
     status: int
     content: bytes
 
@@ -41,7 +41,7 @@ class Heard(NamedTuple):
         return str(json.loads(self.content)["error"])
 
 
-class Caller:
+class HttpClient:
     """A program that speaks HTTP to one server, and keeps its cookie."""
 
     def __init__(self, server: ServerProcess, *, is_owner: bool = False) -> None:
@@ -50,7 +50,7 @@ class Caller:
         if is_owner:
             self._headers["Authorization"] = f"Bearer {(server.data_dir / TOKEN_FILE).read_text().strip()}"
 
-    def send(self, sent: FuzzedRequest) -> Heard:
+    def send(self, sent: FuzzedRequest) -> Response:
         with closing(HTTPConnection("127.0.0.1", self._port, timeout=DEADLINE_S)) as connection:
             with suppress(BrokenPipeError, ConnectionResetError):  # A server may refuse a body before it has all of it.
                 connection.request(sent.method, sent.target, sent.body, self._headers | dict(sent.headers))
@@ -58,18 +58,18 @@ class Caller:
                 if cookie := response.getheader("Set-Cookie"):
                     self._headers["Cookie"] = cookie.partition(";")[0]
                 is_endless = response.getheader("Content-Type", "").startswith("text/event-stream")
-                return Heard(response.status, b"" if is_endless else response.read())
+                return Response(response.status, b"" if is_endless else response.read())
 
-    def ask(self, method: str, target: str, body: bytes = b"") -> Heard:
+    def ask(self, method: str, target: str, body: bytes = b"") -> Response:
         return self.send(FuzzedRequest(method, target, body))
 
-    def order(self, name: str, **fields: Any) -> Heard:
+    def order(self, name: str, **fields: Any) -> Response:
         return self.ask("POST", f"/api/{name}", json.dumps(fields).encode())
 
 
 @pytest.fixture(scope="module")
 def ensemble(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ensemble]:
-    """With ticks so long that only a fault ends a link or a session."""
+    """An ensemble with ticks so long that only a fault ends a link or a session."""
     flags = {"tick-ms": DEADLINE_MS // 10, "admin-enabled": "true", "admin-host": "127.0.0.1", "admin-port": 0}
     flags |= {"history-enabled": "true", "admin-command-interval-ms": 0, "admin-snapshot-enabled": "false"}
     made = Ensemble(tmp_path_factory.mktemp("http"), *(f"--{name}={value}" for name, value in flags.items()))
@@ -92,7 +92,7 @@ def ensemble(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ensemble]:
 
 @pytest.fixture(autouse=True)
 def bystanders(ensemble: Ensemble) -> Iterator[list[RawClient]]:
-    """A client of each server keeps its connection, which would end with a link; no log has a traceback or a flood."""
+    """One client per server. Afterwards each must still be connected, and no log may have a traceback or a flood."""
     bystanders = [RawClient(server.port) for server in ensemble.servers.values()]
     try:
         for bystander in bystanders:
@@ -114,18 +114,18 @@ def follower(ensemble: Ensemble) -> ServerProcess:
 
 
 @pytest.fixture
-def owner(follower: ServerProcess) -> Caller:
-    return Caller(follower, is_owner=True)
+def owner(follower: ServerProcess) -> HttpClient:
+    return HttpClient(follower, is_owner=True)
 
 
 # --- log-ins --------------------------------------------------------------------------------------
 
 
 def test_a_user_that_the_client_port_refuses_is_refused_over_http(follower: ServerProcess) -> None:
-    caller, user = Caller(follower), "u" * 5_000
-    heard = caller.order("login", scheme="digest", user=user, password="p")
-    assert heard.status == 400
-    assert heard.error.endswith("an identity has 5029 characters; the limit is 4096")
+    caller, user = HttpClient(follower), "u" * 5_000
+    response = caller.order("login", scheme="digest", user=user, password="p")
+    assert response.status == 400
+    assert response.error.endswith("an identity has 5029 characters; the limit is 4096")
     assert json.loads(caller.ask("GET", "/api/about").content)["who"] == []
     header = ("Authorization", f"digest {user}:p")
     assert caller.send(FuzzedRequest("POST", "/commands/shed", b'{"percentage": 0}', (header,))).status == 401
@@ -133,7 +133,7 @@ def test_a_user_that_the_client_port_refuses_is_refused_over_http(follower: Serv
 
 
 def test_the_longest_user_writes_through_a_follower(follower: ServerProcess) -> None:
-    caller = Caller(follower)
+    caller = HttpClient(follower)
     assert caller.order("login", scheme="digest", user="€" * 4_067, password="p").status == 200
     assert caller.ask("PUT", "/api/v1/storage/value", b"v").status == 200
 
@@ -180,18 +180,18 @@ TTLS = "it has to be a number from 1 to 1,099,511,627,775"
         ("login", {"scheme": "digest", "user": ["a"]}, "user has to be text in quotes"),
     ],
 )
-def test_a_wrong_field_is_named(owner: Caller, name: str, fields: dict[str, Any], error: str) -> None:
-    heard = owner.order(name, path="/value", **fields)
-    assert (heard.status, heard.error) == (400, error)
+def test_a_wrong_field_is_named(owner: HttpClient, name: str, fields: dict[str, Any], error: str) -> None:
+    response = owner.order(name, path="/value", **fields)
+    assert (response.status, response.error) == (400, error)
 
 
 @pytest.mark.parametrize("method", ["PUT", "DELETE"])
-def test_the_storage_api_takes_the_same_versions(owner: Caller, method: str) -> None:
-    heard = owner.ask(method, "/api/v1/storage/value?version=2147483648")
-    assert (heard.status, heard.error) == (400, f"version is '2147483648'; {VERSIONS}")
+def test_the_storage_api_takes_the_same_versions(owner: HttpClient, method: str) -> None:
+    response = owner.ask(method, "/api/v1/storage/value?version=2147483648")
+    assert (response.status, response.error) == (400, f"version is '2147483648'; {VERSIONS}")
 
 
-def test_a_czxid_may_be_decimal(owner: Caller) -> None:
+def test_a_czxid_may_be_decimal(owner: HttpClient) -> None:
     czxid = json.loads(owner.ask("GET", "/api/v1/storage/value?children=true").content)["stat"]["czxid"]
     statuses = [owner.order("set", path="/value", version=-1, czxid=str(each)).status for each in (czxid, czxid + 1)]
     assert statuses == [200, 409]
@@ -200,22 +200,22 @@ def test_a_czxid_may_be_decimal(owner: Caller) -> None:
 # --- sizes ----------------------------------------------------------------------------------------
 
 
-def test_a_value_is_taken_up_to_the_byte_that_the_client_port_takes(owner: Caller) -> None:
+def test_a_value_is_taken_up_to_the_byte_that_the_client_port_takes(owner: HttpClient) -> None:
     most = FRAME_BYTES_MAX + 4 - len(set_data(1, b"/value", b""))
     assert owner.ask("PUT", "/api/v1/storage/value", bytes(most)).status == 200
-    heard = owner.ask("PUT", "/api/v1/storage/value", bytes(most + 1))
-    assert heard.status == 413
-    assert heard.error == (
+    response = owner.ask("PUT", "/api/v1/storage/value", bytes(most + 1))
+    assert response.status == 413
+    assert response.error == (
         "the write to /value takes 1,048,576 bytes, and the server's limit is 1,048,575; send less, or raise "
         "jute.maxbuffer"
     )
 
 
-def test_every_way_to_write_refuses_too_much_before_it_writes_anything(owner: Caller) -> None:
+def test_every_way_to_write_refuses_too_much_before_it_writes_anything(owner: HttpClient) -> None:
     value = b"v" * 1_500_000
     data = base64.b64encode(value).decode()
     acl = [{"scheme": "digest", "id": f"{value.decode()}:p", "may": []}]
-    heard = [
+    response = [
         owner.ask("POST", "/api/v1/storage/large", value),
         owner.order("create", path="/large", data=data),
         owner.order("create", path="/large", acl=acl),
@@ -225,13 +225,13 @@ def test_every_way_to_write_refuses_too_much_before_it_writes_anything(owner: Ca
         owner.order("copy", path="/value", target="/" + "t" * (FRAME_BYTES_MAX - 30)),
         owner.ask("POST", "/api/import?path=/large", b'{"path": "/a"}\n{"path": "/a/b", "data": "%b"}' % value),
     ]
-    assert [each.status for each in heard] == [413] * len(heard)
-    assert max(len(each.content) for each in heard) < 5_000
+    assert [each.status for each in response] == [413] * len(response)
+    assert max(len(each.content) for each in response) < 5_000
     assert owner.ask("GET", "/api/v1/storage/large").status == 404
 
 
-def test_an_import_that_copies_the_largest_value_is_not_refused(owner: Caller) -> None:
-    def imported(size: int) -> Heard:
+def test_an_import_that_copies_the_largest_value_is_not_refused(owner: HttpClient) -> None:
+    def imported(size: int) -> Response:
         return owner.ask("POST", "/api/import?path=/fits", b'{"path": "/a", "data": "%b"}' % (b"v" * size))
 
     most = FRAME_BYTES_MAX + 4 - len(create(1, b"/fits")) - 18  # A multi adds a header and an end.
@@ -242,13 +242,13 @@ def test_an_import_that_copies_the_largest_value_is_not_refused(owner: Caller) -
 
 
 @pytest.mark.parametrize("target", ["/api/import?path=/x", "/api/set"])
-def test_deep_json_is_refused(owner: Caller, target: str) -> None:
-    heard = owner.ask("POST", target, b'{"path": "/a", "data": %b}' % (b"[" * 500_000 + b"]" * 500_000))
-    assert heard.status == 400
-    assert "nested too deeply" in heard.error
+def test_deep_json_is_refused(owner: HttpClient, target: str) -> None:
+    response = owner.ask("POST", target, b'{"path": "/a", "data": %b}' % (b"[" * 500_000 + b"]" * 500_000))
+    assert response.status == 400
+    assert "nested too deeply" in response.error
 
 
-def test_the_page_reaches_the_bottom_of_a_deep_tree(owner: Caller) -> None:
+def test_the_web_ui_reaches_the_bottom_of_a_deep_tree(owner: HttpClient) -> None:
     pieces = map(json.loads, owner.ask("GET", "/api/search?text=needle&path=/deep").content.splitlines())
     assert [found["path"] for piece in pieces for found in piece["found"]] == [f"{DEEP_PATH}/needle"]
     assert owner.order("create", path=f"{DEEP_PATH}/lock-", mode="ephemeral", sequential=True).status == 200
@@ -275,15 +275,15 @@ def test_no_request_makes_a_server_fail(
     for _ in range(rounds):
         assert [each.ping().code for each in bystanders] == [0, 0, 0]  # A long run outlasts a silent session.
         server = ensemble.servers[random.choice((1, 2, 3))]
-        owner, guest = Caller(server, is_owner=True), Caller(server)
+        owner, guest = HttpClient(server, is_owner=True), HttpClient(server)
         assert guest.order("login", scheme="digest", user="guest", password="p").status == 200
         owner.ask("POST", "/api/v1/storage/f")
         for method, path in random.sample(routes, len(routes)):
             sent = http_fuzz.request_for(random, method, path)
-            heard = random.choice((owner, owner, guest)).send(sent)
-            statuses[heard.status] += 1
-            if heard.status >= 500 or (heard.status >= 400 and len(heard.content) > ERROR_BYTES_MAX):
-                failures.append(f"{heard.status} {heard.content[:200]!r} for {sent}")
+            response = random.choice((owner, owner, guest)).send(sent)
+            statuses[response.status] += 1
+            if response.status >= 500 or (response.status >= 400 and len(response.content) > ERROR_BYTES_MAX):
+                failures.append(f"{response.status} {response.content[:200]!r} for {sent}")
     assert not failures, "\n".join(failures)
     assert min(statuses[200], statuses[400]) > statuses.total() // 20, "the requests do not get far"
     log_bytes = sum(len(server.log_text()) for server in ensemble.servers.values()) - log_bytes

@@ -43,7 +43,7 @@ def test_what_was_created_is_read_back(lasting_server: ServerProcess, root: str,
     assert client.exists("/b") is None
 
 
-def test_a_create_can_tell_the_stat_and_make_the_path(
+def test_a_create_can_return_the_stat_and_make_the_path(
     lasting_server: ServerProcess, root: str, connect: Connect
 ) -> None:
     client = connect(lasting_server, root)

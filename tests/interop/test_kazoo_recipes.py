@@ -23,7 +23,7 @@ MakeClient = Callable[[], KazooClient]
 
 @pytest.fixture
 def client(servers: ServerProcess | Servers, request: pytest.FixtureRequest, connect: Connect) -> MakeClient:
-    """Another application."""
+    """Return a factory of clients, each of which stands for another application."""
     root = f"/{request.node.name}"
     connect(servers).create(root)
 
@@ -36,7 +36,7 @@ def client(servers: ServerProcess | Servers, request: pytest.FixtureRequest, con
 
 
 def in_parallel(*works: Callable[[], object]) -> None:
-    """Run all, each in a thread of its own; what one raises is raised."""
+    """Run each function in its own thread, and re-raise any exception."""
     failures: list[BaseException] = []
 
     def run(work: Callable[[], object]) -> None:

@@ -27,7 +27,7 @@ from zkstore.version import ZOOKEEPER_VERSION
 pytestmark = [pytest.mark.interop, pytest.mark.heavy, pytest.mark.first]
 
 SUITE_S_MAX: Final = 1200.0
-FAILURES_MAX: Final = 40  # a server this wrong need not be asked further
+FAILURES_MAX: Final = 40  # Stop the suite after this many failures.
 RETRIED_MAX: Final = 10
 OUTPUT_SHOWN_MAX: Final = 30_000
 

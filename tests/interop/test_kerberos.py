@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.interop.conftest import StartServer
+from tests.interop.kerberos_realm import IS_INSTALLED, NAME, Realm
 from tests.interop.processes import ENVIRONMENT, ServerProcess, run_zkstore
-from tests.interop.realm import IS_INSTALLED, NAME, Realm
 from tests.interop.shells import zkcli
 from zkstore.client import connect
 from zkstore.errors import TicketError
@@ -73,7 +73,7 @@ def test_apaches_shell_logs_in_by_its_ticket(serve: StartServer, realm: Realm, a
 
 
 @pytest.mark.trio
-async def test_pythons_client_shows_the_ticket_that_its_user_has(
+async def test_the_python_client_uses_its_users_ticket(
     serve: StartServer, realm: Realm, alice: Path, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     server = serve("--kerberos-no-realm", "true")

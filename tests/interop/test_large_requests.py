@@ -22,10 +22,11 @@ def test_a_large_znode_reaches_all_servers_and_one_that_was_away(tmp_path: Path)
     with Ensemble(3, tmp_path / "three", tick_ms=2000, frame_bytes_max=64 << 20) as ensemble:
         away, asked = ensemble.followers()
         away.stop()
-        retry = KazooRetry(max_tries=-1, delay=0.1, deadline=DEADLINE_S)  # Where all takes long, a leader may be lost.
+        # On a slow machine, the ensemble may lose its leader.
+        retry = KazooRetry(max_tries=-1, delay=0.1, deadline=DEADLINE_S)
         client = KazooClient(asked.address, timeout=60, command_retry=retry)
         client.start(DEADLINE_S)
-        with suppress(NodeExistsError):  # by the first attempt, whose answer was lost
+        with suppress(NodeExistsError):  # The first attempt succeeded, but its reply was lost.
             client.retry(client.create, "/large", b"x" * SIZE)
         client.stop()
         client.close()

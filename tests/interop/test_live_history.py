@@ -1,4 +1,4 @@
-"""The past over the network, from a real server process: reads, resumed watches and backups; and clients beside it."""
+"""History over the network, from a real server process: reads, resumed watches and online backups."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def server(start_server: StartServer) -> ServerProcess:
 
 
 def asked(server: ServerProcess, use: Callable[[Client], Awaitable[T]], *, is_super: bool = False) -> T:
-    """What comes of a client's use."""
+    """Run `use` with a connected client, and return its result."""
 
     async def main() -> T:
         with trio.fail_after(DEADLINE_S):
@@ -60,7 +60,7 @@ def restarted(server: ServerProcess) -> None:
     server.start()
 
 
-def test_kazoo_goes_on_beside_it_and_the_past_stays_what_it_was(server: ServerProcess, connect: Connect) -> None:
+def test_kazoo_works_meanwhile_and_history_does_not_change(server: ServerProcess, connect: Connect) -> None:
     kazoo = connect(server)
     kazoo.create("/app")
     states: list[tuple[int, bytes, list[str]]] = []
@@ -127,7 +127,7 @@ def test_requests_of_one_connection_are_answered_in_their_order(server: ServerPr
         assert client.ask(request(63, HISTORY, HistoryRequest(Kind.GET, path=None).encode())).code == 0
 
 
-def test_moments_that_cannot_be_seen_are_refused_in_plain_words(server: ServerProcess, connect: Connect) -> None:
+def test_points_in_time_outside_the_history_are_refused_clearly(server: ServerProcess, connect: Connect) -> None:
     connect(server).create("/a")
     for at, words in (
         ("0x999999", "there is no 0x999999 yet"),
@@ -165,7 +165,7 @@ def test_what_is_older_than_the_history_budget_is_refused(start_server: StartSer
         asked(server, events)
 
 
-def test_who_may_see_a_znode_of_the_past_must_be_let_in_by_its_acls_of_then_and_of_today(
+def test_reading_an_old_znode_needs_permission_in_both_its_old_and_its_current_acl(
     server: ServerProcess, connect: Connect
 ) -> None:
     kazoo = connect(server)
@@ -241,19 +241,21 @@ Told = list[tuple[int, str, int]]
 
 
 def follow(hosts: str, after: int, expected: Told, meanwhile: Callable[[], None]) -> None:
-    """Resume a watch while `meanwhile` runs in a thread and fills `expected`, which is what must be told, in order."""
+    """Resume a watch while `meanwhile` runs in a thread and fills `expected` with the events that must arrive, in
+    order.
+    """
     told: Told = []
 
     def tell(event: WatchEvent) -> None:
         told.append((event.type, event.path, event.zxid))
 
     async def main() -> None:
-        auth = [("digest", SUPER.encode())]  # who alone is told of what is gone
+        auth = [("digest", SUPER.encode())]  # Only super receives events for deleted znodes.
         async with connect_to(hosts, timeout_ms=20_000, auth=auth) as client, trio.open_nursery() as nursery:
             nursery.start_soon(ResumableWatch(client, "/w", after, tell).run)
             await trio.to_thread.run_sync(meanwhile)
             await until(lambda: len(told) >= len(expected), lambda: told)
-            await trio.sleep(0.3)  # for what may come twice
+            await trio.sleep(0.3)  # Give duplicates time to arrive.
             nursery.cancel_scope.cancel()
 
     trio.run(main)
@@ -345,7 +347,7 @@ def test_a_watch_that_moves_between_servers_loses_nothing(ensemble: Ensemble) ->
         kazoo.close()
 
 
-def test_the_shell_prints_the_past_and_then_what_happens(server: ServerProcess, connect: Connect) -> None:
+def test_the_shell_prints_past_events_and_then_live_ones(server: ServerProcess, connect: Connect) -> None:
     kazoo = connect(server)
     kazoo.create("/w")
     kazoo.set("/w", b"1")
@@ -405,7 +407,7 @@ def test_an_online_backup_is_of_one_exact_zxid_while_writes_go_on(
 
 
 @pytest.mark.parametrize("auth", ["digest", ":x"])
-def test_an_identity_that_makes_no_sense_is_refused(auth: str, tmp_path: Path) -> None:
+def test_an_invalid_identity_is_refused(auth: str, tmp_path: Path) -> None:
     made = run_zkstore("backup", "--auth", auth, "127.0.0.1:1", str(tmp_path / "no.zkb"))
     assert made.returncode == 2
     assert "is not SCHEME:CREDENTIAL, as digest:user:password is" in made.stderr.splitlines()[-1]

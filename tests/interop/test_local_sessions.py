@@ -1,4 +1,4 @@
-"""Sessions that one server alone knows, in real ensembles, under kazoo and bare bytes; as Apache's server has them."""
+"""Local sessions in real ensembles, with kazoo and raw clients. They behave as in Apache ZooKeeper."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def make_ensemble(tmp_path: Path) -> Iterator[Callable[..., Ensemble]]:
 
 
 def stats(server: ServerProcess) -> tuple[int, int]:
-    """How many sessions are local, and how many everybody's, as mntr counts them."""
+    """Return the numbers of local and global sessions from `mntr`."""
     lines = dict(line.split("\t", 1) for line in server.ask(b"mntr").decode().splitlines())
     return int(lines["zk_local_sessions"]), int(lines["zk_global_sessions"])
 
@@ -50,11 +50,11 @@ def zxid(server: ServerProcess) -> bytes:
     return next(line for line in server.ask(b"srvr").splitlines() if line.startswith(b"Zxid"))
 
 
-Come = Callable[..., RawClient]
+Attach = Callable[..., RawClient]
 
 
 @pytest.fixture
-def come() -> Iterator[Come]:
+def attach() -> Iterator[Attach]:
     """Make clients of a server, with a session of their own or of another connection; all are closed at the end."""
     clients: list[RawClient] = []
 
@@ -72,13 +72,13 @@ def come() -> Iterator[Come]:
 
 
 @pytest.mark.heavy
-def test_a_session_stays_local_until_it_owns_something(make_ensemble: Callable[..., Ensemble], come: Come) -> None:
+def test_a_session_stays_local_until_it_owns_something(make_ensemble: Callable[..., Ensemble], attach: Attach) -> None:
     ensemble = make_ensemble(*UPGRADING)
     for number, path in ((ensemble.followers()[0], b"/of-follower"), (ensemble.leader(), b"/of-leader")):
         server = ensemble.servers[number]
         others = [each for each in ensemble.servers.values() if each is not server]
         before = zxid(ensemble.servers[ensemble.leader()])
-        client = come(server)
+        client = attach(server)
         assert zxid(ensemble.servers[ensemble.leader()]) == before
         known = stats(server)[1]
         assert stats(server) == (1, known)
@@ -87,25 +87,25 @@ def test_a_session_stays_local_until_it_owns_something(make_ensemble: Callable[.
 
         assert client.ask(create(1, path)).code == 0
         assert client.ask(set_data(2, path, b"x")).code == 0
-        assert [come(other, client).session_id for other in others] == [0, 0]
-        client = come(server, client)
+        assert [attach(other, client).session_id for other in others] == [0, 0]
+        client = attach(server, client)
         assert client.session_id >> 56 == number
 
         assert client.ask(create(3, path + b"/e", flags=EPHEMERAL)).code == 0
         assert stats(server) == (0, known + 1)
-        moved = come(others[0], client)
+        moved = attach(others[0], client)
         assert moved.session_id == client.session_id
         assert moved.ask(request(4, Opcode.CLOSE_SESSION)).code == 0
-        reader = come(others[0])
+        reader = attach(others[0])
         assert reader.get(path + b"/e") is None
         assert reader.ask(request(1, Opcode.CLOSE_SESSION)).code == 0
 
 
 @pytest.mark.heavy
-def test_without_upgrading_ephemerals_are_refused(make_ensemble: Callable[..., Ensemble], come: Come) -> None:
+def test_without_upgrading_ephemerals_are_refused(make_ensemble: Callable[..., Ensemble], attach: Attach) -> None:
     ensemble = make_ensemble(*LOCAL)
     for number, path in ((ensemble.followers()[0], b"/of-follower"), (ensemble.leader(), b"/of-leader")):
-        client = come(ensemble.servers[number])
+        client = attach(ensemble.servers[number])
         assert client.ask(create(1, path, flags=EPHEMERAL)).code == EphemeralOnLocalSessionError.code
         assert client.ask(create(2, path)).code == 0
         before = zxid(ensemble.servers[number])
@@ -116,15 +116,15 @@ def test_without_upgrading_ephemerals_are_refused(make_ensemble: Callable[..., E
 
 
 @pytest.mark.heavy
-def test_a_silent_session_is_ended_by_its_own_server(make_ensemble: Callable[..., Ensemble], come: Come) -> None:
+def test_a_silent_session_is_ended_by_its_own_server(make_ensemble: Callable[..., Ensemble], attach: Attach) -> None:
     ensemble = make_ensemble(*UPGRADING)
     server = ensemble.servers[ensemble.followers()[0]]
-    silent = come(server, timeout_ms=1_000)
+    silent = attach(server, timeout_ms=1_000)
     before = zxid(server)
     assert silent.is_closed_by_server()
     assert stats(server) == (0, 0)
     assert zxid(server) == before
-    assert come(server, silent).session_id == 0
+    assert attach(server, silent).session_id == 0
 
 
 @pytest.mark.heavy
@@ -156,11 +156,11 @@ def test_kazoo_takes_locks_and_sees_watches_and_survives_the_leader(make_ensembl
             client.close()
 
 
-def test_a_server_alone_has_none_and_says_so(tmp_path: Path, come: Come) -> None:
+def test_a_standalone_server_has_none_and_says_so(tmp_path: Path, attach: Attach) -> None:
     server = ServerProcess(tmp_path / "alone", *UPGRADING, "--four-letter-words", "mntr")
     try:
         server.start()
-        client = come(server)
+        client = attach(server)
         assert stats(server) == (0, 1)
         assert client.ask(create(1, b"/e", flags=EPHEMERAL)).code == 0
         assert "a standalone server has no local sessions" in server.log_text()

@@ -1,4 +1,4 @@
-"""Ensembles that operators copy, move and renew by files and restarts alone, with real servers."""
+"""Copying, moving and replacing the servers of an ensemble with only config files and restarts."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from zkstore.testing.ports import free_ports
 pytestmark = pytest.mark.heavy
 
 
-class Site:
-    """Where servers have their data, and their addresses."""
+class Deployment:
+    """The data directories and addresses of a set of servers."""
 
     def __init__(self, directory: Path, *numbers: int, says_clients: bool = True) -> None:
         directory.mkdir()
@@ -27,7 +27,7 @@ class Site:
         self._says_clients = says_clients
 
     def launch(self, number: int, *members: int) -> ServerProcess:
-        """Start one server, whose lines name these."""
+        """Start one server whose configuration lists these members."""
         lines = ["tickTime=300", "initLimit=25", "syncLimit=10"]
         for member in members:
             clients = f";127.0.0.1:{self.clients[member]}" if self._says_clients else ""
@@ -41,30 +41,30 @@ class Site:
         return server
 
 
-MakeSite = Callable[..., Site]
+MakeDeployment = Callable[..., Deployment]
 
 
 @pytest.fixture
-def make_site(tmp_path: Path) -> Iterator[MakeSite]:
-    made: list[Site] = []
+def make_deployment(tmp_path: Path) -> Iterator[MakeDeployment]:
+    made: list[Deployment] = []
 
-    def make(name: str, *numbers: int, **options: bool) -> Site:
-        made.append(Site(tmp_path / name, *numbers, **options))
+    def make(name: str, *numbers: int, **options: bool) -> Deployment:
+        made.append(Deployment(tmp_path / name, *numbers, **options))
         return made[-1]
 
     yield make
-    for site in made:
-        for server in site.servers.values():
+    for deployment in made:
+        for server in deployment.servers.values():
             if server.is_running:
                 server.kill()
 
 
-def shell(site: Site, number: int, *command: str) -> str:
-    return run_zkstore("shell", "-server", site.servers[number].hosts, *command).stdout
+def shell(deployment: Deployment, number: int, *command: str) -> str:
+    return run_zkstore("shell", "-server", deployment.servers[number].hosts, *command).stdout
 
 
-def test_a_copy_comes_together_in_any_order_beside_the_ensemble_that_it_was_made_of(make_site: MakeSite) -> None:
-    old, copy = make_site("old", 1, 2, 3), make_site("copy", 1, 2, 3, says_clients=False)
+def test_a_copied_ensemble_forms_in_any_start_order_beside_the_original(make_deployment: MakeDeployment) -> None:
+    old, copy = make_deployment("old", 1, 2, 3), make_deployment("copy", 1, 2, 3, says_clients=False)
     for number in (1, 2, 3):
         old.launch(number, 1, 2, 3)
     for server in old.servers.values():
@@ -90,20 +90,22 @@ def test_a_copy_comes_together_in_any_order_beside_the_ensemble_that_it_was_made
     assert f"server.1=127.0.0.1:{old.ports[1]}" in shell(old, 1, "config")
 
 
-def test_a_server_is_replaced_by_a_new_one_and_restarts_of_the_others(make_site: MakeSite) -> None:
-    site = make_site("site", 1, 2, 3, 4)
+def test_a_server_is_replaced_by_a_new_one_and_restarts_of_the_others(make_deployment: MakeDeployment) -> None:
+    deployment = make_deployment("site", 1, 2, 3, 4)
     for number in (1, 2, 3):
-        site.launch(number, 1, 2, 3)
-    for server in site.servers.values():
+        deployment.launch(number, 1, 2, 3)
+    for server in deployment.servers.values():
         server.wait_until_ready()
-    shell(site, 1, "create", "/kept", "1")
-    site.servers[3].stop()
+    shell(deployment, 1, "create", "/kept", "1")
+    deployment.servers[3].stop()
 
-    site.launch(4, 1, 2, 4).wait_until_ready()
-    assert shell(site, 4, "get", "/kept") == "1\n"
+    deployment.launch(4, 1, 2, 4).wait_until_ready()
+    assert shell(deployment, 4, "get", "/kept") == "1\n"
     for number in (1, 2):
-        site.servers[number].stop()
-        site.launch(number, 1, 2, 4).wait_until_ready()
-    wait_until(lambda: "server.4=" in shell(site, 4, "config") and "server.3=" not in shell(site, 4, "config"))
-    site.servers[1].kill()
-    wait_until(lambda: run_zkstore("shell", "-server", site.servers[4].hosts, "create", "/a", "").returncode == 0)
+        deployment.servers[number].stop()
+        deployment.launch(number, 1, 2, 4).wait_until_ready()
+    wait_until(
+        lambda: "server.4=" in shell(deployment, 4, "config") and "server.3=" not in shell(deployment, 4, "config")
+    )
+    deployment.servers[1].kill()
+    wait_until(lambda: run_zkstore("shell", "-server", deployment.servers[4].hosts, "create", "/a", "").returncode == 0)

@@ -6,7 +6,7 @@ import anyio
 import pytest
 from kazoo.protocol.connection import _CONNECTION_DROP
 
-from tests.client.recipes.test_mirror import CHANGED, CREATED, DELETED, Line, read_tree, run, take
+from tests.client.recipes.test_mirror import CHANGED, CREATED, DELETED, Dialler, read_tree, run, take
 from tests.interop.conftest import Connect, Servers
 from tests.waiting import DEADLINE_S, wait_until
 from zkstore.client import connect as open_client
@@ -45,21 +45,21 @@ def test_a_mirror_beside_apaches_ensemble_is_exact_at_the_observer(observed_ense
     observer, voter, *_ = observed_ensemble.hosts.split(",")
 
     async def main() -> None:
-        line = Line()
+        dialler = Dialler()
         with anyio.fail_after(DEADLINE_S):
             async with (
                 open_client(voter) as writer,
-                open_client(observer, dial=line.dial) as reader,
+                open_client(observer, dial=dialler.dial) as reader,
                 reader.mirror("/mirrored") as mirror,
             ):
                 changes = mirror.changes()
                 await writer.create("/mirrored", b"0")
                 await mirror.sync()
-                await line.cut()
+                await dialler.cut()
                 await writer.create("/mirrored/a", ephemeral=True)
                 await writer.set("/mirrored", b"1")
                 await writer.delete("/mirrored/a")
-                line.mend()
+                dialler.mend()
                 assert [kind for kind, _, _ in await take(changes, 4)] == [CREATED, CREATED, CHANGED, DELETED]
                 assert mirror == await read_tree(writer, "/mirrored")
 

@@ -1,4 +1,4 @@
-"""The order in which things are told over one connection, looked at on the wire: clients' threads would blur it."""
+"""The order of replies and watch events on one connection. It is checked on the wire, as client threads blur it."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def changes(lasting_server: ServerProcess, path: bytes) -> Iterator[threading.Th
     thread.join()
 
 
-def test_a_watch_event_comes_before_the_answer_that_shows_the_change(
+def test_a_watch_event_comes_before_the_reply_that_shows_the_change(
     lasting_server: ServerProcess, path: bytes, changes: threading.Thread
 ) -> None:
     with RawClient(lasting_server.port) as client:
@@ -70,7 +70,9 @@ def test_a_watch_event_comes_before_the_answer_that_shows_the_change(
                     told, watched = False, value
 
 
-def test_a_writer_that_watches_is_told_before_its_write_is_answered(lasting_server: ServerProcess, path: bytes) -> None:
+def test_a_watching_writer_gets_the_event_before_the_reply_to_its_write(
+    lasting_server: ServerProcess, path: bytes
+) -> None:
     with RawClient(lasting_server.port) as client:
         client.hello()
         for number in range(1, 100):

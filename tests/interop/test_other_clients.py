@@ -1,4 +1,4 @@
-"""Clients of other languages, each at its first steps: create, get, set, watch, ephemeral, multi, reconnect."""
+"""Basic operations with other client libraries: create, get, set, watch, ephemeral, multi and reconnect."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def test_the_c_client_reads_what_it_writes(lasting_server: ServerProcess, root: 
     assert client.get(top + b"/a")[0] == client.exists(top + b"/a") == -101
 
 
-def test_the_c_client_is_told_by_its_watches(lasting_server: ServerProcess, root: str, connect_c: ConnectC) -> None:
+def test_the_c_client_receives_watch_events(lasting_server: ServerProcess, root: str, connect_c: ConnectC) -> None:
     client, other, top = connect_c(lasting_server), connect_c(lasting_server), root.encode()
     assert client.exists(top + b"/a", watch=True) == -101
     assert client.children(top, watch=True) == (0, set())
@@ -94,7 +94,7 @@ def test_the_c_client_multi_is_all_or_nothing(lasting_server: ServerProcess, roo
     assert client.children(top) == (0, {b"a"})
 
 
-def test_the_c_client_proves_an_identity(lasting_server: ServerProcess, connect_c: ConnectC) -> None:
+def test_the_c_client_authenticates(lasting_server: ServerProcess, connect_c: ConnectC) -> None:
     client = connect_c(lasting_server)
     client.add_auth(b"digest", b"user:password")
     assert client.exists(b"/") == 0
@@ -151,7 +151,7 @@ def test_cli_mt_goes_through_its_commands(lasting_server: ServerProcess, root: s
 
 
 def play(server: ServerProcess, command: list[str], environment: dict[str, str]) -> None:
-    """A client's program up to its last step; then the server is killed and started, and the session must live on."""
+    """Run a client program up to its last step, kill and restart the server, and check that the session survives."""
     process = subprocess.Popen(
         [*command, server.hosts, "/top"],
         env={**os.environ, **environment},

@@ -1,4 +1,4 @@
-"""The server as a process: its ready line, its log, its exit codes, and how it takes signals and bad surroundings."""
+"""The server as a process: its ready line, log, exit codes, signals and startup errors."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_it_prints_one_line_when_it_serves(start_server: StartServer, tmp_path: 
     assert server.stdout().decode() == server.ready_line
 
 
-def test_its_log_is_json_where_nobody_sits_at_a_terminal(start_server: StartServer) -> None:
+def test_its_log_is_json_without_a_terminal(start_server: StartServer) -> None:
     server = start_server()
     server.stop()
     for record in server.log_records():
@@ -69,7 +69,7 @@ def test_its_log_reads_like_sentences_on_a_terminal(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_stops_it_in_order_and_the_next_start_is_from_the_checkpoint(
+def test_a_signal_shuts_it_down_and_the_next_start_is_from_the_checkpoint(
     start_server: StartServer, number: signal.Signals
 ) -> None:
     server = start_server()
@@ -88,7 +88,7 @@ def test_a_signal_stops_it_in_order_and_the_next_start_is_from_the_checkpoint(
         assert client.get(b"/n49") == b""
 
 
-def test_an_orderly_stop_answers_what_it_has_read(start_server: StartServer) -> None:
+def test_a_shutdown_replies_to_the_requests_already_read(start_server: StartServer) -> None:
     server = start_server()
     acknowledged = 0
     with RawClient(server.port) as client:
@@ -129,14 +129,14 @@ def test_it_stops_while_a_client_floods_it(start_server: StartServer) -> None:
 
 def test_a_second_signal_ends_it_at_once(start_server: StartServer, tmp_path: Path) -> None:
     server = start_server()
-    server.send(signal.SIGSTOP)  # so that both are there before it can act on the first
+    server.send(signal.SIGSTOP)  # Both signals must be pending before it handles the first.
     server.send(signal.SIGTERM)
     server.send(signal.SIGCONT)
     server.send(signal.SIGINT)
     assert server.wait() in (0, -signal.SIGINT, -signal.SIGTERM)
 
 
-def test_it_tells_what_its_threads_do_and_goes_on(start_server: StartServer) -> None:
+def test_it_dumps_its_threads_and_goes_on(start_server: StartServer) -> None:
     server = start_server()
     server.send(signal.SIGQUIT)
     wait_until(lambda: server.logged("MainThread:", "in serve"))
@@ -199,7 +199,7 @@ def test_a_directory_where_nobody_may_write_is_a_clear_error() -> None:
     assert "Traceback" not in refused.stderr
 
 
-def test_a_service_manager_is_told_of_start_and_stop(start_server: StartServer, tmp_path: Path) -> None:
+def test_a_service_manager_is_notified_of_start_and_stop(start_server: StartServer, tmp_path: Path) -> None:
     address = tmp_path / "notify"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(str(address))
@@ -211,7 +211,7 @@ def test_a_service_manager_is_told_of_start_and_stop(start_server: StartServer, 
         assert manager.recv(1000) == b"STOPPING=1"
 
 
-def test_a_server_goes_with_its_terminal(tmp_path: Path) -> None:
+def test_a_server_exits_with_its_terminal(tmp_path: Path) -> None:
     ours, its = pty.openpty()
 
     def take_terminal() -> None:
@@ -235,7 +235,7 @@ def test_a_server_goes_with_its_terminal(tmp_path: Path) -> None:
     assert (tmp_path / "data" / "clean").exists()
 
 
-def test_a_server_serves_though_nobody_takes_its_line(tmp_path: Path) -> None:
+def test_a_server_serves_although_nobody_reads_its_ready_line(tmp_path: Path) -> None:
     log = tmp_path / "log"
     with log.open("wb") as stderr, Path("/dev/full").open("wb") as stdout:
         process = subprocess.Popen(
@@ -288,7 +288,7 @@ def test_a_variable_and_a_file_set_what_flags_do_not(tmp_path: Path) -> None:
         server.close()
 
 
-def test_a_setting_that_makes_no_sense_is_a_usage_error(tmp_path: Path) -> None:
+def test_an_invalid_setting_is_a_usage_error(tmp_path: Path) -> None:
     refused = run_zkstore("serve", "--tick-ms", "soon", "--data-dir", str(tmp_path / "data"))
     assert refused.returncode == 2
     assert "soon" in refused.stderr
@@ -362,8 +362,8 @@ def test_a_second_signal_ends_a_container_at_once(tmp_path: Path, number: signal
     assert first.end() == 128 + number
 
 
-def test_files_are_read_again_when_asked_for_in_a_start(tmp_path: Path) -> None:
-    """And the server is not ended by it, as a process is by default."""
+def test_a_reload_requested_during_the_start_is_carried_out(tmp_path: Path) -> None:
+    """The signal must not terminate the server, which is its default action."""
     server = ServerProcess(tmp_path / "data", environment={"ZKSTORE_FAILPOINTS": "store.recover.before=delay(1000)"})
     server.launch()
     wait_until(lambda: server.logged("store.recover.before: delay"))

@@ -1,4 +1,4 @@
-"""A server that runs out of something: of memory, of descriptors, of a disk that is quick enough."""
+"""A server that runs out of memory, descriptors or disk space, or has a slow disk."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def _address_space_bytes(server: ServerProcess) -> int:
     return int(fields[0]) * resource.getpagesize()
 
 
-def test_without_memory_it_stops_with_a_sentence_and_keeps_what_it_acknowledged(start_server: StartServer) -> None:
+def test_without_memory_it_stops_with_a_clear_message_and_keeps_what_it_acknowledged(start_server: StartServer) -> None:
     server = start_server("--tick-ms", "500", "--memory-bytes-max", "64G")
     most = _address_space_bytes(server) + _ROOM_BYTES
     with RawClient(server.port) as client:
@@ -72,7 +72,7 @@ def test_with_a_disk_that_takes_seconds_reads_go_on_and_sessions_live(
         assert reader.get("/early")[0] == b"there"
         reads[before] += len(written) == before
         time.sleep(0.05)
-    # The first slow commit may run in the loop itself; from then on a thread has them.
+    # The first slow commit may run in the event loop. Later ones run in a thread.
     assert sum(count >= 5 for count in reads.values()) >= 2, "reads have waited for the disk"
     assert len(client.get_children("/")) == 1 + 1 + 10
     assert client.client_id == session

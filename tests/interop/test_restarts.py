@@ -1,4 +1,4 @@
-"""A server that is killed and started again under its clients: they go on, with their sessions and what is theirs."""
+"""Clients keep their sessions, ephemerals and locks when the server is killed and restarted."""
 
 from __future__ import annotations
 
@@ -120,7 +120,7 @@ def test_acls_hold_after_a_restart(server: ServerProcess, connect: Connect) -> N
         assert stranger.get(b"/mine") is None
 
 
-def test_an_expired_session_is_told_so_and_begins_anew(server: ServerProcess, connect: Connect) -> None:
+def test_an_expired_session_is_reported_and_a_new_one_begins(server: ServerProcess, connect: Connect) -> None:
     client = connect(server)
     session = client.client_id
     client.create("/e", ephemeral=True)
@@ -163,7 +163,7 @@ def test_a_reconnect_takes_the_session_from_the_older_connection(server: ServerP
         assert new.get(b"/e") == b""
 
 
-def test_a_client_that_knows_of_a_later_time_is_sent_away_unheard(server: ServerProcess) -> None:
+def test_a_client_that_has_seen_a_later_zxid_is_disconnected_without_a_reply(server: ServerProcess) -> None:
     from tools.harness.raw_client import greeting
 
     with RawClient(server.port) as client:
@@ -182,7 +182,7 @@ class Application:
         client.DataWatch("/config", lambda data, stat: self.known.append(data))
 
     def change(self, value: bytes) -> None:
-        """Set the configuration, however often it takes."""
+        """Set the configuration, retrying until it succeeds."""
 
         def change() -> None:
             try:

@@ -13,7 +13,7 @@ from kazoo.security import ACL, Id
 
 from tests.interop.conftest import StartServer
 from tests.interop.processes import ServerProcess
-from tests.interop.shells import Said, zkcli
+from tests.interop.shells import ShellOutput, zkcli
 from tests.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.interop
@@ -40,7 +40,7 @@ def kazoo(server: ServerProcess, password: str) -> KazooClient:
 
 
 def refused(server: ServerProcess, password: str) -> None:
-    """The server ends the connection for it. Kazoo tells so, or, if that came at once, that it has no connection."""
+    """Assert that the login fails. Kazoo reports the failure, or a lost connection if the server closed it first."""
     client = kazoo(server, password)
     with pytest.raises((AuthFailedError, KazooTimeoutError)):
         client.start(DEADLINE_S)
@@ -82,31 +82,31 @@ def test_a_user_who_is_added_to_the_file_logs_in_and_one_who_is_taken_out_does_n
     assert "secret" not in server.log_text()
 
 
-def apache(tmp_path: Path, server: ServerProcess, password: str, *lines: str) -> Said:
+def apache(tmp_path: Path, server: ServerProcess, password: str, *lines: str) -> ShellOutput:
     path = tmp_path / "client.conf"
     path.write_text(f'Client {{ {_MODULE} username="bob" password="{password}"; }};')
     return zkcli(f"-Djava.security.auth.login.config={path}").run(server, *lines)
 
 
-def heard(said: Said, state: str) -> bool:
-    """Whether the shell was told of `state`; from 3.9 on it adds a zxid."""
-    return any(line.startswith(f"WatchedEvent state:{state} type:None path:null") for line in said.out)
+def heard(output: ShellOutput, state: str) -> bool:
+    """Return whether the shell reported `state`. From 3.9 on, it appends a zxid."""
+    return any(line.startswith(f"WatchedEvent state:{state} type:None path:null") for line in output.out)
 
 
 @pytest.mark.thorough
 def test_zkcli_logs_in(tmp_path: Path, server: ServerProcess) -> None:
-    said = apache(tmp_path, server, SECRET, "create /for-bob x sasl:bob:r", "get /for-bob", "whoami")
-    assert heard(said, "SaslAuthenticated")
-    assert {"x", "sasl: bob"} <= set(said.out)
+    output = apache(tmp_path, server, SECRET, "create /for-bob x sasl:bob:r", "get /for-bob", "whoami")
+    assert heard(output, "SaslAuthenticated")
+    assert {"x", "sasl: bob"} <= set(output.out)
 
 
 @pytest.mark.thorough
 def test_zkcli_with_another_password_is_refused(tmp_path: Path, server: ServerProcess) -> None:
-    said = apache(tmp_path, server, "hunter2", "ls /")
-    assert heard(said, "AuthFailed")
+    output = apache(tmp_path, server, "hunter2", "ls /")
+    assert heard(output, "AuthFailed")
 
 
-def test_who_does_not_log_in_is_turned_away_where_that_is_demanded(start_server: StartServer, users: Path) -> None:
+def test_a_client_that_does_not_log_in_is_rejected_if_sasl_is_required(start_server: StartServer, users: Path) -> None:
     server = start_server("--sasl-users-file", str(users), "--require-sasl", "true")
     client = kazoo(server, SECRET)
     client.start(DEADLINE_S)

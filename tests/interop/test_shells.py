@@ -9,22 +9,22 @@ import pytest
 
 from tests.interop.conftest import StartServer
 from tests.interop.processes import ServerProcess, run_zkstore
-from tests.interop.shells import Said, Shell, zkcli, zkstore_shell
+from tests.interop.shells import Shell, ShellOutput, zkcli, zkstore_shell
 
 pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 
 
 @pytest.fixture(params=[zkcli, zkstore_shell], ids=["zkCli", "zkstore-shell"])
 def shell(request: pytest.FixtureRequest) -> Shell:
-    """Both in turn."""
+    """Each of the two shells in turn."""
     make: Callable[[], Shell] = request.param
     return make()
 
 
-def results(said: Said) -> list[str]:
-    """The lines on stdout without the greeting and the notes of connecting and closing."""
+def results(output: ShellOutput) -> list[str]:
+    """Return the lines on stdout without the banner and the messages about connecting and closing."""
     kept = []
-    for line in said.out:
+    for line in output.out:
         if line in ("", "WATCHER::", "Welcome to ZooKeeper!", "JLine support is disabled"):
             continue
         if not re.match("Connecting to |WatchedEvent .* type:None", line):
@@ -33,12 +33,12 @@ def results(said: Said) -> list[str]:
 
 
 def test_the_walk_through(server: ServerProcess, shell: Shell) -> None:
-    said = shell.run(
+    output = shell.run(
         server, "create /test", 'set /test "count=0"', 'create /test2 "count=0"', "get /test", "get /test2"
     )
-    assert said.code == 0
-    assert results(said) == ["count=0", "count=0"]
-    assert said.err == ["Created /test", "Created /test2"]
+    assert output.code == 0
+    assert results(output) == ["count=0", "count=0"]
+    assert output.err == ["Created /test", "Created /test2"]
 
 
 def test_a_second_shell_sees_at_once_what_the_first_one_changes(server: ServerProcess, shell: Shell) -> None:
@@ -105,19 +105,19 @@ def test_a_shell_goes_on_over_a_kill_and_restart(server: ServerProcess, shell: S
         (("--reconfig-enabled", "true"), "KeeperErrorCode = Unimplemented"),
     ],
 )
-def test_a_server_alone_refuses_other_members(
+def test_a_standalone_server_refuses_other_members(
     start_server: StartServer, shell: Shell, flags: tuple[str, ...], answer: str
 ) -> None:
     server = start_server(*flags)
     add, members = "reconfig -s -v 1F -add server.5=a:1:2;3 -remove 7", "reconfig -members server.1=a:1:2;3"
-    said = shell.run(server, add, members, "reconfig -add a -members b", "config")
-    assert said.err[:2] == [answer, answer]
-    assert said.err[2].startswith("Can't use -file or -members together with -add or -remove")
-    assert results(said) == []
+    output = shell.run(server, add, members, "reconfig -add a -members b", "config")
+    assert output.err[:2] == [answer, answer]
+    assert output.err[2].startswith("Can't use -file or -members together with -add or -remove")
+    assert results(output) == []
 
 
 def test_all_kinds_of_znodes(server: ServerProcess, shell: Shell) -> None:
-    said = shell.run(
+    output = shell.run(
         server,
         "create /p",
         "create -s /p/s- x",
@@ -131,7 +131,7 @@ def test_all_kinds_of_znodes(server: ServerProcess, shell: Shell) -> None:
         "getAllChildrenNumber /p",
         "ls /p",
     )
-    assert said.err == [
+    assert output.err == [
         "Created /p",
         "Created /p/s-0000000000",
         "Created /p/e",
@@ -140,7 +140,7 @@ def test_all_kinds_of_znodes(server: ServerProcess, shell: Shell) -> None:
         "Created /p/c/child",
         "Ephemerals cannot have children: /p/e/child",
     ]
-    ephemerals, *tree, number, children = results(said)
+    ephemerals, *tree, number, children = results(output)
     assert set(ephemerals.strip("[]").split(", ")) == {"/p/e", "/p/se-0000000002"}
     assert tree == ["/p", "/p/c", "/p/e", "/p/s-0000000000", "/p/se-0000000002", "/p/c/child"]
     assert (number, children) == ("5", "[c, e, s-0000000000, se-0000000002]")
@@ -152,8 +152,8 @@ def test_ephemerals_go_when_the_shell_quits(server: ServerProcess, shell: Shell)
 
 
 def test_stat_shows_every_field(server: ServerProcess, shell: Shell) -> None:
-    said = shell.run(server, "create /a", "set /a abc", "create /a/b", "stat /a")
-    fields = dict(line.split(" = ", 1) for line in results(said))
+    output = shell.run(server, "create /a", "set /a abc", "create /a/b", "stat /a")
+    fields = dict(line.split(" = ", 1) for line in results(output))
     assert list(fields) == [
         "cZxid",
         "ctime",
@@ -175,7 +175,7 @@ def test_stat_shows_every_field(server: ServerProcess, shell: Shell) -> None:
 
 
 def test_acls_and_authentication(server: ServerProcess, shell: Shell) -> None:
-    said = shell.run(
+    output = shell.run(
         server,
         "create /open",
         "getAcl /open",
@@ -187,7 +187,7 @@ def test_acls_and_authentication(server: ServerProcess, shell: Shell) -> None:
         "set /open y",
         "get /mine",
     )
-    assert results(said) == [
+    assert results(output) == [
         "'world,'anyone",
         ": cdrwa",
         "'digest,'user:5w9W4eL3797Y4Wq8AcKUPPk8ha4=",
@@ -196,24 +196,24 @@ def test_acls_and_authentication(server: ServerProcess, shell: Shell) -> None:
         ": r",
         "x",
     ]
-    assert said.err[-1] == "Insufficient permission : /open"
+    assert output.err[-1] == "Insufficient permission : /open"
     stranger = shell.run(server, "get /mine", "getAcl /mine")
     assert stranger.err == ["Insufficient permission : /mine"] * 2
 
 
 def test_a_subtree_is_deleted(server: ServerProcess, shell: Shell) -> None:
-    said = shell.run(
+    output = shell.run(
         server, "create /d", "create /d/e", "create /d/e/f", "delete /d", "deleteall /d", "ls /d", "delete /d"
     )
-    assert said.err[3:] == ["Node not empty: /d", "Node does not exist: /d", "Node does not exist: /d"]
+    assert output.err[3:] == ["Node not empty: /d", "Node does not exist: /d", "Node does not exist: /d"]
 
 
 def test_versions_are_checked(server: ServerProcess, shell: Shell) -> None:
-    said = shell.run(
+    output = shell.run(
         server, "create /v", "set -v 0 /v a", "set -v 0 /v b", "delete -v 0 /v", "get /v", "delete -v 1 /v"
     )
-    assert said.err == ["Created /v", "version No is not valid : /v", "version No is not valid : /v"]
-    assert results(said) == ["a"]
+    assert output.err == ["Created /v", "version No is not valid : /v", "version No is not valid : /v"]
+    assert results(output) == ["a"]
 
 
 def test_a_command_in_the_arguments_gives_its_exit_code(server: ServerProcess, shell: Shell) -> None:
@@ -224,7 +224,7 @@ def test_a_command_in_the_arguments_gives_its_exit_code(server: ServerProcess, s
     assert (missing.code, missing.err) == (1, ["Node does not exist: /nowhere"])
 
 
-def test_one_command_may_say_who_asks(server: ServerProcess) -> None:
+def test_a_single_command_can_authenticate(server: ServerProcess) -> None:
     auth = ["--auth", "digest:ann:secret"]
     run = ["shell", "-server", server.hosts]
     assert run_zkstore(*run, *auth, "create", "/hers", "x", "auth::cdrwa").returncode == 0

@@ -1,4 +1,4 @@
-"""A server that limits what it takes on, with kazoo and with many connections."""
+"""Request and connection limits, tested with kazoo and with many connections."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ pytestmark = pytest.mark.interop
 
 
 def throttling(directory: Path, *lines: str) -> str:
-    """A zoo.cfg's path."""
+    """Write a zoo.cfg with these lines, and return its path."""
     path = directory / "zoo.cfg"
     path.write_text("\n".join(["tickTime=200", "4lw.commands.whitelist=*", *lines, ""]))
     return str(path)
 
 
-def figure(client: KazooClient, name: str) -> int:
-    """Of the word mntr."""
+def mntr_value(client: KazooClient, name: str) -> int:
+    """Return a value from `mntr`."""
     lines = [line.split("\t") for line in client.command(b"mntr").splitlines()]
     return next(int(value) for key, value in lines if key == name)
 
 
-def test_with_few_requests_under_way_all_are_carried_out_in_order(
+def test_with_a_low_limit_of_outstanding_requests_all_are_executed_in_order(
     start_server: StartServer, connect: Connect, tmp_path: Path
 ) -> None:
     server = start_server(throttling(tmp_path, "request_throttle_max_requests=3"))
@@ -41,8 +41,8 @@ def test_with_few_requests_under_way_all_are_carried_out_in_order(
         numbers = [int(result.get(timeout=DEADLINE_S)[-10:]) for result in created]
         assert numbers == sorted(numbers)
     assert len(clients[0].get_children("/n")) == 800
-    assert figure(clients[0], "zk_request_throttle_wait_count") > 0
-    assert figure(clients[0], "zk_throttled_ops") == 0
+    assert mntr_value(clients[0], "zk_request_throttle_wait_count") > 0
+    assert mntr_value(clients[0], "zk_throttled_ops") == 0
 
 
 def is_turned_away(address: tuple[str, int]) -> bool:
@@ -53,7 +53,7 @@ def is_turned_away(address: tuple[str, int]) -> bool:
         return True
 
 
-def test_of_many_connections_too_many_few_are_logged_and_all_are_counted(
+def test_rejected_connections_are_all_counted_but_few_are_logged(
     start_server: StartServer, connect: Connect, tmp_path: Path
 ) -> None:
     server = start_server(throttling(tmp_path, "maxClientCnxns=2"))

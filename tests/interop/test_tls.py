@@ -46,7 +46,7 @@ class SecureServer:
         self.hosts = f"127.0.0.1:{self.port}"
 
     def certificate(self) -> str:
-        """What it shows now."""
+        """Return the certificate that the server currently presents."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         with (
@@ -90,7 +90,7 @@ def started(*clients: KazooClient) -> Iterator[None]:
             client.close()
 
 
-def test_kazoo_comes_in_by_a_certificate_and_is_who_it_says(secure: SecureServer, authority: Authority) -> None:
+def test_kazoo_connects_with_a_certificate_and_gets_its_identity(secure: SecureServer, authority: Authority) -> None:
     client = kazoo(secure, authority, authority.client("alice"))
     with started(client):
         client.create("/mine", bytes(800_000), acl=[ACL(31, Id("auth", ""))])
@@ -105,7 +105,7 @@ def test_kazoo_comes_in_by_a_certificate_and_is_who_it_says(secure: SecureServer
         wait_until(lambda: seen)
 
 
-def test_kazoo_without_a_certificate_does_not_come_in(secure: SecureServer, authority: Authority) -> None:
+def test_kazoo_without_a_certificate_is_rejected(secure: SecureServer, authority: Authority) -> None:
     client = kazoo(secure, authority, None)
     with pytest.raises(KazooTimeoutError):
         client.start(2)
@@ -126,7 +126,7 @@ def test_plain_clients_see_the_same_tree_and_not_what_is_kept_from_them(
 
 
 @pytest.mark.heavy
-def test_zkcli_comes_in(secure: SecureServer, authority: Authority) -> None:
+def test_zkcli_connects(secure: SecureServer, authority: Authority) -> None:
     zkcli()  # which skips where Java's shell is not installed
     flags = [
         "-Dzookeeper.client.secure=true",
@@ -147,7 +147,7 @@ def test_zkcli_comes_in(secure: SecureServer, authority: Authority) -> None:
     assert "x509: CN=alice,OU=" in said.stdout
 
 
-def test_our_shell_comes_in_by_flags_or_by_a_file_of_properties(
+def test_our_shell_connects_with_flags_or_a_properties_file(
     secure: SecureServer, authority: Authority, tmp_path: Path
 ) -> None:
     certificate = authority.client("alice")
@@ -212,7 +212,7 @@ def test_one_port_may_serve_both(start_server: StartServer, authority: Authority
         (["--require-sasl", "true"], "no client can log in by the scheme sasl"),
     ],
 )
-def test_a_server_that_could_not_keep_its_word_does_not_start(tmp_path: Path, flags: list[str], complaint: str) -> None:
+def test_a_server_with_unusable_tls_settings_does_not_start(tmp_path: Path, flags: list[str], complaint: str) -> None:
     said = run_zkstore("serve", "--data-dir", str(tmp_path / "data"), "--client-port", "0", *flags)
     assert (said.returncode, said.stdout) == (2, "")
     assert complaint in said.stderr

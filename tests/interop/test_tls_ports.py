@@ -1,4 +1,4 @@
-"""Every port that speaks TLS heeds its own settings for protocols, ciphers and client certificates."""
+"""Every TLS port follows its own settings for protocols, ciphers and client certificates."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ PORTS = {
     "admin with both": ("ssl.quorum", "{admin} {ssl} {quorum}", GET_METRICS),
     "metrics": ("metricsProvider.ssl", "metricsProvider.httpsPort={port} {metrics}", GET_METRICS),
 }
-"""For each: how its settings begin, what opens it, and a request that it answers."""
+"""For each port: the prefix of its settings, the setting that opens it, and a request that it answers."""
 
 
 class Port:
@@ -59,7 +59,7 @@ class Port:
             return probe.connect_ex(("127.0.0.1", self.number)) == 0
 
     def cipher(self, certificate: Path | None, version: ssl.TLSVersion = TLS_1_2) -> str | None:
-        """The cipher of a connection that is let in; None if it is refused."""
+        """Connect, and return the negotiated cipher, or None if the connection is refused."""
         context = self.authority.client_context(certificate)
         context.minimum_version = context.maximum_version = version
         with socket.create_connection(("127.0.0.1", self.number), DEADLINE_S) as plain:

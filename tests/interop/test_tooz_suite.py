@@ -24,7 +24,7 @@ _SUITE_S_MAX: Final = 300.0
 _PASSED_MIN: Final = 60
 
 _LEFT_OUT: Final = ("test_connection_error_bad_host",)
-"""It dials a port that is none of ours."""
+"""This test connects to a port that is not ours."""
 
 
 def test_all_that_its_driver_offers_works(start_server: StartServer, tmp_path: Path) -> None:

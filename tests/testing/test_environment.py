@@ -1,4 +1,4 @@
-"""What servers' processes inherit."""
+"""The environment that server processes inherit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Free ports: all different, really free, and none that the system may give to somebody else meanwhile."""
+"""Free ports are distinct, unused, and outside the range that the system assigns to clients."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def test_a_port_whose_server_does_not_listen_yet_is_not_given_out_again() -> Non
     assert promised.isdisjoint(map(int, elsewhere))
 
 
-def test_a_held_port_is_its_server_s_and_nobody_else_s() -> None:
+def test_only_its_server_can_bind_a_held_port() -> None:
     port = HeldPort()
 
     for _ in range(2):  # also after the server was away

@@ -32,9 +32,9 @@ def main(arguments: list[str]) -> int:
     options = parser.parse(arguments)
     try:
         print(
-            _of_running_servers(options.token)
+            _links_from_running_servers(options.token)
             if options.data_dir is None
-            else _of_directory(options.data_dir, options.token)
+            else _link_from_directory(options.data_dir, options.token)
         )
     except ZkStoreError as error:
         terminal.print_error(f"zkstore link: {error}")
@@ -42,7 +42,7 @@ def main(arguments: list[str]) -> int:
     return 0
 
 
-def _of_directory(data_dir: Path, is_token: bool) -> str:
+def _link_from_directory(data_dir: Path, is_token: bool) -> str:
     text = ""
     try:
         text = owner_token.read(data_dir / (owner_token.TOKEN_FILE if is_token else owner_token.LINK_FILE))
@@ -57,7 +57,7 @@ def _of_directory(data_dir: Path, is_token: bool) -> str:
     return text
 
 
-def _of_running_servers(is_token: bool) -> str:
+def _links_from_running_servers(is_token: bool) -> str:
     if not local_sockets.is_visible():
         raise ZkStoreError("this system does not show which servers run; name the server's --data-dir")
     by_directory = {server.data_dir: server.token if is_token else server.link for server in local_servers.running()}

@@ -149,10 +149,10 @@ def _has_zkstore_txns(place: directory.DataDirectory, log_directory: Path | None
         if directory.ensemble_version(place) > versions.FIRST:
             return True
         with open_source(place.root, log_directory=log_directory) as source:
-            facts = source.info
-            if not facts.ensemble_id:
-                return facts.has_segments
-            record = None if facts.checkpoint is None else source.view(facts.checkpoint.zxid).get(CONFIG)
+            info = source.info
+            if not info.ensemble_id:
+                return info.has_segments
+            record = None if info.checkpoint is None else source.view(info.checkpoint.zxid).get(CONFIG)
         # zkstore's first leader writes the membership in a txn. Apache does that only in a reconfig, and then the
         # membership's version is that txn's zxid, not the start of an epoch.
         is_first_version = record is not None and (data_of(record) or b"").endswith(b"00000000")

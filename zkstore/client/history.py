@@ -99,15 +99,17 @@ class History:
 
     async def facts(self) -> HistoryFacts:
         """Return how far the server's history reaches."""
-        return await self._ask(Kind.FACTS, lambda reply: HistoryFacts(*[reply[name] for name in HistoryFacts._fields]))
+        return await self._query(
+            Kind.FACTS, lambda reply: HistoryFacts(*[reply[name] for name in HistoryFacts._fields])
+        )
 
     async def resolve(self, text: str) -> int:
         """Return the zxid for a text such as "0x10000002a", "2026-03-01T14:00" or "2h ago", by the server's clock."""
-        return await self._ask(Kind.RESOLVE, int, text=text)
+        return await self._query(Kind.RESOLVE, int, text=text)
 
     async def get_at(self, path: str, zxid: int) -> tuple[bytes | None, Stat]:
         """Return a znode's data and Stat as of `zxid`."""
-        return await self._ask(Kind.GET, _decode_znode, zxid, path=path)
+        return await self._query(Kind.GET, _decode_znode, zxid, path=path)
 
     async def children_at(self, path: str, zxid: int) -> tuple[list[str], Stat]:
         """Return the sorted names of a znode's children as of `zxid`, and its own Stat.
@@ -123,7 +125,7 @@ class History:
         has_more = True
         while has_more:
             after = names[-1] if names else None
-            more, stat, has_more = await self._ask(Kind.CHILDREN, decode_children, zxid, path=path, after=after)
+            more, stat, has_more = await self._query(Kind.CHILDREN, decode_children, zxid, path=path, after=after)
             names += more
         return sorted(name.decode("utf-8", "replace") for name in names), stat
 
@@ -145,7 +147,7 @@ class History:
 
         is_done = False
         while not is_done:
-            events, complete_to, end = await self._ask(Kind.EVENTS, decode_events, after_zxid, path=path)
+            events, complete_to, end = await self._query(Kind.EVENTS, decode_events, after_zxid, path=path)
             is_done, after_zxid = complete_to >= end, complete_to
             yield events, complete_to
 
@@ -157,7 +159,7 @@ class History:
         after: bytes | None = None
         is_last = False
         while not is_last:
-            piece = await self._ask(Kind.SLICE, _slice, zxid, after=after)
+            piece = await self._query(Kind.SLICE, _slice, zxid, after=after)
             zxid, is_last = piece.zxid, piece.is_last
             after = piece.rows[-1][0] if piece.rows else after
             yield piece
@@ -167,9 +169,9 @@ class History:
 
         Only the user super may call this.
         """
-        return await self._ask(Kind.SEGMENTS, lambda reply: (tuple(map(bytes, reply[0])), bool(reply[1])), after_zxid)
+        return await self._query(Kind.SEGMENTS, lambda reply: (tuple(map(bytes, reply[0])), bool(reply[1])), after_zxid)
 
-    async def _ask(
+    async def _query(
         self,
         kind: Kind,
         decode: Callable[[Any], T],

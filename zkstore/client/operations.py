@@ -74,9 +74,9 @@ class Operations:
     """
 
     def __init__(
-        self, carrier: RequestSender, chroot: Chroot, watches: WatchTable, acl: tuple[Acl, ...] = OPEN_ACL
+        self, sender: RequestSender, chroot: Chroot, watches: WatchTable, acl: tuple[Acl, ...] = OPEN_ACL
     ) -> None:
-        self._sender = carrier
+        self._sender = sender
         self._chroot = chroot
         self._watches = watches
         self._acl = acl
@@ -125,8 +125,8 @@ class Operations:
         kinds = {"ephemeral": ephemeral, "sequential": sequential, "container": container}
         acl = self._acl_of(acl)
         op = create_operation(self._chroot, path, data, acl, ttl_ms=ttl_ms, **kinds)
-        ask = partial(self._request, op.opcode, op.request.encode(), path, PathResponse.decode)
-        response = await (self._with_parents(ask, op, acl) if makepath else ask())
+        send = partial(self._request, op.opcode, op.request.encode(), path, PathResponse.decode)
+        response = await (self._with_parents(send, op, acl) if makepath else send())
         return self._chroot.to_user(response.path or b"")
 
     async def _with_parents(self, create: Callable[[], Awaitable[T]], op: Op, acl: tuple[Acl, ...]) -> T:
@@ -157,9 +157,9 @@ class Operations:
         acl = self._acl_of(acl)
         op = create_operation(self._chroot, path, data, acl, ttl_ms=ttl_ms, **kinds)
         is_plain, body = op.opcode == Opcode.CREATE, op.request.encode()
-        ask = partial(self._request, Opcode.CREATE2 if is_plain else op.opcode, body, path, CreatedResponse.decode)
+        send = partial(self._request, Opcode.CREATE2 if is_plain else op.opcode, body, path, CreatedResponse.decode)
         try:
-            response = await (self._with_parents(ask, op, acl) if makepath else ask())
+            response = await (self._with_parents(send, op, acl) if makepath else send())
         except UnimplementedError:
             if not is_plain:
                 raise

@@ -23,8 +23,8 @@ _ROUNDS_MAX: Final = 50
 class SubtreeDeletion:
     """One call of `delete(recursive=True)`. Internally it uses server paths, which include the chroot."""
 
-    def __init__(self, carrier: RequestSender, chroot: Chroot, path: str) -> None:
-        self._carrier = carrier
+    def __init__(self, sender: RequestSender, chroot: Chroot, path: str) -> None:
+        self._sender = sender
         self._chroot = chroot
         self._top = chroot.to_server(path)
         self._unreadable: set[bytes] = set()
@@ -34,7 +34,7 @@ class SubtreeDeletion:
     async def run(self, version: int) -> None:
         """Delete the subtree if its top znode has `version`. A descendant that has already gone is not an error."""
         # Try the top znode first: the server checks the permission and the version before it checks for children.
-        code = (await self._carrier.request(Opcode.DELETE, DeleteRequest(self._top, version).encode())).code
+        code = (await self._sender.request(Opcode.DELETE, DeleteRequest(self._top, version).encode())).code
         if code == 0:
             return
         if code != NotEmptyError.code:
@@ -48,10 +48,10 @@ class SubtreeDeletion:
         """Return all paths of the subtree, parents before their children."""
         paths, listed = [self._top], 0
         while listed < len(paths):
-            batch = next(_in_parts(paths[listed : listed + _IN_FLIGHT_MAX]))
+            batch = next(_in_batches(paths[listed : listed + _IN_FLIGHT_MAX]))
             listed += len(batch)
             requests = [PlannedRequest(Opcode.GET_CHILDREN, PathWatchRequest(path, False).encode()) for path in batch]
-            for path, reply in zip(batch, await self._carrier.request_all(requests), strict=True):
+            for path, reply in zip(batch, await self._sender.request_all(requests), strict=True):
                 if reply.code == 0:
                     paths += (path + b"/" + name for name in ChildrenResponse.decode(reply.body).children)
                 elif reply.code == NoAuthError.code:  # It can still be deleted if it has no children.
@@ -63,9 +63,9 @@ class SubtreeDeletion:
     async def _delete_all(self, paths: Iterable[bytes], version: int) -> bool:
         """Delete `paths`, and return whether the top znode is gone. It stays if another client has added a znode."""
         code = 0
-        for batch in _in_parts(paths):
+        for batch in _in_batches(paths):
             bodies = [DeleteRequest(path, version if path == self._top else -1).encode() for path in batch]
-            replies = await self._carrier.request_all([PlannedRequest(Opcode.DELETE, body) for body in bodies])
+            replies = await self._sender.request_all([PlannedRequest(Opcode.DELETE, body) for body in bodies])
             for path, reply in zip(batch, replies, strict=True):
                 code = reply.code
                 if code == NotEmptyError.code and path in self._unreadable:
@@ -78,5 +78,5 @@ class SubtreeDeletion:
         return error_for(code, self._chroot.to_user(path), opcode, self._chroot.prefix)
 
 
-def _in_parts(paths: Iterable[bytes]) -> Iterator[list[bytes]]:
+def _in_batches(paths: Iterable[bytes]) -> Iterator[list[bytes]]:
     return in_batches(paths, len, _IN_FLIGHT_MAX)

@@ -21,7 +21,7 @@ from zkstore.protocol.opcodes import AddWatchMode
 if TYPE_CHECKING:
     from zkstore.client.client import Client
 
-_LOOK_S: Final = 0.5
+_POLL_INTERVAL_S: Final = 0.5
 
 
 class ResumableWatch:
@@ -52,7 +52,7 @@ class ResumableWatch:
                 if event is not None:
                     self._deliver_live(event)
                     event = None
-                with anyio.move_on_after(_LOOK_S):
+                with anyio.move_on_after(_POLL_INTERVAL_S):
                     event = await watch.receive()
 
     async def _catch_up(self) -> None:

@@ -113,10 +113,6 @@ class WatchTable:
             for each in [each for each, watched in self.fragile.items() if watched == path]:
                 each.fail(ClientError("another watch of the same znode may have replaced this one"))
 
-    def has(self, path: bytes) -> bool:
-        """Return whether an open receiver watches `path`."""
-        return any(not watch.closed for table in self._watches.values() for watch in table.get(path, ()))
-
     def paths(self) -> list[str]:
         """Return the sorted user paths that open receivers watch."""
         watched = {path for table in self._watches.values() for path in table}

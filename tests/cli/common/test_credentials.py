@@ -1,4 +1,4 @@
-"""Who a command is to a server, from files as people save them, from a variable and from flags."""
+"""The credentials of a command, from files, an environment variable and flags."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_a_file_is_read_however_it_was_saved(tmp_path: Path, encoding: str, end:
         (b"SECRET" * 200_000, "too long"),
     ],
 )
-def test_what_is_no_credential_is_named_by_its_line_and_not_shown(
+def test_an_invalid_credential_is_reported_by_line_number_and_not_shown(
     tmp_path: Path, content: bytes, words: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     name = saved(tmp_path / "auth", content)
@@ -79,7 +79,7 @@ def test_a_file_that_is_not_there_is_named(tmp_path: Path, capsys: pytest.Captur
     assert f"{tmp_path / 'none'}: cannot be read (No such file or directory)" in capsys.readouterr().err
 
 
-def test_a_flag_that_makes_no_sense_is_not_shown_either(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_invalid_flag_is_not_shown_either(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         parse("--auth", "SECRET")
     said = capsys.readouterr().err
@@ -103,9 +103,7 @@ def test_flags_and_files_add_up_and_win_over_the_variable(tmp_path: Path, monkey
     assert told == [("digest", b"eve:z"), ALICE, BOB, ("x", b"y")]
 
 
-def test_a_variable_that_makes_no_sense_is_named(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_an_invalid_variable_is_named(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     monkeypatch.setenv(credentials.VARIABLE, "SECRET")
     with pytest.raises(SystemExit):
         parse()
@@ -125,7 +123,7 @@ def test_a_variable_for_other_commands_does_not_hinder_one_that_needs_no_server(
         assert "digest: alice" in capsys.readouterr().out
 
 
-def test_standard_input_will_do_where_nothing_else_is_read_from_it(
+def test_credentials_may_come_from_stdin_if_nothing_else_reads_it(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with Server() as server:

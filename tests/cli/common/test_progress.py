@@ -1,4 +1,4 @@
-"""Long work says how far it is, on stderr and not too often."""
+"""Long operations report their progress on stderr, at a limited rate."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     ],
     ids=lambda value: value[0],
 )
-def test_work_that_takes_long_tells_how_far_it_is_and_quick_work_nothing(
+def test_long_work_reports_progress_and_quick_work_does_not(
     directory: Path,
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
@@ -53,7 +53,7 @@ class Terminal(io.StringIO):
 
 
 def shown(reports: list[str], stream: io.StringIO, steps: dict[str, float] | None = None) -> str:
-    """What a meter shows of reports that come a second apart."""
+    """Return what a meter prints for reports that arrive a second apart."""
     meter = progress.ProgressMeter("cmd", steps or {}, stream, 1.0, iter(range(len(reports) + 1)).__next__)
     for report in reports:
         meter(report)

@@ -1,4 +1,4 @@
-"""How values look: data that may be anything, sizes, bars and columns."""
+"""Formatting of arbitrary data, sizes, bars and columns."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_bars_are_as_long_as_their_part() -> None:
     assert bar(0.3125, 4) == "█▎  "
 
 
-def test_columns_stand_under_each_other() -> None:
+def test_columns_are_aligned() -> None:
     assert table([("a", "1", "x"), ("long", "22", "")], right=(1,)) == ["a      1  x", "long  22"]
     coloured = table([("\x1b[1mab\x1b[0m", "1"), ("abc", "22")], right=(1,))
     assert coloured == ["\x1b[1mab\x1b[0m    1", "abc  22"]

@@ -1,4 +1,4 @@
-"""Text of users at a terminal, which it must not steer, and in a pipe, where it is as it was written."""
+"""Control characters in user data are escaped for a terminal, and passed unchanged to a pipe."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def server() -> Iterator[Server]:
 
 @pytest.fixture(scope="module")
 def directory(server: Server) -> Path:
-    """The server's, with znodes whose names, data and ACLs are meant to do harm."""
+    """The server's data directory, with control sequences in znode names, data and ACLs."""
     shell = ["shell", "-server", server.address, "--auth", f"digest:{USER}:pw"]
     for command in (
         ["create", NAME, DATA, f"digest:{USER}:hash:cdrwa,world:anyone:cdrwa"],
@@ -46,7 +46,7 @@ def directory(server: Server) -> Path:
 
 @pytest.fixture
 def at_terminal(monkeypatch: pytest.MonkeyPatch) -> Callable[[list[str]], str]:
-    """Runs a command whose output and errors go to a terminal without colours; gives what arrived there."""
+    """Return a function that runs a command on a terminal without colours, and returns its output."""
     monkeypatch.setenv("NO_COLOR", "1")
 
     def run(arguments: list[str]) -> str:
@@ -57,7 +57,7 @@ def at_terminal(monkeypatch: pytest.MonkeyPatch) -> Callable[[list[str]], str]:
             while True:
                 try:
                     shown.append(os.read(ours, 65536))
-                except OSError:  # all of the other side is closed
+                except OSError:  # The other side of the terminal is closed.
                     return
 
         reader = threading.Thread(target=read)
@@ -122,7 +122,7 @@ OFFLINE = [
 
 @pytest.mark.parametrize("form", [[], ["--json"]], ids=["text", "json"])
 @pytest.mark.parametrize("command", SHELL, ids=lambda words: " ".join(words).encode("unicode_escape").decode())
-def test_the_shell_shows_a_terminal_nothing_that_steers_it(
+def test_the_shell_sends_no_control_sequences_to_a_terminal(
     server: Server, directory: Path, at_terminal: Callable[[list[str]], str], command: list[str], form: list[str]
 ) -> None:
     auth = ["--auth", f"digest:{USER}:pw"]
@@ -134,7 +134,7 @@ def test_the_shell_shows_a_terminal_nothing_that_steers_it(
 
 @pytest.mark.parametrize("form", [[], ["--json"]], ids=["text", "json"])
 @pytest.mark.parametrize("command", OFFLINE, ids=lambda words: " ".join(words).encode("unicode_escape").decode())
-def test_no_other_command_does(
+def test_other_commands_send_no_control_sequences_to_a_terminal(
     server: Server,
     directory: Path,
     tmp_path: Path,
@@ -174,7 +174,7 @@ def test_a_pipe_gets_the_bytes_that_are_there(
         ("failpoints --help >&-", 1, "zkstore failpoints: the output cannot be written: Bad file descriptor\n"),
     ],
 )
-def test_a_stream_that_is_closed_or_full_is_told_of_where_it_matters(command: str, code: int, told: str) -> None:
+def test_a_closed_or_full_stream_is_reported_where_it_matters(command: str, code: int, told: str) -> None:
     done = subprocess.run(
         f"{sys.executable} -m zkstore {command}",
         shell=True,

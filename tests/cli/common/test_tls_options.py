@@ -1,4 +1,4 @@
-"""TLS options of the shell: flags, and files of properties as people have them for zkCli.sh and Kafka."""
+"""The shell's TLS options, from flags and from the properties files of zkCli.sh and Kafka."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def refusal(directory: Path, text: str | bytes) -> str:
 # --- flags ----------------------------------------------------------------------------------------
 
 
-def test_nothing_asked_for_is_no_tls(capsys: pytest.CaptureFixture[str]) -> None:
+def test_tls_is_off_by_default(capsys: pytest.CaptureFixture[str]) -> None:
     assert make_context(asked()) is None
     assert capsys.readouterr().err == ""
 
@@ -86,7 +86,7 @@ def test_files_that_do_not_fit_are_named(authority: Authority, tmp_path: Path) -
         asked("-client-configuration", missing)
 
 
-def test_whoever_sits_at_a_terminal_is_asked_for_a_password(
+def test_a_user_at_a_terminal_is_prompted_for_a_password(
     authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sealed = authority.client("alice", password="hunter2")
@@ -153,7 +153,7 @@ def test_naming_a_store_asks_for_tls_unless_the_file_says_no(
     assert capsys.readouterr().err == ""
 
 
-def test_no_tls_for_want_of_a_word_is_told(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_file_that_leaves_tls_off_by_omission_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert make_context(in_file(tmp_path, "zookeeper.request.timeout=5000\n")) is None
     assert "client.properties does not ask for TLS, so the connection is not encrypted" in capsys.readouterr().err
 
@@ -185,7 +185,7 @@ def test_a_comment_takes_no_protection_away(tmp_path: Path, value: str) -> None:
         ("ssl.trustStore.location=für.pem".encode("latin-1"), "location: give it in UTF-8, which this file is not"),
     ],
 )
-def test_what_cannot_be_understood_is_told_with_its_line(tmp_path: Path, text: str | bytes, complaint: str) -> None:
+def test_a_parse_error_is_reported_with_its_line(tmp_path: Path, text: str | bytes, complaint: str) -> None:
     assert complaint in refusal(tmp_path, text)
 
 
@@ -197,11 +197,11 @@ def test_what_cannot_be_understood_is_told_with_its_line(tmp_path: Path, text: s
         ("zookeeper.ssl.pinnedCertificates=/tls/zk.pem", "correct or remove it"),
     ],
 )
-def test_a_setting_about_tls_that_nobody_knows_is_not_passed_over(tmp_path: Path, line: str, complaint: str) -> None:
+def test_an_unknown_tls_setting_is_not_ignored(tmp_path: Path, line: str, complaint: str) -> None:
     assert refusal(tmp_path, f"zookeeper.client.secure=true\n{line}\n").endswith(f": no such setting; {complaint}")
 
 
-def test_what_concerns_java_or_servers_is_passed_over_and_old_versions_of_tls_are_left_out(tmp_path: Path) -> None:
+def test_java_and_server_settings_are_ignored_and_old_tls_versions_are_dropped(tmp_path: Path) -> None:
     text = (
         "client.secure=true\nssl.trustStore.type=JKS\nssl.quorum.clientAuth=need\nssl.enabledProtocols=TLSv1.1,TLSv1.3"
     )
@@ -209,18 +209,18 @@ def test_what_concerns_java_or_servers_is_passed_over_and_old_versions_of_tls_ar
     assert made.minimum_version is made.maximum_version is ssl.TLSVersion.TLSv1_3
 
 
-def test_quotes_round_a_path_or_true_are_no_part_of_it(authority: Authority, tmp_path: Path) -> None:
+def test_quotes_around_a_path_or_true_are_stripped(authority: Authority, tmp_path: Path) -> None:
     made = context(in_file(tmp_path, f'client.secure="true"\nssl.trustStore.location="{authority.ca_file}"'))
     assert made.cert_store_stats()["x509"] == 1
     assert "give true or false" in refusal(tmp_path, 'client.secure="false"')
 
 
-def test_options_for_java_in_a_file_of_properties_are_told(tmp_path: Path) -> None:
+def test_java_options_in_a_properties_file_are_reported(tmp_path: Path) -> None:
     text = 'JVMFLAGS="-Dzookeeper.client.secure=true -Dzookeeper.ssl.trustStore.location=/tls/ca.jks"'
     assert "for TLS give zookeeper.client.secure=true" in refusal(tmp_path, text)
 
 
-def test_options_for_java_that_ask_for_tls_get_it(authority: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_java_options_can_enable_tls(authority: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
     stores = f"-Dzookeeper.ssl.trustStore.location={authority.ca_file}"
     monkeypatch.setenv("JVMFLAGS", f"-Xmx1g {stores}")  # as a server has it
     assert not asked().is_on

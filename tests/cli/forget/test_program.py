@@ -1,4 +1,4 @@
-"""`zkstore forget`: on a directory, and on a running server; who may, what is said, and that nothing is left."""
+"""`zkstore forget` on a data directory and on a running server: permissions, output, and that no value remains."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_a_stopped_directory_forgets(directory: Path, capsys: pytest.CaptureFixt
     assert findings(directory) == []
 
 
-def test_who_stops_it_half_way_in_a_directory_is_told_to_give_it_once_more(
+def test_an_interrupted_run_on_a_directory_says_to_run_it_again(
     directory: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def interrupted(*_: object) -> None:
@@ -79,7 +79,7 @@ def test_who_stops_it_half_way_in_a_directory_is_told_to_give_it_once_more(
     assert holding(directory, SECRET) == []
 
 
-def test_a_running_server_forgets_and_keeps_who_wanted_it(
+def test_a_running_server_forgets_and_records_the_requester(
     server: Server, as_super: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     async def look_back(client: Client) -> None:
@@ -126,14 +126,14 @@ def test_a_server_with_the_number_zero_is_named_too(
     ]
 
 
-def test_only_super_may(server: Server, capsys: pytest.CaptureFixture[str]) -> None:
+def test_only_super_may_forget(server: Server, capsys: pytest.CaptureFixture[str]) -> None:
     for identity in ([], ["--auth", "digest:bob:builder"]):
         assert main(["forget", "/app/db", "-server", server.address, *identity]) == 1
         assert "only the user super may" in capsys.readouterr().err
     assert holding(server.data_dir, SECRET)
 
 
-def test_nobody_else_can_give_an_order_by_hand_or_take_one_back(server: Server, as_super: list[str]) -> None:
+def test_other_users_cannot_create_or_cancel_a_forget_request_by_hand(server: Server, as_super: list[str]) -> None:
     assert main(["forget", "/other", "-server", server.address, *as_super]) == 0
 
     async def meddle(client: Client) -> None:
@@ -147,7 +147,9 @@ def test_nobody_else_can_give_an_order_by_hand_or_take_one_back(server: Server, 
     ask(server, meddle)
 
 
-def test_what_was_never_there_is_told(server: Server, as_super: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_path_that_never_existed_is_reported(
+    server: Server, as_super: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(["forget", "/app/bd", "-server", server.address, *as_super]) == 1
     assert "/app/bd was never there, as far as history reaches; is the path right?" in capsys.readouterr().out
 
@@ -162,7 +164,7 @@ def test_what_was_never_there_is_told(server: Server, as_super: list[str], capsy
         (["/a", "--data-dir", "/nowhere"], 1, "there is no directory /nowhere"),
     ],
 )
-def test_what_makes_no_sense_is_said(
+def test_invalid_arguments_are_reported(
     arguments: list[str], code: int, said: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     try:

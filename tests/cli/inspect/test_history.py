@@ -1,4 +1,4 @@
-"""`zkstore inspect DIR history` and `blame` as they are typed."""
+"""The commands `zkstore inspect DIR history` and `blame`."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def test_blame_names_sessions_and_their_lives(made: Made) -> None:
     assert all(value["life"]["is_alive"] for value in values)
 
 
-def test_it_is_told_where_a_change_came_from_and_where_that_is_not_known(made: Made) -> None:
+def test_the_origin_of_a_change_is_shown_or_marked_as_unknown(made: Made) -> None:
     bob = {"address": "10.0.0.7:41000", "identities": [{"scheme": "sasl", "id": "bob"}]}
     for command in (["history", "/app/a"], ["blame", "/app/a"], ["log", "--path", "/app/a"]):
         values = [json.loads(line) for line in lines(made, *command, "--json")]
@@ -89,14 +89,16 @@ def test_it_is_told_where_a_change_came_from_and_where_that_is_not_known(made: M
         (["/app", "--at", "2001-01-01"], "is before the start of the history"),
     ],
 )
-def test_what_was_never_there_is_told_in_one_line(made: Made, command: str, arguments: list[str], words: str) -> None:
+def test_a_path_that_never_existed_is_reported_in_one_line(
+    made: Made, command: str, arguments: list[str], words: str
+) -> None:
     code, out, errors = run([str(made.root), command, *arguments])
     assert (code, out) == (1, "")
     assert words in errors
     assert errors.count("\n") == 1
 
 
-def test_a_cursor_that_is_none_is_told(made: Made) -> None:
+def test_an_invalid_cursor_is_reported(made: Made) -> None:
     code, _, errors = run([str(made.root), "history", "/app", "--after", "x"])
     assert code == 1
     assert "is not a cursor" in errors

@@ -1,4 +1,4 @@
-"""`zkstore inspect` as it is typed: the answers, exit codes, paging, and a line that helps where something is wrong."""
+"""`zkstore inspect`: its output, exit codes, paging and error messages."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def test_wrong_usage_ends_with_2(made: Made, arguments: list[str], words: str) -
         (["grep", "("], "is not a regular expression"),
     ],
 )
-def test_no_is_one_line_that_says_what_to_do(tmp_path: Path, arguments: list[str], words: str) -> None:
+def test_a_negative_result_is_one_line_that_says_what_to_do(tmp_path: Path, arguments: list[str], words: str) -> None:
     made = make(tmp_path / "data", purges=True)
     code, out, errors = run([str(made.root), *arguments])
     assert (code, out) == (1, "")
@@ -117,7 +117,7 @@ def test_options_may_stand_before_the_command(made: Made) -> None:
         (["top", "--by", "nothing"], "argument --by: 'nothing' is none of size, "),
     ],
 )
-def test_an_argument_that_is_wrong_is_named_with_what_would_do(made: Made, arguments: list[str], words: str) -> None:
+def test_a_wrong_argument_is_named_with_the_valid_choices(made: Made, arguments: list[str], words: str) -> None:
     code, _, errors = run([str(made.root), *arguments])
     assert code == 2
     assert words in errors
@@ -126,7 +126,7 @@ def test_an_argument_that_is_wrong_is_named_with_what_would_do(made: Made, argum
 # --- the commands ---------------------------------------------------------------------------------
 
 
-def test_the_summary_tells_what_there_is(made: Made) -> None:
+def test_the_summary_describes_the_directory(made: Made) -> None:
     text = "\n".join(lines(made))
     for words in ("znodes", "sessions", "newest zxid", "can be seen from  0x0", "last stop", "clean, ", "history"):
         assert words in text
@@ -244,7 +244,7 @@ def test_the_next_page_goes_on_after_a_name_that_begins_with_a_dash(
 
 
 @pytest.mark.parametrize("option", [["--at", "1s ago"], ["--at=1s ago"]])
-def test_the_next_page_is_of_the_same_moment(made: Made, monkeypatch: pytest.MonkeyPatch, option: list[str]) -> None:
+def test_the_next_page_is_at_the_same_zxid(made: Made, monkeypatch: pytest.MonkeyPatch, option: list[str]) -> None:
     monkeypatch.setattr(time_parsing, "now_ms", lambda: 1_790_000_001_234)
     arguments = [str(made.root), "ls", "/many", "--limit", "3", *option]
     monkeypatch.setattr(sys, "argv", ["zkstore", "inspect", *arguments])
@@ -268,7 +268,7 @@ def test_sessions_show_what_they_own(made: Made) -> None:
     assert "  from an unknown address\n" in "\n".join(lines(made, "sessions", "--at", str(EPOCH + 9)))
 
 
-def test_find_and_grep_count_and_answer_no(made: Made) -> None:
+def test_find_and_grep_count_matches_and_report_none(made: Made) -> None:
     assert lines(made, "find", "/many/01*", "--count") == [
         str(sum(path.startswith(b"/many/01") for path in made.states[made.end]))
     ]
@@ -313,7 +313,7 @@ def test_verify_says_that_all_is_well(made: Made) -> None:
 def test_every_command_reads_a_backup(made: Made, tmp_path: Path, history: list[str]) -> None:
     backup = str(tmp_path / "backup")
     assert zkstore(["backup", str(made.root), backup, *history]) == 0
-    for command in (name for name in COMMANDS if name != "web"):  # that one ends when somebody says so
+    for command in (name for name in COMMANDS if name != "web"):  # It runs until it is interrupted.
         arguments = {"get": ["/app-b"], "find": ["a"], "grep": ["a"]}.get(command, [])
         if command in ("stat", "acl", "history", "blame"):
             arguments = ["/app"]
@@ -327,7 +327,7 @@ def test_every_command_reads_a_backup(made: Made, tmp_path: Path, history: list[
 
 
 def on_terminal(made: Made, *arguments: str, **environment: str) -> str:
-    """What a person sees."""
+    """Run the command on a terminal, and return its output."""
     leader, follower = pty.openpty()
     env = {name: value for name, value in os.environ.items() if name != "NO_COLOR"} | {"TERM": "xterm"} | environment
     command = [sys.executable, "-m", "zkstore", "inspect", str(made.root), *arguments]
@@ -337,7 +337,7 @@ def on_terminal(made: Made, *arguments: str, **environment: str) -> str:
     try:
         while chunk := os.read(leader, 65536):
             seen += chunk
-    except OSError:  # how Linux says that the other side is closed
+    except OSError:  # Linux raises this once the other side is closed.
         pass
     os.close(leader)
     assert child.wait() == 0
@@ -350,7 +350,7 @@ def test_colours_are_for_terminals_and_for_those_who_want_them(made: Made) -> No
     assert "\x1b[" not in "".join(lines(made, "ls", "/"))
 
 
-def test_a_reader_who_goes_away_is_no_error(made: Made) -> None:
+def test_a_closed_pipe_is_not_an_error(made: Made) -> None:
     command = f"{shlex.quote(sys.executable)} -m zkstore inspect {shlex.quote(str(made.root))} log | head -1"
     found = subprocess.run(command, shell=True, capture_output=True, text=True, check=True)
     assert found.stdout.startswith("0x100000001")

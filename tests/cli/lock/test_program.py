@@ -27,7 +27,7 @@ Process = subprocess.Popen[str]
 Start = Callable[..., Process]
 
 STUBBORN_FAMILY = "trap '' TERM; (setsid sleep 600 & echo $!); sleep 600 & echo $!; echo $$; wait"
-"""Prints three pids: an orphan in a session of its own, a child, and the shell. None heeds SIGTERM."""
+"""A script that prints three pids: an orphan in its own session, a child, and the shell. All ignore SIGTERM."""
 
 
 @pytest.fixture(scope="module")
@@ -94,7 +94,7 @@ def test_the_command_gets_the_fence_and_the_input_and_gives_its_status(start: St
     assert client.children("/lock") == []
 
 
-def test_it_gives_up_as_it_is_told(start: Start, client: BlockingClient) -> None:
+def test_it_gives_up_after_the_given_timeout(start: Start, client: BlockingClient) -> None:
     with client.read_lock("/lock") as held:
         once, quiet = start("echo ran", "--try-once"), start("echo ran", "-n", "-E", "0")
         assert ended(once) == (75, "", "zkstore lock: /lock is taken\n")
@@ -110,7 +110,7 @@ def test_it_gives_up_as_it_is_told(start: Start, client: BlockingClient) -> None
         assert held.waiting() == []
 
 
-def test_so_many_hold_it_at_a_time(start: Start, client: BlockingClient) -> None:
+def test_a_limited_number_of_commands_hold_it_at_a_time(start: Start, client: BlockingClient) -> None:
     with client.semaphore("/lock", 2):
         assert ended(start("true", "--holders", "2", "-n"))[0] == 0
         with client.semaphore("/lock", 2):
@@ -156,15 +156,15 @@ def test_a_lost_lock_ends_all_processes_of_the_command(start: Start, client: Blo
     assert not alive(pids)
 
 
-@pytest.mark.parametrize("victim", ["zkstore lock", "its process group", "the guardian"])
+@pytest.mark.parametrize("victim", ["zkstore lock", "its process group", "the supervisor"])
 def test_the_command_does_not_outlive_a_kill(start: Start, victim: str) -> None:
     process = start(STUBBORN_FAMILY, start_new_session=True)
     pids = numbers(process, 3)
-    guardian = system.parents_of_processes()[pids[-1]]
-    wait_until(lambda: os.getsid(guardian) == guardian)
-    os.kill({"zkstore lock": process.pid, "its process group": -process.pid}.get(victim, guardian), signal.SIGKILL)
-    wait_until(lambda: not alive([*pids, guardian]))
-    assert process.wait(DEADLINE_S) == (125 if victim == "the guardian" else -signal.SIGKILL)
+    supervisor = system.parents_of_processes()[pids[-1]]
+    wait_until(lambda: os.getsid(supervisor) == supervisor)
+    os.kill({"zkstore lock": process.pid, "its process group": -process.pid}.get(victim, supervisor), signal.SIGKILL)
+    wait_until(lambda: not alive([*pids, supervisor]))
+    assert process.wait(DEADLINE_S) == (125 if victim == "the supervisor" else -signal.SIGKILL)
 
 
 def test_the_command_ends_while_zkstore_lock_is_stopped(start: Start) -> None:

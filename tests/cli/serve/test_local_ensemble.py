@@ -1,4 +1,4 @@
-"""The files and the ports of an ensemble on one machine; its processes run in tests/interop/test_laptop.py."""
+"""The files and the ports of an ensemble on one machine; its processes run in tests/interop/test_local_ensemble.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`zkstore status`: what servers say, compared and shown."""
+"""`zkstore status`: how the servers' reports are compared and shown."""
 
 from __future__ import annotations
 
@@ -139,7 +139,7 @@ def test_trees_that_differ_are_found() -> None:
     assert "DIFFERS" in program.as_text(ensemble_survey.Survey(servers, compare(servers)))
 
 
-def test_a_moment_that_only_one_server_knows_is_not_compared() -> None:
+def test_a_zxid_that_only_one_server_knows_is_not_compared() -> None:
     servers = trio_of(second=answers("follower", 0x200000007, at200000007=3))
 
     assert compare(servers) == []
@@ -159,7 +159,7 @@ def test_a_moment_that_only_one_server_knows_is_not_compared() -> None:
         (answers("standalone", 5), ["no ensemble: b:2 runs standalone"]),
     ],
 )
-def test_a_server_out_of_line_is_a_finding(second: dict[str, str], findings: list[str]) -> None:
+def test_a_server_that_deviates_is_a_finding(second: dict[str, str], findings: list[str]) -> None:
     assert compare(trio_of(second=second)) == findings
 
 
@@ -167,7 +167,7 @@ def test_followers_without_their_leader_are_a_finding() -> None:
     assert compare(trio_of()[1:]) == ["none of these servers leads"]
 
 
-def test_an_observer_of_apaches_is_well_without_its_leader() -> None:
+def test_an_observer_of_apache_is_healthy_without_its_leader() -> None:
     said = answers("observer", 0x200000009)
     stats = {"observes_apache": 1, "digests_compared": 7, "digests_differing": 0, "ensemble_version": 5}
     lines = "".join(f"zk_{name}\t{value}\n" for name, value in stats.items())
@@ -182,7 +182,7 @@ def test_an_observer_of_apaches_is_well_without_its_leader() -> None:
     assert read("a:1", {**said, "mntr": said["mntr"] + lines}).agrees is None
 
 
-def test_where_no_tree_could_be_compared_nothing_is_said_to_agree() -> None:
+def test_no_agreement_is_claimed_if_no_trees_were_compared() -> None:
     servers = [read("a:1", answers("leader", 0x200000009)), read("b:2", answers("follower", 0x200000009))]
     assert compare(servers) == []
     assert program.as_text(ensemble_survey.Survey(servers, [])).endswith(
@@ -190,7 +190,7 @@ def test_where_no_tree_could_be_compared_nothing_is_said_to_agree() -> None:
     )
 
 
-def test_a_server_alone_is_well() -> None:
+def test_a_standalone_server_is_healthy() -> None:
     servers = [read("a:1", answers("standalone", 5))]
 
     assert compare(servers) == []
@@ -198,7 +198,7 @@ def test_a_server_alone_is_well() -> None:
     assert program.as_text(ensemble_survey.Survey(servers, [])).endswith("\na:1 runs standalone")
 
 
-def test_for_programs_it_is_json() -> None:
+def test_the_output_can_be_json() -> None:
     servers = [trio_of()[0], SurveyedServer("b:2", "Connection refused")]
     shown = json.loads(program.as_json(ensemble_survey.Survey(servers, compare(servers))))
 
@@ -236,9 +236,7 @@ async def serve_words(words: Mapping[str, str], stream: trio.SocketStream) -> No
 
 
 @pytest.mark.trio
-async def test_all_servers_are_asked_and_those_who_cannot_be_do_not_hold_up_the_others(
-    nursery: trio.Nursery, mock_clock: MockClock
-) -> None:
+async def test_unreachable_servers_do_not_delay_the_others(nursery: trio.Nursery, mock_clock: MockClock) -> None:
     addresses = []
     for handler in (partial(serve_words, answers("leader", 0x100000001, at100000001=1)), silent):
         [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
@@ -249,7 +247,7 @@ async def test_all_servers_are_asked_and_those_who_cannot_be_do_not_hold_up_the_
     await gone.aclose()
 
     async def let_time_pass() -> None:
-        await wait_all_tasks_blocked(cushion=0.1)  # Whoever answers has done so.
+        await wait_all_tasks_blocked(cushion=0.1)  # Every server that will respond has done so.
         mock_clock.jump(1.5)
 
     nursery.start_soon(let_time_pass)
@@ -262,7 +260,7 @@ async def test_all_servers_are_asked_and_those_who_cannot_be_do_not_hold_up_the_
 
 
 @pytest.mark.trio
-async def test_where_nobody_answers_the_port_may_be_for_tls(nursery: trio.Nursery, autojump_clock: MockClock) -> None:
+async def test_tls_is_suggested_if_no_server_responds(nursery: trio.Nursery, autojump_clock: MockClock) -> None:
     [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
     nursery.start_soon(trio.serve_listeners, silent, [listener])
     address = Address("127.0.0.1", listener.socket.getsockname()[1])
@@ -272,7 +270,7 @@ async def test_where_nobody_answers_the_port_may_be_for_tls(nursery: trio.Nurser
 
 
 @pytest.mark.trio
-async def test_a_name_that_cannot_be_one_is_said_in_its_line() -> None:
+async def test_an_invalid_host_name_is_reported_in_its_row() -> None:
     found = await ensemble_survey.survey([Address("no..name", 2181)], None, timeout_s=60)
 
     assert "is not a valid host name" in str(found.servers[0].trouble)
@@ -282,7 +280,7 @@ async def silent(stream: trio.SocketStream) -> None:
     await trio.sleep_forever()
 
 
-def test_who_is_named_wrongly_is_told(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_invalid_address_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
     assert program.main(["a:b:c"]) == 2
     assert "is not HOST:PORT" in capsys.readouterr().err
 
@@ -293,7 +291,7 @@ def no_server_here(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("no_server_here")
-def test_without_a_name_and_a_server_here_the_usual_address_is_asked(
+def test_the_default_address_is_queried_if_none_is_given_or_found(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked: list[str] = []
@@ -326,7 +324,7 @@ def test_servers_have_commas_or_blanks_between_them(told: list[str], monkeypatch
 
 
 @pytest.mark.localhost
-def test_lone_servers_of_this_machine_are_found_and_judged_apart(
+def test_local_standalone_servers_are_found_and_checked_separately(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with (

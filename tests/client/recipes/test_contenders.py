@@ -1,4 +1,4 @@
-"""The order of the line, also where a server's counter has run over."""
+"""The order of a lock's wait queue, also after the server's sequence counter has overflowed."""
 
 from __future__ import annotations
 

@@ -51,12 +51,12 @@ def seen(path: str, znodes: Znodes) -> tuple[str, str, str]:
         ("n_ n_", "election", "ZooKeeper", "0 leads, 1 waits"),
     ],
 )
-def test_a_line_is_known_by_its_names(prefixes: str, recipe: str, style: str, states: str) -> None:
+def test_a_wait_queue_is_recognised_by_its_names(prefixes: str, recipe: str, style: str, states: str) -> None:
     znodes = Znodes({f"/a/{prefix}{at:010d}": b"%d" % at for at, prefix in enumerate(prefixes.split())})
     assert seen("/a", znodes) == (recipe, style, states)
 
 
-def test_the_oldest_holds_after_the_counter_has_run_over() -> None:
+def test_the_oldest_holds_after_the_counter_has_overflowed() -> None:
     znodes = Znodes({"/a/x__lock__2147483647": b"old", "/a/x__lock__-2147483648": b"new"})
     assert seen("/a", znodes)[2] == "old holds, new waits"
 

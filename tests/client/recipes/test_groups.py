@@ -12,8 +12,8 @@ import anyio
 import anyio.lowlevel
 import pytest
 
-from tests.client.recipes.stage import Stage, open_stage
-from tests.client.recipes.test_lock import both_loops, staged
+from tests.client.recipes.harness import Harness, open_harness
+from tests.client.recipes.test_lock import both_loops, with_harness
 from tests.waiting import until
 from zkstore.client import Acl, ChangeKind, Endpoint, Instance, Registration, connect, connect_blocking
 from zkstore.client.recipes.mirror import Changes
@@ -31,7 +31,7 @@ from zkstore.errors import (
 from zkstore.protocol.opcodes import Opcode
 from zkstore.testing.servers import Server
 
-one_loop = staged("asyncio")
+one_loop = with_harness("asyncio")
 
 
 @pytest.fixture(scope="module")
@@ -43,7 +43,7 @@ def port() -> Iterator[int]:
 
 
 async def counts(changes: Changes, length: int) -> list[int]:
-    """How many ephemerals there are after each of the next txns that change one."""
+    """Return the number of ephemerals after each of the next txns that changes one."""
     found: list[int] = []
     count = 0
     while len(found) < length:
@@ -55,19 +55,19 @@ async def counts(changes: Changes, length: int) -> list[int]:
 
 
 @both_loops
-async def test_a_registration_comes_back_once_after_a_deletion_and_a_lost_session(stage: Stage) -> None:
-    client, proxy = await stage.proxied()
+async def test_a_registration_comes_back_once_after_a_deletion_and_a_lost_session(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
     for sequential in (False, True):
-        async with stage.admin.mirror("/w") as mirror:
+        async with harness.admin.mirror("/w") as mirror:
             changes = mirror.changes()
             async with client.register("/w/me", b"one", sequential=sequential) as registration:
-                await stage.admin.delete(registration.path)
-                await stage.until_line_has(1, "/w")
+                await harness.admin.delete(registration.path)
+                await harness.until_contenders(1, "/w")
                 await registration.update(b"two")
                 await proxy.expire()
-                await stage.until_line_has(1, "/w")
+                await harness.until_contenders(1, "/w")
                 await until(lambda: registration.is_registered)
-                data, stat = await stage.admin.get(registration.path)
+                data, stat = await harness.admin.get(registration.path)
                 assert (data, stat.ephemeral_owner) == (b"two", client.session_id)
             assert not registration.is_registered
             assert await counts(changes, 7) == [1, 0, 1, 1, 0, 1, 0]
@@ -82,8 +82,12 @@ def test_a_registration_waits_for_the_znode_of_its_former_session(
         """The client fails to close the session that it has given up."""
 
     async def main() -> None:
-        async with open_stage(port) as stage, stage.admin.mirror("/w") as mirror, anyio.create_task_group() as tasks:
-            changes, (client, proxy), rest = mirror.changes(), await stage.proxied(), anyio.Event()
+        async with (
+            open_harness(port) as harness,
+            harness.admin.mirror("/w") as mirror,
+            anyio.create_task_group() as tasks,
+        ):
+            changes, (client, proxy), rest = mirror.changes(), await harness.proxied(), anyio.Event()
             registration = client.register("/w/me", sequential=sequential)
 
             async def register() -> None:
@@ -91,7 +95,7 @@ def test_a_registration_waits_for_the_znode_of_its_former_session(
                     await rest.wait()
 
             await client.session_lease()
-            proxy.is_down, proxy.lose_answer = loses_answer, Opcode.MULTI if loses_answer else None
+            proxy.is_down, proxy.lose_reply = loses_answer, Opcode.MULTI if loses_answer else None
             tasks.start_soon(register)
             await until(lambda: not client.state.is_connected if loses_answer else registration.is_registered)
             former = proxy._session
@@ -112,13 +116,13 @@ def test_a_registration_waits_for_the_znode_of_its_former_session(
 
 
 @one_loop
-async def test_lost_answers_double_nothing(stage: Stage) -> None:
-    client, proxy = await stage.proxied()
+async def test_lost_replies_duplicate_nothing(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
 
     async def enter(stack: AsyncExitStack, registration: Registration) -> None:
         await stack.enter_async_context(registration)
 
-    for loss in ("lose_answer", "lose_request"):
+    for loss in ("lose_reply", "lose_request"):
         async with AsyncExitStack() as stack:
             twins = [client.register("/w/n-", sequential=True) for _ in range(2)]
             setattr(proxy, loss, Opcode.MULTI)
@@ -127,53 +131,53 @@ async def test_lost_answers_double_nothing(stage: Stage) -> None:
                     tasks.start_soon(enter, stack, each)
             setattr(proxy, loss, Opcode.MULTI)
             named = await stack.enter_async_context(client.register("/w/me", timeout_ms=0))
-            assert sorted(each.path[3:] for each in (*twins, named)) == await stage.line("/w")
+            assert sorted(each.path[3:] for each in (*twins, named)) == await harness.contenders("/w")
             setattr(proxy, loss, Opcode.DELETE)
-        await stage.until_line_has(0, "/w")
+        await harness.until_contenders(0, "/w")
 
 
 @one_loop
-async def test_a_delete_without_an_answer_spares_the_next_holder_of_the_name(stage: Stage) -> None:
-    client, proxy = await stage.proxied()
+async def test_a_delete_without_a_reply_spares_the_next_holder_of_the_name(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
     async with client.register("/w/me"):
-        await stage.admin.create("/w/other")
-        proxy.lose_answer, proxy.is_down = Opcode.DELETE, True
-    await stage.admin.create("/w/me", ephemeral=True)
+        await harness.admin.create("/w/other")
+        proxy.lose_reply, proxy.is_down = Opcode.DELETE, True
+    await harness.admin.create("/w/me", ephemeral=True)
     proxy.requests.clear()
     proxy.is_down = False
     await until(lambda: Opcode.GET_DATA in proxy.requests)
     await client.exists("/w/me")
     assert proxy.requests.index(Opcode.SYNC) < proxy.requests.index(Opcode.GET_DATA)
-    assert await stage.line("/w") == ["me", "other"]
+    assert await harness.contenders("/w") == ["me", "other"]
 
 
 @both_loops
-async def test_a_name_that_another_holds_is_not_stolen(stage: Stage) -> None:
-    client, proxy = await stage.proxied()
+async def test_a_name_that_another_holds_is_not_stolen(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
     async with client.register("/w/me", b"mine") as registration:
-        for rival, timeout_ms in ((stage.admin, 0), (client, 0), (stage.admin, 100)):
+        for rival, timeout_ms in ((harness.admin, 0), (client, 0), (harness.admin, 100)):
             with pytest.raises(NodeExistsError, match=f"the session {client.session_id % 2**64:#x} holds it"):
                 await rival.register("/w/me", timeout_ms=timeout_ms).__aenter__()
-        await stage.admin.transaction().delete("/w/me").create("/w/me", b"theirs", ephemeral=True).commit()
+        await harness.admin.transaction().delete("/w/me").create("/w/me", b"theirs", ephemeral=True).commit()
         await until(lambda: not registration.is_registered)
-        assert (await stage.admin.get("/w/me"))[0] == b"theirs"
-        await stage.admin.delete("/w/me")
+        assert (await harness.admin.get("/w/me"))[0] == b"theirs"
+        await harness.admin.delete("/w/me")
         await until(lambda: registration.is_registered)
         proxy.cut()
         with pytest.raises(ConnectionLossError, match="no server answered within 10 ms"):
             await client.register("/w/other", timeout_ms=10).__aenter__()
-        await stage.admin.transaction().delete("/w/me").create("/w/me", b"theirs").commit()
+        await harness.admin.transaction().delete("/w/me").create("/w/me", b"theirs").commit()
         proxy.is_down = False
         await until(lambda: not registration.is_registered)
     with pytest.raises(NodeExistsError, match="persistent"):
         await client.register("/w/me").__aenter__()
-    assert (await stage.admin.get("/w/me"))[0] == b"theirs"
-    assert await stage.watch_count() == 0
+    assert (await harness.admin.get("/w/me"))[0] == b"theirs"
+    assert await harness.watch_count() == 0
 
 
 @both_loops
-async def test_cancelling_at_any_moment_leaves_nothing(stage: Stage) -> None:
-    client = await stage.client()
+async def test_cancelling_at_any_moment_leaves_nothing(harness: Harness) -> None:
+    client = await harness.client()
     tasks_before = len(anyio.get_running_tasks())
     for steps in itertools.count():
         registration = client.register("/w/n-", sequential=True)
@@ -188,26 +192,26 @@ async def test_cancelling_at_any_moment_leaves_nothing(stage: Stage) -> None:
                 await (client.sync() if steps > 4 else anyio.lowlevel.checkpoint())
             was_registered = registration.is_registered
             tasks.cancel_scope.cancel()
-        assert await stage.line("/w") == []
+        assert await harness.contenders("/w") == []
         if was_registered:
             break
-    assert await stage.watch_count() == 0
+    assert await harness.watch_count() == 0
     await until(lambda: len(anyio.get_running_tasks()) <= tasks_before)
 
 
 @one_loop
-async def test_a_refusal_is_raised_and_the_former_data_stays(stage: Stage) -> None:
-    client, read_only = await stage.client(), (Acl(1, "world", "anyone"),)
+async def test_a_refusal_is_raised_and_the_former_data_stays(harness: Harness) -> None:
+    client, read_only = await harness.client(), (Acl(1, "world", "anyone"),)
     async with client.register("/w/me", b"one") as registration:
-        await stage.admin.set("/w/me", b"foreign")
+        await harness.admin.set("/w/me", b"foreign")
         await registration.update(b"one")
-        await stage.admin.set_acl("/w/me", read_only)
+        await harness.admin.set_acl("/w/me", read_only)
         with pytest.raises(NoAuthError):
             await registration.update(b"two")
         assert registration.data == (await client.get("/w/me"))[0] == b"one"
     with pytest.raises(ClientError, match="is not open"):
         await registration.update(b"three")
-    await stage.admin.create("/shut", acl=read_only)
+    await harness.admin.create("/shut", acl=read_only)
     with pytest.raises(NoAuthError):
         await client.register("/shut/me").__aenter__()
     async with client.register("/w/me") as registration:
@@ -218,8 +222,8 @@ async def test_a_refusal_is_raised_and_the_former_data_stays(stage: Stage) -> No
 
 @pytest.mark.thorough
 @one_loop
-async def test_data_that_makes_the_server_hang_up_is_not_sent_for_ever(stage: Stage) -> None:
-    client = await stage.client()
+async def test_data_that_makes_the_server_hang_up_is_not_sent_for_ever(harness: Harness) -> None:
+    client = await harness.client()
     with pytest.raises(MarshallingError, match="these 60000 bytes"):
         await client.register("/w/me", bytes(60_000)).__aenter__()
     async with client.register("/w/me", b"short") as registration:
@@ -229,9 +233,9 @@ async def test_data_that_makes_the_server_hang_up_is_not_sent_for_ever(stage: St
 
 
 @both_loops
-async def test_a_group_shows_its_members_and_their_changes(stage: Stage) -> None:
-    client = await stage.client()
-    async with stage.admin.group("/g") as group:
+async def test_a_group_shows_its_members_and_their_changes(harness: Harness) -> None:
+    client = await harness.client()
+    async with harness.admin.group("/g") as group:
         changes = group.changes()
         async with client.group("/g").join(b"idle", name="a") as member:
             await client.ensure_path("/g/folder")
@@ -252,12 +256,12 @@ async def test_a_group_shows_its_members_and_their_changes(stage: Stage) -> None
 
 
 @one_loop
-async def test_an_updated_serverset_member_is_replaced_in_one_txn(stage: Stage) -> None:
-    client, proxy = await stage.proxied()
-    async with stage.admin.discover("/api") as api, stage.admin.mirror("/api") as mirror:
+async def test_an_updated_serverset_member_is_replaced_in_one_txn(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
+    async with harness.admin.discover("/api") as api, harness.admin.mirror("/api") as mirror:
         changes = mirror.changes()
         async with client.announce("/api", "::1", 80, endpoints={"admin": 81}, shard=3) as announcement:
-            proxy.lose_answer = Opcode.MULTI
+            proxy.lose_reply = Opcode.MULTI
             await announcement.update(metadata={"zone": "a"})
             await api.sync()
             wanted = Instance("::1", 80, {"admin": Endpoint("::1", 81)}, {"zone": "a"}, 3, name="member_0000000001")

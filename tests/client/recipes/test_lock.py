@@ -15,7 +15,7 @@ import anyio.lowlevel
 import pytest
 from anyio.abc import TaskGroup
 
-from tests.client.recipes.stage import Stage, open_stage
+from tests.client.recipes.harness import Harness, open_harness
 from tests.waiting import DEADLINE_S, until
 from zkstore.client import Acl, Held, Lock, Stat, connect
 from zkstore.errors import (
@@ -39,14 +39,14 @@ def port() -> Iterator[int]:
         yield server.port
 
 
-def staged(*backends: str, chroot: str | None = None) -> Callable[[Callable[[Stage], Awaitable[None]]], Any]:
-    def decorate(test: Callable[[Stage], Awaitable[None]]) -> Any:
+def with_harness(*backends: str, chroot: str | None = None) -> Callable[[Callable[[Harness], Awaitable[None]]], Any]:
+    def decorate(test: Callable[[Harness], Awaitable[None]]) -> Any:
         @pytest.mark.parametrize("backend", backends)
         def run(port: int, backend: str) -> None:
             async def main() -> None:
                 with anyio.fail_after(DEADLINE_S):
-                    async with open_stage(port, chroot) as stage:
-                        await test(stage)
+                    async with open_harness(port, chroot) as harness:
+                        await test(harness)
 
             anyio.run(main, backend=backend)
 
@@ -55,7 +55,8 @@ def staged(*backends: str, chroot: str | None = None) -> Callable[[Callable[[Sta
     return decorate
 
 
-both_loops = staged("asyncio", "trio")
+both_loops = with_harness("asyncio", "trio")
+one_loop = with_harness("asyncio")
 
 
 class User:
@@ -87,17 +88,17 @@ class User:
         await self.ended.wait()
 
 
-async def line_up(stage: Stage, group: TaskGroup, *locks: Lock) -> list[User]:
+async def queue_up(harness: Harness, group: TaskGroup, *locks: Lock) -> list[User]:
     users = []
-    for count, lock in enumerate(locks, len(await stage.line()) + 1):
+    for count, lock in enumerate(locks, len(await harness.contenders()) + 1):
         users.append(User(group, lock))
-        await stage.until_line_has(count)
+        await harness.until_contenders(count)
     return users
 
 
-async def until_watches(stage: Stage, count: int) -> None:
+async def until_watches(harness: Harness, count: int) -> None:
     async def reached() -> bool:
-        return await stage.watch_count() == count
+        return await harness.watch_count() == count
 
     await until(reached)
 
@@ -106,11 +107,11 @@ async def until_watches(stage: Stage, count: int) -> None:
 
 
 @both_loops
-async def test_waiters_get_the_lock_in_order_and_each_release_wakes_one(stage: Stage) -> None:
-    clients = [await stage.proxied() for _ in range(4)]
+async def test_waiters_get_the_lock_in_order_and_each_release_wakes_one(harness: Harness) -> None:
+    clients = [await harness.proxied() for _ in range(4)]
     async with anyio.create_task_group() as group:
-        users = await line_up(stage, group, *(c.lock("/lock", name=f"ü{n}") for n, (c, _) in enumerate(clients)))
-        listed = await stage.admin.lock("/lock").contenders()
+        users = await queue_up(harness, group, *(c.lock("/lock", name=f"ü{n}") for n, (c, _) in enumerate(clients)))
+        listed = await harness.admin.lock("/lock").contenders()
         assert [(each.name, each.is_holder) for each in listed] == [(f"ü{n}", n == 0) for n in range(4)]
         assert await (await users[0].holds()).waiting() == listed[1:]
         for number, user in enumerate(users):
@@ -118,14 +119,14 @@ async def test_waiters_get_the_lock_in_order_and_each_release_wakes_one(stage: S
             assert not any(later.held for later in users[number + 1 :])
             assert not any(proxy.events for _, proxy in clients[number + 1 :])
             await user.leave()
-    assert await stage.line() == []
+    assert await harness.contenders() == []
 
 
 @both_loops
-async def test_a_waiter_that_gives_up_does_not_let_the_next_one_pass(stage: Stage) -> None:
+async def test_a_waiter_that_gives_up_does_not_let_the_next_one_pass(harness: Harness) -> None:
     async with anyio.create_task_group() as group:
-        first, second, third = await line_up(stage, group, *[stage.admin.lock("/lock")] * 3)
-        await until_watches(stage, 3)
+        first, second, third = await queue_up(harness, group, *[harness.admin.lock("/lock")] * 3)
+        await until_watches(harness, 3)
         await second.leave()
         await anyio.sleep(0.03)
         assert third.held is None
@@ -135,10 +136,10 @@ async def test_a_waiter_that_gives_up_does_not_let_the_next_one_pass(stage: Stag
 
 
 @both_loops
-async def test_readers_share_and_do_not_pass_a_waiting_writer(stage: Stage) -> None:
-    read, write = stage.admin.read_lock("/lock"), stage.admin.write_lock("/lock")
+async def test_readers_share_and_do_not_pass_a_waiting_writer(harness: Harness) -> None:
+    read, write = harness.admin.read_lock("/lock"), harness.admin.write_lock("/lock")
     async with anyio.create_task_group() as group:
-        users = await line_up(stage, group, read, read, write, read, read, write)
+        users = await queue_up(harness, group, read, read, write, read, read, write)
         for holders in ([1, 0], [2], [3, 4], [5]):
             for number in holders:
                 await users[number].holds()
@@ -149,11 +150,11 @@ async def test_readers_share_and_do_not_pass_a_waiting_writer(stage: Stage) -> N
 
 
 @both_loops
-async def test_a_semaphore_hands_on_any_lease_and_leaves_the_far_waiters_asleep(stage: Stage) -> None:
-    last, proxy = await stage.proxied()
-    shared = stage.admin.semaphore("/lock", 3)
+async def test_a_semaphore_hands_on_any_lease_and_leaves_the_far_waiters_asleep(harness: Harness) -> None:
+    last, proxy = await harness.proxied()
+    shared = harness.admin.semaphore("/lock", 3)
     async with anyio.create_task_group() as group:
-        users = await line_up(stage, group, *[shared] * 6, last.semaphore("/lock", 3))
+        users = await queue_up(harness, group, *[shared] * 6, last.semaphore("/lock", 3))
         for leaving, coming in ((0, 3), (2, 4)):
             assert not any(later.held for later in users[coming:])
             await users[leaving].leave()
@@ -164,33 +165,33 @@ async def test_a_semaphore_hands_on_any_lease_and_leaves_the_far_waiters_asleep(
         await users[5].holds()
         await users[6].holds()
         group.cancel_scope.cancel()
-    assert await stage.line() == []
-    await until_watches(stage, 0)
+    assert await harness.contenders() == []
+    await until_watches(harness, 0)
 
 
 @both_loops
-async def test_users_of_a_semaphore_must_agree_on_its_leases(stage: Stage) -> None:
-    other = await stage.client()
-    async with stage.admin.semaphore("/lock", 2):
+async def test_users_of_a_semaphore_must_agree_on_its_leases(harness: Harness) -> None:
+    other = await harness.client()
+    async with harness.admin.semaphore("/lock", 2):
         for lock, asked in ((other.semaphore("/lock", 3), "leases=3"), (other.lock("/lock"), "a lock")):
             with pytest.raises(ConfigError, match=f"in use as a semaphore with leases=2, .*{asked}"):
                 async with lock:
                     pass
-        assert len(await stage.line()) == 1
+        assert len(await harness.contenders()) == 1
     async with other.semaphore("/lock", 3, timeout_ms=0):
         pass
 
 
 @both_loops
-async def test_the_fence_grows_although_the_parent_was_removed(stage: Stage) -> None:
-    lock, fences = stage.admin.lock("/a/lock"), []
+async def test_the_fence_grows_although_the_parent_was_removed(harness: Harness) -> None:
+    lock, fences = harness.admin.lock("/a/lock"), []
     for _ in range(3):
         async with lock as held:
             fences.append(held.fence)
             assert 0 < held.time_left_s <= 10
         for container in ("/a/lock", "/a"):
             with suppress(NoNodeError):  # The server may be quicker.
-                await stage.admin.delete(container)
+                await harness.admin.delete(container)
     assert fences == sorted(set(fences))
     assert (held.is_lost, held.time_left_s, await lock.contenders()) == (False, 0, [])
     with pytest.raises(LockLostError, match="was released"):
@@ -198,21 +199,21 @@ async def test_the_fence_grows_although_the_parent_was_removed(stage: Stage) -> 
 
 
 @both_loops
-async def test_a_timeout_leaves_no_znode_and_no_watch(stage: Stage) -> None:
-    other = await stage.client()
-    async with stage.admin.lock("/lock"):
+async def test_a_timeout_leaves_no_znode_and_no_watch(harness: Harness) -> None:
+    other = await harness.client()
+    async with harness.admin.lock("/lock"):
         for timeout_ms in (0, 40):
             with pytest.raises(LockTimeoutError, match="/lock") as raised:
                 async with other.lock("/lock", timeout_ms=timeout_ms):
                     pass
             assert isinstance(raised.value, TimeoutError)
-            assert len(await stage.line()) == 1
-        await until_watches(stage, 1)
+            assert len(await harness.contenders()) == 1
+        await until_watches(harness, 1)
 
 
 @both_loops
-async def test_a_task_that_would_wait_for_itself_is_told(stage: Stage) -> None:
-    client = stage.admin
+async def test_a_task_that_would_wait_for_itself_gets_an_error(harness: Harness) -> None:
+    client = harness.admin
     lock, read, two = client.lock("/lock"), client.read_lock("/lock"), client.semaphore("/two", 2)
     async with two, two:
         with pytest.raises(RuntimeError, match="not reentrant"):
@@ -222,21 +223,21 @@ async def test_a_task_that_would_wait_for_itself_is_told(stage: Stage) -> None:
             with pytest.raises(RuntimeError, match="not reentrant"):
                 await inner.__aenter__()
     async with anyio.create_task_group() as group, read, client.read_lock("/lock"):
-        await line_up(stage, group, lock)
+        await queue_up(harness, group, lock)
         with pytest.raises(RuntimeError, match="not reentrant"):
             await client.read_lock("/lock").__aenter__()
         group.cancel_scope.cancel()
 
 
 @both_loops
-async def test_a_free_lock_takes_one_create_one_listing_and_one_delete(stage: Stage) -> None:
-    client, proxy = await stage.proxied()
+async def test_a_free_lock_takes_one_create_one_listing_and_one_delete(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
     await client.ensure_path("/lock")
     await client.create("/lock/1234567890")
     proxy.requests.clear()
     async with client.lock("/lock"):
         pass
-    # A slow machine may have come to watch the znode, or to ask the leader.
+    # On a slow machine, the client may also have watched the znode or probed the leader.
     assert [each for each in proxy.requests if each not in (Opcode.GET_DATA, Opcode.MULTI)] == [
         Opcode.CREATE2,
         Opcode.GET_CHILDREN2,
@@ -249,77 +250,77 @@ async def test_a_free_lock_takes_one_create_one_listing_and_one_delete(stage: St
 
 @pytest.mark.thorough
 @both_loops
-async def test_a_lost_request_or_answer_leaves_exactly_one_znode_and_then_none(stage: Stage) -> None:
-    await stage.admin.ensure_path("/lock")
-    for opcode, what in itertools.product((Opcode.CREATE2, Opcode.DELETE), ("lose_answer", "lose_request")):
-        client, proxy = await stage.proxied()
+async def test_a_lost_request_or_reply_leaves_exactly_one_znode_and_then_none(harness: Harness) -> None:
+    await harness.admin.ensure_path("/lock")
+    for opcode, what in itertools.product((Opcode.CREATE2, Opcode.DELETE), ("lose_reply", "lose_request")):
+        client, proxy = await harness.proxied()
         setattr(proxy, what, opcode)
         async with client.lock("/lock") as held:
-            (name,) = await stage.line()
-            stat = await stage.admin.exists(f"/lock/{name}")
+            (name,) = await harness.contenders()
+            stat = await harness.admin.exists(f"/lock/{name}")
             assert stat is not None and (stat.czxid, stat.ephemeral_owner) == (held.fence, client.session_id)
-        await stage.until_line_has(0)
+        await harness.until_contenders(0)
         assert getattr(proxy, what) is None
         if opcode == Opcode.CREATE2:
             assert Opcode.SYNC in proxy.requests
 
 
 @both_loops
-async def test_a_waiter_that_gives_up_before_it_knows_of_its_znode_still_deletes_it(stage: Stage) -> None:
-    client, proxy = await stage.proxied()
-    await stage.admin.ensure_path("/lock")
-    proxy.lose_answer, proxy.is_down = Opcode.CREATE2, True
+async def test_a_waiter_that_gives_up_before_it_knows_of_its_znode_still_deletes_it(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
+    await harness.admin.ensure_path("/lock")
+    proxy.lose_reply, proxy.is_down = Opcode.CREATE2, True
     async with anyio.create_task_group() as group:
-        (user,) = await line_up(stage, group, client.lock("/lock"))
+        (user,) = await queue_up(harness, group, client.lock("/lock"))
         await until(lambda: not client.state.is_connected)
         await user.leave()
     session_id, proxy.is_down = client.session_id, False
-    await stage.until_line_has(0)
+    await harness.until_contenders(0)
     assert client.session_id == session_id
 
 
-@staged("asyncio")
-async def test_a_create_that_arrives_after_the_search_for_it_is_deleted_too(stage: Stage) -> None:
-    client, proxy = await stage.proxied()
-    await stage.admin.ensure_path("/lock")
+@with_harness("asyncio")
+async def test_a_create_that_arrives_after_the_search_for_it_is_deleted_too(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
+    await harness.admin.ensure_path("/lock")
     proxy.lose_request = Opcode.CREATE2
     async with client.lock("/lock") as held:
         await client.create(held.znode[:-10], ephemeral=True, sequential=True)
-    await stage.until_line_has(0)
+    await harness.until_contenders(0)
 
 
 @both_loops
-async def test_a_release_without_a_connection_returns_and_is_made_up_for(stage: Stage) -> None:
-    client, proxy = await stage.proxied()
+async def test_a_release_without_a_connection_returns_and_is_completed_later(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
     async with client.lock("/lock"):
         proxy.cut()
         await until(lambda: not client.state.is_connected)
-    assert len(await stage.line()) == 1
+    assert len(await harness.contenders()) == 1
     session_id, proxy.is_down = client.session_id, False
-    await stage.until_line_has(0)
+    await harness.until_contenders(0)
     assert client.session_id == session_id
 
 
 @both_loops
-async def test_a_waiter_stands_in_line_again_after_its_session_or_znode_is_gone(stage: Stage) -> None:
-    client, proxy = await stage.proxied()
+async def test_a_waiter_queues_again_after_its_session_or_znode_is_gone(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
     async with anyio.create_task_group() as group:
-        async with stage.admin.lock("/lock") as held:
-            (user,) = await line_up(stage, group, client.lock("/lock"))
+        async with harness.admin.lock("/lock") as held:
+            (user,) = await queue_up(harness, group, client.lock("/lock"))
             await proxy.expire()
-            await stage.until_line_has(2)
-            await stage.admin.delete((await held.waiting())[0].path)
-            await stage.until_line_has(2)
+            await harness.until_contenders(2)
+            await harness.admin.delete((await held.waiting())[0].path)
+            await harness.until_contenders(2)
             assert user.held is None
         await user.holds()
         await user.leave()
 
 
 @both_loops
-async def test_closing_the_client_ends_holders_and_waiters_before_the_server_hears_of_it(stage: Stage) -> None:
-    client, proxy = await stage.proxied()
+async def test_closing_the_client_ends_holders_and_waiters_before_the_server_is_notified(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
     async with anyio.create_task_group() as group:
-        holder, waiter = await line_up(stage, group, *[client.lock("/lock")] * 2)
+        holder, waiter = await queue_up(harness, group, *[client.lock("/lock")] * 2)
         held = await holder.holds()
         group.start_soon(client.close)
         while not held.is_lost:
@@ -332,10 +333,10 @@ async def test_closing_the_client_ends_holders_and_waiters_before_the_server_hea
 
 
 @both_loops
-async def test_a_holder_that_is_cut_off_is_cancelled_before_the_next_one_holds(stage: Stage) -> None:
-    client, proxy = await stage.proxied(timeout_ms=600)
+async def test_a_holder_that_is_cut_off_is_cancelled_before_the_next_one_holds(harness: Harness) -> None:
+    client, proxy = await harness.proxied(timeout_ms=600)
     async with anyio.create_task_group() as group:
-        first, second = await line_up(stage, group, client.lock("/lock"), stage.admin.lock("/lock"))
+        first, second = await queue_up(harness, group, client.lock("/lock"), harness.admin.lock("/lock"))
         held = await first.holds()
         proxy.cut()
         await second.holds()
@@ -346,7 +347,7 @@ async def test_a_holder_that_is_cut_off_is_cancelled_before_the_next_one_holds(s
 
 
 @both_loops
-async def test_a_deleted_znode_ends_the_block_with_an_error_noticed_or_not(stage: Stage) -> None:
+async def test_a_deleted_znode_ends_the_block_with_an_error_noticed_or_not(harness: Harness) -> None:
     async def in_a_group(held: Held) -> None:
         async with anyio.create_task_group() as group:
             group.start_soon(anyio.sleep_forever)
@@ -356,24 +357,24 @@ async def test_a_deleted_znode_ends_the_block_with_an_error_noticed_or_not(stage
 
     for body in (in_a_group, unaware):
         with pytest.raises(LockLostError, match="was deleted"):
-            async with stage.admin.lock("/lock") as held:
-                await stage.admin.delete(held.znode)
+            async with harness.admin.lock("/lock") as held:
+                await harness.admin.delete(held.znode)
                 await body(held)
 
 
 @both_loops
-async def test_an_error_and_an_outer_cancellation_come_out_as_they_are_after_a_loss(stage: Stage) -> None:
+async def test_an_error_and_an_outer_cancellation_come_out_as_they_are_after_a_loss(harness: Harness) -> None:
     async def lose(held: Held) -> None:
         with anyio.CancelScope(shield=True):
-            await stage.admin.delete(held.znode)
+            await harness.admin.delete(held.znode)
             await until(lambda: held.is_lost)
 
     with pytest.raises(KeyError):
-        async with stage.admin.lock("/lock") as held:
+        async with harness.admin.lock("/lock") as held:
             await lose(held)
             raise KeyError
     with anyio.CancelScope() as outer:
-        async with stage.admin.lock("/lock") as held:
+        async with harness.admin.lock("/lock") as held:
             await lose(held)
             outer.cancel()
             await anyio.sleep_forever()
@@ -381,15 +382,15 @@ async def test_an_error_and_an_outer_cancellation_come_out_as_they_are_after_a_l
 
 
 @both_loops
-async def test_a_leader_stands_again_after_a_loss(stage: Stage) -> None:
-    election, fences = stage.admin.election("/lock", name="one"), []
+async def test_a_leader_runs_for_election_again_after_a_loss(harness: Harness) -> None:
+    election, fences = harness.admin.election("/lock", name="one"), []
 
     async def lead(held: Held) -> str:
         fences.append(held.fence)
         leader = await election.leader()
         assert leader is not None and (leader.name, leader.fence) == ("one", held.fence)
         if len(fences) < 3:
-            await stage.admin.delete(held.znode)
+            await harness.admin.delete(held.znode)
             await anyio.sleep_forever()
         return "done"
 
@@ -402,19 +403,19 @@ async def test_a_leader_stands_again_after_a_loss(stage: Stage) -> None:
 
 
 @both_loops
-async def test_a_guarded_transaction_does_not_show_its_guard(stage: Stage) -> None:
-    async with stage.admin.lock("/lock") as held:
+async def test_a_guarded_transaction_does_not_show_its_guard(harness: Harness) -> None:
+    async with harness.admin.lock("/lock") as held:
         path, stat = await held.transaction().create("/report").set("/report", b"1").commit()
         assert path == "/report" and isinstance(stat, Stat)
         with pytest.raises(BadVersionError) as raised:
             await held.transaction().set("/report", b"2").delete("/report", version=7).commit()
         assert raised.value.__notes__ == ["write 2 of 2 in a transaction; none of them was done"]
-    assert (await stage.admin.get("/report"))[0] == b"1"
+    assert (await harness.admin.get("/report"))[0] == b"1"
 
 
 @both_loops
-async def test_uncommitted_writes_are_committed_only_by_a_holder_that_ends_well(stage: Stage) -> None:
-    lock = stage.admin.lock("/lock")
+async def test_uncommitted_writes_are_committed_only_by_a_holder_that_ends_well(harness: Harness) -> None:
+    lock = harness.admin.lock("/lock")
     async with lock as held:
         held.transaction().create("/report", b"good")
     with suppress(KeyError):
@@ -424,38 +425,40 @@ async def test_uncommitted_writes_are_committed_only_by_a_holder_that_ends_well(
     with pytest.raises(LockLostError):
         async with lock as held:
             held.transaction().set("/report", b"lost")
-            await stage.admin.delete(held.znode)
-    assert (await stage.admin.get("/report"))[0] == b"good"
+            await harness.admin.delete(held.znode)
+    assert (await harness.admin.get("/report"))[0] == b"good"
 
 
 @both_loops
-async def test_the_server_refuses_a_holder_that_does_not_know_of_its_loss(stage: Stage) -> None:
+async def test_the_server_refuses_a_holder_that_does_not_know_of_its_loss(harness: Harness) -> None:
     with pytest.raises(LockLostError):
-        async with stage.admin.lock("/lock") as held:
+        async with harness.admin.lock("/lock") as held:
             late = held.transaction().create("/report")
             with anyio.CancelScope(shield=True), pytest.raises(LockLostError, match="was deleted"):
-                await stage.admin.delete(held.znode)
+                await harness.admin.delete(held.znode)
                 await late.commit()
-    assert await stage.admin.exists("/report") is None
+    assert await harness.admin.exists("/report") is None
 
 
 @both_loops
-async def test_a_commit_without_an_answer_says_so_and_is_not_repeated(stage: Stage) -> None:
-    client, proxy = await stage.proxied()
+async def test_a_commit_without_a_reply_says_so_and_is_not_repeated(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
     async with client.lock("/lock") as held:
         await client.set("/lock", b"")  # After a write, the client sends no multi of its own for a while.
-        proxy.lose_answer = Opcode.MULTI
+        proxy.lose_reply = Opcode.MULTI
         with pytest.raises(ConnectionLossError):
             await held.transaction().create("/report").commit()
-    assert await stage.admin.exists("/report")
+    assert await harness.admin.exists("/report")
 
 
 # --- cancellation ---------------------------------------------------------------------------------
 
 
-async def cancel_at_every_step(stage: Stage, cancel_after: Callable[[Any, Callable[[], Any]], Awaitable[None]]) -> None:
+async def cancel_at_every_step(
+    harness: Harness, cancel_after: Callable[[Any, Callable[[], Any]], Awaitable[None]]
+) -> None:
     """Cancel after 0, 1, 2, ... turns of the loop, until the block has run to its end; then do so with a waiter."""
-    client = await stage.client()
+    client = await harness.client()
     tasks = len(anyio.get_running_tasks())
 
     async def use() -> None:
@@ -472,33 +475,33 @@ async def cancel_at_every_step(stage: Stage, cancel_after: Callable[[Any, Callab
         while not is_enough():
             await cancel_after(use, functools.partial(turns, count))
             await until(lambda: len(anyio.get_running_tasks()) <= tasks + others)
-            assert len(await stage.line()) == others
+            assert len(await harness.contenders()) == others
             count += 1 + count // 12  # The late turns only wait for the server.
             counts.append(count)
-        await until_watches(stage, others)
+        await until_watches(harness, others)
 
     ended: list[bool] = []
     counts: list[int] = []
     await sweep(0, lambda: ended)
-    async with stage.admin.lock("/lock"):
+    async with harness.admin.lock("/lock"):
         steps = len(counts)
         await sweep(1, lambda: len(counts) == 2 * steps)
 
 
 @pytest.mark.thorough
 @both_loops
-async def test_a_cancel_scope_at_any_step_leaves_nothing_behind(stage: Stage) -> None:
+async def test_a_cancel_scope_at_any_step_leaves_nothing_behind(harness: Harness) -> None:
     async def cancel_after(use: Any, turns: Callable[[], Any]) -> None:
         async with anyio.create_task_group() as group:
             group.start_soon(use)
             await turns()
             group.cancel_scope.cancel()
 
-    await cancel_at_every_step(stage, cancel_after)
+    await cancel_at_every_step(harness, cancel_after)
 
 
-@staged("asyncio")
-async def test_cancelling_an_asyncio_task_again_and_again_at_any_step_leaves_nothing_behind(stage: Stage) -> None:
+@with_harness("asyncio")
+async def test_cancelling_an_asyncio_task_again_and_again_at_any_step_leaves_nothing_behind(harness: Harness) -> None:
     async def cancel_after(use: Any, turns: Callable[[], Any]) -> None:
         task = asyncio.create_task(use())
         await turns()
@@ -507,36 +510,36 @@ async def test_cancelling_an_asyncio_task_again_and_again_at_any_step_leaves_not
             await asyncio.sleep(0)
         assert task.cancelled() == was_running
 
-    await cancel_at_every_step(stage, cancel_after)
+    await cancel_at_every_step(harness, cancel_after)
 
 
-@staged("asyncio")
-async def test_asyncio_timeouts_and_task_groups_work_around_and_inside_a_lock(stage: Stage) -> None:
-    lock = stage.admin.lock("/lock")
+@with_harness("asyncio")
+async def test_asyncio_timeouts_and_task_groups_work_around_and_inside_a_lock(harness: Harness) -> None:
+    lock = harness.admin.lock("/lock")
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.03), lock:
             await asyncio.Event().wait()
     with pytest.raises(LockLostError):
         async with lock as held, asyncio.timeout(30), asyncio.TaskGroup() as group:
             group.create_task(asyncio.Event().wait())
-            await stage.admin.delete(held.znode)
+            await harness.admin.delete(held.znode)
             await asyncio.gather(asyncio.sleep(30))
     task = asyncio.current_task()
     assert task is not None and task.cancelling() == 0
-    assert await stage.line() == []
+    assert await harness.contenders() == []
 
 
 # --- others, and mistakes -------------------------------------------------------------------------
 
 
-@staged("asyncio")
-async def test_kazoo_and_this_lock_exclude_each_other(stage: Stage) -> None:
-    kazoo = pytest.importorskip("kazoo.client").KazooClient(f"127.0.0.1:{stage.port}{stage.chroot}")
-    await stage.admin.ensure_path("/")
+@with_harness("asyncio")
+async def test_kazoo_and_this_lock_exclude_each_other(harness: Harness) -> None:
+    kazoo = pytest.importorskip("kazoo.client").KazooClient(f"127.0.0.1:{harness.port}{harness.chroot}")
+    await harness.admin.ensure_path("/")
     kazoo.start()
     try:
-        write, read = stage.admin.write_lock, stage.admin.read_lock
-        pairs = [(stage.admin.lock, kazoo.Lock), *itertools.product((write, read), (kazoo.WriteLock, kazoo.ReadLock))]
+        write, read = harness.admin.write_lock, harness.admin.read_lock
+        pairs = [(harness.admin.lock, kazoo.Lock), *itertools.product((write, read), (kazoo.WriteLock, kazoo.ReadLock))]
         for ours, theirs in pairs:
             is_shared = (ours, theirs) == (read, kazoo.ReadLock)
             async with ours("/lock", name="we"):
@@ -555,20 +558,20 @@ async def test_kazoo_and_this_lock_exclude_each_other(stage: Stage) -> None:
         kazoo.close()
 
 
-@staged("asyncio")
-async def test_a_lock_with_curators_names_and_one_with_kazoos_exclude_each_other(stage: Stage) -> None:
-    async with stage.admin.lock("/lock", naming="curator") as held:
+@with_harness("asyncio")
+async def test_a_lock_with_curators_names_and_one_with_kazoos_exclude_each_other(harness: Harness) -> None:
+    async with harness.admin.lock("/lock", naming="curator") as held:
         assert re.fullmatch(r"/lock/_c_[-0-9a-f]{36}-lock-0000000000", held.znode)
         with pytest.raises(LockTimeoutError):
-            await stage.admin.lock("/lock", timeout_ms=0).__aenter__()
+            await harness.admin.lock("/lock", timeout_ms=0).__aenter__()
 
 
 @both_loops
-async def test_a_refusal_of_the_server_comes_out_as_it_is(stage: Stage) -> None:
-    await stage.admin.ensure_path("/")
-    await stage.admin.create("/lock", acl=(Acl(1, "world", "anyone"),))
+async def test_a_refusal_of_the_server_comes_out_as_it_is(harness: Harness) -> None:
+    await harness.admin.ensure_path("/")
+    await harness.admin.create("/lock", acl=(Acl(1, "world", "anyone"),))
     with pytest.raises(NoAuthError):
-        await stage.admin.lock("/lock").__aenter__()
+        await harness.admin.lock("/lock").__aenter__()
 
 
 @pytest.mark.parametrize(

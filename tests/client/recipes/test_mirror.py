@@ -1,4 +1,4 @@
-"""Mirrors beside real servers: by zkstore's stream, by persistent watches and by one-shot watches."""
+"""Mirrors of real servers, fed by zkstore's stream, by persistent watches or by one-shot watches."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def apache(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 @pytest.fixture(params=["stream", "persistent", "one-shot", pytest.param("apache", marks=pytest.mark.thorough)])
 def kind(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
-    """What the server offers. Ours plays an older one by denying what it has."""
+    """The mechanism that the server offers. zkstore imitates an older server by rejecting the newer ones."""
     if request.param in ("persistent", "one-shot"):
         monkeypatch.setattr(reads, "PROBE", b"")
     if request.param == "one-shot":
@@ -66,8 +66,8 @@ def address(request: pytest.FixtureRequest, kind: str, shared: Server) -> str:
     return str(request.getfixturevalue("apache")) if kind == "apache" else shared.address
 
 
-class Line:
-    """Connections that a test can cut, and keep from coming back."""
+class Dialler:
+    """A dialler whose connections a test can cut and keep down."""
 
     def __init__(self) -> None:
         self._streams: list[Any] = []
@@ -90,15 +90,15 @@ class Line:
 
 
 @asynccontextmanager
-async def clients(address: str) -> AsyncIterator[tuple[Client, Client, Line]]:
-    """A writer and a reader below a chroot of their own, and the reader's line."""
-    chroot, line = f"/test{next(_names)}", Line()
+async def clients(address: str) -> AsyncIterator[tuple[Client, Client, Dialler]]:
+    """Yield a writer and a reader below a unique chroot, and the reader's dialler."""
+    chroot, dialler = f"/test{next(_names)}", Dialler()
     async with connect(address) as client:
         await client.create(chroot)
     with anyio.fail_after(DEADLINE_S):
-        async with connect(address + chroot) as writer, connect(address + chroot, dial=line.dial) as reader:
-            yield writer, reader, line
-            line.mend()
+        async with connect(address + chroot) as writer, connect(address + chroot, dial=dialler.dial) as reader:
+            yield writer, reader, dialler
+            dialler.mend()
 
 
 async def read_tree(client: Client, path: str) -> dict[str, Znode]:
@@ -142,10 +142,10 @@ def difference(before: dict[str, Znode], after: dict[str, Znode]) -> list[tuple[
 @given(steps=st.lists(STEPS, min_size=10, max_size=20))
 def test_a_copy_equals_the_tree_and_its_changes_equal_the_log(address: str, kind: str, steps: list[Any]) -> None:
     if kind != "stream":
-        steps = [step for step in steps if step[0] != "set_acl"]  # No watch tells of a new ACL.
+        steps = [step for step in steps if step[0] != "set_acl"]  # No watch fires for a new ACL.
 
     async def main() -> None:
-        async with clients(address) as (writer, reader, line):
+        async with clients(address) as (writer, reader, dialler):
             for path in ("/m", "/m/a", "/m/a/x"):
                 await writer.create(path)
             async with reader.mirror("/m") as mirror:
@@ -153,10 +153,10 @@ def test_a_copy_equals_the_tree_and_its_changes_equal_the_log(address: str, kind
                 logged, is_away, may_have_gap = difference({}, tree), False, False
                 for verb, *arguments in [*steps, ("sync",)]:
                     if verb == "cut":
-                        await line.cut()
+                        await dialler.cut()
                         is_away = True
                     elif verb == "sync":
-                        line.mend()
+                        dialler.mend()
                         await mirror.sync()
                         is_away = False
                         assert mirror == tree
@@ -225,7 +225,7 @@ def test_the_path_need_not_exist_and_a_watch_of_it_does_no_harm(address: str) ->
 
 @pytest.mark.parametrize("kind", ["persistent"], indirect=True)
 @pytest.mark.parametrize(("changing", "passes"), [(1, 4), (110, 1)])
-def test_watches_seek_a_quiet_moment_only_while_few_znodes_change(
+def test_watches_retry_for_a_consistent_view_only_while_few_znodes_change(
     address: str, changing: int, passes: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     paths, read_due, done = [f"/{number}" for number in range(changing)], mirror_sources._WatchSource._read_due, count()
@@ -252,7 +252,7 @@ def test_watches_seek_a_quiet_moment_only_while_few_znodes_change(
     run(main)
 
 
-def test_a_closed_path_is_refused_as_a_read_is(address: str) -> None:
+def test_an_unreadable_path_is_refused_as_a_read_is(address: str) -> None:
     async def main() -> None:
         async with clients(address) as (writer, reader, _):
             await writer.create("/m", acl=CLOSED)
@@ -279,9 +279,9 @@ def test_a_cancelled_mirror_leaves_nothing_at_the_server(shared: Server, kind: s
     run(main, "asyncio")
 
 
-def test_a_log_in_opens_znodes_without_a_gap(shared: Server) -> None:
+def test_a_login_reveals_znodes_without_a_gap(shared: Server) -> None:
     async def main() -> None:
-        async with clients(shared.address) as (writer, reader, line), reader.mirror("/") as mirror:
+        async with clients(shared.address) as (writer, reader, dialler), reader.mirror("/") as mirror:
             await writer.add_auth("digest", b"ann:secret")
             await writer.create("/own", b"0", acl=(Acl(ALL, "auth", ""),))
             await mirror.sync()
@@ -289,10 +289,10 @@ def test_a_log_in_opens_znodes_without_a_gap(shared: Server) -> None:
             changes = mirror.changes()
             await reader.add_auth("digest", b"ann:secret")
             await mirror.sync()
-            await line.cut()
+            await dialler.cut()
             await writer.set("/own", b"1")
             await writer.delete("/own")
-            line.mend()
+            dialler.mend()
             assert (await take(changes, 4))[1:] == [
                 (CREATED, "/own", b"0"),
                 (CHANGED, "/own", b"1"),
@@ -304,11 +304,11 @@ def test_a_log_in_opens_znodes_without_a_gap(shared: Server) -> None:
 
 
 @pytest.mark.parametrize("reason", ["closed since", "wrong ticket"])
-def test_a_resume_shows_no_past_that_is_not_the_clients(shared: Server, reason: str) -> None:
+def test_a_resume_shows_no_history_that_the_client_may_not_see(shared: Server, reason: str) -> None:
     async def main() -> None:
-        async with clients(shared.address) as (writer, reader, line), reader.mirror("/") as mirror:
+        async with clients(shared.address) as (writer, reader, dialler), reader.mirror("/") as mirror:
             changes = mirror.changes()
-            await line.cut()
+            await dialler.cut()
             await writer.create("/a", b"secret")
             if reason == "closed since":
                 await writer.set_acl("/a", CLOSED)
@@ -317,7 +317,7 @@ def test_a_resume_shows_no_past_that_is_not_the_clients(shared: Server, reason: 
                 await until(lambda: mirror.is_behind)
                 mirror._copy.ticket = bytes(16)
             await writer.create("/b")
-            line.mend()
+            dialler.mend()
             assert await take(changes, 2) == [(CREATED, "/", b""), (CREATED, "/b", b"")]
             assert not mirror.is_exact
 
@@ -331,21 +331,21 @@ def test_a_ticket_made_from_a_slice_shows_no_more_than_history(ticket: str, monk
     )  # The first piece shows nothing that is gone, and brings a ticket.
 
     async def main() -> None:
-        async with clients(server.address) as (writer, reader, line), reader.mirror("/") as mirror:
+        async with clients(server.address) as (writer, reader, dialler), reader.mirror("/") as mirror:
             changes = mirror.changes()
             await mirror.sync()
             (piece,) = [each async for each in reader.history.slices(mirror.zxid)]
             viewpoint = server.run(lambda service: next(iter(*service.replica.mirrors.streams.values())).viewpoint)
             half = mirror_entries.ticket(viewpoint, piece.zxid, piece.crc or 0)
             assert mirror._copy.ticket.startswith(half), "a slice has the log's CRC"
-            await line.cut()
+            await dialler.cut()
             await until(lambda: mirror.is_behind)
             if ticket != "given":
                 mirror._copy.ticket = half * 2
             await writer.set("/", b"first")
             await writer.create("/a", b"secret")
             await (writer.set("/a", b"later") if "nothing gone" in ticket else writer.delete("/a"))
-            line.mend()
+            dialler.mend()
             await mirror.sync()
         told = [change.znode.data async for change in changes]
         assert (b"secret" in told, mirror.is_exact) == (ticket != "worked out",) * 2
@@ -356,7 +356,7 @@ def test_a_ticket_made_from_a_slice_shows_no_more_than_history(ticket: str, monk
 
 def test_a_resume_goes_by_the_acls_that_znodes_had_before_they_were_deleted(zk_server: Server) -> None:
     async def main() -> None:
-        async with clients(zk_server.address) as (writer, reader, line):
+        async with clients(zk_server.address) as (writer, reader, dialler):
             for path in ("/closed early", "/made anew"):
                 await writer.create(path, acl=CLOSED)
             await writer.create("/open")
@@ -368,11 +368,11 @@ def test_a_resume_goes_by_the_acls_that_znodes_had_before_they_were_deleted(zk_s
             async with reader.mirror("/") as mirror:
                 await mirror.sync()
                 changes = mirror.changes()
-                await line.cut()
+                await dialler.cut()
                 for path in ("/closed early", "/closed late", "/made anew", "/open"):
                     await writer.set(path, b"last")
                     await writer.delete(path)
-                line.mend()
+                dialler.mend()
                 await mirror.sync()
                 assert mirror == await read_tree(writer, "/")
             told = [(each.kind, each.path) async for each in changes if not each.is_initial]
@@ -384,16 +384,16 @@ def test_a_resume_goes_by_the_acls_that_znodes_had_before_they_were_deleted(zk_s
 @pytest.mark.thorough
 def test_a_resume_shows_no_forgotten_value(tmp_path: Path) -> None:
     async def main() -> None:
-        async with clients(server.address) as (writer, reader, line), reader.mirror("/") as mirror:
+        async with clients(server.address) as (writer, reader, dialler), reader.mirror("/") as mirror:
             changes = mirror.changes()
-            await line.cut()
+            await dialler.cut()
             await writer.create("/a", b"a password")
             await writer.set("/a", b"now")
             server.stop()
             forgetting = run_zkstore("forget", writer._chroot.prefix + "/a", "--data-dir", str(tmp_path))
             assert forgetting.returncode == 0, forgetting.stderr
             server.start()
-            line.mend()
+            dialler.mend()
             assert (await take(changes, 2))[1] == (CREATED, "/a", b"now")
             assert not mirror.is_exact
 
@@ -404,15 +404,15 @@ def test_a_resume_shows_no_forgotten_value(tmp_path: Path) -> None:
 @pytest.mark.thorough
 def test_a_mirror_that_was_away_for_longer_than_the_log_reaches_compares_and_says_so() -> None:
     async def main() -> None:
-        async with clients(server.address) as (writer, reader, line), reader.mirror("/") as mirror:
+        async with clients(server.address) as (writer, reader, dialler), reader.mirror("/") as mirror:
             await writer.create("/gone")
             await mirror.sync()
             changes = mirror.changes()
-            await line.cut()
+            await dialler.cut()
             await writer.delete("/gone")
             while server.run(lambda service: service.forgetting._store.log.start.zxid) <= mirror.zxid:
                 await write_much(writer, 10)
-            line.mend()
+            dialler.mend()
             await mirror.sync()
             assert mirror == await read_tree(writer, "/")
         told = [(each.kind, each.path, each.is_exact) async for each in changes if not each.is_initial]
@@ -453,13 +453,13 @@ def test_new_connections_bring_nothing_to_a_mirror_that_is_held_back(
     monkeypatch.setattr(mirror_, "HOLD_BYTES", 100_000)
 
     async def main() -> None:
-        async with clients(shared.address) as (writer, reader, line), reader.mirror("/") as mirror:
+        async with clients(shared.address) as (writer, reader, dialler), reader.mirror("/") as mirror:
             changes = mirror.changes()
             await write_much(writer, 20)
             await until(lambda: mirror.is_behind)
-            await line.cut()
-            line.mend()
-            await until(lambda: getattr(mirror._link._source, "connection", 0) > 1)
+            await dialler.cut()
+            dialler.mend()
+            await until(lambda: getattr(mirror._updater._source, "connection", 0) > 1)
             await reader.sync("/")
             assert not shared.run(lambda service: service.replica.mirrors.streams)
             assert [(await anext(changes)).znode.stat.version for _ in range(21)] == list(range(21))
@@ -486,14 +486,14 @@ def test_a_reader_that_sync_leaves_too_far_behind_gets_an_error(
 
 def test_a_mirror_outlives_its_session_and_its_server_and_ends_with_its_client(zk_server: Server) -> None:
     async def main() -> None:
-        async with clients(zk_server.address) as (writer, reader, line), reader.mirror("/") as mirror:
+        async with clients(zk_server.address) as (writer, reader, dialler), reader.mirror("/") as mirror:
             changes, session_id = mirror.changes(), reader.session_id
-            await line.cut()
+            await dialler.cut()
             await writer.create("/a", b"1")
             await writer.delete("/a")
             zk_server.expire(session_id)
             zk_server.restart()
-            line.mend()
+            dialler.mend()
             assert (await take(changes, 3))[1:] == [(CREATED, "/a", b"1"), (DELETED, "/a", b"1")]
             assert reader.session_id != session_id
             await reader.close()
@@ -505,14 +505,14 @@ def test_a_mirror_outlives_its_session_and_its_server_and_ends_with_its_client(z
 
 def test_a_copy_of_another_history_is_read_anew(zk_server: Server, tmp_path: Path) -> None:
     async def main() -> None:
-        async with clients(zk_server.address) as (_, reader, line):
+        async with clients(zk_server.address) as (_, reader, dialler):
             zk_server.stop()
             shutil.copytree(zk_server.data_dir, tmp_path / "older")
             zk_server.start()
             async with reader.mirror("/") as mirror:
                 await mirror.sync()
                 await reader.create("/undone")
-                await line.cut()
+                await dialler.cut()
                 zk_server.stop()
                 shutil.rmtree(zk_server.data_dir)
                 shutil.copytree(tmp_path / "older", zk_server.data_dir)
@@ -521,7 +521,7 @@ def test_a_copy_of_another_history_is_read_anew(zk_server: Server, tmp_path: Pat
                     for _ in range(5):
                         await other.create("/other", sequential=True)
                 assert "/undone" in mirror
-                line.mend()
+                dialler.mend()
                 await mirror.sync()
                 assert (list(mirror), mirror.is_exact) == (["/"], False)
 
@@ -536,22 +536,22 @@ def test_a_mirror_at_an_observer_resumes_after_the_observer_has_crashed(tmp_path
     lines += ["initLimit=25", "syncLimit=10", "tickTime=200"]
 
     async def main() -> None:
-        line = Line()
+        dialler = Dialler()
         with anyio.fail_after(DEADLINE_S):
             async with (
                 connect(voter.address) as writer,
-                connect(observer.address, dial=line.dial) as reader,
+                connect(observer.address, dial=dialler.dial) as reader,
                 reader.mirror("/a") as mirror,
             ):
                 changes = mirror.changes()
                 await writer.create("/a", b"1")
                 assert await take(changes, 1) == [(CREATED, "/a", b"1")]
-                await line.cut()
+                await dialler.cut()
                 observer.crash()
                 await writer.set("/a", b"2")
                 await writer.delete("/a")
                 observer.start()
-                line.mend()
+                dialler.mend()
                 assert await take(changes, 2) == [(CHANGED, "/a", b"2"), (DELETED, "/a", b"2")]
 
     with (
@@ -566,21 +566,21 @@ def test_a_mirror_at_an_observer_resumes_after_the_observer_has_crashed(tmp_path
 def test_a_mirror_resumes_at_any_server_of_an_ensemble(zk_ensemble: Ensemble) -> None:
     async def main() -> None:
         leader, followers = zk_ensemble.leader(), zk_ensemble.followers()
-        line = Line()
+        dialler = Dialler()
         with anyio.fail_after(DEADLINE_S):
             async with (
                 connect(leader.address) as writer,
-                connect(",".join(each.address for each in followers), dial=line.dial) as reader,
+                connect(",".join(each.address for each in followers), dial=dialler.dial) as reader,
                 reader.mirror("/m") as mirror,
             ):
                 changes = mirror.changes()
                 await writer.create("/m")
                 (first,) = (each for each in followers if each.address == str(reader.server))
-                await line.cut()
+                await dialler.cut()
                 first.crash()
                 for number in range(50):
                     await writer.set("/m", b"%d" % number)
-                line.mend()
+                dialler.mend()
                 assert [(await anext(changes)).znode.stat.version for _ in range(51)] == list(range(51))
 
     run(main)

@@ -1,4 +1,4 @@
-"""Settings, mirrors, services and registrations go on after what a server can do to them, and the log tells of it."""
+"""Settings, mirrors, services and registrations recover from server outages, and log them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 import anyio
 import pytest
 
-from tests.client.recipes.test_mirror import CHANGED, CREATED, DELETED, Line, read_tree, take
+from tests.client.recipes.test_mirror import CHANGED, CREATED, DELETED, Dialler, read_tree, take
 from tests.storage.backup.apache_server import ApacheServer, require_apache
 from tests.waiting import DEADLINE_MS, DEADLINE_S, until, wait_until
 from zkstore.client import Client, connect, connect_blocking
@@ -61,7 +61,7 @@ def run(main: Any, backend: str = "asyncio") -> None:
 
 
 async def fill(client: Client, port: int, writes: int) -> None:
-    """The same zxids each time, if `writes` is the same."""
+    """Write test data. The same `writes` produces the same zxids."""
     await client.ensure_path("/app/api")
     await client.create("/app/api/one", b'{"host": "one", "port": %d}' % port)
     await client.create("/app/limit", b"%d" % port)
@@ -73,12 +73,12 @@ async def fill(client: Client, port: int, writes: int) -> None:
 @pytest.mark.parametrize("writes", [0, 40])
 def test_all_go_on_after_the_data_was_wiped(server: Server, log: pytest.LogCaptureFixture, writes: int) -> None:
     async def main() -> None:
-        line = Line()
+        dialler = Dialler()
         async with connect(server.address) as writer:
             await fill(writer, 1, 20)
             await writer.create("/app/old")
         async with (
-            connect(server.address, dial=line.dial, timeout_ms=DEADLINE_MS) as client,
+            connect(server.address, dial=dialler.dial, timeout_ms=DEADLINE_MS) as client,
             client.mirror("/app") as mirror,
             client.setting("/app/limit", int, default=0) as limit,
             client.setting("/app/old", str, default="gone") as old,
@@ -88,12 +88,12 @@ def test_all_go_on_after_the_data_was_wiped(server: Server, log: pytest.LogCaptu
             changes, values = mirror.changes(), limit.changes()
             await take(changes, len(mirror))
             assert (await anext(values), api["one"].port, old.value) == (1, 1, "")
-            await line.cut()
+            await dialler.cut()
             wipe(server)
             async with connect(server.address) as writer:
                 await fill(writer, 2, writes)
                 client._session._expire("was given up", may_live=False)
-                line.mend()
+                dialler.mend()
                 await mirror.sync()
                 assert mirror == await read_tree(writer, "/app")
                 assert not mirror.is_exact
@@ -146,7 +146,7 @@ def test_a_mirror_that_ends_with_its_only_session_says_so(server: Server, log: p
 def test_a_refused_mirror_says_so_and_tries_again(
     server: Server, log: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    ask, is_full = mirror_sources._Source._ask, False
+    ask, is_full = mirror_sources._Source._request, False
 
     async def refuse(source: Any, opcode: int, *more: Any) -> Any:
         if is_full:
@@ -165,22 +165,22 @@ def test_a_refused_mirror_says_so_and_tries_again(
             assert await take(mirror.changes(), 1) == [(CREATED, "/a", b"")]
             await until(lambda: has(log, "INFO", "the mirror of /a has caught up"))
 
-    monkeypatch.setattr(mirror_sources._Source, "_ask", refuse)
+    monkeypatch.setattr(mirror_sources._Source, "_request", refuse)
     run(main)
 
 
 @pytest.mark.parametrize("backend", ["asyncio", "trio"])
-def test_without_waiting_all_begin_while_no_server_answers_and_follow_later(
+def test_with_wait_false_all_start_without_a_server_and_catch_up_later(
     server: Server, log: pytest.LogCaptureFixture, backend: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def main() -> None:
-        line = Line()
-        await line.cut()
+        dialler = Dialler()
+        await dialler.cut()
         async with connect(server.address) as writer:
             await fill(writer, 7, 0)
             await writer.create("/closed", acl=[Acl(ALL & ~READ, "world", "anyone")])
         async with (
-            connect(server.address, dial=line.dial, wait=False, connect_timeout_ms=DEADLINE_MS) as client,
+            connect(server.address, dial=dialler.dial, wait=False, connect_timeout_ms=DEADLINE_MS) as client,
             client.setting("/app/limit", int, default=0) as limit,
             client.setting("/closed", int, default=0),
             client.discover("/app/api") as api,
@@ -188,7 +188,7 @@ def test_without_waiting_all_begin_while_no_server_answers_and_follow_later(
         ):
             values, members = limit.changes(), api.changes()
             assert (limit.value, limit.is_behind, api.instances, me.is_registered) == (0, True, [], False)
-            line.mend()
+            dialler.mend()
             assert [await anext(values), await anext(values)] == [0, 7]
             assert (await anext(members)).value.port == api.instances[0].port == 7
             await until(lambda: me.is_registered and has(log, "WARNING", "/closed is behind, and keeps trying: the"))

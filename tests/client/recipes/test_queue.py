@@ -1,4 +1,4 @@
-"""A queue's delays, dead items, line and cost, on a real server. `test_work.py` has its answers to lost connections."""
+"""A queue's delays, dead items, waiting consumers and cost, on a real server."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.client.recipes.stage import Stage
-from tests.client.recipes.test_lock import both_loops, port  # noqa: F401
-from tests.client.recipes.test_work import assert_nothing_is_left, drain, fail_once, one_loop
+from tests.client.recipes.harness import Harness
+from tests.client.recipes.test_lock import both_loops, one_loop, port  # noqa: F401
+from tests.client.recipes.test_queue_delivery import assert_nothing_is_left, drain, fail_once
 from tests.waiting import DEADLINE_MS, DEADLINE_S, until, wait_until
 from zkstore.client import OPEN_ACL, Client, DeadItem, LockLostError, Queue, Stat, connect_blocking
 from zkstore.client.recipes import queue as queue_
@@ -32,7 +32,7 @@ _clock_ms = [1_800_000_000_000]
 
 @pytest.fixture(autouse=True)
 def still_clock(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Delays and cursors go by a clock that only the test moves."""
+    """Make delays and cursors use a clock that only the test advances."""
     for module in (queue_, queue_search):
         monkeypatch.setattr(module, "now_ms", lambda: _clock_ms[0])
 
@@ -53,7 +53,7 @@ def quick_timers(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def fill(client: Client, count: int) -> list[bytes]:
-    """Put so many items at once."""
+    """Put `count` items at once."""
     items = [b"%d" % number for number in range(count)]
     await client.ensure_path("/q/items")
     filling = client.transaction()
@@ -69,64 +69,64 @@ async def take_one(queue: Queue, taken: list[bytes]) -> None:
     taken.append(item.data)
 
 
-async def until_waiting(stage: Stage, count: int) -> None:
-    await stage.until_line_has(count, "/q/waiting")
+async def until_waiting(harness: Harness, count: int) -> None:
+    await harness.until_contenders(count, "/q/waiting")
 
 
 # --- delays and dead items ------------------------------------------------------------------------
 
 
 @both_loops
-async def test_a_failed_item_lets_others_go_first_for_longer_and_longer(stage: Stage) -> None:
-    queue = stage.admin.queue("/q", tries_max=None, retry_delay_ms=100, retry_delay_ms_max=300)
+async def test_a_failed_item_lets_others_go_first_for_longer_and_longer(harness: Harness) -> None:
+    queue = harness.admin.queue("/q", tries_max=None, retry_delay_ms=100, retry_delay_ms_max=300)
     await queue.put(b"bad")
     for delay_ms in (100, 200, 300, 300):
         await queue.put(b"good")
-        failing = await stage.client()
+        failing = await harness.client()
         await fail_once(failing.queue("/q", tries_max=None, retry_delay_ms=100, retry_delay_ms_max=300))
-        await stage.until_line_has(0, "/q/claims")
+        await harness.until_contenders(0, "/q/claims")
         await failing.close()
         _clock_ms[0] += delay_ms - 1
         assert await drain(queue) == [(b"good", 1)]
         _clock_ms[0] += 1
     assert await drain(queue) == [(b"bad", 5)]
-    assert await stage.line("/q/delays") == []
+    assert await harness.contenders("/q/delays") == []
 
 
 @pytest.mark.usefixtures("no_timers")
 @one_loop
-async def test_a_waiting_consumer_gets_an_item_when_its_delay_is_over(stage: Stage) -> None:
-    queue, other, taken = stage.admin.queue("/q", retry_delay_ms=20), await stage.client(), list[bytes]()
+async def test_a_waiting_consumer_gets_an_item_when_its_delay_is_over(harness: Harness) -> None:
+    queue, other, taken = harness.admin.queue("/q", retry_delay_ms=20), await harness.client(), list[bytes]()
     await queue.put(b"a")
     async with anyio.create_task_group() as group:
         with suppress(ZeroDivisionError):
             async with queue.take():
                 group.start_soon(take_one, other.queue("/q"), taken)
-                await until_waiting(stage, 1)
+                await until_waiting(harness, 1)
                 raise ZeroDivisionError
-        await stage.until_line_has(1, "/q/delays")
+        await harness.until_contenders(1, "/q/delays")
         assert taken == []
         _clock_ms[0] += 20
     assert taken == [b"a"]
-    await assert_nothing_is_left(stage, other)
+    await assert_nothing_is_left(harness, other)
 
 
 @one_loop
-async def test_a_cursor_from_before_a_failure_does_not_skip_the_delay(stage: Stage) -> None:
-    queue = stage.admin.queue("/q")
-    await fill(stage.admin, 3)
+async def test_a_cursor_from_before_a_failure_does_not_skip_the_delay(harness: Harness) -> None:
+    queue = harness.admin.queue("/q")
+    await fill(harness.admin, 3)
     async with queue.take():
-        cursor = (await stage.admin.get("/q/waiting"))[0]
+        cursor = (await harness.admin.get("/q/waiting"))[0]
     await fail_once(queue)
-    await stage.until_line_has(0, "/q/claims")
-    await stage.admin.set("/q/waiting", cursor)
+    await harness.until_contenders(0, "/q/claims")
+    await harness.admin.set("/q/waiting", cursor)
     assert await drain(queue) == [(b"2", 1)]
 
 
 @both_loops
-async def test_a_requeued_item_keeps_its_tries_and_writes_nothing(stage: Stage) -> None:
-    queue = stage.admin.queue("/q", tries_max=1, retry_delay_ms=100)
-    await fill(stage.admin, 2)
+async def test_a_requeued_item_keeps_its_tries_and_writes_nothing(harness: Harness) -> None:
+    queue = harness.admin.queue("/q", tries_max=1, retry_delay_ms=100)
+    await fill(harness.admin, 2)
     async with queue.take() as item:
         item.transaction().create("/result")
         item.requeue()
@@ -138,9 +138,9 @@ async def test_a_requeued_item_keeps_its_tries_and_writes_nothing(stage: Stage) 
         async with queue.take() as item:
             item.requeue(delay_ms=0)
             raise ZeroDivisionError
-    await stage.until_line_has(0, "/q/claims")
+    await harness.until_contenders(0, "/q/claims")
     assert await drain(queue) == [(b"0", 1)]
-    assert await stage.admin.exists("/result") is None
+    assert await harness.admin.exists("/result") is None
 
 
 @pytest.fixture
@@ -150,13 +150,13 @@ def few_unseen(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("few_unseen")
 @one_loop
-async def test_an_item_that_is_requeued_again_and_again_stays_small(stage: Stage) -> None:
-    queue = stage.admin.queue("/q", tries_max=1)
+async def test_an_item_that_is_requeued_again_and_again_stays_small(harness: Harness) -> None:
+    queue = harness.admin.queue("/q", tries_max=1)
     await queue.put(b"a")
     for _ in range(10):
         async with queue.take() as item:
             assert item.tries == 1
-            assert len(await stage.line(f"/q/items/{item.id}")) <= 3
+            assert len(await harness.contenders(f"/q/items/{item.id}")) <= 3
             item.requeue(delay_ms=0)
 
 
@@ -184,28 +184,28 @@ def test_a_dead_item_keeps_the_error_of_a_thread_and_is_logged(port: int, caplog
 
 
 @one_loop
-async def test_an_error_is_never_shown_with_another_item_of_the_same_name(stage: Stage) -> None:
-    queue = stage.admin.queue("/q", tries_max=1)
+async def test_an_error_is_never_shown_with_another_item_of_the_same_name(harness: Harness) -> None:
+    queue = harness.admin.queue("/q", tries_max=1)
     for _ in range(2):
         await queue.put(b"a")
         await fail_once(queue)
-        await stage.until_line_has(0, "/q/claims")
-        await stage.admin.delete("/q/items")
+        await harness.until_contenders(0, "/q/claims")
+        await harness.admin.delete("/q/items")
     assert [dead.error for dead in await queue.dead()] == ["ZeroDivisionError"] * 2
     first, second = await queue.dead()
-    await stage.admin.transaction().delete(f"/q/dead/{first.id}").create(f"/q/dead/{first.id}").commit()
-    await stage.admin.delete(f"/q/dead/{second.id}")
+    await harness.admin.transaction().delete(f"/q/dead/{first.id}").create(f"/q/dead/{first.id}").commit()
+    await harness.admin.delete(f"/q/dead/{second.id}")
     assert [dead.error for dead in await queue.dead()] == [""]
-    assert await stage.line("/q/errors") == [first.id]
+    assert await harness.contenders("/q/errors") == [first.id]
 
 
-# --- the line -------------------------------------------------------------------------------------
+# --- waiting order --------------------------------------------------------------------------------
 
 
 @pytest.mark.usefixtures("no_timers")
 @both_loops
-async def test_idle_consumers_get_items_in_turn_whoever_leaves_the_line(stage: Stage) -> None:
-    consumers = [await stage.proxied() for _ in range(6)]
+async def test_idle_consumers_get_items_in_turn_when_some_of_them_leave(harness: Harness) -> None:
+    consumers = [await harness.proxied() for _ in range(6)]
     scopes, taken = [anyio.CancelScope() for _ in consumers], [list[bytes]() for _ in consumers]
 
     async def consume(number: int) -> None:
@@ -215,71 +215,71 @@ async def test_idle_consumers_get_items_in_turn_whoever_leaves_the_line(stage: S
     async with anyio.create_task_group() as group:
         for number in range(6):
             group.start_soon(consume, number)
-            await until_waiting(stage, number + 1)
+            await until_waiting(harness, number + 1)
         scopes[2].cancel()
         scopes[0].cancel()
-        await until_waiting(stage, 4)
+        await until_waiting(harness, 4)
         await consumers[1][1].expire()
         await until(lambda: consumers[1][0].connections > 1)
-        await until_waiting(stage, 4)
-        await fill(stage.admin, 4)
+        await until_waiting(harness, 4)
+        await fill(harness.admin, 4)
     assert taken == [[], [b"3"], [], [b"0"], [b"1"], [b"2"]]
     for client, _ in consumers:
-        await assert_nothing_is_left(stage, client)
+        await assert_nothing_is_left(harness, client)
 
 
 @pytest.mark.usefixtures("quick_timers")
 @one_loop
-async def test_a_line_passes_those_who_stand_still(stage: Stage) -> None:
-    await stage.admin.ensure_path("/q/waiting")
+async def test_stalled_consumers_are_skipped(harness: Harness) -> None:
+    await harness.admin.ensure_path("/q/waiting")
     for _ in range(3):
-        await stage.admin.create("/q/waiting/waiter-", ephemeral=True, sequential=True)
-    clients, taken = [await stage.client() for _ in range(2)], list[bytes]()
+        await harness.admin.create("/q/waiting/waiter-", ephemeral=True, sequential=True)
+    clients, taken = [await harness.client() for _ in range(2)], list[bytes]()
     async with anyio.create_task_group() as group:
         for client in clients:
             group.start_soon(take_one, client.queue("/q"), taken)
-        await until_waiting(stage, 5)
-        items = await fill(stage.admin, 2)
+        await until_waiting(harness, 5)
+        items = await fill(harness.admin, 2)
     assert sorted(taken) == items
-    await until_waiting(stage, 0)
+    await until_waiting(harness, 0)
 
 
 @pytest.mark.usefixtures("quick_timers")
 @one_loop
-async def test_a_waiting_consumer_gets_the_item_of_one_that_died(stage: Stage) -> None:
-    (dying, proxy), taken = await stage.proxied(), list[bytes]()
-    await fill(stage.admin, 1)
+async def test_a_waiting_consumer_gets_the_item_of_one_that_died(harness: Harness) -> None:
+    (dying, proxy), taken = await harness.proxied(), list[bytes]()
+    await fill(harness.admin, 1)
     async with anyio.create_task_group() as group:
         with pytest.raises(LockLostError):
             async with dying.queue("/q").take():
-                group.start_soon(take_one, stage.admin.queue("/q"), taken)
-                await until_waiting(stage, 1)
+                group.start_soon(take_one, harness.admin.queue("/q"), taken)
+                await until_waiting(harness, 1)
                 await proxy.expire()
                 await anyio.sleep_forever()
     assert taken == [b"0"]
 
 
 @pytest.mark.usefixtures("no_timers")
-@pytest.mark.parametrize("loss", ["lose_answer", "lose_request"])
-def test_a_lost_connection_leaves_no_second_place_in_the_line(port: int, loss: str) -> None:  # noqa: F811
-    async def test(stage: Stage) -> None:
-        client, proxy = await stage.proxied()
-        await stage.admin.ensure_path("/q/waiting")
+@pytest.mark.parametrize("loss", ["lose_reply", "lose_request"])
+def test_a_lost_connection_leaves_no_duplicate_waiter(port: int, loss: str) -> None:  # noqa: F811
+    async def test(harness: Harness) -> None:
+        client, proxy = await harness.proxied()
+        await harness.admin.ensure_path("/q/waiting")
         setattr(proxy, loss, Opcode.CREATE)
         async with anyio.create_task_group() as group:
             group.start_soon(take_one, client.queue("/q"), list[bytes]())
-            await until(lambda: client._watches.is_watched(f"{stage.chroot}/q/items".encode()))
-            assert (client.connections, len(await stage.line("/q/waiting"))) == (2, 1)
+            await until(lambda: client._watches.is_watched(f"{harness.chroot}/q/items".encode()))
+            assert (client.connections, len(await harness.contenders("/q/waiting"))) == (2, 1)
             group.cancel_scope.cancel()
-        await assert_nothing_is_left(stage, client)
+        await assert_nothing_is_left(harness, client)
 
     one_loop(test)(port, "asyncio")
 
 
 @pytest.mark.usefixtures("no_timers")
 @both_loops
-async def test_a_take_that_is_cancelled_at_any_step_leaves_nothing_and_uses_no_try(stage: Stage) -> None:
-    client, proxy = await stage.proxied()
+async def test_a_take_that_is_cancelled_at_any_step_leaves_nothing_and_uses_no_try(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
     queue, taken = client.queue("/q", tries_max=1), list[bytes]()
 
     async def take() -> None:
@@ -294,11 +294,11 @@ async def test_a_take_that_is_cancelled_at_any_step_leaves_nothing_and_uses_no_t
             while len(proxy.requests) < steps and not taken and not client._watches.is_watched(items):
                 await anyio.lowlevel.checkpoint()
             group.cancel_scope.cancel()
-        await assert_nothing_is_left(stage, client)
+        await assert_nothing_is_left(harness, client)
 
-    items = f"{stage.chroot}/q/items".encode()
+    items = f"{harness.chroot}/q/items".encode()
     for folder in ("items", "claims", "waiting"):
-        await stage.admin.ensure_path(f"/q/{folder}")
+        await harness.admin.ensure_path(f"/q/{folder}")
     for steps in range(7):
         await cancel_after(steps)
     await queue.put(b"a")
@@ -314,8 +314,8 @@ async def test_a_take_that_is_cancelled_at_any_step_leaves_nothing_and_uses_no_t
 @pytest.mark.thorough
 @pytest.mark.usefixtures("no_timers")
 @one_loop
-async def test_an_item_costs_at_most_ten_requests_with_32_consumers_busy_or_idle(stage: Stage) -> None:
-    pairs = [await stage.proxied(timeout_ms=60_000) for _ in range(33)]
+async def test_an_item_costs_at_most_ten_requests_with_32_consumers_busy_or_idle(harness: Harness) -> None:
+    pairs = [await harness.proxied(timeout_ms=60_000) for _ in range(33)]
     (producer, _), proxies, taken = pairs[0], [proxy for _, proxy in pairs], list[bytes]()
 
     def requests_since() -> int:
@@ -328,12 +328,12 @@ async def test_an_item_costs_at_most_ten_requests_with_32_consumers_busy_or_idle
         while True:
             await take_one(client.queue("/q"), taken)
 
-    items = await fill(stage.admin, 300)
+    items = await fill(harness.admin, 300)
     async with anyio.create_task_group() as group:
         for client, _ in pairs[1:]:
             group.start_soon(consume, client)
         await until(lambda: len(taken) == 300)
-        await until_waiting(stage, 32)
+        await until_waiting(harness, 32)
         assert sorted(taken) == sorted(items)
         assert requests_since() <= 10 * 300
         for count in range(301, 365):
@@ -344,12 +344,12 @@ async def test_an_item_costs_at_most_ten_requests_with_32_consumers_busy_or_idle
 
 
 @one_loop
-async def test_a_long_queue_is_listed_once_for_all_consumers_also_while_items_fail(stage: Stage) -> None:
-    await fill(stage.admin, 600)
-    await fail_once(stage.admin.queue("/q"))
-    await stage.admin.set_acl("/q/items", (OPEN_ACL[0]._replace(perms=30),))  # It cannot be listed any more.
+async def test_a_long_queue_is_listed_once_for_all_consumers_also_while_items_fail(harness: Harness) -> None:
+    await fill(harness.admin, 600)
+    await fail_once(harness.admin.queue("/q"))
+    await harness.admin.set_acl("/q/items", (OPEN_ACL[0]._replace(perms=30),))  # It cannot be listed any more.
     for number in (1, 3, 5):
-        queue = (await stage.client()).queue("/q")
+        queue = (await harness.client()).queue("/q")
         async with queue.take() as item:
             assert item.data == b"%d" % number
         await fail_once(queue)
@@ -361,7 +361,7 @@ async def test_a_long_queue_is_listed_once_for_all_consumers_also_while_items_fa
 @given(
     st.sampled_from([0, 2**31 - 5]), st.lists(st.sampled_from(["free", "claimed", "delayed", "finished"]), min_size=1)
 )
-def test_a_cursor_tells_the_free_items_in_order_and_then_the_next_to_be_put(first: int, states: list[str]) -> None:
+def test_a_cursor_yields_the_free_items_in_order_and_then_the_next_to_be_put(first: int, states: list[str]) -> None:
     states = ["free", *states]
     names = {item_name(wrap32(first + at)): state for at, state in enumerate(states) if state != "finished"}
     stat = Stat(*[0] * 11)._replace(cversion=wrap32(2 * (first + len(states)) - len(names)), num_children=len(names))

@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.client.recipes.stage import Stage
-from tests.client.recipes.test_lock import staged
-from tests.client.recipes.test_work import drain, fail_once
+from tests.client.recipes.harness import Harness
+from tests.client.recipes.test_lock import with_harness
+from tests.client.recipes.test_queue_delivery import drain, fail_once
 from tests.waiting import until
 from zkstore.cli.main import main as zkstore
 from zkstore.client import Held
@@ -37,7 +37,7 @@ def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
         yield server.port
 
 
-at_old_parents = staged("asyncio", chroot="/old")
+at_old_parents = with_harness("asyncio", chroot="/old")
 
 
 @given(
@@ -54,8 +54,8 @@ def test_names_are_put_in_the_order_of_their_creation(first: int, later: set[int
 
 
 @at_old_parents
-async def test_a_queue_keeps_its_order_and_its_dead_items(stage: Stage) -> None:
-    queue = stage.admin.queue("/queue", tries_max=1)
+async def test_a_queue_keeps_its_order_and_its_dead_items(harness: Harness) -> None:
+    queue = harness.admin.queue("/queue", tries_max=1)
     for data in b"abcdef":
         await queue.put(bytes([data]))
     for _ in range(4):
@@ -65,12 +65,12 @@ async def test_a_queue_keeps_its_order_and_its_dead_items(stage: Stage) -> None:
 
 
 @at_old_parents
-async def test_a_round_at_a_double_barrier_may_span_the_turn(stage: Stage) -> None:
+async def test_a_round_at_a_double_barrier_may_span_the_overflow(harness: Harness) -> None:
     passed = []
 
     async def member() -> None:
-        async with stage.admin.double_barrier("/barrier", 4):
-            passed.append(len(await stage.line("/barrier")))
+        async with harness.admin.double_barrier("/barrier", 4):
+            passed.append(len(await harness.contenders("/barrier")))
 
     async with anyio.create_task_group() as group:
         for _ in range(4):
@@ -79,14 +79,14 @@ async def test_a_round_at_a_double_barrier_may_span_the_turn(stage: Stage) -> No
 
 
 @at_old_parents
-async def test_members_on_both_sides_of_the_turn_get_their_partitions(stage: Stage) -> None:
+async def test_members_on_both_sides_of_the_overflow_get_their_partitions(harness: Harness) -> None:
     holders: dict[int, int] = {}
 
     async def member(number: int) -> None:
         async def work(partition: int, held: Held) -> None:
             holders[partition] = number
 
-        await stage.admin.partitioner("/shards", 4).run(work)
+        await harness.admin.partitioner("/shards", 4).run(work)
 
     async with anyio.create_task_group() as group:
         for number in range(4):
@@ -96,26 +96,26 @@ async def test_members_on_both_sides_of_the_turn_get_their_partitions(stage: Sta
 
 
 @at_old_parents
-async def test_a_registration_whose_answer_was_lost_is_not_doubled(stage: Stage) -> None:
+async def test_a_registration_whose_reply_was_lost_is_not_duplicated(harness: Harness) -> None:
     for _ in range(2):
-        await stage.admin.create("/workers/w-", sequential=True)
-    client, proxy = await stage.proxied()
-    proxy.lose_answer = Opcode.MULTI
+        await harness.admin.create("/workers/w-", sequential=True)
+    client, proxy = await harness.proxied()
+    proxy.lose_reply = Opcode.MULTI
     async with client.register("/workers/w-", sequential=True) as registration:
-        assert proxy.lose_answer is None
+        assert proxy.lose_reply is None
         assert await client.ephemerals() == [registration.path] == ["/workers/w--2147483648"]
 
 
 @at_old_parents
-async def test_a_lock_stays_fair(stage: Stage) -> None:
+async def test_a_lock_stays_fair(harness: Harness) -> None:
     order = []
 
     async def user(number: int) -> None:
-        async with stage.admin.lock("/lock"):
+        async with harness.admin.lock("/lock"):
             order.append(number)
 
-    async with anyio.create_task_group() as group, stage.admin.lock("/lock"):
+    async with anyio.create_task_group() as group, harness.admin.lock("/lock"):
         for number in range(4):
             group.start_soon(user, number)
-            await stage.until_line_has(number + 2)
+            await harness.until_contenders(number + 2)
     assert order == [0, 1, 2, 3]

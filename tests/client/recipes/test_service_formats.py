@@ -1,4 +1,4 @@
-"""Entries of services as other programs write them, and as they expect to read ours."""
+"""Service entries in the formats that other programs write and read."""
 
 from __future__ import annotations
 

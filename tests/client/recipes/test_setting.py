@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import anyio
 import pytest
 
-from tests.client.recipes.stage import Stage
-from tests.client.recipes.test_lock import both_loops, staged
+from tests.client.recipes.harness import Harness
+from tests.client.recipes.test_lock import both_loops, with_harness
 from tests.waiting import until
 from zkstore import manual
 from zkstore.client import Acl, InvalidSettingError, connect_blocking
@@ -20,7 +20,7 @@ from zkstore.limits import FRAME_BYTES_MAX
 from zkstore.protocol.opcodes import Opcode
 from zkstore.testing.servers import Server
 
-one_loop = staged("asyncio")
+one_loop = with_harness("asyncio")
 
 
 @pytest.fixture(scope="module")
@@ -30,32 +30,32 @@ def port() -> Iterator[int]:
 
 
 @both_loops
-async def test_a_setting_follows_its_znode_and_keeps_the_last_good_value(stage: Stage) -> None:
-    client = await stage.client()
+async def test_a_setting_follows_its_znode_and_keeps_the_last_good_value(harness: Harness) -> None:
+    client = await harness.client()
     async with client.setting("/a/limit", int, default=10, validate=lambda limit: limit > 0) as limit:
         changes = limit.changes()
-        await stage.admin.ensure_path("/a/limit/child")
+        await harness.admin.ensure_path("/a/limit/child")
         await limit.sync()
         assert (limit.value, limit.error) == (10, None)
         for data in (b"11\n", b"12", b"twelve", b"", b"-1"):
-            await stage.admin.set("/a/limit", data)
+            await harness.admin.set("/a/limit", data)
         await until(lambda: "/a/limit is invalid: validate refuses -1" in str(limit.error))
         assert limit.value == 12
         with pytest.raises(InvalidSettingError, match="set a good value"):
             await limit.update(abs)
         await limit.set(13)
         assert (limit.value, limit.error) == (13, None)
-        await stage.admin.transaction().delete("/a/limit/child").delete("/a/limit").create("/a/limit", b"14").commit()
-        await stage.admin.delete("/a/limit")
+        await harness.admin.transaction().delete("/a/limit/child").delete("/a/limit").create("/a/limit", b"14").commit()
+        await harness.admin.delete("/a/limit")
         await limit.sync()
     assert [value async for value in changes] == [10, 10, 11, 12, 13, 14, 10]
 
 
 @one_loop
-async def test_mistakes_are_refused_before_anything_is_written(stage: Stage) -> None:
+async def test_mistakes_are_refused_before_anything_is_written(harness: Harness) -> None:
     with pytest.raises(InvalidSettingError, match="the default of /a is invalid: expected a whole number"):
-        stage.admin.setting("/a", int, default="1")
-    setting = stage.admin.setting("/a", list[int], default=[1], validate=lambda items: 1 / len(items))
+        harness.admin.setting("/a", int, default="1")
+    setting = harness.admin.setting("/a", list[int], default=[1], validate=lambda items: 1 / len(items))
     with pytest.raises(RuntimeError, match="async with"):
         _ = setting.value
     async with setting:
@@ -65,15 +65,15 @@ async def test_mistakes_are_refused_before_anything_is_written(stage: Stage) -> 
             await setting.update(lambda old: old.append(2))  # type: ignore[arg-type, return-value]
         with pytest.raises(InvalidSettingError, match="less than 1 MiB"):
             await setting.set([10**1000] * 1100)
-        assert (setting.value, await stage.admin.exists("/a")) == ([1], None)
+        assert (setting.value, await harness.admin.exists("/a")) == ([1], None)
 
 
 @both_loops
-async def test_updates_at_the_same_time_count_once_each(stage: Stage) -> None:
+async def test_updates_at_the_same_time_count_once_each(harness: Harness) -> None:
     results = []
 
     async def count() -> None:
-        async with stage.admin.setting("/a/b", int, default=0) as setting:
+        async with harness.admin.setting("/a/b", int, default=0) as setting:
             for _ in range(3):
                 results.append(await setting.update(lambda old: old + 1))
                 assert setting.value >= results[-1]
@@ -85,28 +85,28 @@ async def test_updates_at_the_same_time_count_once_each(stage: Stage) -> None:
 
 
 @one_loop
-async def test_lost_requests_and_answers_never_double_a_write(stage: Stage) -> None:
-    client, proxy = await stage.proxied()
-    await stage.admin.ensure_path("/")
+async def test_lost_requests_and_replies_never_duplicate_a_write(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
+    await harness.admin.ensure_path("/")
     async with client.setting("/a", int, default=0) as setting:
-        proxy.lose_answer = Opcode.CREATE2
+        proxy.lose_reply = Opcode.CREATE2
         await setting.set(1)
         proxy.lose_request = Opcode.SET_DATA
         assert await setting.update(lambda old: old + 1) == 2
-        proxy.lose_answer = Opcode.SET_DATA
+        proxy.lose_reply = Opcode.SET_DATA
         with pytest.raises(ConnectionLossError, match="update of /a was lost"):
             await setting.update(lambda old: old + 1)
-        data, stat = await stage.admin.get("/a")
+        data, stat = await harness.admin.get("/a")
         assert (setting.value, data, stat.version) == (3, b"3", 2)
 
 
 @one_loop
-async def test_a_write_without_an_answer_respects_the_writer_that_came_next(stage: Stage) -> None:
-    client, proxy = await stage.proxied()
+async def test_a_write_without_a_reply_respects_the_writer_that_came_next(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
 
     async def overtake(data: bytes) -> None:
         await until(lambda: setting.is_behind)
-        await stage.admin.set("/a", data)
+        await harness.admin.set("/a", data)
         proxy.is_down = False
 
     async with client.setting("/a", int, default=0) as setting, anyio.create_task_group() as group:
@@ -114,7 +114,7 @@ async def test_a_write_without_an_answer_respects_the_writer_that_came_next(stag
         proxy.lose_request, proxy.is_down = Opcode.SET_DATA, True
         group.start_soon(overtake, b"10")
         assert await setting.update(lambda old: old + 1) == 11
-        proxy.lose_answer, proxy.is_down = Opcode.SET_DATA, True
+        proxy.lose_reply, proxy.is_down = Opcode.SET_DATA, True
         group.start_soon(overtake, b"30")
         await setting.set(20)
         assert setting.value == 30
@@ -122,8 +122,8 @@ async def test_a_write_without_an_answer_respects_the_writer_that_came_next(stag
 
 @pytest.mark.thorough
 @one_loop
-async def test_a_write_on_which_the_server_always_hangs_up_is_given_up(stage: Stage) -> None:
-    async with stage.admin.setting("/a", bytes, default=b"") as setting:
+async def test_a_write_on_which_the_server_always_hangs_up_is_given_up(harness: Harness) -> None:
+    async with harness.admin.setting("/a", bytes, default=b"") as setting:
         with pytest.raises(ConnectionLossError, match="maxbuffer"):
             await setting.set(bytes(FRAME_BYTES_MAX))
         await setting.set(b"small")
@@ -131,8 +131,8 @@ async def test_a_write_on_which_the_server_always_hangs_up_is_given_up(stage: St
 
 
 @one_loop
-async def test_a_setting_outlives_its_session_but_not_its_client(stage: Stage) -> None:
-    client, proxy = await stage.proxied()
+async def test_a_setting_outlives_its_session_but_not_its_client(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
     async with client.setting("/a", str, default="old") as setting:
         changes = setting.changes()
         await proxy.expire()
@@ -145,18 +145,18 @@ async def test_a_setting_outlives_its_session_but_not_its_client(stage: Stage) -
 
 
 @one_loop
-async def test_a_znode_that_you_may_not_read_is_not_taken_for_missing(stage: Stage) -> None:
-    async with stage.admin.setting("/a", int, default=0, acl=(Acl(30, "world", "anyone"),)) as setting:
+async def test_a_znode_that_you_may_not_read_is_not_taken_for_missing(harness: Harness) -> None:
+    async with harness.admin.setting("/a", int, default=0, acl=(Acl(30, "world", "anyone"),)) as setting:
         await setting.set(5)
         with pytest.raises(NoAuthError):
             await setting.update(abs)
 
 
 @one_loop
-async def test_a_reader_that_lags_skips_to_the_newest_values(stage: Stage) -> None:
+async def test_a_reader_that_lags_skips_to_the_newest_values(harness: Harness) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(setting_module, "UNREAD_BYTES_MAX", 1000)
-        async with stage.admin.setting("/a", int, default=0) as setting:
+        async with harness.admin.setting("/a", int, default=0) as setting:
             changes = setting.changes()
             for value in range(1, 7):
                 await setting.set(value)

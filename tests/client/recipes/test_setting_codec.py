@@ -1,4 +1,4 @@
-"""How a setting's values are written, and what people may type."""
+"""Encoding of a setting's values, and parsing of text that was edited by hand."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One table of subtrees through every way that brings one back, copies, moves, imports or restores it."""
+"""Runs one table of subtrees through every way to undo, copy, move, import or restore a subtree."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from zkstore.net.locality import Locality
 
 pytestmark = pytest.mark.trio
 
-LIMIT = 20_000  # of the server's requests; the commands are not told
+LIMIT = 20_000  # The server's request size limit, which the commands do not know.
 READERS = (Acl(acls.READ | acls.ADMIN, "world", "anyone"),)
 
 # --- the subtrees, each at /t -------------------------------------------------------------------------
@@ -62,7 +62,7 @@ async def all_three(client: Client) -> None:
 
 
 def seen(live: Live, top: str) -> dict[bytes, object]:
-    """Data, ACL and the next sequential number of every znode."""
+    """Return the data, ACL and next sequence number of every znode."""
     return {
         path[len(top) :]: (records_.data_of(record), acl_of(record), records_.children_ever(record))
         for path, record in live.view.records().items()
@@ -259,9 +259,7 @@ def new(**znodes: bytes) -> planner.Plan:
 
 
 @pytest.mark.parametrize("user", [None, b"me:secret"])
-async def test_a_znode_that_is_somebody_elses_is_opened_to_nobody_but_the_writer(
-    user: bytes | None, tmp_path: Path
-) -> None:
+async def test_another_users_znode_is_opened_only_to_the_writer(user: bytes | None, tmp_path: Path) -> None:
     theirs = (Acl(acls.ALL, "digest", acls.digest_id(b"other:secret")),)
     async with live_page(tmp_path / "data") as live:
         if user:
@@ -300,22 +298,22 @@ async def test_a_znode_that_no_request_can_carry_is_named_with_what_was_done(tmp
         assert "(at least 1 of 2). Run it again" in failed.value.__notes__[0]
 
 
-async def test_a_transaction_whose_answer_is_lost_is_not_made_twice(
+async def test_a_transaction_whose_reply_is_lost_is_not_applied_twice(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     send = executor._send
 
-    async def lose_answer(client: Client, steps: Any) -> None:
+    async def lose_reply(client: Client, steps: Any) -> None:
         await send(client, steps)
         raise ConnectionLossError("lost")
 
-    monkeypatch.setattr(executor, "_send", lose_answer)
+    monkeypatch.setattr(executor, "_send", lose_reply)
     async with live_page(tmp_path / "data") as live:
         await executor.execute(live.client, new(a=znode(), a_b=znode()))
         assert await live.client.children("/a") == ["b"]
 
 
-async def test_a_znode_that_was_made_anew_gets_its_counter_back() -> None:
+async def test_a_recreated_znode_gets_its_counter_back() -> None:
     [step] = planner.plan([RecordChange(b"/a", znode(counter=2), znode(counter=9))]).steps
     assert (step.verb, step.counter) == (StepVerb.ADVANCE, 9)
     assert not planner.plan([RecordChange(b"/a", znode(counter=9), znode(counter=2))]).steps

@@ -1,4 +1,4 @@
-"""How a byte stream to a server is opened."""
+"""Opening a connection to a server."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ pytestmark = pytest.mark.trio
 
 @pytest.mark.parametrize("name", ["a..b", "a" * 70], ids=["an empty label", "a label too long"])
 @pytest.mark.parametrize("dial", [dial_tcp, dial_tls(ssl.create_default_context())], ids=["tcp", "tls"])
-async def test_a_name_that_cannot_be_one_is_a_server_that_is_not_reached(name: str, dial: object) -> None:
+async def test_an_invalid_host_name_counts_as_an_unreachable_server(name: str, dial: object) -> None:
     with pytest.raises(OSError, match="invalid host name"):
         await dial(Address(name, 2181))  # type: ignore[operator]
 
 
 class TwoServers(trio.abc.HostnameResolver):
-    """A name service that has two addresses for every name, always in the same order."""
+    """A resolver that returns two addresses for every name, always in the same order."""
 
     async def getaddrinfo(self, host: Any, port: Any, *_: Any, **__: Any) -> Any:
         kind = trio.socket.SOCK_STREAM
@@ -52,7 +52,7 @@ async def test_all_servers_of_one_name_get_their_turn(monkeypatch: pytest.Monkey
     assert reached == {"127.0.0.1", "127.0.0.2"}
 
 
-async def test_a_server_that_wants_a_certificate_is_said_to_want_one(tmp_path: Path) -> None:
+async def test_the_error_says_when_a_server_requires_a_certificate(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     demanding = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=authority.ca_file)
     demanding.load_cert_chain(authority.server_file)

@@ -1,4 +1,4 @@
-"""A session's own deadline, at a server that does what each test says. Time is virtual."""
+"""The client-side deadline of a session, against a scripted server in virtual time."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class Ensemble:
     def __init__(self) -> None:
         self.is_silent = False
         self.delay_s = 0.0
-        self.multi: bytes | None = CHECKED  # None: writes get stuck, but the rest is answered
+        self.multi: bytes | None = CHECKED  # With None, writes hang while other requests get replies.
         self.opcodes: list[int] = []
         self.closed: list[int] = []
         self.connections: list[Any] = []
@@ -149,7 +149,7 @@ async def test_a_lease_is_over_as_soon_as_a_pause_ends_and_the_pause_is_logged(
 
 
 @pytest.mark.parametrize("multi", [None, EXPIRED], ids=["cut off from the leader", "expired at the leader"])
-async def test_a_server_that_only_answers_reads_does_not_prolong_what_is_relied_on(
+async def test_read_replies_alone_do_not_extend_a_lease_that_is_relied_on(
     server: Any, connect: Connect, autojump_clock: Any, multi: bytes | None
 ) -> None:
     async with serving(server) as ensemble, connect() as client:
@@ -167,7 +167,7 @@ async def test_a_server_that_only_answers_reads_does_not_prolong_what_is_relied_
 
 
 @pytest.mark.parametrize("held_s", [0, 0.6, 1.2, 2.4, 20.3])
-async def test_what_is_relied_on_outlasts_an_outage_of_half_the_timeout(
+async def test_a_lease_that_is_relied_on_outlasts_an_outage_of_half_the_timeout(
     server: Any, connect: Connect, autojump_clock: Any, held_s: float
 ) -> None:
     async with serving(server) as ensemble, connect() as client:

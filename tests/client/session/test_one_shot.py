@@ -1,4 +1,4 @@
-"""A session on a blocking socket. The socket is a script here, and its clock moves only while it is waited for."""
+"""A session on a blocking socket. The socket is scripted, and its clock advances only while the session waits."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SILENCE = b"silence"
 
 
 class ScriptedSocket:
-    """Gives what it was told to, one piece each time; SILENCE lasts as long as anybody waits."""
+    """Returns the scripted pieces one at a time. SILENCE lasts until the caller's timeout."""
 
     def __init__(self, *given: bytes | BaseException) -> None:
         self.sent: list[bytes] = []
@@ -53,13 +53,13 @@ class ScriptedSocket:
         self.is_closed = True
 
 
-def answer(xid: int, body: bytes = b"", *, code: int = 0) -> bytes:
+def reply_frame(xid: int, body: bytes = b"", *, code: int = 0) -> bytes:
     return jute.buffer(ReplyHeader(xid, 1, code).encode() + body)
 
 
 @pytest.fixture
 def session(monkeypatch: pytest.MonkeyPatch) -> Any:
-    """Makes a session of what the server says, with a timeout of 30 s."""
+    """Return a factory of sessions on a scripted socket, with a timeout of 30 s."""
 
     def make(*given: bytes | BaseException) -> tuple[OneShotSession, ScriptedSocket]:
         stream = ScriptedSocket(*given)
@@ -70,8 +70,8 @@ def session(monkeypatch: pytest.MonkeyPatch) -> Any:
     return make
 
 
-def test_an_answer_may_come_in_pieces_and_after_other_things(session: Any) -> None:
-    whole = answer(XID_NOTIFICATION) + answer(XID_PING) + answer(1, b"body")
+def test_a_reply_may_come_in_pieces_and_after_other_frames(session: Any) -> None:
+    whole = reply_frame(XID_NOTIFICATION) + reply_frame(XID_PING) + reply_frame(1, b"body")
     asking, stream = session(whole[:30], whole[30:61], whole[61:])
     codes: list[int] = []
     reply = finish(asking.request(Opcode.GET_DATA, b"what", codes.append))
@@ -79,8 +79,8 @@ def test_an_answer_may_come_in_pieces_and_after_other_things(session: Any) -> No
     assert stream.sent == [jute.buffer(RequestHeader(1, Opcode.GET_DATA).encode() + b"what")]
 
 
-def test_many_questions_go_out_at_once(session: Any) -> None:
-    asking, stream = session(answer(1, b"a"), answer(2, code=-101) + answer(3, b"c"))
+def test_many_requests_are_pipelined(session: Any) -> None:
+    asking, stream = session(reply_frame(1, b"a"), reply_frame(2, code=-101) + reply_frame(3, b"c"))
     replies = finish(asking.request_all([PlannedRequest(Opcode.GET_CHILDREN, body) for body in (b"1", b"2", b"3")]))
     assert [(reply.code, reply.body.fixed(reply.body.remaining)) for reply in replies] == [
         (0, b"a"),
@@ -90,8 +90,8 @@ def test_many_questions_go_out_at_once(session: Any) -> None:
     assert len(stream.sent) == 1
 
 
-def test_a_slow_server_is_asked_for_a_sign_of_life(session: Any) -> None:
-    asking, stream = session(SILENCE, answer(XID_PING), SILENCE, answer(1))
+def test_a_slow_server_is_pinged(session: Any) -> None:
+    asking, stream = session(SILENCE, reply_frame(XID_PING), SILENCE, reply_frame(1))
     assert finish(asking.request(Opcode.SYNC)).code == 0
     assert stream.sent[1:] == [PING, PING]
     assert stream.now_s == 20
@@ -110,7 +110,7 @@ def test_a_silent_server_is_given_up_after_two_thirds_of_the_timeout(session: An
         (b"", "the server closed the connection"),
         (ConnectionResetError(104, "Connection reset by peer"), "the connection broke: .*Connection reset by peer"),
         (b"HTTP/1.1 400 Bad Request", ".* is it a ZooKeeper client port"),
-        (answer(2), "a reply to request 2, which is not the next one"),
+        (reply_frame(2), "a reply to request 2, which is not the next one"),
     ],
 )
 def test_a_lost_connection_ends_the_session(session: Any, given: bytes | BaseException, why: str) -> None:
@@ -122,11 +122,11 @@ def test_a_lost_connection_ends_the_session(session: Any, given: bytes | BaseExc
     assert (len(stream.sent), stream.is_closed) == (1, True)
 
 
-def test_identities_are_told_first_and_a_refusal_ends_the_session(session: Any) -> None:
-    accepted, _ = session(answer(XID_AUTH) + answer(1))
+def test_identities_are_sent_first_and_a_rejection_ends_the_session(session: Any) -> None:
+    accepted, _ = session(reply_frame(XID_AUTH) + reply_frame(1))
     finish(accepted.send_identities([("digest", b"ann:secret")]))
     assert finish(accepted.request(Opcode.SYNC)).code == 0
-    refused, stream = session(answer(XID_AUTH, code=AuthFailedError.code))
+    refused, stream = session(reply_frame(XID_AUTH, code=AuthFailedError.code))
     finish(refused.send_identities([("digest", b"ann:secret")]))
     with pytest.raises(AuthFailedError):
         finish(refused.request(Opcode.SYNC))
@@ -134,8 +134,8 @@ def test_identities_are_told_first_and_a_refusal_ends_the_session(session: Any) 
     assert first == (XID_AUTH, Opcode.AUTH)
 
 
-def test_after_an_interruption_the_session_is_still_closed_in_order(session: Any) -> None:
-    asking, stream = session(KeyboardInterrupt(), answer(1), answer(2))
+def test_the_session_is_closed_cleanly_after_an_interruption(session: Any) -> None:
+    asking, stream = session(KeyboardInterrupt(), reply_frame(1), reply_frame(2))
     with pytest.raises(KeyboardInterrupt):
         finish(asking.request(Opcode.SYNC))
     finish(asking.close())
@@ -168,7 +168,7 @@ def test_too_long_a_request_is_named_where_the_server_hangs_up(session: Any) -> 
 
 
 @pytest.mark.parametrize("cut_off", [("one",), ("one", "two")])
-def test_a_server_that_only_reads_is_taken_where_no_other_serves(
+def test_a_read_only_server_is_used_if_no_other_serves(
     cut_off: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Stream(ScriptedSocket):

@@ -75,7 +75,7 @@ def said(caplog: pytest.LogCaptureFixture) -> Said:
     return lambda: [f"{record.levelname} {record.getMessage()}" for record in caplog.records]
 
 
-async def test_a_client_without_trouble_says_nothing(
+async def test_a_healthy_client_logs_nothing(
     server: FakeServer, autojump_clock: Any, connect: Connect, said: Said
 ) -> None:
     async with serving(server), connect() as client:
@@ -84,7 +84,7 @@ async def test_a_client_without_trouble_says_nothing(
     assert said() == []
 
 
-async def test_a_lost_connection_is_told_with_its_reason_and_so_is_the_recovery(
+async def test_a_lost_connection_is_logged_with_its_reason_and_so_is_the_recovery(
     server: FakeServer, autojump_clock: Any, connect: Connect, said: Said
 ) -> None:
     async with serving(server) as ensemble, connect() as client:
@@ -95,7 +95,7 @@ async def test_a_lost_connection_is_told_with_its_reason_and_so_is_the_recovery(
     assert back.startswith("INFO connected to one:1 after 2.") and back.endswith("resumed session 0x1")
 
 
-async def test_a_lost_session_is_told_with_what_went_with_it(
+async def test_a_lost_session_is_logged_with_what_was_lost_with_it(
     server: FakeServer, autojump_clock: Any, connect: Connect, said: Said
 ) -> None:
     async with serving(server) as ensemble, connect("one:1/app", renew_session=True) as client:
@@ -113,7 +113,7 @@ async def test_a_lost_session_is_told_with_what_went_with_it(
     assert back.startswith("INFO connected") and back.endswith("opened the new session 0x2")
 
 
-async def test_a_start_without_servers_is_told(
+async def test_a_start_without_servers_is_logged(
     server: FakeServer, autojump_clock: Any, connect: Connect, said: Said
 ) -> None:
     server.unreachable.add(ONE)

@@ -16,6 +16,6 @@ from zkstore.protocol.records import ReplyHeader
 )
 def test_a_closed_root_is_a_sign_of_life_and_an_expiry_is_none(code: int, left_s: float) -> None:
     thread = ping_thread.PingThread()
-    thread.life, thread._asked = SessionLifetime(1, Deadline(0, 10), lambda: 5), (5, ping_thread._READ)
+    thread.life, thread._in_flight = SessionLifetime(1, Deadline(0, 10), lambda: 5), (5, ping_thread._READ)
     assert thread._take_own(ReplyHeader(ping_thread._XID, 0, code).encode())
     assert thread.life.time_left_s == left_s

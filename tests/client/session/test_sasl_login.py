@@ -1,4 +1,4 @@
-"""Clients that log in by SASL, at a server that serves nobody else."""
+"""SASL logins at a server that requires them."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ def server() -> Iterator[Server]:
 
 
 @pytest.mark.trio
-async def test_who_logs_in_while_connecting_is_served(server: Server) -> None:
+async def test_a_client_that_logs_in_while_connecting_is_served(server: Server) -> None:
     async with connect(server.address, auth=[("sasl", b"bob:builder:1")]) as client:
         await client.create("/a")
         assert ("sasl", "bob") in await client.who_am_i()
 
 
 @pytest.mark.trio
-async def test_who_logs_in_afterwards_is_served(server: Server) -> None:
+async def test_a_client_that_logs_in_afterwards_is_served(server: Server) -> None:
     async with connect(server.address) as client:
         await client.add_auth("sasl", b"bob:builder:1")
         assert ("sasl", "bob") in await client.who_am_i()
@@ -43,7 +43,7 @@ def test_a_single_command_can_log_in(
 
 
 @pytest.mark.trio
-async def test_nobody_else_is(server: Server) -> None:
+async def test_other_clients_are_rejected(server: Server) -> None:
     with pytest.raises(AuthFailedError):
         async with connect(server.address, auth=[("sasl", b"bob:breaker")]):
             pass

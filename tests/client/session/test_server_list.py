@@ -1,4 +1,4 @@
-"""How a session finds a server that answers, whatever the name service and the other servers do."""
+"""How a session finds a working server despite slow DNS and unresponsive servers."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ pytestmark = pytest.mark.trio
 
 
 class Network:
-    """A name service, and servers by IP address. Every server grants sessions, unless it is listed here."""
+    """A fake DNS and servers by IP address. Every server grants sessions, unless one of the sets below lists it."""
 
     def __init__(self, server: FakeServer) -> None:
         self.server = server
         self.names: dict[str, list[str] | OSError] = {}
         self.look_up_s: dict[str, float] = {}
-        self.silent: set[str] = set()  # They take connections, and say nothing.
-        self.dropping: set[str] = set()  # No packet arrives there.
+        self.silent: set[str] = set()  # These accept connections, but never reply.
+        self.dropping: set[str] = set()  # These drop all packets.
         self.connections: list[FakeConnection] = []
 
     async def addresses_of(self, host: str, _port: int) -> list[str]:

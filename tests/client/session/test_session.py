@@ -88,7 +88,7 @@ async def test_closing_does_not_wait_for_a_server_that_has_gone_silent(
     server: Any, connect: Connect, autojump_clock: Any
 ) -> None:
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(server.welcome)  # and never a word more
+        nursery.start_soon(server.welcome)  # The server is silent after the handshake.
         async with connect(timeout_ms=30_000) as client:
             start = trio.current_time()
             await client.close()
@@ -133,7 +133,7 @@ async def test_a_cancelled_block_can_clean_up_and_closes_its_session(
     assert opcodes == [Opcode.DELETE, Opcode.CLOSE_SESSION]
 
 
-async def test_requests_under_way_fail_with_the_connection_and_the_session_goes_on(
+async def test_requests_in_flight_fail_with_the_connection_and_the_session_goes_on(
     server: Any, connect: Connect, autojump_clock: Any
 ) -> None:
     async with trio.open_nursery() as nursery:
@@ -219,7 +219,7 @@ async def test_a_silent_server_is_left_after_two_thirds_of_the_timeout(
             assert trio.current_time() - start == pytest.approx(6)
 
 
-async def test_an_answer_out_of_order_costs_the_connection(server: Any, connect: Connect, autojump_clock: Any) -> None:
+async def test_a_reply_out_of_order_closes_the_connection(server: Any, connect: Connect, autojump_clock: Any) -> None:
     async with trio.open_nursery() as nursery:
 
         async def serve() -> None:
@@ -262,7 +262,7 @@ async def test_watches_are_set_again_before_any_request(server: Any, connect: Co
     assert PathWatchRequest.decode(request) == (b"/b", False)
 
 
-async def test_identities_are_proved_on_every_connection(server: Any, connect: Connect, autojump_clock: Any) -> None:
+async def test_identities_are_sent_on_every_connection(server: Any, connect: Connect, autojump_clock: Any) -> None:
     async with trio.open_nursery() as nursery:
         packets = []
 
@@ -306,7 +306,7 @@ async def test_a_refused_identity_ends_the_session(server: Any, connect: Connect
                 await client.get("/a")
 
 
-async def test_a_log_in_that_a_lost_connection_interrupts_does_not_go_on_with_the_next(
+async def test_a_login_interrupted_by_a_lost_connection_is_not_continued_on_the_next(
     server: Any, connect: Connect, autojump_clock: Any
 ) -> None:
     challenge = SaslPacket(b'realm="r",nonce="n",charset=utf-8,algorithm=md5-sess').encode()
@@ -349,7 +349,7 @@ async def test_a_server_that_hangs_up_on_too_long_a_request_is_explained(
     assert ("bytes at once, and takes 1,048,575 unless" in str(caught.value)) is is_explained
 
 
-async def test_unreachable_servers_are_passed_over(server: Any, connect: Connect, autojump_clock: Any) -> None:
+async def test_unreachable_servers_are_skipped(server: Any, connect: Connect, autojump_clock: Any) -> None:
     server.unreachable = {Address("one", 1), Address("two", 2)}
     async with trio.open_nursery() as nursery:
 
@@ -446,7 +446,7 @@ async def test_a_session_of_read_only_servers_is_not_asked_for_again(
     assert (asked[0].session_id, asked[0].read_only) == (0, True)
 
 
-async def test_a_server_that_only_reads_is_left_for_one_that_takes_writes(
+async def test_a_read_only_server_is_left_for_a_writable_one(
     server: Any, connect: Connect, autojump_clock: Any
 ) -> None:
     async def say(answer: bytes) -> Address:
@@ -492,7 +492,7 @@ async def test_frames_may_arrive_in_any_pieces(server: Any, connect: Connect, au
             assert await client.get("/a") == (b"x", STAT)
 
 
-async def test_an_answer_may_be_as_long_as_the_servers_znodes() -> None:
+async def test_a_reply_may_be_as_long_as_the_servers_znodes() -> None:
     frames = FrameBuffer()
     assert frames.add(jute.buffer(b"hello")) == [b"hello"]
     assert frames.add((1 << 30).to_bytes(4, "big") + b"its begin") == []
@@ -503,7 +503,7 @@ async def test_an_answer_may_be_as_long_as_the_servers_znodes() -> None:
     [b"HTTP/1.1 400 Bad Request", b"\x15\x03\x03\x00\x02\x02\x46", b"\x00\x00\x12\x04", b"\xff\xff\xff\xff"],
     ids=["HTTP", "TLS", "HTTP/2", "nonsense"],
 )
-async def test_something_that_is_no_server_is_named_as_such(
+async def test_a_peer_that_is_not_a_zookeeper_server_is_reported_as_such(
     server: Any, connect: Connect, autojump_clock: Any, first: bytes
 ) -> None:
     async with trio.open_nursery() as nursery:

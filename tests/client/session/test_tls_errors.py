@@ -1,4 +1,4 @@
-"""What is said of a TLS connection that did not come about, by handshakes in memory."""
+"""The explanations of failed TLS handshakes, tested with handshakes in memory."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Sides:
         self.ours, self.other = Authority(directory / "ours"), Authority(directory / "other")
 
     def told(self, client: ssl.SSLContext, server_file: Path | None = None) -> str | None:
-        """What the client hears; None where nothing went wrong."""
+        """Run a handshake, and return the client's error, or None if it succeeded."""
         server = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=self.ours.ca_file)
         server.load_cert_chain(server_file or self.ours.server_file)
         server.verify_mode = ssl.CERT_REQUIRED
@@ -37,7 +37,7 @@ class Sides:
             except ssl.SSLError as error:
                 if each is calling:
                     broken = ConnectionError()
-                    broken.__cause__ = error  # as trio hands it on
+                    broken.__cause__ = error  # trio wraps it like this.
                     return tls_errors.explain(broken)
         return None
 
@@ -58,7 +58,7 @@ def test_the_fault_of_the_servers_certificate_is_named(sides: Sides) -> None:
     assert "an authority that is not trusted here" in str(sides.told(sides.other.client_context(alice)))
 
 
-def test_what_the_server_has_against_ours_is_named(sides: Sides) -> None:
+def test_the_reason_why_the_server_rejects_our_certificate_is_named(sides: Sides) -> None:
     ours = sides.ours
     assert "requires a client certificate" in str(sides.told(ours.client_context()))
     stranger = ours.client_context(sides.other.client("mallory"))
@@ -67,6 +67,6 @@ def test_what_the_server_has_against_ours_is_named(sides: Sides) -> None:
     assert "our certificate has expired" in str(sides.told(expired))
 
 
-def test_what_is_not_about_tls_is_not_blamed_on_it() -> None:
+def test_other_errors_are_not_blamed_on_tls() -> None:
     assert tls_errors.explain(ConnectionRefusedError()) is None
     assert "this port does not use TLS" in str(tls_errors.explain(ssl.SSLEOFError()))

@@ -26,7 +26,7 @@ def client_of(address: str) -> KazooClient:
     return client
 
 
-def test_what_was_answered_survives_a_crash_and_sessions_go_on() -> None:
+def test_acknowledged_writes_and_sessions_survive_a_crash() -> None:
     with Server() as server:
         client = client_of(server.address)
         client.create("/kept", b"1")
@@ -50,7 +50,7 @@ def test_a_server_with_lines_of_configuration_leaves_no_file(tmp_path: Path, mon
     assert list(tmp_path.iterdir()) == []
 
 
-def test_an_expired_session_loses_its_ephemerals_and_is_told() -> None:
+def test_an_expired_session_loses_its_ephemerals_and_is_notified() -> None:
     with Server() as server:
         client = client_of(server.address)
         states: list[str] = []
@@ -116,7 +116,7 @@ def test_a_server_that_cannot_start_leaves_no_directory(tmp_path: Path, monkeypa
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_setting_that_there_is_not_leaves_no_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unknown_setting_leaves_no_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     for kind in (Server, Ensemble):
         with pytest.raises(TypeError, match="no setting tick; `zkstore serve --help-all` lists"):
@@ -124,7 +124,7 @@ def test_a_setting_that_there_is_not_leaves_no_directory(tmp_path: Path, monkeyp
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_directory_may_be_named_in_text(tmp_path: Path) -> None:
+def test_a_directory_may_be_given_as_a_string(tmp_path: Path) -> None:
     with Ensemble(1, str(tmp_path / "data")) as ensemble:
         assert ensemble[1].data_dir == tmp_path / "data" / "1"
     with Server(str(tmp_path / "alone")) as server:
@@ -231,7 +231,7 @@ def test_the_fixtures_are_there_for_everybody(pytester: pytest.Pytester, monkeyp
             assert zk_ensemble.leader().mode == "leader"
         """
     )
-    # An installed zkstore brings them along; from a checkout alone they are named.
+    # An installed zkstore registers the fixtures itself. In a plain checkout, the plugin must be named.
     is_installed = any(one.name == "zkstore" for one in entry_points(group="pytest11"))
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[3]))
     result = pytester.runpytest_subprocess(*([] if is_installed else ["-p", "zkstore.testing.pytest_plugin"]))

@@ -57,7 +57,7 @@ class RemoteView:
 
 
 class RemoteSource:
-    """Presents a server's history as an `storage.backup.backup_writer.BackupSource`. It must be used from a worker thread.
+    """Presents a server's history as a `backup_writer.BackupSource`. It must be used from a worker thread.
 
     Attributes:
         info: the metadata that the server reports.

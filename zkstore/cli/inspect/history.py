@@ -98,7 +98,7 @@ def _blame(source: Source, path: bytes, up_to_zxid: int, screen: Screen) -> int:
     rows = [("WHAT", "ZXID", "TIME", "WHO")]
     for aspect, version in sorted(by_aspect.items(), key=lambda item: item[1].zxid):
         word = f"children ({version.what.value.split()[1]} {path_text(version.child)})" if version.child else aspect
-        who = _who(version, origins.at(version.session_id, version.zxid))
+        who = _author_text(version, origins.at(version.session_id, version.zxid))
         rows.append((word, zxids.text(version.zxid), _time(version.time_ms), who))
     for line in table(rows):
         screen.line(line)
@@ -138,7 +138,7 @@ def _never_existed_error(source: Source, path: bytes, up_to_zxid: int) -> Storag
 def _print(version: ZnodeVersion, origin: Origin | None, screen: Screen) -> None:
     style = {ChangeKind.CREATED: "green", ChangeKind.DELETED: "red"}.get(version.what, "cyan")
     what = screen.colour(f"{version.what.value:<13}", style)
-    words = [zxids.text(version.zxid), _time(version.time_ms), what, _who(version, origin)]
+    words = [zxids.text(version.zxid), _time(version.time_ms), what, _author_text(version, origin)]
     if version.child:
         words.append(path_text(version.child))
     elif version.what not in (ChangeKind.DELETED, ChangeKind.ACL):
@@ -208,7 +208,7 @@ def _time(time_ms: int | None) -> str:
     return "-" if time_ms is None else time_text(time_ms)
 
 
-def _who(version: ZnodeVersion, origin: Origin | None) -> str:
+def _author_text(version: ZnodeVersion, origin: Origin | None) -> str:
     if version.what is ChangeKind.FOUND:
         return "before history begins"
     if not version.session_id:

@@ -27,7 +27,7 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Print the summary as a table, or as one JSON object."""
-    facts = source.info
+    info = source.info
     view = _view(source, options)
     counts = None
     if view is not None:
@@ -35,53 +35,53 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         if counts is None and options.full:
             counts = view.count()
     if screen.is_json:
-        screen.value(_value(facts, view, counts))
+        screen.value(_value(info, view, counts))
     else:
-        for line in _lines(facts, view, counts, screen):
+        for line in _lines(info, view, counts, screen):
             screen.line(line)
-    return 1 if facts.problems or view is None else 0
+    return 1 if info.problems or view is None else 0
 
 
 def _view(source: Source, options: argparse.Namespace) -> View | None:
     """Return the newest tree, or that of the newest checkpoint or snapshot if too many txns follow it."""
-    facts = source.info
+    info = source.info
     if options.at is not None or options.full:
         return view_of(source, options)
-    known = [image for image in (facts.checkpoint, *facts.snapshots) if image is not None]
+    known = [image for image in (info.checkpoint, *info.snapshots) if image is not None]
     newest = max(known, key=lambda image: image.zxid, default=None)
     try:
-        if newest is not None and _txns_after(facts, newest) > _REPLAY_TXNS_MAX:
+        if newest is not None and _txns_after(info, newest) > _REPLAY_TXNS_MAX:
             return source.view(newest.zxid)
         return source.view()
     except StorageError as error:
-        facts.problems.append(str(error))
+        info.problems.append(str(error))
         return None
 
 
-def _txns_after(facts: SourceInfo, image: ImageInfo) -> int:
+def _txns_after(info: SourceInfo, image: ImageInfo) -> int:
     """Return a lower bound on the number of txns in the log after a checkpoint or snapshot."""
-    if zxids.epoch_of(facts.end.zxid) == zxids.epoch_of(image.zxid):
-        return facts.end.zxid - image.zxid
-    return zxids.counter_of(facts.end.zxid)
+    if zxids.epoch_of(info.end.zxid) == zxids.epoch_of(image.zxid):
+        return info.end.zxid - image.zxid
+    return zxids.counter_of(info.end.zxid)
 
 
-def _lines(facts: SourceInfo, view: View | None, counts: TreeCounts | None, screen: Screen) -> list[str]:
-    rows = [(facts.kind, str(facts.path))]
+def _lines(info: SourceInfo, view: View | None, counts: TreeCounts | None, screen: Screen) -> list[str]:
+    rows = [(info.kind, str(info.path))]
     if view is not None:
-        rows += _tree_rows(facts, view, counts)
-    rows += _history_rows(facts)
-    rows += [("disk", _disk_text(facts)), ("formats", _formats_text(facts))]
-    rows += [("store id", facts.store_id)] if facts.store_id else []
-    rows += [("ensemble id", facts.ensemble_id)] if facts.ensemble_id else []
+        rows += _tree_rows(info, view, counts)
+    rows += _history_rows(info)
+    rows += [("disk", _disk_text(info)), ("formats", _formats_text(info))]
+    rows += [("store id", info.store_id)] if info.store_id else []
+    rows += [("ensemble id", info.ensemble_id)] if info.ensemble_id else []
     lines = table(rows)
     lines = [
         screen.colour(line[: len(row[0])], "bold") + line[len(row[0]) :] for line, row in zip(lines, rows, strict=True)
     ]
-    return lines + [screen.colour(f"! {trouble}", "red") for trouble in facts.problems]
+    return lines + [screen.colour(f"! {problem}", "red") for problem in info.problems]
 
 
-def _tree_rows(facts: SourceInfo, view: View, counts: TreeCounts | None) -> list[tuple[str, str]]:
-    znodes = counts.znodes if counts is not None else _znodes(facts, view)
+def _tree_rows(info: SourceInfo, view: View, counts: TreeCounts | None) -> list[tuple[str, str]]:
+    znodes = counts.znodes if counts is not None else _znodes(info, view)
     rows = [("znodes", "unknown; --full counts" if znodes is None else f"{znodes:,}")]
     if counts is not None:
         exact = f" ({counts.data_bytes:,} bytes)" if counts.data_bytes >= 1024 else ""
@@ -90,52 +90,52 @@ def _tree_rows(facts: SourceInfo, view: View, counts: TreeCounts | None) -> list
     else:
         rows.append(("paths and data", "not recorded in this checkpoint; --full counts it, and the ephemerals"))
     rows.append(("sessions", f"{len(view.sessions):,}"))
-    as_of = "" if view.zxid == facts.end.zxid else f" (all of this as of {zxids.text(view.zxid)}; --full is exact)"
+    as_of = "" if view.zxid == info.end.zxid else f" (all of this as of {zxids.text(view.zxid)}; --full is exact)"
     rows.append(("digest", f"{view.digest:016x}{as_of}"))
     return rows
 
 
-def _znodes(facts: SourceInfo, view: View) -> int | None:
+def _znodes(info: SourceInfo, view: View) -> int | None:
     """Return the number of znodes without a scan: LMDB's count for the base tree, plus the change since."""
-    if facts.checkpoint is None and not facts.snapshots:
+    if info.checkpoint is None and not info.snapshots:
         return None
-    for image in (facts.checkpoint, *facts.snapshots):
+    for image in (info.checkpoint, *info.snapshots):
         if image is not None and image.zxid == view.base.mark.zxid:
             return image.znodes + view.overlay.change.znodes
     return None
 
 
-def _history_rows(facts: SourceInfo) -> list[tuple[str, str]]:
+def _history_rows(info: SourceInfo) -> list[tuple[str, str]]:
     rows = []
-    last = "" if facts.last_time_ms is None else f"  {time_text(facts.last_time_ms)}"
-    rows.append(("newest zxid", f"{zxids.text(facts.end.zxid)}{last}"))
-    if not facts.is_committed:
-        known = zxids.text(facts.committed_zxid)
+    last = "" if info.last_time_ms is None else f"  {time_text(info.last_time_ms)}"
+    rows.append(("newest zxid", f"{zxids.text(info.end.zxid)}{last}"))
+    if not info.is_committed:
+        known = zxids.text(info.committed_zxid)
         rows.append(("committed", f"at least up to {known}; the ensemble may still discard later txns"))
-    first = "" if facts.first_time_ms is None else f"  {time_text(facts.first_time_ms)}"
-    for reach in facts.reach:
+    first = "" if info.first_time_ms is None else f"  {time_text(info.first_time_ms)}"
+    for reach in info.reach:
         at = zxids.text(reach.first_zxid)
         if reach.first_zxid != reach.last_zxid:
-            rows.append(("can be seen from", f"{at}{first if reach.first_zxid <= facts.start.zxid else ''}"))
-        elif len(facts.reach) > 1:
+            rows.append(("can be seen from", f"{at}{first if reach.first_zxid <= info.start.zxid else ''}"))
+        elif len(info.reach) > 1:
             rows.append(("can be seen at", at))
-    span_ms = _span_ms(facts)
-    if facts.kind == "data directory" and facts.log_path is not None:
-        rows.append(("history", _history_text(facts)))
+    span_ms = _span_ms(info)
+    if info.kind == "data directory" and info.log_path is not None:
+        rows.append(("history", _history_text(info)))
     elif span_ms is not None:
         rows.append(("history", duration_text(span_ms)))
-    if facts.has_segments:
-        waiting = f", {facts.awaiting} segments more in the journal" if facts.awaiting else ""
-        rows.append(("log", f"txns after {zxids.text(facts.start.zxid)}: {size_text(facts.log_used_bytes)}{waiting}"))
-    if facts.epochs is not None:
-        rows.append(("epochs", f"accepted {facts.epochs.accepted}, current {facts.epochs.current}"))
-    if facts.checkpoint is not None:
-        rows.append(("checkpoint", _image_text(facts.checkpoint)))
-    rows += [("snapshot", _image_text(snapshot)) for snapshot in facts.snapshots]
-    rows += [("before a gap", str(past)) for past in facts.pasts]
-    rows += [("forgotten", forgotten_text(note)) for note in facts.forgotten]
-    if facts.kind == "data directory":
-        rows.append(("last stop", _stop_text(facts)))
+    if info.has_segments:
+        waiting = f", {info.awaiting} segments more in the journal" if info.awaiting else ""
+        rows.append(("log", f"txns after {zxids.text(info.start.zxid)}: {size_text(info.log_used_bytes)}{waiting}"))
+    if info.epochs is not None:
+        rows.append(("epochs", f"accepted {info.epochs.accepted}, current {info.epochs.current}"))
+    if info.checkpoint is not None:
+        rows.append(("checkpoint", _image_text(info.checkpoint)))
+    rows += [("snapshot", _image_text(snapshot)) for snapshot in info.snapshots]
+    rows += [("before a gap", str(past)) for past in info.pasts]
+    rows += [("forgotten", forgotten_text(note)) for note in info.forgotten]
+    if info.kind == "data directory":
+        rows.append(("last stop", _stop_text(info)))
     return rows
 
 
@@ -145,94 +145,94 @@ def forgotten_text(note: ErasureRecord) -> str:
     return f"{counted(note.versions, 'earlier version')} of {what}, by {note.who}, {time_text(note.time_ms)}"
 
 
-def _history_text(facts: SourceInfo) -> str:
+def _history_text(info: SourceInfo) -> str:
     """Describe the history's size and time span, and how long a span its budget would hold."""
-    text = size_text(facts.history_bytes)
-    span_ms = _span_ms(facts)
+    text = size_text(info.history_bytes)
+    span_ms = _span_ms(info)
     if span_ms is not None:
         text = f"{duration_text(span_ms)} in {text}"
-    if facts.history_bytes_max is None:
+    if info.history_bytes_max is None:
         return text
-    text += f", {facts.history_bytes / max(facts.history_bytes_max, 1):.1%} of its budget of"
-    text += f" {size_text(facts.history_bytes_max)}"
-    pace_ms = _span_at_this_pace_ms(facts)
+    text += f", {info.history_bytes / max(info.history_bytes_max, 1):.1%} of its budget of"
+    text += f" {size_text(info.history_bytes_max)}"
+    pace_ms = _span_at_this_pace_ms(info)
     return text if pace_ms is None else f"{text}; at this pace that holds {duration_text(pace_ms)}"
 
 
-def _span_ms(facts: SourceInfo) -> int | None:
-    if facts.first_time_ms is None or facts.last_time_ms is None:
+def _span_ms(info: SourceInfo) -> int | None:
+    if info.first_time_ms is None or info.last_time_ms is None:
         return None
-    return facts.last_time_ms - facts.first_time_ms
+    return info.last_time_ms - info.first_time_ms
 
 
-def _span_at_this_pace_ms(facts: SourceInfo) -> int | None:
+def _span_at_this_pace_ms(info: SourceInfo) -> int | None:
     """Estimate how far back history will reach when it fills its budget, or return None if it is too short to tell."""
-    span_ms = _span_ms(facts)
-    if facts.history_bytes_max is None or span_ms is None or span_ms < _PACE_SPAN_MS:
+    span_ms = _span_ms(info)
+    if info.history_bytes_max is None or span_ms is None or span_ms < _PACE_SPAN_MS:
         return None
-    return span_ms * facts.history_bytes_max // facts.history_bytes if facts.history_bytes else None
+    return span_ms * info.history_bytes_max // info.history_bytes if info.history_bytes else None
 
 
 def _image_text(image: ImageInfo) -> str:
     return f"{zxids.text(image.zxid)}  {image.znodes:,} znodes, {size_text(image.size_bytes)}"
 
 
-def _stop_text(facts: SourceInfo) -> str:
-    if facts.holder:
-        return f"none: it is running, in use by {facts.holder}"
-    if facts.clean is None:
+def _stop_text(info: SourceInfo) -> str:
+    if info.holder:
+        return f"none: it is running, in use by {info.holder}"
+    if info.clean is None:
         return "unclean: the server crashed or was killed, or the directory was copied from a running one"
-    return f"clean, {time_text(facts.clean.time_ms)}, at {zxids.text(facts.clean.zxid)}"
+    return f"clean, {time_text(info.clean.time_ms)}, at {zxids.text(info.clean.zxid)}"
 
 
-def _disk_text(facts: SourceInfo) -> str:
-    snapshots = sum(snapshot.size_bytes for snapshot in facts.snapshots)
-    parts = [f"log {size_text(facts.log_file_bytes)}"] if facts.log_file_bytes else []
-    if facts.checkpoint is not None:
-        parts.append(f"checkpoint {size_text(facts.checkpoint.size_bytes)}")
-    parts += [f"snapshots {size_text(snapshots)}"] if facts.snapshots else []
-    return f"{size_text(facts.total_bytes)} ({', '.join(parts)})" if parts else size_text(facts.total_bytes)
+def _disk_text(info: SourceInfo) -> str:
+    snapshots = sum(snapshot.size_bytes for snapshot in info.snapshots)
+    parts = [f"log {size_text(info.log_file_bytes)}"] if info.log_file_bytes else []
+    if info.checkpoint is not None:
+        parts.append(f"checkpoint {size_text(info.checkpoint.size_bytes)}")
+    parts += [f"snapshots {size_text(snapshots)}"] if info.snapshots else []
+    return f"{size_text(info.total_bytes)} ({', '.join(parts)})" if parts else size_text(info.total_bytes)
 
 
-def _formats_text(facts: SourceInfo) -> str:
-    return ", ".join(f"{what} {version}" for what, version in sorted(facts.formats.items()))
+def _formats_text(info: SourceInfo) -> str:
+    return ", ".join(f"{what} {version}" for what, version in sorted(info.formats.items()))
 
 
-def _value(facts: SourceInfo, view: View | None, counts: TreeCounts | None) -> dict[str, Any]:
+def _value(info: SourceInfo, view: View | None, counts: TreeCounts | None) -> dict[str, Any]:
     value: dict[str, Any] = {
-        "path": str(facts.path),
-        "kind": facts.kind,
-        "zxid": zxids.text(facts.end.zxid),
-        "formats": facts.formats,
-        "store_id": facts.store_id or None,
-        "ensemble_id": facts.ensemble_id or None,
-        "epochs": None if facts.epochs is None else facts.epochs._asdict(),
-        "reach": [[zxids.text(zxid) for zxid in reach] for reach in facts.reach],
+        "path": str(info.path),
+        "kind": info.kind,
+        "zxid": zxids.text(info.end.zxid),
+        "formats": info.formats,
+        "store_id": info.store_id or None,
+        "ensemble_id": info.ensemble_id or None,
+        "epochs": None if info.epochs is None else info.epochs._asdict(),
+        "reach": [[zxids.text(zxid) for zxid in reach] for reach in info.reach],
         "log": {
-            "start": zxids.text(facts.start.zxid),
-            "end": zxids.text(facts.end.zxid),
-            "awaiting": facts.awaiting,
-            "used_bytes": facts.log_used_bytes,
-            "file_bytes": facts.log_file_bytes,
-            "committed": zxids.text(facts.end.zxid if facts.is_committed else facts.committed_zxid),
-            "first_time_ms": facts.first_time_ms,
-            "last_time_ms": facts.last_time_ms,
+            "start": zxids.text(info.start.zxid),
+            "end": zxids.text(info.end.zxid),
+            "awaiting": info.awaiting,
+            "used_bytes": info.log_used_bytes,
+            "file_bytes": info.log_file_bytes,
+            "committed": zxids.text(info.end.zxid if info.is_committed else info.committed_zxid),
+            "first_time_ms": info.first_time_ms,
+            "last_time_ms": info.last_time_ms,
         },
-        "history": _history_value(facts),
-        "checkpoint": None if facts.checkpoint is None else _image_value(facts.checkpoint),
-        "snapshots": list(map(_image_value, facts.snapshots)),
-        "clean": None if facts.clean is None else facts.clean._asdict(),
-        "in_use_by": facts.holder or None,
-        "forgotten": [note._asdict() for note in facts.forgotten],
-        "pasts": list(map(str, facts.pasts)),
-        "total_bytes": facts.total_bytes,
-        "troubles": facts.problems,
+        "history": _history_value(info),
+        "checkpoint": None if info.checkpoint is None else _image_value(info.checkpoint),
+        "snapshots": list(map(_image_value, info.snapshots)),
+        "clean": None if info.clean is None else info.clean._asdict(),
+        "in_use_by": info.holder or None,
+        "forgotten": [note._asdict() for note in info.forgotten],
+        "pasts": list(map(str, info.pasts)),
+        "total_bytes": info.total_bytes,
+        "troubles": info.problems,
     }
     if view is not None:
         value["tree"] = {
             "zxid": zxids.text(view.zxid),
             "digest": f"{view.digest:016x}",
-            "znodes": _znodes(facts, view) if counts is None else counts.znodes,
+            "znodes": _znodes(info, view) if counts is None else counts.znodes,
             "data_bytes": None if counts is None else counts.data_bytes,
             "ephemerals": None if counts is None else counts.ephemerals,
             "sessions": len(view.sessions),
@@ -240,13 +240,13 @@ def _value(facts: SourceInfo, view: View | None, counts: TreeCounts | None) -> d
     return value
 
 
-def _history_value(facts: SourceInfo) -> dict[str, Any]:
-    span_ms, pace_ms = _span_ms(facts), _span_at_this_pace_ms(facts)
+def _history_value(info: SourceInfo) -> dict[str, Any]:
+    span_ms, pace_ms = _span_ms(info), _span_at_this_pace_ms(info)
     return {
-        "used_bytes": facts.history_bytes,
-        "budget_bytes": facts.history_bytes_max,
-        "oldest_zxid": zxids.text(facts.reach[-1].first_zxid) if facts.reach else None,
-        "oldest_time_ms": facts.first_time_ms,
+        "used_bytes": info.history_bytes,
+        "budget_bytes": info.history_bytes_max,
+        "oldest_zxid": zxids.text(info.reach[-1].first_zxid) if info.reach else None,
+        "oldest_time_ms": info.first_time_ms,
         "seconds": None if span_ms is None else span_ms // 1000,
         "seconds_at_this_pace": None if pace_ms is None else pace_ms // 1000,
     }

@@ -81,7 +81,7 @@ def main(arguments: list[str]) -> int:
         )
         lock = _lock_of(client, options, command)
     except ZkStoreError as error:
-        _complain(error)
+        _print_error(error)
         return 2
     logging.basicConfig(format="zkstore lock: %(message)s")
     warn_if_nothing_listens(options.server)
@@ -92,7 +92,7 @@ def main(arguments: list[str]) -> int:
     try:
         status = asyncio.run(run.run(signals))
     except ZkStoreError as error:
-        _complain(credentials.explain(error))
+        _print_error(credentials.explain(error))
         return _FAILED
     finally:
         supervisor.close()
@@ -104,7 +104,7 @@ def main(arguments: list[str]) -> int:
     return status
 
 
-def _complain(text: object) -> None:
+def _print_error(text: object) -> None:
     terminal.print_error(f"zkstore lock: {text}")
 
 
@@ -162,7 +162,7 @@ class _LockedRun:
             except LockTimeoutError as error:
                 is_busy = client.state.is_connected
                 if not is_busy or self._busy_status:  # With -E 0 a busy lock is no error; cron would mail any output.
-                    _complain(f"{self._lock.path} is taken" if is_busy else error)
+                    _print_error(f"{self._lock.path} is taken" if is_busy else error)
                 return self._busy_status if is_busy else _FAILED
             end = await self._run_command(held)
             is_lost = end is not None and end.was_terminated
@@ -171,12 +171,14 @@ class _LockedRun:
             except LockLostError:
                 is_lost = True
         if end is None:
-            _complain("the process that supervises the command has died, so the command was killed")
+            _print_error("the process that supervises the command has died, so the command was killed")
             return _FAILED
         if end.start_error:
-            _complain(end.start_error)
+            _print_error(end.start_error)
         elif is_lost:
-            _complain(f"the lock {held.path} was lost" + (", so the command was ended" if end.was_terminated else ""))
+            _print_error(
+                f"the lock {held.path} was lost" + (", so the command was ended" if end.was_terminated else "")
+            )
             return _LOST
         return end.status
 

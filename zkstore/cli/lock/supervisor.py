@@ -73,7 +73,7 @@ class Supervisor:
         theirs.close()
 
     def start(self, variables: dict[str, str], deadline_s: float, grace_s: float) -> None:
-        """Start the command. It gets SIGTERM at `deadline_s` (on `common.system.clock_s`), and SIGKILL `grace_s` later."""
+        """Start the command. It gets SIGTERM at `deadline_s` (on `system.clock_s`), and SIGKILL `grace_s` later."""
         _send(self._socket, "start", [variables, deadline_s, grace_s])
 
     def move_deadline(self, deadline_s: float) -> None:

@@ -387,5 +387,5 @@ def relay_log_line(number: int, line: str, is_stopping: bool = False) -> None:
         level = logging.INFO  # Lost connections and leaders are expected during shutdown.
     for known in ("time", "logger"):
         record.pop(known, None)
-    facts = "".join(f" {name}={value}" for name, value in record.items())
-    logger.log(level, "server %d: %s%s", number, message, facts)
+    fields = "".join(f" {name}={value}" for name, value in record.items())
+    logger.log(level, "server %d: %s%s", number, message, fields)

@@ -67,10 +67,10 @@ class _ZnodeCache:
     async def fetch(self) -> None:
         await self.list(sorted(self._to_list))
         # The client has no public API for pipelining reads without an event loop.
-        carrier, chroot = self._client._sender, self._client._chroot
+        sender, chroot = self._client._sender, self._client._chroot
         for some in in_batches(sorted(self._to_read), lambda path: len(path.encode()), LISTS_AT_ONCE):
             bodies = (PathWatchRequest(chroot.to_server(path), False).encode() for path in some)
-            replies = await carrier.request_all([PlannedRequest(Opcode.GET_DATA, body, None) for body in bodies])
+            replies = await sender.request_all([PlannedRequest(Opcode.GET_DATA, body, None) for body in bodies])
             for path, reply in zip(some, replies, strict=True):
                 if reply.code == 0:
                     response = DataResponse.decode(reply.body)

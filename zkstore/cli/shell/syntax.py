@@ -128,7 +128,8 @@ class Command(NamedTuple):
                 flags.add(self.legacy_option)
             else:
                 values.setdefault(self.legacy_option, word)
-            note = f"{word} is taken for {self.legacy_option if self.legacy_option in flags else f'{self.legacy_option} {word}'}"
+            option = self.legacy_option if self.legacy_option in flags else f"{self.legacy_option} {word}"
+            note = f"{word} is taken for {option}"
         if not self.min_words <= len(words) <= self.max_words:
             usage = f"{self.name} {self.usage}".rstrip()
             if self.max_words < len(words):

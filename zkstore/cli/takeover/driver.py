@@ -1,4 +1,4 @@
-"""Executes the actions of the `zkstore.server.takeover.coordinator` state machine on the new servers and the old machines."""
+"""Executes the actions of the takeover's state machine (`coordinator`) on the new servers and the old machines."""
 
 from __future__ import annotations
 
@@ -134,33 +134,33 @@ class TakeoverDriver:
         self._stopped_s = 0.0
         self._step: Step | None = None
 
-    async def run(self, way: MachineAccess, place: ProcessLocator) -> None:
+    async def run(self, access: MachineAccess, locator: ProcessLocator) -> None:
         """Run the takeover until it succeeds or is called off. Raises MachineError if it cannot begin."""
         async with AsyncExitStack() as stack:
-            for machine in await self._connect(way, place, stack):
+            for machine in await self._connect(access, locator, stack):
                 await machine.check(self._leader)
                 self._machines[machine.server.server_id] = machine
             for machine in self._machines.values():
                 await machine.expect("fence", "fenced")
             await self._execute()
 
-    async def _connect(self, way: MachineAccess, place: ProcessLocator, stack: AsyncExitStack) -> list[OldMachine]:
+    async def _connect(self, access: MachineAccess, locator: ProcessLocator, stack: AsyncExitStack) -> list[OldMachine]:
         """Open a shell on each old machine."""
         scripts = {
-            each: remote_script.control_script(place.at(each.host, each.server_id), self._order.hold_ms)
+            each: remote_script.control_script(locator.at(each.host, each.server_id), self._order.hold_ms)
             for each in self._old
         }
-        if way.run is not None:
+        if access.run is not None:
             return [
-                await stack.enter_async_context(old_machines.open_shell(server, way.run, script))
+                await stack.enter_async_context(old_machines.open_shell(server, access.run, script))
                 for server, script in scripts.items()
             ]
-        assert way.listen is not None, "one of the two is given"
-        reception = await stack.enter_async_context(old_machines.listen_for_shells(way.listen))
+        assert access.listen is not None, "one of the two is given"
+        listener = await stack.enter_async_context(old_machines.listen_for_shells(access.listen))
         for server, script in scripts.items():
-            self._say(f"--- on the machine of {server}, as root:\n{reception.line(server, script)}")
+            self._say(f"--- on the machine of {server}, as root:\n{listener.line(server, script)}")
         self._say("--- waiting until all of these lines have been run")
-        return await reception.wait(stack)
+        return await listener.wait(stack)
 
     async def _execute(self) -> None:
         takeover = self.takeover

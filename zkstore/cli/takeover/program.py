@@ -112,9 +112,9 @@ async def _run_preflight(options: argparse.Namespace, servers: NewServers) -> _P
     return _Preflight(new_servers, old, options.hold_ms or plan.hold_ms(new_servers))
 
 
-def _refuse(objections: Sequence[str]) -> None:
-    if objections:
-        raise ZkStoreError("nothing was changed. Correct this first:\n  " + "\n  ".join(objections))
+def _refuse(problems: Sequence[str]) -> None:
+    if problems:
+        raise ZkStoreError("nothing was changed. Correct this first:\n  " + "\n  ".join(problems))
 
 
 async def _plan(options: argparse.Namespace, servers: NewServers) -> int:
@@ -259,7 +259,7 @@ def _parser() -> Parser:
         "--hold-ms",
         metavar="MS",
         type=parsing.positive,
-        help="how long old servers may be suspended; by default two fifths of the old ensemble's syncLimit",
+        help="how long old servers may be suspended; by default two fifths of their syncLimit, and 5000 at most",
     )
     credentials.add_argument(parser)
     tls_flags.add_arguments(parser)

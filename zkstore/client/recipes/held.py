@@ -49,7 +49,7 @@ class Held:
         self._is_loss_known = False  # Whether the loop has handled the loss. Any thread may set `_loss`.
         self._is_released = False
         self._uncommitted: dict[GuardedTransaction, None] = {}  # an ordered set
-        self._unanswered_commits = 0
+        self._commits_in_doubt = 0
 
     def __repr__(self) -> str:
         state = "lost" if self.is_lost else "released" if self._is_released else "held"
@@ -148,7 +148,7 @@ class Held:
 
     def _error(self) -> LockLostError:
         error = LockLostError(f"lost the lock {self.path} (fence {self.fence}): {self._loss}")
-        if self._unanswered_commits:
+        if self._commits_in_doubt:
             error.add_note("a transaction got no reply: it may have been committed while the lock was still held")
         return error
 
@@ -187,7 +187,7 @@ class GuardedTransaction(Transaction):
         held._uncommitted.pop(self, None)
         held.check()
         ops, paths = tuple(self._ops), tuple(self._paths)
-        held._unanswered_commits += 1
+        held._commits_in_doubt += 1
         try:
             guard, *results = await self._send((self._guard, *ops))
         except (SessionLostError, SessionExpiredError) as error:
@@ -195,7 +195,7 @@ class GuardedTransaction(Transaction):
                 f"the session ended before a transaction under the lock {held.path} got its reply; "
                 "it may or may not have been committed"
             ) from error
-        held._unanswered_commits -= 1
+        held._commits_in_doubt -= 1
         if guard.code == NoNodeError.code:
             held._lose_with_znode()
             held.check()

@@ -82,7 +82,7 @@ class Mirror(Mapping[str, Znode]):
         self._session = session
         self._copy = MirrorCopy(path, chroot)
         self._znodes = self._copy.znodes
-        self._link = mirror_sources.MirrorUpdater(session, chroot, self._copy, self._publish, self._is_held_back)
+        self._updater = mirror_sources.MirrorUpdater(session, chroot, self._copy, self._publish, self._is_held_back)
         self._readers: weakref.WeakSet[Changes] = weakref.WeakSet()
         self._moved = mirror_sources.Notifier()
         self._syncs = self._change_count = 0
@@ -151,7 +151,7 @@ class Mirror(Mapping[str, Znode]):
             if services.is_behind:
                 log.warning("the list of services may be old")
         """
-        return not self._link.is_current
+        return not self._updater.is_current
 
     @property
     def is_exact(self) -> bool:
@@ -174,7 +174,7 @@ class Mirror(Mapping[str, Znode]):
             if accounts.is_of_one_moment:
                 total = sum(int(znode.data or 0) for znode in accounts.values())
         """
-        return self._link.is_of_one_moment
+        return self._updater.is_of_one_moment
 
     # --- waiting ----------------------------------------------------------------------------------
 
@@ -221,7 +221,7 @@ class Mirror(Mapping[str, Znode]):
         undo = lease.on_end(self._moved.notify)
         self._syncs += 1
         try:
-            self._link.want(lease, zxid)
+            self._updater.want(lease, zxid)
             while not lease.is_over:
                 if self._lease is lease and self.zxid >= zxid:
                     return True
@@ -267,7 +267,7 @@ class Mirror(Mapping[str, Znode]):
 
     def _close(self) -> None:
         self._is_closed = True
-        self._link.close()
+        self._updater.close()
         self._moved.notify()
         if self._scope is not None:
             self._scope.cancel()
@@ -297,7 +297,7 @@ class Mirror(Mapping[str, Znode]):
         while not self._is_closed and not lease.is_over:
             try:
                 with suppress(*_TRANSIENT):
-                    await self._link.follow(self._client, lease)
+                    await self._updater.follow(self._client, lease)
                 pause_s = _PAUSE_S
             except RequestError as error:
                 if not self._is_entered and not isinstance(error, _OVERLOADED):
@@ -318,7 +318,7 @@ class Mirror(Mapping[str, Znode]):
         if self._lease is None:
             self._change_count += 1
             changes = list(_initial(self._znodes, self.zxid)) if self._readers else []
-        self._lease = self._link.lease
+        self._lease = self._updater.lease
         self._change_count += len(changes)
         if changes and self._readers:
             size = sum([len(change[2][0] or b"") for change in mark_last_changes(changes)]) + _CHANGE_BYTES * len(
@@ -326,7 +326,7 @@ class Mirror(Mapping[str, Znode]):
             )
             for reader in self._readers:
                 reader._add(changes, size)
-        if self._problem and self._link.is_current:
+        if self._problem and self._updater.is_current:
             self._problem = ""
             _log.info("the %s of %s has caught up, at zxid %#x", self._noun, self.path, self.zxid)
         self._moved.notify()
@@ -364,7 +364,7 @@ class Changes:
                 self._batch = iter(changes)
                 self._unread_bytes -= size
                 if self._unread_bytes <= HOLD_BYTES < self._unread_bytes + size:
-                    mirror._link.notifier.notify()
+                    mirror._updater.notifier.notify()
             elif self._has_overflowed:
                 raise MirrorOverflowError(
                     f"over {UNREAD_BYTES_MAX >> 20} MiB of changes to {mirror.path} were unread while sync() kept the"
@@ -388,7 +388,7 @@ class Changes:
         self._batches.clear()
         self._mirror._readers.discard(self)
         self._mirror._moved.notify()
-        self._mirror._link.notifier.notify()
+        self._mirror._updater.notifier.notify()
 
     def _add(self, changes: list[Change], size: int) -> None:
         if self._unread_bytes > UNREAD_BYTES_MAX:

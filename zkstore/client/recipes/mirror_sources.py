@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from zkstore.client.session.session import Session
     from zkstore.client.session_lease import SessionLease
 
-_LOOK_S: Final = 0.25
+_POLL_INTERVAL_S: Final = 0.25
 _READS_IN_FLIGHT_MAX: Final = 250
 _PASSES_MAX: Final = 4
 _DUE_MANY: Final = 100
@@ -82,7 +82,7 @@ class Notifier:
 async def while_worth_waiting(client: RecipeClient, wait: Callable[[], Awaitable[object]]) -> bool:
     """Await `wait`, which needs a server. With `wait=False` and no server, cancel it and return False."""
     while client._is_worth_waiting:
-        with anyio.move_on_after(_LOOK_S):
+        with anyio.move_on_after(_POLL_INTERVAL_S):
             await wait()
             return True
     return False
@@ -167,13 +167,13 @@ class _Source:
         needs_undoing: whether the server may still have a stream or a watch that must be removed.
     """
 
-    def __init__(self, link: MirrorUpdater, connection: int) -> None:
+    def __init__(self, updater: MirrorUpdater, connection: int) -> None:
         self.number = next(_numbers) & 0x7FFFFFFF
         self.connection = connection
         self.closed = self.needs_undoing = False
-        self._link = link
-        self._copy = link.copy
-        self._session = link.session
+        self._updater = updater
+        self._copy = updater.copy
+        self._session = updater.session
 
     async def run(self) -> None:
         raise NotImplementedError
@@ -191,10 +191,10 @@ class _Source:
     def lose(self) -> None:
         """Called by the session when the connection is lost."""
         if not self.closed:
-            self.closed, self._link.is_current = True, False
-            self._link.notifier.notify()
+            self.closed, self._updater.is_current = True, False
+            self._updater.notifier.notify()
 
-    async def _ask(self, opcode: int, body: bytes, on_reply: Callable[[int], None] | None = None) -> Reply:
+    async def _request(self, opcode: int, body: bytes, on_reply: Callable[[int], None] | None = None) -> Reply:
         return await self._session.request(opcode, body, on_reply, connection=self.connection)
 
     async def _sync(self) -> None:
@@ -202,7 +202,7 @@ class _Source:
         copy, zxids = self._copy, []
         with suppress(NotReadOnlyError):
             body = PathRequest(b"/").encode()
-            check(await self._ask(Opcode.SYNC, body, lambda _: zxids.append(self._session.last_zxid)), copy.top)
+            check(await self._request(Opcode.SYNC, body, lambda _: zxids.append(self._session.last_zxid)), copy.top)
             if zxids[0] < copy.zxid:
                 _log.warning(
                     "the copy of %s is as of zxid %#x, and the servers only have %#x: their data was wiped or restored;"
@@ -215,39 +215,39 @@ class _Source:
 
     async def _wait_for_work(self, *, is_held: bool) -> None:
         """Wait for work. A dropped reader gives no notice, so a mirror that is held back polls."""
-        with anyio.move_on_after(_LOOK_S if is_held else None):
-            await self._link.notifier.wait()
+        with anyio.move_on_after(_POLL_INTERVAL_S if is_held else None):
+            await self._updater.notifier.wait()
 
 
 class _StreamSource(_Source):
-    """Receives changes from a zkstore server (`protocol.mirror`), and applies them on arrival, before any later reply."""
+    """Receives changes from a zkstore server (`protocol.mirror`), and applies each before any later reply."""
 
-    def __init__(self, link: MirrorUpdater, connection: int) -> None:
-        super().__init__(link, connection)
+    def __init__(self, updater: MirrorUpdater, connection: int) -> None:
+        super().__init__(updater, connection)
         self._entries: list[list[Any]] = []
         self._taken_bytes = 0
         self._end: Status | Exception | None = None
 
     async def run(self) -> None:
-        link, copy, marked_zxid = self._link, self._copy, -1
-        while link.is_held():  # Otherwise each new connection would add another window of unread changes.
+        updater, copy, marked_zxid = self._updater, self._copy, -1
+        while updater.is_held():  # Otherwise each new connection would add another window of unread changes.
             await self._wait_for_work(is_held=True)
             if self.closed:
                 return
         self.needs_undoing = True
-        await self._send_verb(MirrorRequest(Verb.OPEN, self.number, copy.zxid, 0, link.top, copy.ticket))
+        await self._send_verb(MirrorRequest(Verb.OPEN, self.number, copy.zxid, 0, updater.top, copy.ticket))
         while not self.closed:
             is_due = self._taken_bytes >= wire.WINDOW_BYTES // 2
-            if is_due and not link.is_held():
+            if is_due and not updater.is_held():
                 taken_bytes, self._taken_bytes = self._taken_bytes, 0
                 await self._send_verb(MirrorRequest(Verb.MORE, self.number, taken_bytes=taken_bytes))
-            elif link.wanted_zxid > max(copy.zxid, marked_zxid):
-                marked_zxid = link.wanted_zxid
+            elif updater.wanted_zxid > max(copy.zxid, marked_zxid):
+                marked_zxid = updater.wanted_zxid
                 if self._session.last_zxid < marked_zxid:  # `sync` went to another server, and this one may lag.
                     await self._sync()
                 await self._send_verb(MirrorRequest(Verb.MARK, self.number))
             else:
-                link.is_current &= self._taken_bytes < wire.WINDOW_BYTES
+                updater.is_current &= self._taken_bytes < wire.WINDOW_BYTES
                 await self._wait_for_work(is_held=is_due)
         if isinstance(self._end, Exception):
             raise self._end
@@ -257,10 +257,10 @@ class _StreamSource(_Source):
             raise ClientError(f"a client may have {wire.MIRRORS_MAX} mirrors; mirror a parent of {copy.top} instead")
         if self._end is Status.TOO_EARLY:
             await self._sync()
-            await anyio.sleep(_LOOK_S)
+            await anyio.sleep(_POLL_INTERVAL_S)
 
     async def _send_verb(self, request: MirrorRequest) -> None:
-        check(await self._ask(MIRROR, request.encode()), self._copy.top)
+        check(await self._request(MIRROR, request.encode()), self._copy.top)
 
     async def _undo(self) -> None:
         await self._send_verb(MirrorRequest(Verb.CLOSE, self.number))
@@ -277,7 +277,7 @@ class _StreamSource(_Source):
             self.lose()
 
     def _take(self, zxid: int, frame: bytes) -> None:
-        link, copy, entries = self._link, self._copy, self._entries
+        updater, copy, entries = self._updater, self._copy, self._entries
         _, status, ticket = HEAD.unpack_from(frame)
         if status >= Status.OVERRUN:
             self._end, self.needs_undoing = Status(status), False
@@ -289,14 +289,14 @@ class _StreamSource(_Source):
             else:
                 entries.append([*entry, {}] if entry[0] == wire.REPLACED else entry)
         self._taken_bytes += len(frame)
-        link.is_current = status == Status.CURRENT
+        updater.is_current = status == Status.CURRENT
         if status != Status.PARTIAL:
             self._entries = []
             changes = copy.apply(entries)
-            copy.zxid, copy.ticket, link.is_of_one_moment = zxid, ticket, True
-            link.publish(changes)
+            copy.zxid, copy.ticket, updater.is_of_one_moment = zxid, ticket, True
+            updater.publish(changes)
         if self._taken_bytes >= wire.WINDOW_BYTES // 2:
-            link.notifier.notify()
+            updater.notifier.notify()
 
 
 class _WatchSource(_Source):
@@ -306,31 +306,31 @@ class _WatchSource(_Source):
     arrives, everything that was read is consistent at that zxid.
     """
 
-    def __init__(self, link: MirrorUpdater, connection: int) -> None:
-        super().__init__(link, connection)
+    def __init__(self, updater: MirrorUpdater, connection: int) -> None:
+        super().__init__(updater, connection)
         self._is_persistent = False
         # The paths to read. True means that their children must be listed, too.
-        self._due: dict[str, bool] = dict.fromkeys([link.copy.top, *link.copy.znodes], True)
+        self._due: dict[str, bool] = dict.fromkeys([updater.copy.top, *updater.copy.znodes], True)
         self._found: dict[str, Znode | None] = {}
         self._refused: set[str] = set()
-        self._children: dict[str, set[str]] = {path: set() for path in link.copy.znodes}
-        for path in link.copy.znodes.keys() - {link.copy.top}:
+        self._children: dict[str, set[str]] = {path: set() for path in updater.copy.znodes}
+        for path in updater.copy.znodes.keys() - {updater.copy.top}:
             self._children[parent_of(path)].add(path)
         self._consistent_zxid: int | None = None
 
     async def run(self) -> None:
-        link, copy = self._link, self._copy
+        updater, copy = self._updater, self._copy
         await self._sync()
         if self._session.last_zxid < copy.zxid:
-            await anyio.sleep(_LOOK_S)
+            await anyio.sleep(_POLL_INTERVAL_S)
             return
         await self._watch_all()
         passes = 0
         while not self.closed:
-            if link.wanted_zxid > copy.zxid:  # An ACL change fires no event, so retry the unreadable znodes now.
+            if updater.wanted_zxid > copy.zxid:  # An ACL change fires no event, so retry the unreadable znodes now.
                 self._due |= dict.fromkeys(self._refused, True)
                 self._due.setdefault(copy.top, False)
-            if not self._due or link.is_held():
+            if not self._due or updater.is_held():
                 await self._wait_for_work(is_held=bool(self._due))
                 continue
             start_zxid, passes = self._session.last_zxid, passes + 1
@@ -342,29 +342,29 @@ class _WatchSource(_Source):
                 zxid = max(copy.zxid, start_zxid if self._consistent_zxid is None else self._consistent_zxid)
                 changes = copy.compare(self._found, zxid, is_exact=False)
                 copy.zxid, copy.ticket, copy.is_exact, self._found, passes = zxid, b"", False, {}, 0
-                link.is_of_one_moment, link.is_current = self._consistent_zxid is not None, not self._due
-                link.publish(changes)
+                updater.is_of_one_moment, updater.is_current = self._consistent_zxid is not None, not self._due
+                updater.publish(changes)
 
     # --- watches ----------------------------------------------------------------------------------
 
     async def _watch_all(self) -> None:
         """Add a persistent recursive watch, if the server supports that. The session makes the attempt safe."""
-        top, self.needs_undoing = self._link.top, True
+        top, self.needs_undoing = self._updater.top, True
         body = AddWatchRequest(top, AddWatchMode.PERSISTENT_RECURSIVE).encode()
-        reply = await self._ask(Opcode.ADD_WATCH, body, partial(self._note, PathWatch.PERSISTENT_RECURSIVE, top))
+        reply = await self._request(Opcode.ADD_WATCH, body, partial(self._note, PathWatch.PERSISTENT_RECURSIVE, top))
         self._is_persistent = self.needs_undoing = not reply.code
         if reply.code not in (0, *_NO_PERSISTENT_WATCH):
             check(reply, self._copy.top)
 
     async def _undo(self) -> None:
-        watches, top = self._session.watches, self._link.top
+        watches, top = self._session.watches, self._updater.top
 
         def forget(code: int) -> None:
             if not code:
                 watches.remove(WatchKind.ANY, top)
 
-        if not watches.has(top):  # Before 3.9, a server can only remove all watches of the path.
-            await self._ask(Opcode.REMOVE_WATCHES, RemoveWatchesRequest(top, WatchKind.ANY).encode(), forget)
+        if not watches.is_watched(top):  # Before 3.9, a server can only remove all watches of the path.
+            await self._request(Opcode.REMOVE_WATCHES, RemoveWatchesRequest(top, WatchKind.ANY).encode(), forget)
 
     def lose(self) -> None:
         if not self.closed:
@@ -388,8 +388,8 @@ class _WatchSource(_Source):
         due[path] = due.get(path, False) or event.type != EventType.NODE_DATA_CHANGED
         if event.type in (EventType.NODE_CREATED, EventType.NODE_DELETED) and path != self._copy.top:
             due.setdefault(parent_of(path), False)
-        self._link.is_current = False
-        self._link.notifier.notify()
+        self._updater.is_current = False
+        self._updater.notifier.notify()
 
     def fail(self, error: ClientError) -> None:
         """Called by the watch table when no more events will come."""
@@ -413,7 +413,7 @@ class _WatchSource(_Source):
 
     def _requests(self, path: str, *, lists: bool) -> Iterable[PlannedRequest]:
         """Yield the reads for one znode. The listing comes first, so a child added in between fires an event."""
-        server_path = self._link.chroot.to_server(path)
+        server_path = self._updater.chroot.to_server(path)
         body = PathWatchRequest(server_path, not self._is_persistent).encode()
         if lists:
             yield PlannedRequest(Opcode.GET_CHILDREN, body, partial(self._note_read, PathWatch.CHILD, server_path))
@@ -426,12 +426,12 @@ class _WatchSource(_Source):
 
     async def _watch_for_top(self) -> dict[str, bool]:
         """Set a one-shot watch for the creation of the top znode. If it exists by now, return it as work."""
-        top = self._link.top
+        top = self._updater.top
 
         def note(code: int) -> None:
             self._note_read(PathWatch.EXIST, top, 0 if code == NoNodeError.code else code)
 
-        reply = await self._ask(Opcode.EXISTS, PathWatchRequest(top, True).encode(), note)
+        reply = await self._request(Opcode.EXISTS, PathWatchRequest(top, True).encode(), note)
         return {} if reply.code or self._copy.top in self._refused else {self._copy.top: True}
 
     def _take_read(self, path: str, listing: Reply | None, reply: Reply) -> dict[str, bool]:

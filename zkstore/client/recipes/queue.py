@@ -126,7 +126,7 @@ class QueueItem(Held):
 
     def _error(self) -> LockLostError:
         error = LockLostError(f"lost the claim on {self.id} of the queue {self.path}: {self._loss}")
-        if self._unanswered_commits:
+        if self._commits_in_doubt:
             error.add_note("a transaction got no reply: it may have been committed while the claim was still held")
         return error
 
@@ -193,13 +193,13 @@ class Queue(QueueBase):
                 transaction.delete(instead_of)
             transaction.create(prefix, data, acl=self._acl, sequential=True)
 
-        prefix = child_of(self._folders.items, "item-")
+        prefix = child_of(self._queue_paths.items, "item-")
         try:
             await marker.commit(fill)
         except NoNodeError as error:
             if error.path != prefix:
                 raise
-            await self._ensure(marker.ops, self._folders.items)
+            await self._ensure(marker.ops, self._queue_paths.items)
             await marker.commit(fill)
 
     def take(self, *, timeout_ms: float | None = None) -> AbstractAsyncContextManager[QueueItem]:
@@ -300,7 +300,7 @@ class Queue(QueueBase):
             text, stat = await retry(partial(ops.get, child_of(folders.errors, name)))
             return (text or b"").decode(errors="replace") if stat.czxid == czxid else ""
 
-        folders = self._folders
+        folders = self._queue_paths
         return await in_any_session(self._client, read)
 
     async def put_back(self, dead: DeadItem) -> None:
@@ -312,9 +312,9 @@ class Queue(QueueBase):
         Raises NoNodeError if it is no longer among the dead items.
         """
         await self._write_once(
-            self.path, partial(self._append, _checked(dead).data, child_of(self._folders.dead, dead.id))
+            self.path, partial(self._append, _checked(dead).data, child_of(self._queue_paths.dead, dead.id))
         )
-        error = child_of(self._folders.errors, dead.id)
+        error = child_of(self._queue_paths.errors, dead.id)
         await clean_up(self._client, partial(in_any_session, self._client, partial(delete_if_exists, path=error)))
 
     async def discard(self, dead: DeadItem) -> None:
@@ -322,7 +322,7 @@ class Queue(QueueBase):
 
         await queue.discard(dead)
         """
-        for folder in (self._folders.dead, self._folders.errors):
+        for folder in (self._queue_paths.dead, self._queue_paths.errors):
             await in_any_session(self._client, partial(delete_if_exists, path=child_of(folder, _checked(dead).id)))
 
 
@@ -352,7 +352,7 @@ class _TakeAttempt:
         self.lease = lease
         self.is_finished = False
         self._queue = queue
-        self._folders = queue._folders
+        self._queue_paths = queue._queue_paths
         self._ops = lease.client
         self._search = ItemSearch(queue, lease.client, consumer)
         self._item: QueueItem | None = None
@@ -363,7 +363,7 @@ class _TakeAttempt:
             found = self._search.found
             assert found is not None
             self._item = QueueItem(
-                self.lease, self._queue.path, child_of(self._folders.claims, found.claim), fence, found
+                self.lease, self._queue.path, child_of(self._queue_paths.claims, found.claim), fence, found
             )
         return self._item
 
@@ -392,19 +392,19 @@ class _TakeAttempt:
 
         item.check()
         self._body_over.set()
-        marker, path = CommitMarker(self._ops, item.znode), child_of(self._folders.items, item.id)
-        item._unanswered_commits += 1
+        marker, path = CommitMarker(self._ops, item.znode), child_of(self._queue_paths.items, item.id)
+        item._commits_in_doubt += 1
         try:
             await marker.commit(fill)
         except RequestError as error:
-            item._unanswered_commits -= 1
+            item._commits_in_doubt -= 1
             if error.path not in (item.znode, path) or not isinstance(error, NoNodeError | BadVersionError):
                 raise
             item._lose(f"{error.path} was deleted or changed")
             return
         # After a lost reply, the claim may also be gone because somebody else deleted it.
         if marker.was_inferred and await retry(partial(self._ops.exists, path)) is not None:
-            item._unanswered_commits -= 1
+            item._commits_in_doubt -= 1
             item._lose_with_znode()
             return
         self.is_finished = True
@@ -445,11 +445,11 @@ class _TakeAttempt:
             else:
                 await self._return(found, 0, is_try=True)
         finally:
-            await delete_if_exists(self._ops, child_of(self._folders.claims, found.claim))
+            await delete_if_exists(self._ops, child_of(self._queue_paths.claims, found.claim))
 
     async def _return(self, found: FreeItem, delay_ms: float, *, is_try: bool) -> None:
         """End the claim and return the item to the queue, unless the claim is lost already."""
-        folders, acl, cursor = self._folders, self._queue._acl, self._search.cursor
+        folders, acl, cursor = self._queue_paths, self._queue._acl, self._search.cursor
         transaction = self._ops.transaction().delete(child_of(folders.claims, found.claim))
         delay = child_of(folders.delays, delay_name(found, now_ms(), delay_ms))
         if delay_ms:

@@ -63,13 +63,13 @@ class QueueBase(RecipeBase):
         if tries_max is not None:
             arguments.check_count("tries_max", tries_max)
         self.tries_max = tries_max
-        self._folders = QueuePaths.below(path)
+        self._queue_paths = QueuePaths.below(path)
 
     def _is_used_up(self, tries: int) -> bool:
         return self.tries_max is not None and tries >= self.tries_max
 
     async def _count(self, ops: Operations) -> int:
-        stat = await retry(partial(ops.exists, self._folders.items))
+        stat = await retry(partial(ops.exists, self._queue_paths.items))
         return stat.num_children if stat else 0
 
 
@@ -101,12 +101,12 @@ class ItemSearch:
         self.found: FreeItem | None = None
         self.cursor: Cursor | None = None
         self._queue = queue
-        self._folders = queue._folders
+        self._queue_paths = queue._queue_paths
         self._ops = ops
         self._consumer = consumer
         # Identifies our znodes. The session id cannot, since tasks share a session.
         self._token = uuid.uuid4().hex.encode()
-        self._waiter = Waiter(ops, self._folders.waiting, self._token, queue._acl)
+        self._waiter = Waiter(ops, self._queue_paths.waiting, self._token, queue._acl)
         self._watches = WatchGroup(ops)
         self._is_first = False
         self._direct_check_at_s = math.inf
@@ -146,7 +146,7 @@ class ItemSearch:
 
     async def _wait_until_first(self, *, waits: bool, is_idle: bool, expects_others: bool) -> tuple[bool, int | None]:
         """Wait to become the first waiter, or for a direct look to decide. Returns (others wait, any fence)."""
-        consumer, waiter, waiting = self._consumer, self._waiter, self._folders.waiting
+        consumer, waiter, waiting = self._consumer, self._waiter, self._queue_paths.waiting
         join = partial(waiter.join, partial(self._queue._ensure, self._ops, waiting))
         before, had_others = await join(), False
         while True:
@@ -195,7 +195,7 @@ class ItemSearch:
 
     async def _wait_for_item(self) -> tuple[bool, int]:
         """Claim the next free item as the first waiter. Returns whether it had to wait, and the fence."""
-        watches, folders, cursor = self._watches, self._folders, self.cursor
+        watches, folders, cursor = self._watches, self._queue_paths, self.cursor
         has_waited = False
         while True:
             if cursor is None or cursor.first is None:
@@ -223,7 +223,7 @@ class ItemSearch:
 
     @property
     def _is_cursor_changed(self) -> bool:
-        return not self._watches.watches(self._folders.waiting)
+        return not self._watches.watches(self._queue_paths.waiting)
 
     async def _wait_for_put(self, path: str, cursor: Cursor) -> bool:
         """Wait for the item at `path` to be put. Returns False if the cursor becomes stale first."""
@@ -241,11 +241,11 @@ class ItemSearch:
     # --- finding ----------------------------------------------------------------------------------
 
     def _item_path(self, name: str) -> str:
-        return child_of(self._folders.items, name)
+        return child_of(self._queue_paths.items, name)
 
     async def _read_cursor(self, *, is_watching: bool = False) -> tuple[Cursor | None, Stat | None, str]:
         """Return the cursor (None if stale), the Stat of its znode, and the waiter that stored it."""
-        path, read = self._folders.waiting, None
+        path, read = self._queue_paths.waiting, None
         if is_watching:
             while (read := await self._watches.get(path)) is None:
                 await self._queue._ensure(self._ops, path)
@@ -278,7 +278,7 @@ class ItemSearch:
 
     async def _list(self, *, is_watching: bool = False) -> Cursor:
         """List the queue into a new cursor. Delays are read after claims, since one txn ends a claim and delays it."""
-        ops, folders = self._ops, self._folders
+        ops, folders = self._ops, self._queue_paths
         if is_watching:
             while (items := await self._watches.children_and_stat(folders.items)) is None:
                 await self._queue._ensure(ops, folders.items)
@@ -299,8 +299,8 @@ class ItemSearch:
 
     async def _read_delays(self) -> dict[str, int]:
         """Return the remaining time of each delay, and delete the expired ones."""
-        delays, over = read_delays(await children_or_empty(self._ops, self._folders.delays), now_ms())
-        for part in in_batches((child_of(self._folders.delays, name) for name in over), len, _DELETES_AT_ONCE):
+        delays, over = read_delays(await children_or_empty(self._ops, self._queue_paths.delays), now_ms())
+        for part in in_batches((child_of(self._queue_paths.delays, name) for name in over), len, _DELETES_AT_ONCE):
             transaction = self._ops.transaction()
             for path in part:
                 transaction.delete(path)
@@ -336,7 +336,9 @@ class ItemSearch:
         """Return the item with its children, or None if it is claimed or delayed."""
         if not found.stat.version:
             return found
-        if await retry(partial(self._ops.exists, child_of(self._folders.claims, f"{found.name}.{found.stat.version}"))):
+        if await retry(
+            partial(self._ops.exists, child_of(self._queue_paths.claims, f"{found.name}.{found.stat.version}"))
+        ):
             return None
         if found.stat.mzxid > cursor.claims_zxid and found.name in await self._read_delays():
             return None  # It was claimed and has failed since the listing.
@@ -358,7 +360,7 @@ class ItemSearch:
 
     async def send_claim(self) -> int | None:
         """Claim `found` and leave the waiters. Returns None if another consumer was faster. It is idempotent."""
-        found, cursor, waiter, folders = self.found, self.cursor, self._waiter, self._folders
+        found, cursor, waiter, folders = self.found, self.cursor, self._waiter, self._queue_paths
         assert found is not None
         assert cursor is not None
         claim = child_of(folders.claims, found.claim)
@@ -409,7 +411,7 @@ class ItemSearch:
 
     async def move_to_dead(self, found: FreeItem, version: int, error_text: str) -> None:
         """Move an item to the dead items."""
-        queue, folders, name = self._queue, self._folders, found.name
+        queue, folders, name = self._queue, self._queue_paths, found.name
         while True:
             dead, note = child_of(folders.dead, name), child_of(folders.errors, name)
             transaction = self.remove(self._ops.transaction(), found, version).create(dead, found.data, acl=queue._acl)

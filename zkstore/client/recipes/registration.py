@@ -118,7 +118,7 @@ class Registration:
         arguments.check_wait_ms(timeout_ms)
         arguments.check_acl(acl)
         self._client = client
-        self._asked = self._path = path
+        self._requested_path = self._path = path
         self._is_sequential = sequential
         self._cleanup = cleanup
         self._timeout_ms = timeout_ms
@@ -214,7 +214,9 @@ class Registration:
             return
         if self._other_owner:
             raise self._name_taken_error()
-        raise ConnectionLossError(f"no server answered within {limit_ms:.0f} ms, so {self._asked} is not registered")
+        raise ConnectionLossError(
+            f"no server answered within {limit_ms:.0f} ms, so {self._requested_path} is not registered"
+        )
 
     def _start(self) -> None:
         self._is_wanted = self._is_running = True
@@ -352,7 +354,7 @@ class Registration:
             self._writes += 1
             if self._writes < _WRITES_MAX or len(data) <= _DATA_BYTES_SAFE:
                 raise
-            error = MarshallingError(self._asked)
+            error = MarshallingError(self._requested_path)
             error.add_note(
                 f"the server keeps closing the connection on these {len(data)} bytes; check its jute.maxbuffer"
             )
@@ -381,17 +383,17 @@ class Registration:
             await lease.client._drop_abandoned_watch(watched[0])
 
     async def _create(self, lease: SessionLease, data: bytes, *, replaces: bool = False) -> None:
-        ops, parent = lease.client, parent_of(self._asked)
-        async with _creating.setdefault((lease, self._asked), anyio.Lock()):
+        ops, parent = lease.client, parent_of(self._requested_path)
+        async with _creating.setdefault((lease, self._requested_path), anyio.Lock()):
             if (above := await ops.exists(parent)) is None:
                 if self._owns_parent:
                     await make_within(ops, parent, parent, self._acl, container=self._cleanup)
                 else:
-                    await make_parents(ops, self._asked, self._acl, container=self._cleanup)
+                    await make_parents(ops, self._requested_path, self._acl, container=self._cleanup)
                 return
             self._attempt = _Attempt(lease.session_id, above.pzxid, data)
             writes = ops.transaction().delete(self._path) if replaces else ops.transaction()
-            writes.create(self._asked, data, acl=self._acl, ephemeral=True, sequential=self._is_sequential)
+            writes.create(self._requested_path, data, acl=self._acl, ephemeral=True, sequential=self._is_sequential)
             try:
                 with self._writing(data):
                     self._path, self._owner, self._czxid = str((await writes.commit())[-1]), lease.session_id, 0
@@ -410,11 +412,11 @@ class Registration:
         if (attempt := self._attempt) is None:
             return
         await lease.client.sync()  # This server may lag behind the one that received the create.
-        paths = [self._asked]
+        paths = [self._requested_path]
         if self._is_sequential:
-            parent = parent_of(self._asked)
+            parent = parent_of(self._requested_path)
             paths = [child_of(parent, name) for name in await children_or_empty(lease.client, parent)]
-            paths = list(oldest_first(paths, re.compile(f"{re.escape(self._asked)}(?P<number>{NUMBER})")))
+            paths = list(oldest_first(paths, re.compile(f"{re.escape(self._requested_path)}(?P<number>{NUMBER})")))
         for path in reversed(paths):  # newest first
             with suppress(NoNodeError, NoAuthError):
                 data, stat = await lease.client.get(path)

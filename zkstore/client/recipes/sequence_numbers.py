@@ -10,16 +10,16 @@ from collections.abc import Iterable
 from typing import Final
 
 NUMBER: Final = r"(?:[0-9]{10}|-[0-9]{9,10})"
-_CIRCLE: Final = 1 << 31
+_MODULUS: Final = 1 << 31
 
 
 def steps(earlier: int, later: int) -> int:
     """Return how many creates lead from one sequence number to the other."""
-    return (later - earlier) % _CIRCLE
+    return (later - earlier) % _MODULUS
 
 
 def oldest_first(names: Iterable[str], pattern: re.Pattern[str]) -> dict[str, int]:
     """Map the names that match `pattern` to its group `number`, oldest first. They must be within 2^30 creates."""
     numbers = {match[0]: int(match["number"]) for match in map(pattern.fullmatch, names) if match}
-    start = min(numbers.values(), default=0) - _CIRCLE // 2
+    start = min(numbers.values(), default=0) - _MODULUS // 2
     return dict(sorted(numbers.items(), key=lambda item: steps(start, item[1])))

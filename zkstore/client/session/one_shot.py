@@ -131,7 +131,7 @@ class OneShotSession:
             self._connection.stream.settimeout(self._heartbeat.silence_s_max)
             await self._connection.send(b"".join(frames))
             for xid, request in zip(xids, requests, strict=True):
-                header, reply = await self._answer(xid)
+                header, reply = await self._receive_reply(xid)
                 if request.on_reply is not None:
                     request.on_reply(header.code)
                 replies.append(Reply(header.code, reply))
@@ -147,7 +147,7 @@ class OneShotSession:
         self._xid += 1
         return self._xid
 
-    async def _answer(self, xid: int) -> tuple[ReplyHeader, Reader]:
+    async def _receive_reply(self, xid: int) -> tuple[ReplyHeader, Reader]:
         while True:
             while not self._frames:
                 self._frames = await self._receive()

@@ -30,7 +30,7 @@ _XID: Final = 0x7FFFFFFF  # The session's own xids stay below this one.
 _OWN_REPLY_PREFIX: Final = jute.int32(_XID)
 _READ: Final = jute.buffer(RequestHeader(_XID, Opcode.EXISTS).encode() + PathWatchRequest(b"/", False).encode())
 _WRITE: Final = jute.buffer(RequestHeader(_XID, Opcode.MULTI).encode() + PROBE_BODY)
-_LOOK_S: Final = 0.02
+_POLL_INTERVAL_S: Final = 0.02
 
 
 class PingThread:
@@ -40,7 +40,7 @@ class PingThread:
         self.life: SessionLifetime | None = None
         self.error: Exception | None = None
         self._sent_s = 0.0
-        self._asked: tuple[float, bytes] | None = None
+        self._in_flight: tuple[float, bytes] | None = None
 
     async def open(self, dial: StreamDialler, address: Address) -> Any:
         """Return a stream to the server. If the server is unreachable, the stream ends and `error` says why."""
@@ -105,20 +105,20 @@ class PingThread:
 
     async def _keep_alive(self, requests: loops.Mailbox[bytes]) -> None:
         while (life := self.life) is None:
-            await anyio.sleep(_LOOK_S)
+            await anyio.sleep(_POLL_INTERVAL_S)
         while life.time_left_s:
             # Wait a little longer than the session does, so that the thread stays silent while the loop runs.
             pause_s = life.deadline.timeout_s * (PROBE * 1.2 if life.deadline.reliers else 0.4)
-            if self._asked is None and loops.clock_s() >= self._sent_s + pause_s:
+            if self._in_flight is None and loops.clock_s() >= self._sent_s + pause_s:
                 self._sent_s = loops.clock_s()
-                self._asked = life.now(), _WRITE if life.deadline.reliers else _READ
-                requests.send_nowait(self._asked[1])
+                self._in_flight = life.now(), _WRITE if life.deadline.reliers else _READ
+                requests.send_nowait(self._in_flight[1])
             await anyio.sleep(life.deadline.timeout_s * PROBE / 4)
 
     def _take_own(self, frame: bytes) -> bool:
-        if self._asked is None or self.life is None or not frame.startswith(_OWN_REPLY_PREFIX):
+        if self._in_flight is None or self.life is None or not frame.startswith(_OWN_REPLY_PREFIX):
             return False
-        (sent_s, request), self._asked = self._asked, None
+        (sent_s, request), self._in_flight = self._in_flight, None
         deadline, now_s = self.life.deadline, self.life.now()
         # An error such as NoAuth, for an unreadable root, also proves that the session is alive.
         (code,) = unpack_int32(frame, 12)

@@ -18,7 +18,7 @@ _Result = TypeVar("_Result")
 
 SCHEME: Final = "sasl"
 
-Ask = Callable[[bytes], Awaitable[bytes | None]]
+TokenExchange = Callable[[bytes], Awaitable[bytes | None]]
 """Sends a SASL token and returns the server's token."""
 
 _XID: Final = 0  # No ordinary request uses this xid.
@@ -30,7 +30,7 @@ def refusal() -> AuthFailedError:
     return AuthFailedError(reason="the server rejected the SASL login; check the user and the password or ticket")
 
 
-async def log_in(credential: bytes | None, ask: Ask, host: str) -> None:
+async def log_in(credential: bytes | None, exchange: TokenExchange, host: str) -> None:
     """Authenticate by SASL. Raises AuthFailedError, also if the server fails to authenticate itself.
 
     A `credential` of the form user:password selects DIGEST-MD5. Otherwise Kerberos is used, for the principal that
@@ -38,30 +38,30 @@ async def log_in(credential: bytes | None, ask: Ask, host: str) -> None:
     """
     given = (credential or b"").decode("utf-8", "replace")
     if not given or ("/" in given and ":" not in given):
-        await _log_in_gssapi(given or f"zookeeper@{host}", ask)
+        await _log_in_gssapi(given or f"zookeeper@{host}", exchange)
     else:
-        await _log_in_digest(given, ask)
+        await _log_in_digest(given, exchange)
 
 
-async def _log_in_digest(given: str, ask: Ask) -> None:
+async def _log_in_digest(given: str, exchange: TokenExchange) -> None:
     import secrets  # Imported here, because most clients never need these.
 
     from zkstore.protocol import digest_md5
 
     user, _, password = given.partition(":")
-    challenge = await ask(b"")
+    challenge = await exchange(b"")
     if challenge is None:
         raise AuthFailedError(reason=_NOT_OFFERED)
     response, proof = digest_md5.respond(user, password, challenge, digest_md5.DIGEST_URI, secrets.token_hex(16))
-    if await ask(response) != proof:
+    if await exchange(response) != proof:
         raise AuthFailedError(reason="the server has not proved that it knows the password")
 
 
-async def _log_in_gssapi(server: str, ask: Ask) -> None:
+async def _log_in_gssapi(server: str, exchange: TokenExchange) -> None:
     from zkstore.common import gssapi
 
     async def asked(token: bytes) -> bytes:
-        reply = await ask(token)
+        reply = await exchange(token)
         if reply is None:
             raise AuthFailedError(reason=_NOT_OFFERED)
         return reply
@@ -75,7 +75,7 @@ async def _log_in_gssapi(server: str, ask: Ask) -> None:
         offered = context.unwrap(await asked(token))
         if not offered or not offered[0] & gssapi.NO_SECURITY_LAYER[0]:
             raise gssapi.GssError("the server demands SASL's own encryption, which ZooKeeper clients lack; use TLS")
-        await ask(context.wrap(gssapi.NO_SECURITY_LAYER))
+        await exchange(context.wrap(gssapi.NO_SECURITY_LAYER))
     except gssapi.GssError as error:
         raise TicketError(f"no log-in by Kerberos at {server}: {error}") from None
 
@@ -100,7 +100,7 @@ async def log_in_first(
     """
     other_frames: list[bytes] = []
 
-    async def ask(token: bytes) -> bytes | None:
+    async def exchange(token: bytes) -> bytes | None:
         await connection.send(jute.buffer(RequestHeader(_XID, Opcode.SASL).encode() + SaslPacket(token).encode()))
         reply: Reader | None = None
         while reply is None:
@@ -117,17 +117,17 @@ async def log_in_first(
 
     for scheme, credential in identities:
         if scheme == SCHEME:
-            await log_in(credential, ask, host)
+            await log_in(credential, exchange, host)
     return other_frames
 
 
-async def log_in_by(carrier: RequestSender, credential: bytes | None) -> None:
+async def log_in_by(sender: RequestSender, credential: bytes | None) -> None:
     """Authenticate on an established session, by ordinary requests."""
 
-    async def ask(token: bytes) -> bytes | None:
-        reply = await carrier.request(Opcode.SASL, SaslPacket(token).encode())
+    async def exchange(token: bytes) -> bytes | None:
+        reply = await sender.request(Opcode.SASL, SaslPacket(token).encode())
         if reply.code != 0:
             raise refusal()
         return SaslPacket.decode(reply.body).token
 
-    await log_in(credential, ask, carrier.host)
+    await log_in(credential, exchange, sender.host)

@@ -170,7 +170,7 @@ class ServerList:
 
 _PAUSE_S_MIN: Final = 0.1
 _PAUSE_S_MAX: Final = 60.0
-_ANSWER_S_MAX: Final = 1.0
+_ISRO_TIMEOUT_S: Final = 1.0
 _ISRO: Final = b"isro"
 _WRITABLE: Final = b"rw"
 
@@ -188,7 +188,7 @@ async def find_writable(servers: ServerList) -> KnownServer:
 
 async def _takes_writes(address: Address, dial: StreamDialler) -> bool:
     reply = b""
-    with anyio.move_on_after(_ANSWER_S_MAX), suppress(OSError, ConnectionLossError):
+    with anyio.move_on_after(_ISRO_TIMEOUT_S), suppress(OSError, ConnectionLossError):
         connection = ServerConnection(await dial(address))
         try:
             await connection.send(_ISRO)

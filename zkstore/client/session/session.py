@@ -115,7 +115,7 @@ _NEWER_OPCODES: Final = frozenset(
     }
 )
 """Opcodes that ZooKeeper 3.4 lacks. A server disconnects after an unknown one, so the first of each is sent alone."""
-_NEVER_ALONE: Final = frozenset({Opcode.REMOVE_WATCHES})
+_ALWAYS_PIPELINED: Final = frozenset({Opcode.REMOVE_WATCHES})
 """These are exempt from being sent alone, because callers pipeline them with the read that sets the next watch."""
 
 _is_own_task: ContextVar[bool] = ContextVar("is_own_task", default=False)
@@ -164,7 +164,7 @@ class _Call:
         self.failure: _Failure | None = None
         self.since_s = _LONG_AGO_S  # when it was queued, if there was no connection then
 
-    def answer(self, code: int, body: Reader) -> None:
+    def complete(self, code: int, body: Reader) -> None:
         self.reply = Reply(code, body)
         if self.on_reply is not None:
             self.on_reply(code)
@@ -441,13 +441,13 @@ class Session:
             nonlocal connection
             connection = self.connections
 
-        async def ask(token: bytes) -> bytes | None:
+        async def exchange(token: bytes) -> bytes | None:
             reply = await self.request(Opcode.SASL, SaslPacket(token).encode(), note_connection, connection=connection)
             if reply.code != 0:
                 raise sasl_login.refusal()
             return SaslPacket.decode(reply.body).token
 
-        await sasl_login.log_in(credential, ask, self.host)
+        await sasl_login.log_in(credential, exchange, self.host)
 
     def add_identity(self, scheme: str, credential: bytes | None) -> None:
         """Remember an identity that a server has accepted, to send it on later connections."""
@@ -679,12 +679,12 @@ class Session:
         self._wake_sender()
 
     def _send_probe(self) -> None:
-        def note_answer(_code: int) -> None:
+        def on_probe_reply(_code: int) -> None:
             self._probed_s = self._loop.now()
             self.reschedule_timers()
 
         self._probed_s = self._loop.now()
-        self._probe = self._enqueue(Opcode.MULTI, PROBE_BODY, note_answer, None)
+        self._probe = self._enqueue(Opcode.MULTI, PROBE_BODY, on_probe_reply, None)
 
     # --- connecting -------------------------------------------------------------------------------
 
@@ -926,11 +926,13 @@ class Session:
         calls, self._waiting = iter(self._waiting), {}
         for call in calls:
             if call.connection is not None and call.connection != self.connections:
-                call.fail(lambda: ConnectionLossError("the connection was lost in the middle of a login"))
+                call.fail(
+                    lambda: ConnectionLossError("the connection was lost in the middle of a login or a mirror's update")
+                )
             elif call.life is not None and call.life.failure is not None:
                 call.fail(call.life.failure)
             elif call.opcode in untried and (self._last_server, call.opcode) in self._unsupported:
-                call.answer(_UNIMPLEMENTED, Reader(b""))
+                call.complete(_UNIMPLEMENTED, Reader(b""))
             elif sent and (call.opcode in untried or sent[0].opcode in untried) and self._must_wait(call):
                 self._waiting = dict.fromkeys((call, *calls))
             elif not call.done.done():  # It is done if asyncio has cancelled the caller.
@@ -945,7 +947,7 @@ class Session:
         return b"".join(frames)
 
     def _must_wait(self, call: _Call) -> bool:
-        return not (self._untried - _NEVER_ALONE).isdisjoint((call.opcode, self._sent[0].opcode))
+        return not (self._untried - _ALWAYS_PIPELINED).isdisjoint((call.opcode, self._sent[0].opcode))
 
     # --- receiving --------------------------------------------------------------------------------
 
@@ -980,7 +982,7 @@ class Session:
                     written_s = call.sent_s
                 if call.opcode in self._untried:
                     self._note_tried(call.opcode, code)
-                call.answer(code, body)
+                call.complete(code, body)
         if self._waiting and not sent:
             self._wake_sender()
         if self._former_zxid and self.last_zxid:
@@ -1011,7 +1013,7 @@ class Session:
         elif code == _AUTH_FAILED:
             self._give_up(SessionState.AUTH_FAILED, auth_rejected_error)
         else:
-            self._sent_identities.pop(0).answer(code, body)
+            self._sent_identities.pop(0).complete(code, body)
 
     def _set_state(self, state: SessionState) -> None:
         if state is self.state:

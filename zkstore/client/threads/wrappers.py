@@ -38,7 +38,7 @@ A = TypeVar("A")
 T = TypeVar("T")
 P = ParamSpec("P")
 
-_LOOK_S: Final = 0.05
+_POLL_INTERVAL_S: Final = 0.05
 
 
 class BlockingWrapper(Generic[A]):
@@ -236,7 +236,7 @@ class OpenableWrapper(BlockingWrapper[A]):
                 return
             if not client.state.is_connected and now_s >= self._loop_thread.opened_at_s + timeout_s:
                 return
-            block.settled.wait(min(now_s + _LOOK_S, limit or float("inf")))
+            block.settled.wait(min(now_s + _POLL_INTERVAL_S, limit or float("inf")))
         if not block.is_leaving:
             block.value()
 

@@ -193,9 +193,9 @@ class Server:
         if self.is_running:
             self.run(partial(_shun, server_ids=self._shunned))
 
-    def run(self, question: Callable[[Service], T]) -> T:
-        """Call `question` with the running service, in the server's thread, and return its result."""
-        return self._running().run(question)
+    def run(self, function: Callable[[Service], T]) -> T:
+        """Call `function` with the running service, in the server's thread, and return its result."""
+        return self._running().run(function)
 
     def _running(self) -> _ServerThread:
         if self._runner is None:
@@ -268,13 +268,13 @@ class _ServerThread:
                 raise self._timeout_error("serve clients")
             time.sleep(_POLL_S)
 
-    def run(self, question: Callable[[Service], T]) -> T:
+    def run(self, function: Callable[[Service], T]) -> T:
         """Run a function in the server's thread. `trio.from_thread` would fail if the caller also runs trio."""
         future: Future[T] = Future()
 
-        def answer() -> None:
+        def call() -> None:
             """Pass the result or the exception to the calling thread."""
-            result = outcome.capture(question, self.service)
+            result = outcome.capture(function, self.service)
             if isinstance(result, outcome.Error):
                 future.set_exception(result.error)
             else:
@@ -282,7 +282,7 @@ class _ServerThread:
 
         assert self._token is not None, "it has not started"
         try:
-            self._token.run_sync_soon(answer)
+            self._token.run_sync_soon(call)
             return future.result(START_S_MAX)
         except trio.RunFinishedError:
             raise self._failed("it has stopped by itself") from self._failure

@@ -1,0 +1,76 @@
+"""Modules that must not be imported at startup, because each one delays a server or a command."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from zkstore.testing.servers import Server
+
+NEEDED_LATER = {
+    "TLS": "zkstore.net.tls.certificates",
+    "TLS's key stores": "cryptography",
+    "users who log in by SASL": "zkstore.server.access.sasl_users",
+    "a person at a terminal": "prompt_toolkit",
+    "tables on a terminal": "rich",
+    "metrics": "prometheus_client",
+    "the table of metrics": "zkstore.server.metrics",
+    "HTTP": "h11",
+    "the page": "zkstore.web",
+    "reading the past": "zkstore.storage.inspection",
+    "other servers": "zkstore.server.cluster.ensemble_peers",
+    "the audit log": "zkstore.server.audit",
+    "a configuration in TOML": "tomllib",
+    "another event loop": "asyncio",
+    "mail": "email",
+}
+"""Maps a purpose to its module or package."""
+
+OF_SERVERS = ("lmdb", "zkstore.storage", "zkstore.replica", "zkstore.server.config.sources")
+
+SERVE = """
+import os, sys
+from zkstore.cli import main; from zkstore.cli.serve import program as serve
+
+def list_modules(_):
+    print(*sys.modules, flush=True)
+    os._exit(0)
+
+serve._announce = list_modules
+main.main(["serve", "--host", "127.0.0.1", "--client-port", "0", "--admin-port", "0", "--data-dir", sys.argv[1]])
+"""
+
+ASK = """
+import sys
+from zkstore.cli import main
+main.main(["shell", "-server", sys.argv[1], "-timeout", sys.argv[2], *sys.argv[3:]])
+print(*sys.modules)
+"""
+
+
+def loaded(program: str, *arguments: str) -> set[str]:
+    """Return the modules, and their packages, that a process has loaded after running `program`."""
+    done = subprocess.run([sys.executable, "-c", program, *arguments], capture_output=True, text=True, check=True)
+    return set(done.stdout.split())
+
+
+def test_a_plain_server_serves_before_it_loads_optional_modules(tmp_path: Path) -> None:
+    modules = loaded(SERVE, str(tmp_path / "data"))
+    assert "zkstore.server.service" in modules
+    assert {why: name for why, name in NEEDED_LATER.items() if name in modules} == {}
+
+
+def test_a_single_command_of_the_shell_loads_nothing_of_a_server() -> None:
+    modules = loaded(ASK, "127.0.0.1:1", "1", "get", "/")
+    assert "zkstore.client.client" in modules
+    assert modules & {*NEEDED_LATER.values(), *OF_SERVERS} == set()
+
+
+@pytest.mark.parametrize("command", ["get /", "ls -R /", "create /new", "help get"])
+def test_a_single_command_that_is_answered_at_once_loads_no_event_loop(command: str, zk_server: Server) -> None:
+    modules = loaded(ASK, zk_server.address, "10000", *command.split())
+    assert "zkstore.client.session.one_shot" in modules
+    assert modules & {"trio", "ssl", "msgpack", *NEEDED_LATER.values(), *OF_SERVERS} == set()

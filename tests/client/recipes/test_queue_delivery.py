@@ -1,0 +1,159 @@
+"""A queue delivers and finishes each item once, despite failures and lost connections."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext, suppress
+from typing import Any
+
+import anyio
+import pytest
+
+from tests.client.recipes.harness import Harness
+from tests.client.recipes.test_lock import both_loops, one_loop, port  # noqa: F401
+from tests.waiting import until
+from zkstore.client import (
+    Client,
+    LockLostError,
+    Queue,
+)
+from zkstore.errors import BadVersionError, ConnectionLossError, NoNodeError
+from zkstore.protocol.opcodes import Opcode
+
+
+async def drain(queue: Queue) -> list[tuple[bytes, int]]:
+    found = []
+    with suppress(TimeoutError):
+        while True:
+            async with queue.take(timeout_ms=0) as item:
+                found.append((item.data, item.tries))
+    return found
+
+
+async def fail_once(queue: Queue) -> None:
+    with pytest.raises(ZeroDivisionError):
+        async with queue.take():
+            raise ZeroDivisionError
+
+
+async def assert_nothing_is_left(harness: Harness, client: Client) -> None:
+    async def is_clean() -> bool:
+        return not await client.ephemerals() and not await harness.watch_count()
+
+    await until(is_clean)
+
+
+@both_loops
+async def test_an_item_returns_to_its_place_until_it_is_dead_and_can_be_put_back(harness: Harness) -> None:
+    queue = harness.admin.queue("/q", tries_max=2, retry_delay_ms=0)
+    for data in (b"a", b"b", b"c"):
+        await queue.put(data)
+    await harness.admin.create("/q/items/foreign")
+    await fail_once(queue)
+    with anyio.CancelScope() as scope:
+        async with queue.take() as item:
+            assert (item.data, item.tries) == (b"a", 2)
+            scope.cancel()
+            await anyio.sleep_forever()
+    (dead,) = await queue.dead()
+    assert dead == (item.id, b"a")
+    await queue.put_back(dead)
+    with pytest.raises(NoNodeError):
+        await queue.put_back(dead)
+    assert await drain(queue) == [(b"b", 1), (b"c", 1), (b"a", 1)]
+    await assert_nothing_is_left(harness, harness.admin)
+
+
+@one_loop
+async def test_lost_requests_and_replies_duplicate_no_put_take_finish_or_addition(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
+    queue = client.queue("/q")
+    await queue.put(b"first")
+    await drain(queue)
+    for number, loss in enumerate(("lose_reply", "lose_request"), 1):
+        setattr(proxy, loss, Opcode.MULTI)
+        await queue.put(b"a")
+        setattr(proxy, loss, Opcode.MULTI)
+        async with queue.take() as item:
+            item.transaction().create("/result-", sequential=True)
+            setattr(proxy, loss, Opcode.MULTI)
+        assert (item.tries, await queue.size()) == (1, 0)
+        setattr(proxy, loss, Opcode.MULTI)
+        assert await client.counter("/n").add(5) == 5 * number
+    assert sum(name.startswith("result-") for name in await client.children("/")) == 2
+    await assert_nothing_is_left(harness, client)
+
+
+@one_loop
+async def test_a_put_without_a_reply_is_not_repeated_after_its_item_is_finished(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
+    queue = harness.admin.queue("/q")
+    await queue.put(b"first")
+    await drain(queue)
+
+    async def put(outcome: Any) -> None:
+        with outcome:
+            await client.queue("/q").put(b"a")
+
+    for expires in (False, True):
+        await client.counter("/q").get()
+        proxy.lose_reply, proxy.is_down = Opcode.MULTI, True
+        async with anyio.create_task_group() as group:
+            group.start_soon(put, pytest.raises(ConnectionLossError, match="once or not") if expires else nullcontext())
+            async with queue.take():
+                pass
+            if expires:
+                await proxy.expire()
+            proxy.is_down = False
+        assert await queue.size() == 0
+
+
+@one_loop
+async def test_a_consumer_that_lost_its_claim_is_cancelled_and_writes_nothing(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
+    queue = client.queue("/q", tries_max=3)
+    await queue.put(b"a")
+
+    async def consume(how: str) -> None:
+        async with queue.take() as item:
+            item.transaction().create("/result")
+            await (proxy.expire() if how == "expired" else harness.admin.delete(item.znode))
+            if how != "quick":
+                await anyio.sleep_forever()
+
+    for how in ("quick", "slow", "expired"):
+        with pytest.raises(LockLostError, match="claim on item-0000000000 of the queue /q"):
+            await consume(how)
+    await harness.until_contenders(0, "/q/claims")
+    assert await drain(queue) == []
+    assert await harness.admin.exists("/result") is None
+    await queue.discard(*await queue.dead())
+    assert await queue.dead() == []
+
+
+@one_loop
+async def test_a_write_that_fails_keeps_the_item_in_the_queue(harness: Harness) -> None:
+    queue = harness.admin.queue("/q", retry_delay_ms=0)
+    await queue.put(b"a")
+    with pytest.raises(BadVersionError):
+        async with queue.take() as item:
+            item.transaction().set("/q", b"", version=7)
+    assert await drain(queue) == [(b"a", 2)]
+
+
+@both_loops
+async def test_a_take_that_is_cancelled_before_its_body_uses_no_try(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
+    queue = client.queue("/q", tries_max=1)
+    with pytest.raises(TimeoutError, match="no item from /q within 50 ms"):
+        await queue.take(timeout_ms=50).__aenter__()
+    for folder in ("/q/claims", "/q/waiting"):  # A slow take has not made them, and the first claim has to succeed.
+        await harness.admin.ensure_path(folder)
+    await queue.put(b"a")
+    proxy.lose_reply, proxy.is_down = Opcode.MULTI, True
+    async with anyio.create_task_group() as group:
+        group.start_soon(drain, queue)
+        await harness.until_contenders(1, "/q/claims")
+        group.cancel_scope.cancel()
+    proxy.is_down = False
+    await assert_nothing_is_left(harness, client)
+    assert await drain(queue) == [(b"a", 1)]
