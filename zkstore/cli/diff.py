@@ -15,10 +15,10 @@ import trio
 from zkstore.cli.common import connect_errors, credentials, terminal, tls_flags
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
-from zkstore.cli.common.screen import Screen, data_value, path_text, preview
+from zkstore.cli.common.screen import Screen, acl_text, acl_value, data_value, path_text, preview
 from zkstore.cli.common.tls_flags import dialler
 from zkstore.cli.inspect.arguments import path_of
-from zkstore.cli.inspect.history import acl_text, acl_value, data_difference
+from zkstore.cli.inspect.history import data_difference
 from zkstore.client.client import connect
 from zkstore.client.restoring import subtrees
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError

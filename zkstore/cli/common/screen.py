@@ -14,6 +14,7 @@ from typing import IO, Any, Final
 from zkstore.cli.common import terminal
 from zkstore.cli.common.progress import ProgressMeter
 from zkstore.model import escaping
+from zkstore.model.acl import Acl
 from zkstore.model.escaping import escape_line
 from zkstore.model.origins import Origin
 from zkstore.model.paths import text_of
@@ -198,6 +199,20 @@ def _width(text: str) -> int:
 
 
 # --- a client's address and authenticated identities --------------------------------------------------
+
+
+def acl_text(acl: tuple[Acl, ...]) -> str:
+    """Format an ACL on one line."""
+    return escape_line(", ".join(f"{entry.scheme}:{entry.id}:{_perms(entry.perms)}" for entry in acl))
+
+
+def acl_value(acl: tuple[Acl, ...]) -> list[dict[str, str]]:
+    """Convert an ACL to a JSON value."""
+    return [{"scheme": entry.scheme, "id": entry.id, "perms": _perms(entry.perms)} for entry in acl]
+
+
+def _perms(perms: int) -> str:
+    return "".join(letter for letter, bit in zip("cdrwa", (4, 8, 1, 2, 16), strict=True) if perms & bit)
 
 
 def origin_text(origin: Origin | None) -> str:

@@ -9,6 +9,8 @@ from typing import Any, Final
 
 from zkstore.cli.common.screen import (
     Screen,
+    acl_text,
+    acl_value,
     data_value,
     duration_text,
     origin_text,
@@ -24,8 +26,7 @@ from zkstore.cli.inspect.summary import forgotten_text
 from zkstore.consensus.membership import parse
 from zkstore.errors import ConfigError, StorageError
 from zkstore.model import zxid as zxids
-from zkstore.model.acl import Acl
-from zkstore.model.escaping import escape_line, is_text
+from zkstore.model.escaping import is_text
 from zkstore.model.forgetting import ForgetTarget
 from zkstore.model.integers import hex_text, parse_long
 from zkstore.model.origins import Origin
@@ -188,20 +189,6 @@ def data_difference(was: bytes | None, now: bytes | None) -> Iterator[str]:
     else:
         yield f"- {preview(was)}"
         yield f"+ {preview(now)}"
-
-
-def acl_text(acl: tuple[Acl, ...]) -> str:
-    """Format an ACL on one line."""
-    return escape_line(", ".join(f"{entry.scheme}:{entry.id}:{_perms(entry.perms)}" for entry in acl))
-
-
-def acl_value(acl: tuple[Acl, ...]) -> list[dict[str, str]]:
-    """Convert an ACL to a JSON value."""
-    return [{"scheme": entry.scheme, "id": entry.id, "perms": _perms(entry.perms)} for entry in acl]
-
-
-def _perms(perms: int) -> str:
-    return "".join(letter for letter, bit in zip("cdrwa", (4, 8, 1, 2, 16), strict=True) if perms & bit)
 
 
 def _time(time_ms: int | None) -> str:
