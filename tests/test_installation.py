@@ -182,7 +182,7 @@ def test_the_client_does_not_load_the_extension() -> None:
 def test_an_extension_that_does_not_know_a_class_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("extension", "error", "_why_absent"):
         monkeypatch.setattr(native, name, getattr(native, name))
-    native.bind(Connection=int)
+    native.bind(ClientSocket=int)
 
     assert native.extension is None
     assert native.state(is_wanted=True) is native.ExtensionState.STALE
