@@ -14,7 +14,7 @@ from tests.interop.processes import ServerProcess
 from zkstore.client.client import connect
 from zkstore.errors import NoAuthError
 from zkstore.model.acl import ALL, READ, WRITE, Acl, Identity, allows
-from zkstore.server.config.config import load
+from zkstore.server.config.loading import load
 
 _FOR_ALL = (Acl(READ | WRITE, "sasl", "anyone"),)
 

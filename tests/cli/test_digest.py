@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from zkstore.cli.main import main
-from zkstore.server.config.config import load
+from zkstore.server.config.loading import load
 
 _SHA1 = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=\n"
 _SHA256 = "super:wjySwxg860UATFtciuZ1lpzrCHrPeov6SPu/ZD56uig=\n"

@@ -13,7 +13,8 @@ from tests.server.cluster.test_apache_peers import Voter, voter  # noqa: F401
 from zkstore.cli import observe
 from zkstore.cli.serve import program as serve
 from zkstore.client import connect
-from zkstore.server.config.config import Config, load
+from zkstore.server.config.config import Config
+from zkstore.server.config.loading import load
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers.server import Server
 

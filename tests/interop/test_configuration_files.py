@@ -11,7 +11,8 @@ from typing import Final
 import pytest
 
 from tools.harness.servers.under_test import BRIEF_JAVA
-from zkstore.server.config.config import Config, load
+from zkstore.server.config.config import Config
+from zkstore.server.config.loading import load
 
 pytestmark = pytest.mark.heavy
 

@@ -24,7 +24,7 @@ from zkstore.net.apache_link import ApacheLink, NoLeaderError, QuorumCredentials
 from zkstore.net.peers.frames import HelloReply, encode_hello_reply
 from zkstore.net.tls.certificates import Certificates, TlsSettings
 from zkstore.protocol.versions import FIRST
-from zkstore.server.config.config import load
+from zkstore.server.config.loading import load
 
 pytestmark = pytest.mark.trio
 

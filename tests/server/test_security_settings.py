@@ -9,7 +9,8 @@ import pytest
 
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import ClientAuth
-from zkstore.server.config.config import Config, load
+from zkstore.server.config.config import Config
+from zkstore.server.config.loading import load
 
 TLS_1_2, TLS_1_3 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
 PROVIDERS = "org.apache.zookeeper.server.auth"

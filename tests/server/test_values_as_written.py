@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 from zkstore.admin import four_letter_words
 from zkstore.errors import ConfigError
 from zkstore.server.config import setting_values
-from zkstore.server.config.config import Config, load
+from zkstore.server.config.config import Config
+from zkstore.server.config.loading import load
 from zkstore.server.config.tidying import QUOTES, bare, tidied, words
 
 pytestmark = pytest.mark.thorough

@@ -11,22 +11,20 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from tools.release.client_reference import reference
 from zkstore import manual
 from zkstore.admin.metrics import FILES
 from zkstore.manual.differences import CONFIGURATION, DIFFERENCES
 from zkstore.server.config import settings
-from zkstore.server.config.config import Config
-from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.config.declaration import Setting
 from zkstore.server.config.foreign_settings import (
     FOREIGN_ENSEMBLE_SETTINGS,
     FOREIGN_SETTINGS,
     ForeignSetting,
     SettingVerdict,
 )
-from zkstore.server.config.settings import ENSEMBLE_FIELDS
 from zkstore.server.metrics.metric import Metric
 from zkstore.server.metrics.table import SECTIONS
 
@@ -61,24 +59,13 @@ def _cell(text: str) -> str:
 
 def _settings() -> str:
     rows = (
-        (f"`{setting.key}`", f"`{setting.field}`", setting.help, _default(setting.field))
-        for setting in settings.SETTINGS
+        (f"`{setting.key}`", f"`{setting.field}`", setting.help, _default(setting)) for setting in settings.SETTINGS
     )
     return table(("in zoo.cfg", "short name", "meaning", "default"), rows)
 
 
-def _default(field: str) -> str:
-    owner = EnsembleConfig if field in ENSEMBLE_FIELDS else Config
-    if field not in owner.__dataclass_fields__:
-        return ""
-    value: Any = owner.__dataclass_fields__[field].default
-    if value is None or value == frozenset() or value == ():
-        return ""
-    if isinstance(value, bool):
-        return str(value).lower()
-    if isinstance(value, frozenset):
-        return ", ".join(sorted(getattr(each, "name", str(each)).replace("TLSv1_", "TLSv1.") for each in value))
-    return str(value.value if hasattr(value, "value") else value) if not isinstance(value, Path) else f"`{value}`"
+def _default(setting: Setting) -> str:
+    return f"`{setting.default}`" if isinstance(setting.default, Path) else setting.default_text
 
 
 def _foreign_settings() -> str:

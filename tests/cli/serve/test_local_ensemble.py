@@ -14,7 +14,7 @@ import pytest
 from zkstore.cli.serve import local_ensemble, program
 from zkstore.errors import ConfigError
 from zkstore.net.peers.authentication import EnsembleSecret
-from zkstore.server.config import config as configuration
+from zkstore.server.config import loading
 from zkstore.testing.ports import free_ports
 
 
@@ -32,7 +32,7 @@ def test_the_first_start_writes_what_each_server_is_told(tmp_path: Path) -> None
     servers = prepare(tmp_path)
 
     for number, server in enumerate(servers, 1):
-        config, warnings = configuration.load(tmp_path / f"{number}.cfg", {}, {})
+        config, warnings = loading.load(tmp_path / f"{number}.cfg", {}, {})
         assert warnings == []
         assert config.data_dir == server.directory == tmp_path / str(number)
         assert config.ensemble is not None
@@ -50,7 +50,7 @@ def test_the_servers_share_a_secret_that_is_for_the_owner_only(tmp_path: Path) -
     assert len(text) == 64
     assert secret_file.stat().st_mode & 0o777 == 0o600
     for number in (1, 2, 3):
-        config, _ = configuration.load(tmp_path / f"{number}.cfg", {}, {})
+        config, _ = loading.load(tmp_path / f"{number}.cfg", {}, {})
         assert config.ensemble is not None
         assert config.ensemble.secret == EnsembleSecret((text,))
         assert text not in repr(config)
@@ -66,7 +66,7 @@ def test_later_starts_find_the_same_servers(tmp_path: Path) -> None:
 def test_a_path_with_a_backslash_is_found_again(tmp_path: Path) -> None:
     prepare(tmp_path / "a\\b")
 
-    assert configuration.load(tmp_path / "a\\b" / "1.cfg", {}, {})[0].data_dir == tmp_path / "a\\b" / "1"
+    assert loading.load(tmp_path / "a\\b" / "1.cfg", {}, {})[0].data_dir == tmp_path / "a\\b" / "1"
 
 
 def test_another_number_of_servers_is_refused(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from zkstore.consensus.membership import Membership, parse
 from zkstore.errors import DiskFullError, StorageError
 from zkstore.server.cluster import dynamic_config
 from zkstore.server.cluster.dynamic_config import DynamicConfigFiles, write
-from zkstore.server.config import config, properties
+from zkstore.server.config import loading, properties
 
 LINES = ("server.1=zk1:2888:3888;2181", "server.2=zk2:2888:3888;2182", "server.10=zk10:2888:3888;2190")
 AGREED = parse("\n".join((*LINES, "version=10000000a")))
@@ -58,7 +58,7 @@ def test_the_next_start_reads_what_was_written_and_writes_nothing_more(zoo_cfg: 
     fill(zoo_cfg, "clientPort=2182", "clientPortAddress=0.0.0.0")
     write_agreed(zoo_cfg)
     before = {path.name: path.stat().st_mtime_ns for path in zoo_cfg.parent.iterdir()}
-    found, _ = config.load(zoo_cfg, {}, {})
+    found, _ = loading.load(zoo_cfg, {}, {})
     assert found.ensemble is not None
     assert found.ensemble.config_file == zoo_cfg
     assert found.ensemble.membership.has_same_members(AGREED)
@@ -70,7 +70,7 @@ def test_the_next_start_reads_what_was_written_and_writes_nothing_more(zoo_cfg: 
 def test_a_port_that_is_open_at_one_address_stays_so(zoo_cfg: Path) -> None:
     fill(zoo_cfg, "clientPort=2182", "clientPortAddress=127.0.0.1")
     write_agreed(zoo_cfg)
-    found, _ = config.load(zoo_cfg, {}, {})
+    found, _ = loading.load(zoo_cfg, {}, {})
     assert (found.client_host, found.client_port) == ("127.0.0.1", 2182)
     before = zoo_cfg.read_text()
     write_agreed(zoo_cfg)
@@ -80,7 +80,7 @@ def test_a_port_that_is_open_at_one_address_stays_so(zoo_cfg: Path) -> None:
 def test_a_port_that_is_open_at_one_address_can_be_changed(zoo_cfg: Path) -> None:
     fill(zoo_cfg, "clientPort=2182", "clientPortAddress=127.0.0.1")
     write_agreed(zoo_cfg, parse("\n".join((LINES[0], "server.2=zk2:2888:3888;2183", "version=10000000b"))))
-    found, _ = config.load(zoo_cfg, {}, {})
+    found, _ = loading.load(zoo_cfg, {}, {})
     assert (found.client_host, found.client_port) == ("127.0.0.1", 2183)
 
 
@@ -89,7 +89,7 @@ def test_a_later_change_leaves_the_file_that_somebody_wrote_in_the_backup(zoo_cf
     write_agreed(zoo_cfg)
     write_agreed(zoo_cfg, OTHERS)
     assert zoo_cfg.with_name("zoo.cfg.bak").read_text() == before
-    found, _ = config.load(zoo_cfg, {}, {})
+    found, _ = loading.load(zoo_cfg, {}, {})
     assert found.ensemble is not None
     assert found.ensemble.membership.voters == {1, 2}
 
@@ -98,7 +98,7 @@ def test_the_client_port_stays_in_zoo_cfg_if_no_server_line_has_one(zoo_cfg: Pat
     bare = tuple(line.partition(";")[0] for line in LINES)
     fill(zoo_cfg, "clientPort=2999", members=bare)
     write_agreed(zoo_cfg, parse("\n".join((*bare, "version=1"))))
-    assert config.load(zoo_cfg, {}, {})[0].client_port == 2999
+    assert loading.load(zoo_cfg, {}, {})[0].client_port == 2999
 
 
 @given(

@@ -8,7 +8,8 @@ import pytest
 from zkstore import limits
 from zkstore.errors import ConfigError
 from zkstore.replica.settings import RequestLimits
-from zkstore.server.config.config import Config, load
+from zkstore.server.config.config import Config
+from zkstore.server.config.loading import load
 from zkstore.server.config.settings import ENSEMBLE_FIELDS, SETTINGS
 
 
@@ -34,13 +35,14 @@ def test_told_nothing_a_server_has_the_defaults() -> None:
     assert (Config().session_timeout_ms_min, Config().session_timeout_ms_max) == (4_000, 40_000)
 
 
-def test_every_setting_is_a_field_but_for_one_that_adds_to_another_and_those_of_members() -> None:
-    fields = set(Config.__dataclass_fields__) - {"ensemble"}
+def test_every_field_is_a_setting_except_the_derived_ones() -> None:
+    derived = {"ensemble", "admin_quorum_tls", "admin_tls_protocols", "admin_tls_ciphers"}
+    assert set(Config.__dataclass_fields__) == {setting.field for setting in SETTINGS} - ENSEMBLE_FIELDS | derived
 
-    from_quorum_settings = {"admin_quorum_tls", "admin_tls_protocols", "admin_tls_ciphers"}
-    assert (
-        fields == ({setting.field for setting in SETTINGS} - {"tls_protocol"} - ENSEMBLE_FIELDS) | from_quorum_settings
-    )
+
+def test_no_two_settings_share_a_name() -> None:
+    names = [name for setting in SETTINGS for name in {setting.field, setting.key}]
+    assert len(names) == len(set(names))
 
 
 def test_a_zoo_cfg_as_people_have_it_is_taken_without_a_word(tmp_path: Path) -> None:

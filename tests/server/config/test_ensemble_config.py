@@ -11,8 +11,10 @@ from zkstore.net.listeners import Encryption
 from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.net.tls.certificates import PEER_SETTING_NAMES
 from zkstore.server.access import authentication
-from zkstore.server.config.config import Config, load
-from zkstore.server.config.ensemble_config import EnsembleConfig, find_server_id
+from zkstore.server.config.config import Config
+from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.config.loading import load
+from zkstore.server.config.myid import find_server_id
 from zkstore.server.service import replica_settings
 
 THREE = ("server.1=zk1:2888:3888;2181", "server.2=zk2:2888:3888;2182", "server.3=zk3:2888:3888;2183")

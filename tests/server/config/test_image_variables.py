@@ -9,7 +9,7 @@ import pytest
 from zkstore.errors import ConfigError
 from zkstore.server.access import authentication
 from zkstore.server.config import foreign_settings, image_variables, settings
-from zkstore.server.config.config import load
+from zkstore.server.config.loading import load
 
 BITNAMI = {
     "ZOO_PORT_NUMBER": "2191",

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from zkstore.server.config.config import load
+from zkstore.server.config.loading import load
 
 LOGBACK = """<configuration>
   <!-- <root level="ERROR"> -->

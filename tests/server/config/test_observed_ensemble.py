@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from zkstore.errors import ConfigError
-from zkstore.server.config.config import load
 from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.config.loading import load
 
 
 def observed(tmp_path: Path, voters: str, **flags: str) -> EnsembleConfig:

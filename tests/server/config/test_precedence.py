@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 from zkstore.errors import ConfigError
 from zkstore.server.access import authentication
 from zkstore.server.config import image_variables
-from zkstore.server.config.config import Config, load
+from zkstore.server.config.config import Config
+from zkstore.server.config.loading import load
 
 OFFICIAL = {**image_variables.PRESETS, "ZOO_CONF_DIR": "/conf", "ZOO_LOG_DIR": "/logs"}
 

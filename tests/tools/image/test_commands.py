@@ -16,7 +16,8 @@ from tools.harness.fake_apache import written
 from tools.image import zk_server as program
 from zkstore.cli.main import main as zkstore
 from zkstore.server.access.owner_token import IN_IMAGE
-from zkstore.server.config.config import Config, load
+from zkstore.server.config.config import Config
+from zkstore.server.config.loading import load
 from zkstore.storage.store import Store
 from zkstore.testing.servers import Server
 

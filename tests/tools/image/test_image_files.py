@@ -10,7 +10,7 @@ import yaml
 
 import tools.image
 from zkstore.admin import probes
-from zkstore.server.config import config as configuration
+from zkstore.server.config import loading
 from zkstore.server.view import ServerView
 
 FILES = Path(tools.image.__file__).parent
@@ -26,7 +26,7 @@ def test_composed_servers_make_one_ensemble_that_prometheus_watches(tmp_path: Pa
     targets = yaml.safe_load((MONITORING / "prometheus.yml").read_text())["scrape_configs"][0]["static_configs"]
     servers = {name: service for name, service in services.items() if name != "prometheus"}
     for number, (name, service) in enumerate(servers.items(), 1):
-        config, warnings = configuration.load(None, {}, {**service["environment"], "ZOO_DATA_DIR": str(tmp_path)})
+        config, warnings = loading.load(None, {}, {**service["environment"], "ZOO_DATA_DIR": str(tmp_path)})
         assert warnings == []
         assert config.ensemble is not None
         assert [(me := config.ensemble.me).server_id, me.addresses[0].host] == [number, name]

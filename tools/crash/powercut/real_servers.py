@@ -35,7 +35,7 @@ from zkstore.model import record as records
 from zkstore.model.tree import Tree
 from zkstore.net.peers.links import PeerLinks
 from zkstore.protocol.messages import Ack, EpochAck, LinkMessage, NewLeaderAck
-from zkstore.server.config import config as configuration
+from zkstore.server.config import loading
 from zkstore.server.process import serve
 from zkstore.server.runtime import logs
 
@@ -57,7 +57,7 @@ def main(arguments: list[str]) -> None:
     """Run a server and record it."""
     root, file = Path(arguments[0]), Path(arguments[1])
     about, flags = json.loads(arguments[2]), json.loads(arguments[3])
-    config, _ = configuration.load(Path(arguments[4]) if arguments[4:] else None, flags, {})
+    config, _ = loading.load(Path(arguments[4]) if arguments[4:] else None, flags, {})
     logs.configure(sys.stderr, "info", {})
     begun = _begun(root, about)
     recorder = Recorder(root, about, None if about["is_member"] else _reply_marker)

@@ -18,7 +18,7 @@ import lmdb
 from tools.crash.powercut.disk import Image
 from tools.crash.powercut.oracle import RecoveredState, content_of
 from zkstore.errors import DamageError, StorageError, ZkStoreError
-from zkstore.server.config import config as configuration
+from zkstore.server.config import loading
 from zkstore.server.config.config import Config
 from zkstore.server.member import boot
 from zkstore.storage import lmdb_probe, snapshots
@@ -122,7 +122,7 @@ def _member_of_three() -> Config:
     with tempfile.NamedTemporaryFile("w", suffix=".cfg") as file:
         file.write(f"dataDir=/nonexistent\n{lines}")
         file.flush()
-        return configuration.load(Path(file.name), {"my_id": "1"}, {})[0]
+        return loading.load(Path(file.name), {"my_id": "1"}, {})[0]
 
 
 def _snapshot(snapshot: snapshots.Snapshot) -> int | None:

@@ -15,8 +15,7 @@ from zkstore.net.http.routes import Route, Routes
 from zkstore.net.http.server import HttpServer
 from zkstore.net.listeners import ClientAuth, Encryption, Listener, listen
 from zkstore.net.tls.certificates import METRICS_SETTING_NAMES, Certificates, TlsSettings
-from zkstore.server.config.config import Config
-from zkstore.server.config.settings import DEFAULT_METRICS_PORT
+from zkstore.server.config.config import DEFAULT_METRICS_PORT, Config
 from zkstore.server.runtime import descriptors
 from zkstore.server.view import ServerView
 

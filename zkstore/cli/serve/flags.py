@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-from enum import Enum
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -11,10 +10,8 @@ from typing import Final
 from zkstore.cli.common.parsing import Parser
 from zkstore.server.access.authentication import HOW_TO_LOG_IN
 from zkstore.server.config import setting_values
-from zkstore.server.config.config import Config
-from zkstore.server.config.ensemble_config import EnsembleConfig
-from zkstore.server.config.setting_values import Setting
-from zkstore.server.config.settings import ENSEMBLE_FIELDS, SETTINGS
+from zkstore.server.config.declaration import Setting
+from zkstore.server.config.settings import SETTINGS
 from zkstore.server.config.sources import PREFIX
 from zkstore.server.process import UNTIL_STDIN_ENDS
 
@@ -153,23 +150,9 @@ def _metavar(setting: Setting) -> str:
 
 def _help(setting: Setting, *, with_key: bool) -> str:
     notes = [setting.key] if with_key else []
-    if "default" not in setting.help and (default := _default_text(setting)):
-        notes.append(f"default: {default}")
+    if "default" not in setting.help and setting.default_text:
+        notes.append(f"default: {setting.default_text}")
     text = f"{setting.help} ({'; '.join(notes)})" if notes else setting.help
     if setting.secret:
         text += f"; put it in CONFIG or {PREFIX}{setting.field.upper()} instead, because `ps` shows flags"
     return text
-
-
-def _default_text(setting: Setting) -> str:
-    owner = EnsembleConfig if setting.field in ENSEMBLE_FIELDS else Config
-    field = owner.__dataclass_fields__.get(setting.field)
-    match None if field is None else field.default:
-        case None:
-            return ""
-        case bool(value):
-            return str(value).lower()
-        case frozenset(items) | tuple(items):
-            return ",".join(sorted(getattr(item, "name", item).replace("TLSv1_", "TLSv1.") for item in items))
-        case value:
-            return str(value.value if isinstance(value, Enum) else value)

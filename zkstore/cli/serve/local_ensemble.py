@@ -32,7 +32,7 @@ from zkstore.consensus import membership
 from zkstore.consensus.membership import Member
 from zkstore.errors import ConfigError
 from zkstore.server.config import server_lines, settings, sources
-from zkstore.server.config.ensemble_config import MY_ID_FILE
+from zkstore.server.config.myid import MY_ID_FILE
 from zkstore.server.config.sources import PREFIX
 from zkstore.server.process import UNTIL_STDIN_ENDS
 from zkstore.version import VERSION

@@ -21,8 +21,7 @@ from zkstore.common import failpoints
 from zkstore.errors import ConfigError, ZkStoreError
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.server.access import owner_token
-from zkstore.server.config import config as configuration
-from zkstore.server.config import setting_values, settings
+from zkstore.server.config import loading, setting_values, settings
 from zkstore.server.config.config import Config
 from zkstore.server.process import serve, stop_on_stdin_eof
 from zkstore.server.runtime import logs
@@ -55,7 +54,7 @@ def main(
     if count is not None:
         return _run_local_ensemble(count, config_path, flags)
     try:
-        config, warnings = configuration.load(config_path, flags, os.environ)
+        config, warnings = loading.load(config_path, flags, os.environ)
         failpoints.arm_from(os.environ)
     except ConfigError as error:
         print(f"zkstore {command}: {shorten(str(error), MESSAGE_CHARACTERS_MAX)}", file=sys.stderr)

@@ -2,29 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from zkstore.common import decoding
 from zkstore.consensus import wildcard_hosts
-from zkstore.consensus.membership import SERVER_ID_MAX, WILDCARDS, Member, Membership
+from zkstore.consensus.membership import WILDCARDS, Member, Membership
 from zkstore.consensus.settings import INIT_LIMIT_TICKS, SYNC_LIMIT_TICKS
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import Encryption
+from zkstore.server.config.ensemble_settings import EnsembleSettings
 from zkstore.server.config.setting_values import ensemble_secrets
-from zkstore.server.config.tidying import tidied
 
 if TYPE_CHECKING:
     from zkstore.net.peers.authentication import EnsembleSecret
     from zkstore.net.tls.certificates import TlsSettings
 
-MY_ID_FILE: Final = "myid"
-"""In the data directory: a server's own id, and nothing else."""
-
 _ALL_INTERFACES: Final = "0.0.0.0"
-_HOW_TO_SAY_WHO: Final = "write it into that file, or give --my-id (ZKSTORE_MY_ID, ZOO_MY_ID)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,28 +108,28 @@ class EnsembleConfig:
         return wildcard_hosts.lacks_routable_address(self.membership, self.server_id)
 
 
-def build(membership: Membership, server_id: int, values: Mapping[str, Any]) -> EnsembleConfig:
-    """The part of a member; `values` go by the fields of `settings.ENSEMBLE_FIELDS`. Raises ConfigError."""
+def build(membership: Membership, server_id: int, settings: EnsembleSettings) -> EnsembleConfig:
+    """Combine the members and the settings. Raises ConfigError."""
     own_line = membership.by_id[server_id]
-    encryption, dials_tls = Encryption.NONE, values.get("quorum_tls", False)
-    if values.get("quorum_port_unification", False):
+    encryption, dials_tls = Encryption.NONE, settings.quorum_tls
+    if settings.quorum_port_unification:
         encryption = Encryption.EITHER
     elif dials_tls:
         encryption = Encryption.TLS
     return EnsembleConfig(
         server_id=server_id,
         membership=wildcard_hosts.on_one_machine(membership),
-        standalone_enabled=values.get("standalone_enabled", True),
-        init_limit=values.get("init_limit", INIT_LIMIT_TICKS),
-        sync_limit=values.get("sync_limit", SYNC_LIMIT_TICKS),
-        listens_everywhere=values.get("quorum_listens_everywhere", False) or _names_all_interfaces(own_line),
+        standalone_enabled=settings.standalone_enabled,
+        init_limit=settings.init_limit,
+        sync_limit=settings.sync_limit,
+        listens_everywhere=settings.quorum_listens_everywhere or _names_all_interfaces(own_line),
         encryption=encryption,
         dials_tls=dials_tls,
-        tls=None if encryption is Encryption.NONE else tls_settings(values),
-        secret=_secret(values),
-        holds_version=values.get("upgrade_hold", False),
-        is_apaches="observe" in values,
-        login=_login(values),
+        tls=None if encryption is Encryption.NONE else tls_settings(settings),
+        secret=_secret(settings),
+        holds_version=settings.upgrade_hold,
+        is_apaches=bool(settings.observe),
+        login=_login(settings),
     )
 
 
@@ -142,9 +137,9 @@ def _names_all_interfaces(line: Member) -> bool:
     return any(address.host in WILDCARDS for address in line.addresses)
 
 
-def _secret(values: Mapping[str, Any]) -> EnsembleSecret | None:
-    secrets, path = values.get("ensemble_secret"), values.get("ensemble_secret_file")
-    is_optional = values.get("ensemble_secret_optional", False)
+def _secret(settings: EnsembleSettings) -> EnsembleSecret | None:
+    secrets, path = settings.ensemble_secret, settings.ensemble_secret_file
+    is_optional = settings.ensemble_secret_optional
     if path is not None:
         if secrets is not None:
             raise ConfigError(
@@ -163,8 +158,8 @@ def _secret(values: Mapping[str, Any]) -> EnsembleSecret | None:
     return EnsembleSecret(secrets, is_optional)
 
 
-def _login(values: Mapping[str, Any]) -> tuple[str, str] | None:
-    user, password = values.get("observe_user"), values.get("observe_password")
+def _login(settings: EnsembleSettings) -> tuple[str, str] | None:
+    user, password = settings.observe_user, settings.observe_password
     if (user is None) is not (password is None):
         raise ConfigError("zkstore.observeUser and zkstore.observePassword belong together; give both or none")
     return None if user is None else (user, str(password))
@@ -183,73 +178,38 @@ def _read_secrets(path: Path) -> tuple[str, ...]:
         raise ConfigError(f"{label}: cannot be read ({error.strerror}); make it readable for this user") from None
 
 
-def tls_settings(values: Mapping[str, Any]) -> TlsSettings:
+def tls_settings(settings: EnsembleSettings) -> TlsSettings:
     """TLS between servers: both sides show a certificate, and check the other's. Raises ConfigError."""
     from zkstore.net.tls.certificates import PEER_SETTING_NAMES, TlsSettings
 
-    for needed, name in (
-        ("quorum_tls_certificate_file", PEER_SETTING_NAMES.key_store),
-        ("quorum_tls_ca_file", PEER_SETTING_NAMES.trust_store),
-    ):
-        if needed not in values:
-            raise ConfigError(
-                f"sslQuorum and portUnification need {name} (--{needed.replace('_', '-')}): name a PEM file, or give "
-                "neither of them to let servers talk without TLS"
-            )
-    versions = values.get("quorum_tls_protocols", values.get("quorum_tls_protocol"))
-    checks_names = values.get("quorum_tls_checks_names", True)
-    return TlsSettings(
-        certificate_file=values["quorum_tls_certificate_file"],
-        key_file=values.get("quorum_tls_key_file"),
-        key_password=values.get("quorum_tls_key_password"),
-        key_password_file=values.get("quorum_tls_key_password_file"),
-        ca_file=values["quorum_tls_ca_file"],
-        ca_password=values.get("quorum_tls_ca_password"),
-        ca_password_file=values.get("quorum_tls_ca_password_file"),
-        crl_file=values.get("quorum_tls_crl_file"),
-        ciphers=values.get("quorum_tls_ciphers", ()),
+    if settings.quorum_tls_certificate_file is None:
+        raise _missing_store(PEER_SETTING_NAMES.key_store, "--quorum-tls-certificate-file")
+    if settings.quorum_tls_ca_file is None:
+        raise _missing_store(PEER_SETTING_NAMES.trust_store, "--quorum-tls-ca-file")
+    versions = settings.quorum_tls_protocols or settings.quorum_tls_protocol
+    checks_names = settings.quorum_tls_checks_names
+    tls = TlsSettings(
+        certificate_file=settings.quorum_tls_certificate_file,
+        key_file=settings.quorum_tls_key_file,
+        key_password=settings.quorum_tls_key_password,
+        key_password_file=settings.quorum_tls_key_password_file,
+        ca_file=settings.quorum_tls_ca_file,
+        ca_password=settings.quorum_tls_ca_password,
+        ca_password_file=settings.quorum_tls_ca_password_file,
+        crl_file=settings.quorum_tls_crl_file,
+        ciphers=settings.quorum_tls_ciphers,
         checks_names=checks_names,
-        checks_callers=checks_names and values.get("quorum_tls_checks_callers", True),
+        checks_callers=checks_names and settings.quorum_tls_checks_callers,
         names=PEER_SETTING_NAMES,
-        **({} if versions is None else {"versions": versions}),
     )
+    return tls if versions is None else replace(tls, versions=versions)
 
 
-def my_id_file(data_dir: Path) -> Path:
-    """The file that says to which server a data directory belongs."""
-    return data_dir / MY_ID_FILE
-
-
-def find_server_id(data_dir: Path, given_id: int | None, label: str) -> int:
-    """This server's id, from a setting or from the file `myid`. If both give one, they must agree.
-
-    Raises:
-        ConfigError: neither gives one, the file makes no sense, or it contradicts the setting at `label`.
-    """
-    path = my_id_file(data_dir)
-    try:
-        text = decoding.decode(path.read_bytes())
-    except FileNotFoundError:
-        if given_id is None:
-            raise ConfigError(
-                f"{path}: no such file, so this server does not know which of the ensemble's servers it is; "
-                f"{_HOW_TO_SAY_WHO}: the N of its own server.N line"
-            ) from None
-        return given_id
-    except OSError as error:
-        is_denied = isinstance(error, PermissionError)
-        advice = "make it readable for this user" if is_denied else "put this server's number there as text"
-        raise ConfigError(f"{path}: cannot be read ({error.strerror}); {advice}") from None
-    first_line = next(filter(None, map(str.strip, decoding.lines(text))), "")  # no server looks further
-    text = tidied(first_line, may_have_comment=True).value
-    if not (text.isascii() and text.isdecimal() and len(text) <= len(str(SERVER_ID_MAX))) or int(text) > SERVER_ID_MAX:
-        raise ConfigError(f"{path}: {text[:40]!r} is not a server's number; write one from 1 to {SERVER_ID_MAX}")
-    if given_id is not None and given_id != int(text):
-        raise ConfigError(
-            f"{label}={given_id}: {path} says that this data belongs to server {int(text)}; a server must not use "
-            "another one's data. Give each its own data directory, or correct one of the two numbers"
-        )
-    return int(text)
+def _missing_store(key: str, flag: str) -> ConfigError:
+    return ConfigError(
+        f"sslQuorum and portUnification need {key} ({flag}): name a PEM file, or give neither of them to let servers"
+        " talk without TLS"
+    )
 
 
 def advice(membership: Membership, server_id: int) -> list[str]:

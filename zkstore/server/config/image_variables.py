@@ -19,8 +19,8 @@ from typing import Final, NamedTuple
 from zkstore.common import decoding
 from zkstore.errors import ConfigError
 from zkstore.server.config import judging, settings, sources
+from zkstore.server.config.config import DEFAULT_CLIENT_PORT
 from zkstore.server.config.foreign_settings import OFF
-from zkstore.server.config.settings import DEFAULT_CLIENT_PORT
 from zkstore.server.config.sources import Given
 from zkstore.server.config.tidying import words
 

@@ -12,8 +12,9 @@ from typing import Any, Final, NamedTuple
 
 from zkstore.errors import ConfigError
 from zkstore.server.config import foreign_settings, setting_values, settings, sources
+from zkstore.server.config.declaration import Setting
 from zkstore.server.config.foreign_settings import OFF, SettingVerdict
-from zkstore.server.config.setting_values import EMPTY, UNSET, Adjusted, Setting, directory, is_known_provider
+from zkstore.server.config.setting_values import EMPTY, UNSET, Adjusted, directory, is_known_provider
 from zkstore.server.config.sources import Given
 
 logger = logging.getLogger(__name__)

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 
 from zkstore.common.checksum import crc32
 from zkstore.consensus.membership import WILDCARDS, Member, Membership, PeerAddress
-from zkstore.server.config.ensemble_config import find_server_id, my_id_file
+from zkstore.server.config.myid import find_server_id, my_id_file
 
 QUORUM_PORT: Final = 2888
 ELECTION_PORT: Final = 3888

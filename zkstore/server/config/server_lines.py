@@ -20,18 +20,17 @@ from zkstore.consensus.membership import Membership
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import ALL_INTERFACES
 from zkstore.server.config import (
-    ensemble_config,
     foreign_settings,
     observed_ensemble,
     setting_values,
     settings,
     sources,
 )
-from zkstore.server.config.ensemble_config import find_server_id
+from zkstore.server.config.config import DEFAULT_DATA_DIR
 from zkstore.server.config.judging import parse
+from zkstore.server.config.myid import find_server_id, my_id_file
 from zkstore.server.config.observed_ensemble import ObservedVoter
 from zkstore.server.config.precedence import SettingsSource
-from zkstore.server.config.settings import DEFAULT_DATA_DIR
 from zkstore.server.config.sources import Given
 
 _NUMBERLESS_KEY: Final = r"(server|group|weight)\..*"
@@ -208,7 +207,7 @@ def take_member_lines(ranked: list[SettingsSource], warnings: list[str]) -> OwnP
         server_id = find_server_id(values.get("data_dir", DEFAULT_DATA_DIR), values.get("my_id"), id_label)
         if server_id not in members.by_id:
             ids = ", ".join(map(str, sorted(members.by_id)))
-            who = id_label or ensemble_config.my_id_file(values.get("data_dir", DEFAULT_DATA_DIR))
+            who = id_label or my_id_file(values.get("data_dir", DEFAULT_DATA_DIR))
             raise ConfigError(
                 f"{lines.where}: there is no server.{server_id}, but {who} gives that number; there are {ids}"
             )
@@ -236,7 +235,7 @@ def _names_successor(lines: MemberLines | None, values: Mapping[str, Any]) -> bo
     if lines is None or len(lines.servers) == 1:
         return False
     data_dir = values.get("data_dir", DEFAULT_DATA_DIR)
-    is_known = "my_id" in values or ensemble_config.my_id_file(data_dir).exists()
+    is_known = "my_id" in values or my_id_file(data_dir).exists()
     return is_known and observed_ensemble.is_successor(values["observe"], read(lines))
 
 
@@ -261,7 +260,7 @@ def _take_id_as_images_do(
 ) -> None:
     """In ZooKeeper's images the file `myid` says who a server is, then the variable; else it is server 1."""
     given = winners.get("my_id")
-    file = ensemble_config.my_id_file(values.get("data_dir", DEFAULT_DATA_DIR))
+    file = my_id_file(values.get("data_dir", DEFAULT_DATA_DIR))
     if given is None and lines.where == "ZOO_SERVERS" and not file.exists():
         if len(lines.servers) > 1:
             warnings.append(

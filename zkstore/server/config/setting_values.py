@@ -1,4 +1,4 @@
-"""The parsers of settings' values, and `Setting`, the row that names one. An error says what to give instead."""
+"""The parsers for the values of settings. Their errors describe what a valid value looks like."""
 
 from __future__ import annotations
 
@@ -481,14 +481,3 @@ def ensemble_secrets(text: str) -> tuple[str, ...]:
             "prints; or several such secrets with commas between them"
         )
     return found
-
-
-class Setting(NamedTuple):
-    """One setting; `secret` values are not repeated in messages, those of `several` keys (`key.1`, `key.2`) add up."""
-
-    field: str
-    key: str
-    parse: ValueParser
-    help: str
-    secret: bool = False
-    several: bool = False

@@ -24,7 +24,7 @@ from zkstore.model.integers import hex_text
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.server.access import authentication
 from zkstore.server.cluster.ensemble_peers import EnsemblePeers
-from zkstore.server.config import config as configuration
+from zkstore.server.config import loading
 from zkstore.server.config.config import Config
 from zkstore.server.config.settings import BY_NAME
 from zkstore.server.member import boot
@@ -221,7 +221,7 @@ class Server:
                 path = self._lines_file
                 path.write_text("\n".join(self._lines) + "\n", encoding="utf-8")
                 values["my_id"] = str(self.server_id)
-            config, _ = configuration.load(path, values, environment.inherited())
+            config, _ = loading.load(path, values, environment.inherited())
         except (ConfigError, OSError) as error:
             raise ServerFailedError(f"server {self.server_id}: {error}") from error
         return config

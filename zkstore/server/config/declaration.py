@@ -1,0 +1,57 @@
+"""Declares a setting as a dataclass field that also carries its zoo.cfg key, its parser and its help."""
+
+from __future__ import annotations
+
+from dataclasses import field, fields
+from enum import Enum
+from ssl import TLSVersion
+from typing import Any, NamedTuple, TypeVar
+
+from zkstore.server.config.setting_values import ValueParser
+
+_T = TypeVar("_T")
+
+
+class Setting(NamedTuple):
+    """The description of one setting.
+
+    Attributes:
+        field: the attribute's name. It is also the name in a TOML file, of the flag (`--client-port`) and of the
+            variable (`ZKSTORE_CLIENT_PORT`), so it cannot change after a release.
+        key: the name in a zoo.cfg.
+        secret: the value is kept out of messages and of `repr`.
+        several: the values of `key.1`, `key.2` and so on are combined.
+    """
+
+    field: str
+    default: object
+    key: str
+    parse: ValueParser
+    help: str
+    secret: bool
+    several: bool
+
+    @property
+    def default_text(self) -> str:
+        """The default as a user would write it, or "" if there is none."""
+        match self.default:
+            case None:
+                return ""
+            case bool(value):
+                return str(value).lower()
+            case frozenset(items) | tuple(items):
+                names = (item.name.replace("_", ".") if isinstance(item, TLSVersion) else item for item in items)
+                return ",".join(sorted(names))
+            case value:
+                return str(value.value if isinstance(value, Enum) else value)
+
+
+def setting(default: _T, key: str, parse: ValueParser, text: str, *, secret: bool = False, several: bool = False) -> _T:
+    """Return a dataclass field that is a setting. Like `dataclasses.field`, it has the type of its default."""
+    declared = {"key": key, "parse": parse, "help": text, "secret": secret, "several": several}
+    return field(default=default, repr=not secret, metadata=declared)
+
+
+def settings_of(cls: type[Any]) -> tuple[Setting, ...]:
+    """Return the settings that a dataclass declares, in the order of its fields."""
+    return tuple(Setting(each.name, each.default, **each.metadata) for each in fields(cls) if each.metadata)

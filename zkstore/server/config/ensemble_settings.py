@@ -1,0 +1,87 @@
+"""`EnsembleSettings`, the settings that only concern members and observers of an ensemble."""
+
+from __future__ import annotations
+
+import ssl
+from dataclasses import dataclass
+from pathlib import Path
+
+from zkstore.consensus.membership import SERVER_ID_MAX
+from zkstore.consensus.settings import INIT_LIMIT_TICKS, SYNC_LIMIT_TICKS
+from zkstore.server.config import setting_values as parse
+from zkstore.server.config.declaration import setting
+from zkstore.server.config.observed_ensemble import ObservedVoter, observed_voters
+
+
+@dataclass(eq=False, repr=False)  # It only lives during loading, and generating those methods slows down the start.
+class EnsembleSettings:
+    """The values as the user set them. `ensemble_config.build` combines them with the server.N lines."""
+
+    # fmt: off
+    # Observing an Apache ZooKeeper ensemble.
+    observe: tuple[ObservedVoter, ...] = setting((), "zkstore.observe", observed_voters,
+        "voters of an Apache ZooKeeper ensemble to observe (zk1:2888,zk2:2888); a server with its own server.N "
+        "lines observes until `zkstore takeover`")
+    observe_user: str | None = setting(None, "zkstore.observeUser", str,
+        "user name for an observed ensemble that has quorum.auth.enableSasl")
+    observe_password: str | None = setting(None, "zkstore.observePassword", str,
+        "password of zkstore.observeUser", secret=True)
+
+    # Members of an ensemble.
+    my_id: int | None = setting(None, "zkstore.myId", parse.whole_number(0, SERVER_ID_MAX),
+        "this server's id, the N of its server.N line; the file myid can give it too")
+    peer_type: str | None = setting(None, "peerType", parse.peer_type,
+        "this server's role, participant or observer; its server.N line overrides it")
+    dynamic_config_file: Path | None = setting(None, "dynamicConfigFile", parse.file,
+        "file with the server.N lines that the ensemble starts with")
+    standalone_enabled: bool = setting(True, "standaloneEnabled", parse.boolean,
+        "run standalone if there is only one server.N line; false makes an ensemble of one")
+    init_limit: int = setting(INIT_LIMIT_TICKS, "initLimit", parse.whole_number(1),
+        "ticks that a server may take to catch up with the leader")
+    sync_limit: int = setting(SYNC_LIMIT_TICKS, "syncLimit", parse.whole_number(1),
+        "ticks without a message after which a server is considered down")
+    quorum_listens_everywhere: bool = setting(False, "quorumListenOnAllIPs", parse.boolean,
+        "listen for other servers on every interface")
+    ensemble_secret: tuple[str, ...] | None = setting(None, "zkstore.ensembleSecret", parse.ensemble_secrets,
+        "secret by which the servers authenticate, the same on all; a second one after a comma is accepted too",
+        secret=True)
+    ensemble_secret_file: Path | None = setting(None, "zkstore.ensembleSecretFile", parse.file,
+        "file with the secret by which the servers authenticate; or set ZKSTORE_ENSEMBLE_SECRET")
+    ensemble_secret_optional: bool = setting(False, "zkstore.ensembleSecretOptional", parse.boolean,
+        "also accept servers without the ensemble's secret, while you roll it out")
+    ensemble_proof: bool = setting(False, "quorum.auth.enableSasl", parse.boolean,
+        "refuse to start without an ensemble secret or sslQuorum")
+    upgrade_hold: bool = setting(False, "zkstore.upgradeHold", parse.boolean,
+        "keep the ensemble on formats that the previous release reads; set on all servers, it goes back to them")
+
+    # TLS between servers.
+    quorum_tls: bool = setting(False, "sslQuorum", parse.boolean, "use TLS between servers")
+    quorum_port_unification: bool = setting(False, "portUnification", parse.boolean,
+        "accept other servers both with and without TLS")
+    quorum_tls_certificate_file: Path | None = setting(None, "ssl.quorum.keyStore.location", parse.store,
+        "certificate and private key for TLS between servers: PEM, PKCS12 or JKS")
+    quorum_tls_key_file: Path | None = setting(None, "zkstore.quorumTlsKeyFile", parse.file,
+        "PEM file of the private key for TLS between servers, if the key store lacks it")
+    quorum_tls_key_password: str | None = setting(None, "ssl.quorum.keyStore.password", str,
+        "password of the key store for TLS between servers", secret=True)
+    quorum_tls_key_password_file: Path | None = setting(None, "ssl.quorum.keyStore.passwordPath", parse.file,
+        "file with the password of the key store for TLS between servers")
+    quorum_tls_ca_file: Path | None = setting(None, "ssl.quorum.trustStore.location", parse.store,
+        "authorities that issue servers' certificates: PEM, PKCS12 or JKS")
+    quorum_tls_ca_password: str | None = setting(None, "ssl.quorum.trustStore.password", str,
+        "password of the trust store for TLS between servers", secret=True)
+    quorum_tls_ca_password_file: Path | None = setting(None, "ssl.quorum.trustStore.passwordPath", parse.file,
+        "file with the password of the trust store for TLS between servers")
+    quorum_tls_crl_file: Path | None = setting(None, "zkstore.quorumTlsCrlFile", parse.file,
+        "PEM file that lists servers' revoked certificates")
+    quorum_tls_protocol: frozenset[ssl.TLSVersion] | None = setting(None, "ssl.quorum.protocol", parse.tls_version,
+        "the only TLS version between servers, unless ssl.quorum.enabledProtocols is set")
+    quorum_tls_protocols: frozenset[ssl.TLSVersion] | None = setting(
+        None, "ssl.quorum.enabledProtocols", parse.tls_versions, "TLS versions between servers")
+    quorum_tls_ciphers: tuple[str, ...] = setting((), "ssl.quorum.ciphersuites", parse.ciphers,
+        "TLS ciphers between servers, by their standard names")
+    quorum_tls_checks_names: bool = setting(True, "ssl.quorum.hostnameVerification", parse.boolean,
+        "check that a server's certificate names its host")
+    quorum_tls_checks_callers: bool = setting(True, "ssl.quorum.clientHostnameVerification", parse.boolean,
+        "also check the host in the certificate of a server that connects to this one")
+    # fmt: on

@@ -1,0 +1,192 @@
+"""Builds a `Config` from flags, environment variables and a file.
+
+The file is a zoo.cfg, or TOML if its name ends in `.toml`. Both accept a setting by its zoo.cfg key or its field name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from zkstore import limits
+from zkstore.consensus.membership import WILDCARDS
+from zkstore.errors import ConfigError
+from zkstore.server.config import ensemble_config, observed_ensemble, precedence, server_lines
+from zkstore.server.config.config import ALWAYS_ALLOWED_WORDS, DEFAULT_DATA_DIR, Config
+from zkstore.server.config.config_warnings import warnings_for
+from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.config.ensemble_settings import EnsembleSettings
+from zkstore.server.config.judging import acted_on, overruled, parse, requires_proof, shown
+from zkstore.server.config.observed_ensemble import ObservedVoter
+from zkstore.server.config.server_lines import OwnPlace
+from zkstore.server.config.setting_values import INT_MAX
+from zkstore.server.config.settings import ENSEMBLE_FIELDS
+from zkstore.server.config.sources import Given
+
+
+def load(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[str, str]) -> tuple[Config, list[str]]:
+    """The configuration, and the warnings for its author.
+
+    Without `config_path` no file is read, except `$ZOO_CONF_DIR/zoo.cfg` where it exists. `flags` go by
+    the fields of `Config`.
+
+    Raises:
+        ConfigError: a file that cannot be read, a value that makes no sense, or a setting that asks for
+            protection or replication which this server would not give.
+    """
+    gathered = precedence.gather(config_path, flags, environ)
+    default_dir = DEFAULT_DATA_DIR.absolute()
+    warnings = [*gathered.notes, *precedence.use_image_data_dir(gathered, default_dir)]
+    place = server_lines.take_member_lines(gathered.sources, warnings)
+    winners: dict[str, Given] = {}
+    settled: dict[str, Given] = {}
+    for source in gathered.sources:
+        by_field = acted_on(source.given, warnings, is_member=place is not None)
+        if source.is_settled:
+            warnings.extend(overruled(settled, by_field))
+            settled.update(by_field)
+        winners.update(by_field)
+    if "data_dir" not in winners:
+        warnings.extend(precedence.data_dir_advice(gathered, default_dir))
+    if place is None:  # Files for a standalone server may set these to 0.
+        winners = {name: given for name, given in winners.items() if name not in ("init_limit", "sync_limit")}
+    elif (demand := requires_proof(given for source in gathered.sources for given in source.given)) is not None:
+        winners["ensemble_proof"] = demand
+    values = parse(winners, warnings)
+    of_ensemble = EnsembleSettings(**{name: values[name] for name in values.keys() & ENSEMBLE_FIELDS})
+    config = _with_admin_tls(_build(values, winners), values, of_ensemble)
+    if place is not None:
+        config = _join(config, place, of_ensemble, winners, warnings)
+        is_zoo_cfg = (
+            gathered.path is not None and place.source == str(gathered.path) and gathered.path.suffix.lower() != ".toml"
+        )
+        if config.reconfig_enabled and is_zoo_cfg and config.ensemble is not None:
+            config = replace(config, ensemble=config.ensemble.in_file(gathered.path))
+    elif of_ensemble.peer_type == "observer":
+        raise ConfigError(
+            f"{shown(winners['peer_type'])}: this server is standalone, so it cannot be an observer; "
+            "name the servers of its ensemble by server.N lines"
+        )
+    elif not of_ensemble.standalone_enabled:
+        warnings.append(
+            f"{shown(winners['standalone_enabled'])}: no server.N line names a server, so this one stands alone, and no"
+            " other can join it"
+        )
+    warnings += warnings_for(config, winners)
+    return config, warnings
+
+
+# --- a member's part ------------------------------------------------------------------------------
+
+
+def _join(
+    config: Config,
+    place: OwnPlace,
+    settings: EnsembleSettings,
+    winners: Mapping[str, Given],
+    warnings: list[str],
+) -> Config:
+    """`config` with the part of a member. Raises ConfigError."""
+    membership, server_id, where, _, followed = place
+    ensemble = ensemble_config.build(membership, server_id, settings)
+    if followed:
+        ensemble = replace(ensemble, is_apaches=False)
+    if settings.ensemble_proof and not ensemble.has_proof:
+        raise ConfigError(
+            f"{shown(winners['ensemble_proof'])}: zkstore servers use a secret or certificates, not SASL; give "
+            "zkstore.ensembleSecretFile or sslQuorum=true, too"
+        )
+    role = "participant" if ensemble.me.is_voter else "observer"
+    if settings.peer_type not in (None, role):
+        warnings.append(f"{shown(winners['peer_type'])}: the line server.{server_id} overrides it with {role}")
+    if ensemble.tls is None:
+        unused = next((given for name, given in winners.items() if name.startswith("quorum_tls_")), None)
+        if unused is not None:
+            warnings.append(f"{unused.label}: without sslQuorum=true nothing is encrypted between servers")
+    if not ensemble.is_apaches:
+        warnings.extend(f"{where}: {text}" for text in ensemble_config.advice(membership, server_id))
+        hosts = {config.client_host, config.secure_client_host}
+        if hosts & {*WILDCARDS, *(address.host for address in ensemble.me.addresses)}:
+            warnings.extend(
+                f"{where}: server.{server_id} uses port {port} both for other servers and for clients; give one"
+                " of the two another port"
+                for port in sorted(ensemble.own_ports & {config.client_port, config.secure_client_port})
+            )
+    if followed:
+        ensemble = _following(ensemble, followed, settings)
+    return replace(config, ensemble=ensemble)
+
+
+def _following(
+    successor: EnsembleConfig, voters: Sequence[ObservedVoter], settings: EnsembleSettings
+) -> EnsembleConfig:
+    """This server's part in Apache's ensemble, until the `successor` takes over."""
+    server_id = observed_ensemble.id_there(successor.server_id)
+    there = ensemble_config.build(observed_ensemble.membership(voters, server_id), server_id, settings)
+    return replace(there, successor=successor)
+
+
+# --- the server's own settings ----------------------------------------------------------------------
+
+
+def _with_admin_tls(config: Config, values: Mapping[str, Any], of_ensemble: EnsembleSettings) -> Config:
+    """ZooKeeper's HTTP port goes by `ssl.quorum.*`, even on a server alone. Here `ssl.*` comes first where it is given.
+
+    Raises ConfigError.
+    """
+    if not config.admin_speaks_tls:
+        return config
+    has_own = config.tls_certificate_file is not None
+    if has_own and config.admin_needs_client_auth and config.tls_ca_file is None:
+        raise ConfigError(
+            "admin.needClientAuth=true needs ssl.trustStore.location: name a file with the authorities that"
+            " issue clients' certificates"
+        )
+    if not has_own and {"quorum_tls_certificate_file", "quorum_tls_ca_file"} <= values.keys():
+        config = replace(config, admin_quorum_tls=ensemble_config.tls_settings(of_ensemble))
+    # The settings that belong to the certificate come first; the other port's fill in what they leave open.
+    prefixes = ("tls_", "quorum_tls_") if has_own else ("quorum_tls_", "tls_")
+    protocols = (values.get(prefix + name) for prefix in prefixes for name in ("protocols", "protocol"))
+    ciphers = (values.get(f"{prefix}ciphers") for prefix in prefixes)
+    return replace(
+        config,
+        admin_tls_protocols=next(filter(None, protocols), frozenset()),
+        admin_tls_ciphers=next(filter(None, ciphers), ()),
+    )
+
+
+def _build(parsed: Mapping[str, Any], winners: Mapping[str, Given]) -> Config:
+    """The `Config` without its `ensemble`."""
+    values = {name: value for name, value in parsed.items() if name not in ENSEMBLE_FIELDS}
+    _settle_session_timeouts(values, winners)
+    if values.get("secure_client_port") is not None:
+        values.setdefault("client_port", None)  # A server that is only told of TLS has no plain port.
+    elif "client_port" in values and values["client_port"] is None:
+        raise ConfigError(f"{shown(winners['client_port'])}: clients need a port; give this one or secureClientPort")
+    if "tls_protocol" in values:
+        values.setdefault("tls_protocols", values.pop("tls_protocol"))
+    words = values.get("four_letter_words", frozenset()) | ALWAYS_ALLOWED_WORDS
+    if values.get("read_only_mode", False):
+        words |= {"isro"}
+    return replace(Config(), **{**values, "four_letter_words": words})
+
+
+def _settle_session_timeouts(values: dict[str, Any], winners: Mapping[str, Given]) -> None:
+    """Fill in the bounds that follow from the tick, and refuse bounds that let no timeout through."""
+    tick_ms = values.get("tick_ms", limits.TICK_MS)
+    if values.get("session_timeout_ms_min") is None:
+        values["session_timeout_ms_min"] = limits.SESSION_TIMEOUT_TICKS_MIN * tick_ms
+    if values.get("session_timeout_ms_max") is None:
+        values["session_timeout_ms_max"] = limits.SESSION_TIMEOUT_TICKS_MAX * tick_ms
+    low, high = values["session_timeout_ms_min"], values["session_timeout_ms_max"]
+    if high > INT_MAX:
+        label = winners["tick_ms"].label
+        raise ConfigError(f"{label}={tick_ms}: sessions of {high} ms are too long for clients; give a shorter tick")
+    if low > high:
+        given = winners.get("session_timeout_ms_min") or winners["session_timeout_ms_max"]
+        raise ConfigError(
+            f"{given.label}={given.value}: the shortest session timeout ({low} ms) is above the longest ({high} ms); "
+            "give minSessionTimeout and maxSessionTimeout so that the first is not above the second"
+        )
