@@ -1,9 +1,9 @@
-"""What users' programs and scripts hold on to: commands, flags, settings, public names, the fields of what --json says.
+"""Lists zkstore's public surface: commands, flags, settings, public Python names, and the fields of --json output.
 
     python tools/surface.py data/samples/released/82d0f0f/stopped.tar.gz
 
-prints it as JSON. `missing` compares two of them. To see the fields, the commands are run on a copy of a data
-directory, a tar that `tools/release_samples.py` made.
+prints it as JSON, and `missing` compares two such lists. To find the fields, it runs the commands on a copy of a sample
+data directory, a tar archive made by `tools.release.samples`.
 """
 
 from __future__ import annotations
@@ -46,13 +46,13 @@ MODULES: Final = (
     "zkstore.testing.servers",
     "zkstore.testing.pytest_plugin",
 )
-"""Where a program may import from."""
+"""The modules that users may import from."""
 
 _FLAG: Final = re.compile(r"(?<![\w-])--?[a-zA-Z][\w-]*")
 _MARKS: Final[dict[object, str]] = {Parameter.KEYWORD_ONLY: "*", Parameter.VAR_KEYWORD: "**"}
 _TOOLS: Final = Path(__file__).parents[1]
 _EXTENSION_LABELS: Final = {f"zk_{state}_zkstore_extension" for state in ExtensionState}
-"""Which of these a server shows depends on its installation, not on its release."""
+"""Which of these labels a server reports depends on its installation, not on its release."""
 
 _EXAMPLES: Final = (
     *(f"inspect DATA {question} --json" for question in ("summary", "sessions", "verify", "top", "log --limit 0")),
@@ -75,18 +75,18 @@ _EXAMPLES: Final = (
     "shell --server SERVER --json stat /app",
     "shell --server SERVER --json getAcl /app",
 )
-"""Commands with --json. DATA, HOME and SERVER are replaced; the part before the first of them names what is said."""
+"""The commands whose JSON fields are recorded. DATA, HOME and SERVER are placeholders."""
 _WORDS: Final = ("mntr", "srvr", "conf")
 _LABEL: Final = re.compile(r"^[^\t=:]+(?=[\t=:])", re.MULTILINE)
 
 
 def surface(sample: Path) -> Surface:
-    """All of it, of the code that runs here."""
+    """Return the surface of the current checkout."""
     return {"flags": flags(), "names": names(), "fields": fields(sample)}
 
 
 def missing(before: Surface, now: Surface) -> list[str]:
-    """What somebody may hold on to that is gone, each as a line that names it."""
+    """Return one line for each part of `before` that is gone or incompatible in `now`."""
     lost = []
     for kind, entries in before.items():
         for name, had in entries.items():
@@ -107,7 +107,7 @@ def missing(before: Surface, now: Surface) -> list[str]:
 
 
 def flags() -> dict[str, list[str] | None]:
-    """By command; `settings` are those of a zoo.cfg."""
+    """Return the flags by command, and the zoo.cfg keys under `settings`."""
     found: dict[str, list[str] | None] = {"settings": sorted(setting.key for setting in SETTINGS)}
     for command in COMMANDS:
         found[command] = _flags_in(partial(zkstore, [command, "--help"]))
@@ -120,7 +120,7 @@ def flags() -> dict[str, list[str] | None]:
 
 
 def _flags_in(show_help: Callable[[], object]) -> list[str]:
-    # Wide, so that no flag is cut at the end of a line.
+    # Use a wide terminal, so that no flag is broken across lines.
     with patch.dict(os.environ, COLUMNS="1000"):
         return sorted(set(_FLAG.findall(_said(show_help))))
 
@@ -141,8 +141,10 @@ def _said(run: Callable[[], object]) -> str:
 
 
 def names() -> dict[str, list[str] | None]:
-    """Every public name, with the parameters of what can be called: `*` before those that only go by name, `=` after
-    those that may be left out."""
+    """Return every public name, with its parameters if it is callable.
+
+    A leading `*` marks a keyword-only parameter, and a trailing `=` an optional one.
+    """
     found: dict[str, list[str] | None] = {}
     for module in map(import_module, MODULES):
         for name in _public(module):
@@ -168,13 +170,13 @@ def _public(module: ModuleType) -> Iterable[str]:
 
 
 def _parameters(value: object) -> list[str] | None:
-    value = getattr(value, "__wrapped__", value)  # a fixture
+    value = getattr(value, "__wrapped__", value)  # Unwrap a pytest fixture.
     value = getattr(value, "__func__", value)
     if not (isfunction(value) or isclass(value)) or (isclass(value) and issubclass(value, Enum)):
         return None
     try:
         parameters = signature(value).parameters.values()
-    except ValueError:  # an exception that takes what every exception takes
+    except ValueError:  # An exception class without its own __init__ has no signature.
         return None
     return [_parameter(parameter) for parameter in parameters]
 
@@ -185,7 +187,7 @@ def _parameter(parameter: Parameter) -> str:
 
 
 def _changes(had: Sequence[str], has: Sequence[str]) -> Iterable[str]:
-    """What breaks a call that was right: a parameter gone, in another place, or one more that must be given."""
+    """Yield the changes that break existing calls: a parameter that is removed, moved, or newly required."""
     by_place = [each for each in had if not each.startswith("*")]
     known = {each.strip("*=") for each in has}
     takes_any = any(each.startswith("**") for each in has)
@@ -203,7 +205,7 @@ def _changes(had: Sequence[str], has: Sequence[str]) -> Iterable[str]:
 
 
 def fields(sample: Path) -> dict[str, list[str] | None]:
-    """Of the answers of commands with --json, and of the four-letter words of monitoring."""
+    """Return the fields of the --json output of `_EXAMPLES`, and the labels of mntr, srvr and conf."""
     found: dict[str, list[str] | None] = {}
     with tempfile.TemporaryDirectory() as home, tarfile.open(sample) as archive:
         old_releases.unpack(archive, Path(home))
@@ -241,7 +243,7 @@ def _values(text: str) -> list[Any]:
 
 
 def _paths(value: Any, at: str = "") -> Iterable[str]:
-    """Every field that there is, as `servers[].mode`."""
+    """Yield the path of every field in a JSON value, such as `servers[].mode`."""
     if isinstance(value, dict):
         for name, inner in value.items():
             yield f"{at}.{name}".lstrip(".")

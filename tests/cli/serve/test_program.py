@@ -1,4 +1,4 @@
-"""`zkstore serve`: its settings from the command line, and its exit codes; no server runs here."""
+"""The settings and exit codes of `zkstore serve`, with the server replaced by a stub."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ EndWith = Callable[[BaseException | None], Served]
 
 @pytest.fixture
 def end_with(monkeypatch: pytest.MonkeyPatch) -> EndWith:
-    """Instead of serving, note the configuration and end with that exception."""
+    """Replace the server with a stub that records the configuration and raises the given exception."""
 
     def end_with(failure: BaseException | None) -> Served:
         served: Served = []
@@ -43,7 +43,7 @@ def test_flags_become_settings(tmp_path: Path, end_with: EndWith) -> None:
     assert (config.data_dir, config.client_port, config.client_host, config.tick_ms) == (tmp_path, 0, "::1", 500)
 
 
-def test_the_line_for_others_goes_to_stdout_and_the_log_does_not(
+def test_the_ready_line_goes_to_stdout_and_the_log_to_stderr(
     end_with: EndWith, capsys: pytest.CaptureFixture[str]
 ) -> None:
     end_with(DamageError("the log is damaged"))
@@ -65,7 +65,7 @@ def test_the_line_for_others_goes_to_stdout_and_the_log_does_not(
         (KeyboardInterrupt(), 130),
     ],
 )
-def test_what_ends_the_server_is_one_line_and_an_exit_code(
+def test_a_fatal_error_gives_one_log_line_and_an_exit_code(
     end_with: EndWith,
     capsys: pytest.CaptureFixture[str],
     failure: BaseException,
@@ -76,14 +76,14 @@ def test_what_ends_the_server_is_one_line_and_an_exit_code(
     assert capsys.readouterr().err.count("\n") == 1
 
 
-def test_a_fault_of_ours_is_not_hidden(end_with: EndWith) -> None:
+def test_an_unexpected_exception_is_not_swallowed(end_with: EndWith) -> None:
     end_with(AssertionError("impossible"))
     with pytest.raises(AssertionError, match="impossible"):
         program.main([])
 
 
 @pytest.mark.parametrize("arguments", [["--tick-ms", "soon"], ["/nowhere/zoo.cfg"]])
-def test_a_setting_that_makes_no_sense_is_told_in_one_line(
+def test_an_invalid_setting_is_reported_in_one_line(
     end_with: EndWith, capsys: pytest.CaptureFixture[str], arguments: list[str]
 ) -> None:
     served = end_with(None)
@@ -94,7 +94,7 @@ def test_a_setting_that_makes_no_sense_is_told_in_one_line(
     assert error.count("\n") == 1
 
 
-def test_an_unknown_flag_is_wrong_usage(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unknown_flag_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as leaving:
         program.main(["--no-such-flag", "1"])
     assert leaving.value.code == 2

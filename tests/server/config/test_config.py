@@ -1,4 +1,4 @@
-"""What a server is told, from every source."""
+"""Loading a server's configuration from files, variables and flags."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -29,7 +29,7 @@ def refusal(directory: Path, *lines: str) -> str:
     return str(caught.value).replace(str(directory), "")
 
 
-def test_told_nothing_a_server_has_the_defaults() -> None:
+def test_without_settings_the_defaults_apply() -> None:
     assert load(None, {}, {}) == (Config(), [])
     assert Config().data_dir == Path("data")
     assert (Config().session_timeout_ms_min, Config().session_timeout_ms_max) == (4_000, 40_000)
@@ -45,7 +45,7 @@ def test_no_two_settings_share_a_name() -> None:
     assert len(names) == len(set(names))
 
 
-def test_a_zoo_cfg_as_people_have_it_is_taken_without_a_word(tmp_path: Path) -> None:
+def test_a_typical_zoo_cfg_loads_without_warnings(tmp_path: Path) -> None:
     config, warnings = load_lines(
         tmp_path,
         "dataLogDir=/log",
@@ -92,7 +92,7 @@ def test_a_zoo_cfg_as_people_have_it_is_taken_without_a_word(tmp_path: Path) -> 
     )
 
 
-def test_a_limit_of_connections_below_0_is_none(tmp_path: Path) -> None:
+def test_a_negative_connection_limit_means_no_limit(tmp_path: Path) -> None:
     config, _ = load_lines(tmp_path, "maxClientCnxns=-1", "maxCnxns=-1")
 
     assert (config.connections_per_address_max, config.connections_max) == (0, 0)
@@ -136,7 +136,7 @@ def test_the_container_images_variables_are_understood() -> None:
     assert config.four_letter_words == {"srvr", "ruok", "isro"}
 
 
-def test_the_images_directory_is_looked_into_when_no_file_is_named(tmp_path: Path) -> None:
+def test_the_images_config_directory_is_used_when_no_file_is_named(tmp_path: Path) -> None:
     assert load(None, {}, {"ZOO_CONF_DIR": str(tmp_path)}) == (Config(), [])
 
     zoo_cfg(tmp_path, "dataDir=/srv", "clientPort=2190")
@@ -196,13 +196,13 @@ def test_toml_takes_either_name_and_its_own_types(tmp_path: Path) -> None:
         ("request_throttle_max_requests=many", "request_throttle_max_requests=many: give a whole number from 0"),
     ],
 )
-def test_a_value_without_sense_is_named_with_its_place_and_with_what_would_do(
+def test_an_invalid_value_is_reported_with_its_location_and_the_valid_values(
     tmp_path: Path, line: str, complaint: str
 ) -> None:
     assert refusal(tmp_path, line).startswith(f"/zoo.cfg:2: {complaint}")
 
 
-def test_a_complaint_about_a_flag_or_a_variable_names_it() -> None:
+def test_an_error_in_a_flag_or_a_variable_names_it() -> None:
     with pytest.raises(ConfigError, match=r"^--client-port=x: give a whole number"):
         load(None, {"client_port": "x"}, {})
     with pytest.raises(ConfigError, match=r"^ZKSTORE_CLIENT_PORT=x: give a whole number"):
@@ -213,7 +213,7 @@ def test_a_complaint_about_a_flag_or_a_variable_names_it() -> None:
         load(None, {}, {"ZOO_CFG_EXTRA": "debug"})
 
 
-def test_a_zoo_cfg_that_names_no_tick_has_the_one_that_it_has_with_apaches_server(tmp_path: Path) -> None:
+def test_a_zoo_cfg_without_a_tick_gets_apaches_default(tmp_path: Path) -> None:
     config, warnings = load(zoo_cfg(tmp_path, "dataDir=/srv/zk", name="zookeeper.properties"), {}, {})
     assert (config.tick_ms, config.session_timeout_ms_min, config.session_timeout_ms_max) == (3_000, 6_000, 60_000)
     assert load(None, {}, {"ZOOKEEPER_CLIENT_PORT": "2181"})[0].tick_ms == 3_000
@@ -222,7 +222,7 @@ def test_a_zoo_cfg_that_names_no_tick_has_the_one_that_it_has_with_apaches_serve
     assert warnings == []
 
 
-def test_session_timeouts_that_let_nothing_through_are_refused(tmp_path: Path) -> None:
+def test_invalid_session_timeout_bounds_are_refused(tmp_path: Path) -> None:
     assert "shortest session timeout (9000 ms) is above the longest (8000 ms)" in refusal(
         tmp_path, "minSessionTimeout=9000", "maxSessionTimeout=8000"
     )
@@ -249,14 +249,14 @@ def test_session_timeouts_that_let_nothing_through_are_refused(tmp_path: Path) -
         ("server.1=a:2888:3888;2181;x:y", "give host:peerPort:electionPort[:role];[clientHost:]clientPort"),
     ],
 )
-def test_what_would_be_unsafe_to_leave_out_is_refused(tmp_path: Path, line: str, reason: str) -> None:
+def test_settings_that_are_unsafe_to_ignore_are_refused(tmp_path: Path, line: str, reason: str) -> None:
     complaint = refusal(tmp_path, line)
 
     assert complaint.startswith("/zoo.cfg:2: ")
     assert reason in complaint
 
 
-def test_what_is_asked_for_without_being_asked_for_is_fine(tmp_path: Path) -> None:
+def test_settings_that_match_the_built_in_behaviour_are_accepted(tmp_path: Path) -> None:
     _, warnings = load_lines(
         tmp_path,
         "client.portUnification=false",
@@ -307,13 +307,13 @@ def test_a_server_line_may_write_the_same_address_in_another_way(tmp_path: Path,
     assert (config.client_host, config.client_port) == ("::1", 2185)
 
 
-def test_a_server_line_without_a_client_host_leaves_the_address_alone(tmp_path: Path) -> None:
+def test_a_server_line_without_a_client_host_keeps_the_configured_address(tmp_path: Path) -> None:
     config, _ = load_lines(tmp_path, "clientPortAddress=127.0.0.1", "server.1=a:2888:3888;2185")
 
     assert (config.client_host, config.client_port) == ("127.0.0.1", 2185)
 
 
-def test_unknown_settings_are_warned_of_with_the_likely_one(tmp_path: Path) -> None:
+def test_an_unknown_setting_gets_a_warning_with_a_suggestion(tmp_path: Path) -> None:
     path = zoo_cfg(tmp_path, "dataDir=/srv", "tikTime=2000", "snapCuont=5", "whatever=1")
 
     _, warnings = load(path, {}, {"ZKSTORE_CLIENTPORT": "2181"})
@@ -326,14 +326,14 @@ def test_unknown_settings_are_warned_of_with_the_likely_one(tmp_path: Path) -> N
     ]
 
 
-def test_a_server_alone_says_that_it_has_no_local_sessions(tmp_path: Path) -> None:
+def test_a_standalone_server_warns_that_it_has_no_local_sessions(tmp_path: Path) -> None:
     config, warnings = load_lines(tmp_path, "localSessionsEnabled=true", "localSessionsUpgradingEnabled=true")
     assert config.local_sessions and config.local_sessions_upgrading
     assert len(warnings) == 1
     assert "localSessionsEnabled=true: a standalone server has no local sessions" in warnings[0]
 
 
-def test_throttling_is_told_by_zookeepers_keys(tmp_path: Path) -> None:
+def test_throttling_is_configured_by_zookeepers_keys(tmp_path: Path) -> None:
     config, warnings = load_lines(
         tmp_path,
         "connection_throttle_tokens=10",
@@ -377,7 +377,7 @@ def test_by_default_nothing_is_throttled_and_stale_requests_are_dropped_only_whe
     assert Config(throttle_tokens=1, throttle_freeze_ms=0).connection_throttle().take(0)
 
 
-def test_what_people_would_miss_is_warned_of(tmp_path: Path) -> None:
+def test_unsupported_settings_that_users_would_miss_get_a_warning(tmp_path: Path) -> None:
     _, warnings = load_lines(
         tmp_path,
         "forceSync=no",
@@ -412,7 +412,7 @@ def test_a_file_without_a_data_directory_gets_the_default_and_a_warning(tmp_path
     assert "no dataDir; using " in warning
 
 
-def test_a_file_that_cannot_be_read_is_a_sentence(tmp_path: Path) -> None:
+def test_an_unreadable_file_gives_a_clear_error(tmp_path: Path) -> None:
     (tmp_path / "latin.cfg").write_bytes(b"dataDir=/srv/\xe9")
     (tmp_path / "broken.toml").write_text("tick_ms = \n")
     (tmp_path / "odd.toml").write_text("tick_ms = 1.5")

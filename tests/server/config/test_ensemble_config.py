@@ -1,4 +1,4 @@
-"""What a member of an ensemble is told, from every source."""
+"""Loading the configuration of an ensemble member."""
 
 import ssl
 from pathlib import Path
@@ -55,27 +55,27 @@ def test_three_server_lines_make_a_member_of_an_ensemble(tmp_path: Path) -> None
     assert config.ensemble.me.addresses == (("zk2", 2888, 3888),)
 
 
-def test_one_port_for_clients_and_for_servers_is_told(tmp_path: Path) -> None:
+def test_using_one_port_for_clients_and_peers_gets_a_warning(tmp_path: Path) -> None:
     lines = ("server.1=zk1:2888:3888", "server.2=zk2:2181:3888", "server.3=zk3:2888:3888")
     [warning] = load_lines(tmp_path, "clientPort=2181", *lines)[1]
     assert "server.2 uses port 2181 both for other servers and for clients" in warning
     assert load_lines(tmp_path, "clientPort=2181", *lines, my_id="1")[1] == []
 
 
-def test_a_server_without_lines_stands_alone(tmp_path: Path) -> None:
+def test_a_server_without_server_lines_is_standalone(tmp_path: Path) -> None:
     assert load_lines(tmp_path, "standaloneEnabled=false")[0].ensemble is None
     assert load_lines(tmp_path, THREE[0], my_id=None)[0].ensemble is None
     assert load_lines(tmp_path, THREE[0], "group.1=1", "weight.1=1")[0].ensemble is None
 
 
-def test_one_line_makes_an_ensemble_where_standing_alone_is_switched_off(tmp_path: Path) -> None:
+def test_one_server_line_makes_an_ensemble_if_standalone_mode_is_disabled(tmp_path: Path) -> None:
     ensemble = ensemble_of(tmp_path, "standaloneEnabled=false", THREE[1])
 
     assert ensemble.membership.voters == {2}
 
 
 @pytest.mark.parametrize("is_enabled", [True, False])
-def test_a_member_may_be_the_last_one_where_standing_alone_is_switched_off(tmp_path: Path, is_enabled: bool) -> None:
+def test_an_ensemble_may_shrink_to_one_member_if_standalone_mode_is_disabled(tmp_path: Path, is_enabled: bool) -> None:
     config, _ = load_lines(tmp_path, f"standaloneEnabled={str(is_enabled).lower()}", *THREE)
 
     assert replica_settings(config, authentication.load(config)).standalone_enabled is is_enabled
@@ -90,7 +90,7 @@ def test_groups_weights_and_observers_are_read(tmp_path: Path) -> None:
     assert ensemble.membership.weights == ((1, 0), (2, 1), (3, 1))
 
 
-def test_the_container_image_says_who_is_who_by_variables(tmp_path: Path) -> None:
+def test_the_images_variables_set_the_members_and_the_server_id(tmp_path: Path) -> None:
     environ = {"ZOO_MY_ID": "3", "ZOO_SERVERS": " ".join(THREE), "ZOO_DATA_DIR": str(tmp_path), "ZOO_INIT_LIMIT": "4"}
 
     config, warnings = load(None, {}, environ)
@@ -100,7 +100,7 @@ def test_the_container_image_says_who_is_who_by_variables(tmp_path: Path) -> Non
     assert warnings == []
 
 
-def test_the_lines_of_one_source_count_and_flags_still_say_where_to_listen(tmp_path: Path) -> None:
+def test_server_lines_come_from_one_source_and_flags_still_set_the_client_address(tmp_path: Path) -> None:
     path = write_cfg(tmp_path, *THREE)
     environ = {"ZOO_SERVERS": "server.8=old:2888:3888;2188 server.9=old:2889:3889;2189"}
 
@@ -124,7 +124,7 @@ def test_toml_tables_name_servers_too(tmp_path: Path) -> None:
     assert warnings == []
 
 
-def test_members_may_stand_in_a_file_of_their_own_whose_version_does_not_count(tmp_path: Path) -> None:
+def test_members_may_be_in_a_dynamic_config_file_whose_version_is_ignored(tmp_path: Path) -> None:
     dynamic = tmp_path / "zoo.cfg.dynamic.100000000"
     dynamic.write_text("\n".join((*THREE, "version=100000000")), encoding="utf-8")
 
@@ -141,13 +141,13 @@ def test_members_may_stand_in_a_file_of_their_own_whose_version_does_not_count(t
         ((), "there is no server.7"),
     ],
 )
-def test_a_file_of_members_must_fit_the_rest(tmp_path: Path, lines: tuple[str, ...], complaint: str) -> None:
+def test_a_dynamic_config_file_must_agree_with_the_other_settings(tmp_path: Path, lines: tuple[str, ...], complaint: str) -> None:
     (tmp_path / "dynamic").write_text("\n".join(THREE), encoding="utf-8")
 
     assert complaint in refusal(tmp_path, f"dynamicConfigFile={tmp_path}/dynamic", *lines, my_id="7")
 
 
-def test_a_file_of_members_names_members_only(tmp_path: Path) -> None:
+def test_a_dynamic_config_file_may_contain_only_membership_lines(tmp_path: Path) -> None:
     (tmp_path / "dynamic").write_text("clientPort=2181", encoding="utf-8")
     assert refusal(tmp_path, f"dynamicConfigFile={tmp_path}/dynamic").startswith(
         "/dynamic:1: clientPort: only server.N"
@@ -207,11 +207,11 @@ def test_a_file_of_members_names_members_only(tmp_path: Path) -> None:
         ((*THREE, "clientPort=2181"), "/zoo.cfg:5: clientPort=2181: /zoo.cfg:3: server.2 says 2182"),
     ],
 )
-def test_what_makes_no_ensemble_is_named_with_its_line(tmp_path: Path, lines: tuple[str, ...], complaint: str) -> None:
+def test_an_invalid_membership_is_reported_with_its_line(tmp_path: Path, lines: tuple[str, ...], complaint: str) -> None:
     assert complaint in refusal(tmp_path, *lines)
 
 
-def test_a_member_must_know_who_it_is(tmp_path: Path) -> None:
+def test_a_member_needs_a_server_id(tmp_path: Path) -> None:
     missing = refusal(tmp_path, *THREE, my_id=None)
     assert missing.startswith("/myid: no such file")
     assert "--my-id" in missing
@@ -229,7 +229,7 @@ def test_a_file_myid_may_come_from_any_editor(tmp_path: Path, text: str, encodin
     assert find_server_id(tmp_path, None, "") == 2
 
 
-def test_a_member_takes_requests_as_long_as_a_server_alone(tmp_path: Path) -> None:
+def test_a_member_accepts_requests_as_large_as_a_standalone_server_does(tmp_path: Path) -> None:
     config, warnings = load(write_cfg(tmp_path, *THREE, "jute.maxbuffer=52428800"), {}, {})
     assert (config.frame_bytes_max, warnings) == (50 << 20, [])
 
@@ -243,7 +243,7 @@ def test_a_member_must_not_use_the_data_of_another_one(tmp_path: Path) -> None:
     assert load(path, {"my_id": "2"}, {"ZKSTORE_MY_ID": "3"})[0].ensemble is not None
 
 
-def test_a_file_myid_of_another_user_is_to_be_made_readable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_myid_file_without_read_permission_gets_advice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(path: Path) -> bytes:
         raise PermissionError(13, "Permission denied", str(path))
 
@@ -271,7 +271,7 @@ def test_a_file_myid_that_cannot_be_read_is_named(tmp_path: Path) -> None:
         ((*THREE, "localSessionsUpgradingEnabled=true"), "without localSessionsEnabled=true no session is local"),
     ],
 )
-def test_what_a_member_does_not_do_as_asked_is_said(tmp_path: Path, lines: tuple[str, ...], warning: str) -> None:
+def test_unsupported_ensemble_settings_get_a_warning(tmp_path: Path, lines: tuple[str, ...], warning: str) -> None:
     config, warnings = load_lines(tmp_path, *lines)
 
     assert config.ensemble is not None
@@ -287,7 +287,7 @@ def test_a_member_may_have_local_sessions(tmp_path: Path) -> None:
     assert not config.local_sessions and not config.local_sessions_upgrading
 
 
-def test_servers_talk_by_tls_where_it_is_asked_for(tmp_path: Path) -> None:
+def test_peers_use_tls_when_it_is_enabled(tmp_path: Path) -> None:
     tls = (
         "ssl.quorum.keyStore.location=/tls/me.pem",
         "ssl.quorum.keyStore.password=secret",
@@ -311,7 +311,7 @@ def test_servers_talk_by_tls_where_it_is_asked_for(tmp_path: Path) -> None:
     assert changing.tls.checks_names
 
 
-def test_the_peer_port_is_where_the_own_line_says_or_everywhere(tmp_path: Path) -> None:
+def test_the_peer_port_binds_to_the_own_lines_host_or_to_all_interfaces(tmp_path: Path) -> None:
     lines = (*THREE[:2], "server.3=a:2888:3888|b:2888:3889")
 
     here = ensemble_of(tmp_path, *lines)
@@ -339,7 +339,7 @@ def test_the_ensemble_s_secret_comes_from_a_line_a_variable_or_a_file(tmp_path: 
     assert ensemble_of(tmp_path, *THREE).secret is None
 
 
-def test_servers_that_must_prove_themselves_may_do_so_by_a_secret(tmp_path: Path) -> None:
+def test_a_secret_satisfies_the_requirement_for_peer_authentication(tmp_path: Path) -> None:
     lines = ("quorum.auth.enableSasl=true", "quorum.auth.serverRequireSasl=true", "quorum.auth.learnerRequireSasl=true")
     secret = f"zkstore.ensembleSecret={'s' * 20}"
     config, warnings = load(write_cfg(tmp_path, *THREE, *lines, secret), {}, {})

@@ -1,4 +1,4 @@
-"""What the container images of ZooKeeper are told, told to this server."""
+"""Configuring a server with the variables of ZooKeeper's container images."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ BITNAMI = {
 }
 
 
-def test_bitnamis_variables_set_a_server_alone() -> None:
+def test_bitnamis_variables_configure_a_standalone_server() -> None:
     config, warnings = load(None, {}, {**BITNAMI, "ZOO_SERVERS": "localhost:2888:3888", "ZOO_SERVER_ID": "1"})
     assert warnings == []
     assert config.ensemble is None
@@ -63,7 +63,7 @@ def test_bitnamis_servers_are_counted_or_numbered(tmp_path: Path, servers: str, 
         ({"ZOO_CFG_EXTRA": "server.1"}, "ZOO_CFG_EXTRA: server.1 is not a setting"),
     ],
 )
-def test_what_cannot_be_given_is_refused(environ: dict[str, str], complaint: str) -> None:
+def test_unsupported_or_invalid_variables_are_refused(environ: dict[str, str], complaint: str) -> None:
     with pytest.raises(ConfigError, match=complaint):
         authentication.load(load(None, {}, environ)[0])
 
@@ -86,11 +86,11 @@ def test_the_plain_port_stays_open_beside_one_for_tls_as_in_the_images(tmp_path:
 
 
 @pytest.mark.parametrize(("answer", "is_open"), [("yes", True), ("", True), ("no", False), ('"false"', False)])
-def test_the_port_for_http_stays_closed_where_bitnamis_variable_says_no(answer: str, is_open: bool) -> None:
+def test_bitnamis_variable_can_disable_the_http_port(answer: str, is_open: bool) -> None:
     assert load(None, {}, {**BITNAMI, "ZOO_ENABLE_ADMIN_SERVER": answer})[0].admin_enabled is is_open
 
 
-def test_the_port_for_http_may_be_another_without_a_word_on_whether_it_is_open() -> None:
+def test_the_http_port_can_be_changed_without_enabling_it_explicitly() -> None:
     assert load(None, {}, {**BITNAMI, "ZOO_ADMIN_SERVER_PORT_NUMBER": "9090"})[0].admin_port == 9090
 
 
@@ -99,24 +99,24 @@ def test_more_settings_may_have_blanks_and_comments_as_in_a_file() -> None:
     assert load(None, {}, {"ZOO_CFG_EXTRA": extra}) == load(
         None, {}, {"ZOO_CFG_EXTRA": "snapCount=70 maxClientCnxns=9"}
     )
-    with pytest.raises(ConfigError, match="a setting stands after a #"):  # the image would speak TLS
+    with pytest.raises(ConfigError, match="a setting stands after a #"):  # The image would enable TLS.
         load(None, {}, {"ZOO_CFG_EXTRA": "snapCount=70\n# sslQuorum=true"})
 
 
-def test_the_port_of_the_official_image_s_first_releases_counts_where_no_other_is_named() -> None:
+def test_the_legacy_port_variable_applies_if_no_other_port_is_set() -> None:
     assert load(None, {}, {"ZOO_PORT": "2191"})[0].client_port == 2191
     servers = "server.1=zk1:2888:3888;2181 server.2=zk2:2888:3888;2181 server.3=zk3:2888:3888;2181"
     assert load(None, {}, {"ZOO_PORT": "2191", "ZOO_MY_ID": "1", "ZOO_SERVERS": servers})[0].client_port == 2181
 
 
-def test_a_server_alone_is_told_of_another_port_and_has_no_number(tmp_path: Path) -> None:
-    """As the page of the official image has it."""
+def test_a_standalone_server_can_get_another_port_without_a_server_id(tmp_path: Path) -> None:
+    """This follows the documentation of the official image."""
     environ = {"ZOO_DATA_DIR": str(tmp_path), "ZOO_USER": "zookeeper"}
     config, warnings = load(None, {}, {**environ, "ZOO_SERVERS": "server.1=localhost:2888:3888;31337"})
     assert (config.client_port, config.ensemble, warnings) == (31337, None, [])
 
 
-def test_users_that_come_by_variables_are_enough() -> None:
+def test_sasl_users_from_variables_need_no_users_file() -> None:
     environ = {"ZOO_ENABLE_AUTH": "yes", "ZOO_SERVER_USERS": "ann;ben", "ZOO_SERVER_PASSWORDS": "one;two"}
     config, warnings = load(None, {}, environ)
     assert (config.sasl_passwords, warnings) == ((("ann", "one"), ("ben", "two")), [])
@@ -126,13 +126,13 @@ def test_users_that_come_by_variables_are_enough() -> None:
     ("written", "meant"),
     [("it's',s3cret\"", ("it's'", 's3cret"')), ('"one,two"', ("one", "two")), ("'one;two'", ("one", "two"))],
 )
-def test_only_quotes_round_the_whole_list_are_no_part_of_passwords(written: str, meant: tuple[str, str]) -> None:
+def test_only_quotes_around_the_whole_list_are_stripped_from_passwords(written: str, meant: tuple[str, str]) -> None:
     environ = {"ZOO_ENABLE_AUTH": "yes", "ZOO_SERVER_USERS": "ann,ben", "ZOO_SERVER_PASSWORDS": written}
     assert dict(load(None, {}, environ)[0].sasl_passwords) == dict(zip(("ann", "ben"), meant, strict=True))
 
 
 def test_any_variable_of_either_image_may_come_as_a_file(tmp_path: Path) -> None:
-    """Three servers that each took themselves for the first one would make no ensemble."""
+    """If the file were ignored, all three servers would take id 1."""
     said = {
         "ZOO_MY_ID": "3\n",
         "ZOO_SERVERS": "server.1=zk1:2888:3888;2181 server.2=zk2:2888:3888;2181\nserver.3=zk3:2888:3888;2181\n",
@@ -162,7 +162,7 @@ def test_options_for_java_may_come_as_a_file(tmp_path: Path) -> None:
         ({"ZKSTORE_REQUIRES_SASL": "true"}, "ZKSTORE_REQUIRE_SASL"),
     ],
 )
-def test_a_misspelt_variable_that_may_be_meant_to_protect_is_refused(environ: dict[str, str], meant: str) -> None:
+def test_a_misspelt_security_variable_is_refused(environ: dict[str, str], meant: str) -> None:
     with pytest.raises(ConfigError, match=f"it may be meant to protect; did you mean {meant}"):
         load(None, {}, environ)
     assert load(None, {}, {name: "no" if value != "2181" else value for name, value in environ.items()})
@@ -171,7 +171,7 @@ def test_a_misspelt_variable_that_may_be_meant_to_protect_is_refused(environ: di
 @pytest.mark.parametrize(
     "environ", [{"ZOO_SSL_QUORUM": "true"}, {"ZKSTORE_TLS": "yes"}, {"ZOO_CFG_EXTRA": "enable.authentication=true"}]
 )
-def test_no_switch_for_protection_is_passed_over_whatever_its_name(environ: dict[str, str]) -> None:
+def test_an_unknown_variable_that_enables_security_is_refused(environ: dict[str, str]) -> None:
     with pytest.raises(ConfigError, match="it may be meant to protect"):
         load(None, {}, environ)
     [name] = environ
@@ -179,14 +179,14 @@ def test_no_switch_for_protection_is_passed_over_whatever_its_name(environ: dict
 
 
 @pytest.mark.parametrize("name", ["LOG_DIR", "URL", "QUORUM", "HOST", "CONNECT", "SASL_ENABLED", "USER", "HEAP_OPTS"])
-def test_variables_of_programs_that_call_servers_are_nobodys_slip(name: str) -> None:
+def test_variables_of_clients_are_not_treated_as_typos(name: str) -> None:
     environ = {"ZOOKEEPER_CLIENT_PORT": "2181", f"ZOOKEEPER_{name}": "zk1"}
     assert load(None, {}, environ)[1] == []
 
 
 @pytest.mark.parametrize("between", [";", " ; ", ",", "\n"])
 @pytest.mark.parametrize("numbered", [False, True])
-def test_confluents_servers_may_be_written_as_elsewhere(between: str, numbered: bool) -> None:
+def test_confluents_server_list_accepts_other_separators_and_numbered_items(between: str, numbered: bool) -> None:
     servers = [f"server.{number}=" * numbered + f"zk{number}:2888:3888" for number in (1, 2, 3)]
     environ = {"ZOOKEEPER_CLIENT_PORT": "2181", "ZOOKEEPER_SERVER_ID": "3", "ZOOKEEPER_SERVERS": between.join(servers)}
     config, warnings = load(None, {}, {**environ, "ZOOKEEPER_SNAP_COUNTS": "7"})
@@ -195,7 +195,7 @@ def test_confluents_servers_may_be_written_as_elsewhere(between: str, numbered: 
     assert warnings == ["ZOOKEEPER_SNAP_COUNTS: unknown variable, ignored; did you mean ZOOKEEPER_SNAP_COUNT?"]
 
 
-def test_without_a_name_the_data_goes_where_the_image_has_its_volume(
+def test_the_default_data_directory_is_the_images_volume(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -211,7 +211,7 @@ def test_without_a_name_the_data_goes_where_the_image_has_its_volume(
     assert load(None, {}, BITNAMI)[0].data_dir == Path("data")
 
 
-def test_the_logs_level_counts_beside_a_file_too(tmp_path: Path) -> None:
+def test_the_log_level_variable_applies_even_with_a_config_file(tmp_path: Path) -> None:
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\n")
     for place in ({}, {"ZOO_CONF_DIR": str(tmp_path)}):
         assert load(None, {}, {"ZOO_LOG4J_PROP": "DEBUG,CONSOLE", **place})[0].log_level == "debug"
@@ -227,7 +227,7 @@ def test_the_logs_level_counts_beside_a_file_too(tmp_path: Path) -> None:
         ("ZOOKEEPER_RECONFIG_ENABLED", "ZKSTORE_RECONFIG_ENABLED"),
     ],
 )
-def test_a_variable_that_confluents_image_never_had_is_told_where_a_setting_has_its_name(name: str, ours: str) -> None:
+def test_an_unknown_confluent_variable_that_resembles_a_setting_gets_a_hint(name: str, ours: str) -> None:
     config, warnings = load(
         None, {}, {"ZOOKEEPER_CLIENT_PORT": "2181", name: "/srv/zk", "ZOOKEEPER_CONNECT": "zk1:2181"}
     )

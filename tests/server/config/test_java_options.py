@@ -1,4 +1,4 @@
-"""How much is logged where ZooKeeper's own files for that lie beside the configuration."""
+"""Reading the log level from the logging configuration beside a zoo.cfg."""
 
 from __future__ import annotations
 
@@ -41,12 +41,12 @@ def level(directory: Path, environ: dict[str, str] | None = None, more: str = ""
         ("zookeeper-env.sh", 'export ZOO_LOG4J_PROP="DEBUG, CONSOLE"\n', "debug"),
     ],
 )
-def test_the_root_loggers_level_counts(tmp_path: Path, name: str, text: str, expected: str) -> None:
+def test_the_root_loggers_level_is_used(tmp_path: Path, name: str, text: str, expected: str) -> None:
     (tmp_path / name).write_text(text)
     assert level(tmp_path) == expected
 
 
-def test_options_for_java_fill_in_what_the_file_leaves_open(tmp_path: Path) -> None:
+def test_jvm_options_provide_the_properties_that_the_file_refers_to(tmp_path: Path) -> None:
     environ = {"JVMFLAGS": "-Dzookeeper.root.logger=ERROR,CONSOLE"}
     assert level(tmp_path, environ) == "error"
     (tmp_path / "log4j.properties").write_text(LOG4J)

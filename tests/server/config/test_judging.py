@@ -1,4 +1,4 @@
-"""Secrets stay out of messages, also under names that nobody knows."""
+"""Secrets stay out of messages, even under unknown names."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def test_values_of_other_known_settings_are_shown(key: str) -> None:
         ("zoo.toml", 'sasl_super_pasword = "TypoPw2"'),
     ],
 )
-def test_no_message_on_a_file_holds_a_misspelt_secret(tmp_path: Path, name: str, text: str) -> None:
+def test_messages_about_a_file_omit_a_misspelt_secret(tmp_path: Path, name: str, text: str) -> None:
     path = tmp_path / name
     path.write_text(text)
     said = complaints(path, {})
@@ -92,7 +92,7 @@ def test_no_message_on_a_file_holds_a_misspelt_secret(tmp_path: Path, name: str,
         {"ZOO_SERVER_PASWORDS": "TypoPw2"},
     ],
 )
-def test_none_on_a_variable_does(environ: dict[str, str]) -> None:
+def test_messages_about_a_variable_omit_a_misspelt_secret(environ: dict[str, str]) -> None:
     said = complaints(None, environ)
     assert next(iter(environ)) in said
     assert "TypoPw2" not in said

@@ -1,4 +1,4 @@
-"""An ensemble of Apache ZooKeeper's that is only observed: whose voters are named, and what this server is there."""
+"""Configuring an observer of an Apache ZooKeeper ensemble: its voters, and the observer's id."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def observed(tmp_path: Path, voters: str, **flags: str) -> EnsembleConfig:
         ("10.0.0.1:2888", [("10.0.0.1", 2888)]),
     ],
 )
-def test_voters_are_named_by_the_ports_that_servers_have_for_each_other(
+def test_voters_are_named_by_their_quorum_ports(
     tmp_path: Path, voters: str, addresses: list[tuple[str, int]]
 ) -> None:
     ensemble = observed(tmp_path, voters)
@@ -37,7 +37,7 @@ def test_voters_are_named_by_the_ports_that_servers_have_for_each_other(
     assert not ensemble.me.is_voter
 
 
-def test_voters_keep_their_numbers_where_these_are_said(tmp_path: Path) -> None:
+def test_voters_keep_the_ids_that_are_given(tmp_path: Path) -> None:
     def numbers(voters: str) -> list[int]:
         return [each.server_id for each in observed(tmp_path, voters, my_id="9").others]
 
@@ -53,7 +53,7 @@ def test_a_voter_may_have_several_addresses(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("voters", "is_told"), [("0.0.0.0,zk2", True), ("zk1,zk2", False), ("0.0.0.0", False)])
-def test_who_names_a_voter_as_it_names_itself_is_told_that_this_means_here(
+def test_a_wildcard_voter_address_gets_a_warning_that_it_means_this_machine(
     tmp_path: Path, voters: str, is_told: bool
 ) -> None:
     _, warnings = load(None, {"data_dir": str(tmp_path), "observe": voters}, {})
@@ -63,25 +63,25 @@ def test_who_names_a_voter_as_it_names_itself_is_told_that_this_means_here(
 @pytest.mark.parametrize(
     "voters", ["zk1:2181,zk2:2181", "zk1:2888/app", "zk1:0", "", "zk1:70000", "[::1", "server.1=zk1"]
 )
-def test_what_names_no_voter_is_refused_by_an_example(tmp_path: Path, voters: str) -> None:
+def test_an_invalid_voter_is_refused_with_an_example(tmp_path: Path, voters: str) -> None:
     with pytest.raises(ConfigError, match="quorum ports"):
         observed(tmp_path, voters)
 
 
-def test_a_server_keeps_its_number_and_others_have_another(tmp_path: Path) -> None:
+def test_the_derived_id_is_stable_and_differs_between_observers(tmp_path: Path) -> None:
     here = observed(tmp_path / "one", "zk1").server_id
     assert here == observed(tmp_path / "one", "zk1,zk2").server_id
     assert here >= 100
     assert len({observed(tmp_path / str(number), "zk1").server_id for number in range(20)}) > 10
 
 
-def test_a_number_that_is_given_counts(tmp_path: Path) -> None:
+def test_a_configured_id_is_used(tmp_path: Path) -> None:
     assert observed(tmp_path, "zk1,zk2", my_id="2").server_id == 2
     (tmp_path / "myid").write_text("7\n", encoding="utf-8")
     assert observed(tmp_path, "zk1").server_id == 7
 
 
-def test_server_lines_beside_it_do_not_count(tmp_path: Path) -> None:
+def test_an_observer_ignores_server_lines(tmp_path: Path) -> None:
     path = tmp_path / "zoo.cfg"
     path.write_text("server.1=a:2888:3888\nserver.2=b:2888:3888\nzkstore.observe=zk1\n", encoding="utf-8")
     config, warnings = load(path, {"data_dir": str(tmp_path)}, {})
@@ -90,7 +90,7 @@ def test_server_lines_beside_it_do_not_count(tmp_path: Path) -> None:
     assert any("do not count" in warning for warning in warnings)
 
 
-def test_lines_of_its_own_name_the_ensemble_that_is_to_take_their_place(tmp_path: Path) -> None:
+def test_its_own_server_lines_describe_the_successor_ensemble(tmp_path: Path) -> None:
     path = tmp_path / "zoo.cfg"
     lines = "".join(f"server.{number}=new{number}:2888:3888;218{number}\n" for number in (1, 2, 3))
     path.write_text(f"{lines}zkstore.observe=zk1,zk2\nreconfigEnabled=true\n", encoding="utf-8")

@@ -1,4 +1,4 @@
-"""Which source wins, what the images' variables say, and what is told of values that lose."""
+"""The precedence of the sources of settings, and the warnings about overridden values."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ SERVICE_NAMES = st.from_regex(r"[A-Z][A-Z0-9]{0,8}(_[A-Z][A-Z0-9]{0,8}){0,2}", f
     port=st.integers(1, 65535),
     protocol=st.sampled_from(["TCP", "UDP", "SCTP"]),
 )
-def test_the_variables_that_kubernetes_makes_for_a_service_say_nothing(
+def test_kubernetes_service_variables_are_ignored(
     base: str, more: str, port: int, protocol: str
 ) -> None:
     address = f"{protocol.lower()}://10.96.0.12:{port}"
@@ -44,7 +44,7 @@ def test_the_variables_that_kubernetes_makes_for_a_service_say_nothing(
     assert load(None, {}, environ) == (Config(), [])
 
 
-def test_a_mounted_file_counts_instead_of_the_images_variables(tmp_path: Path) -> None:
+def test_a_mounted_file_replaces_the_images_variables(tmp_path: Path) -> None:
     (tmp_path / "zoo.cfg").write_text("dataDir=/srv/zk\ntickTime=3000\n")
     environ = {**OFFICIAL, "ZOO_CONF_DIR": str(tmp_path)}
     for path in (None, tmp_path / "zoo.cfg"):
@@ -56,7 +56,7 @@ def test_a_mounted_file_counts_instead_of_the_images_variables(tmp_path: Path) -
     assert warning.startswith("ZOO_TICK_TIME, ZOO_SERVERS: ignored, because ")
 
 
-def test_the_file_myid_counts_and_not_the_images_variable(tmp_path: Path) -> None:
+def test_the_myid_file_overrides_the_images_variable(tmp_path: Path) -> None:
     (tmp_path / "myid").write_text("2\n")
     environ = {"ZOO_DATA_DIR": str(tmp_path), "ZOO_SERVERS": "server.1=a:1:2;3 server.2=b:1:2;4 server.3=c:1:2;5"}
     config, warnings = load(None, {}, {**environ, "ZOO_MY_ID": "2"})
@@ -68,7 +68,7 @@ def test_the_file_myid_counts_and_not_the_images_variable(tmp_path: Path) -> Non
     assert warning == f"ZOO_MY_ID=1: {tmp_path}/myid overrides it with another number"
 
 
-def test_bitnamis_settings_by_variables_count(tmp_path: Path) -> None:
+def test_bitnamis_variables_are_applied(tmp_path: Path) -> None:
     secret = tmp_path / "servers"
     secret.write_text("a:1:2,b:1:2,c:1:2\n")
     config, warnings = load(
@@ -94,7 +94,7 @@ def test_bitnamis_settings_by_variables_count(tmp_path: Path) -> None:
         load(None, {}, {"ZOO_SERVERS_FILE": "/no/where"})
 
 
-def test_bitnamis_users_can_log_in_and_must() -> None:
+def test_bitnamis_users_can_log_in_and_authentication_is_required() -> None:
     environ = {"ZOO_ENABLE_AUTH": "yes", "ZOO_SERVER_USERS": "alice,bob", "ZOO_SERVER_PASSWORDS": "a;s3cret"}
     config, _ = load(None, {}, environ)
     found = authentication.load(config)
@@ -105,7 +105,7 @@ def test_bitnamis_users_can_log_in_and_must() -> None:
         load(None, {}, {**environ, "ZOO_SERVER_USERS": "alice"})
 
 
-def test_options_of_java_count_and_a_file_wins_over_those_that_it_could_give(tmp_path: Path) -> None:
+def test_jvm_options_apply_and_a_file_overrides_those_that_have_a_zoo_cfg_key(tmp_path: Path) -> None:
     path = tmp_path / "zoo.cfg"
     path.write_text("dataDir=/srv/zk\njute.maxbuffer=1000\nsnapCount=70\n")
     environ = {
@@ -120,7 +120,7 @@ def test_options_of_java_count_and_a_file_wins_over_those_that_it_could_give(tmp
     assert warning.endswith("jute.maxbuffer=1000: JVMFLAGS: jute.maxbuffer=4000000 overrides it")
 
 
-def test_confluents_variables_count_where_they_are_for_a_server(tmp_path: Path) -> None:
+def test_confluents_variables_apply_only_if_they_are_meant_for_a_server(tmp_path: Path) -> None:
     environ = {
         "ZOOKEEPER_CLIENT_PORT": "2190",
         "ZOOKEEPER_SERVERS": "a:2888:3888;b:2888:3888;c:2888:3888",
@@ -159,7 +159,7 @@ def test_the_port_for_prometheus_is_set_by_the_class_that_opens_it() -> None:
         {"ZKSTORE_ADMIN_PORT": "9090", "ZKSTORE_ADMIN_HOST": "0.0.0.0"},
     ],
 )
-def test_the_http_port_is_set_as_people_are_used_to(environ: dict[str, str]) -> None:
+def test_the_http_port_follows_the_images_variables(environ: dict[str, str]) -> None:
     assert load(None, {}, environ) == (Config(admin_port=9090, admin_host="0.0.0.0"), [])
     assert load(None, {}, {"ZOO_ADMINSERVER_ENABLED": "false"}) == (Config(admin_enabled=False), [])
 
@@ -171,7 +171,7 @@ SERVERS = st.lists(
 
 @settings(deadline=None)
 @given(names=SERVERS, between=st.sampled_from([" ", "\n", ",", ", ", ";", "; "]), quote=st.sampled_from(["", '"', "'"]))
-def test_servers_may_have_anything_between_them(names: list[str], between: str, quote: str) -> None:
+def test_server_lists_accept_various_separators(names: list[str], between: str, quote: str) -> None:
     numbered = [f"server.{number}={name}:2888:3888;2182" for number, name in enumerate(names, 1)]
     counted = [f"{name}:2888:3888;2182" for name in names]
     for servers in (numbered, counted):
@@ -181,7 +181,7 @@ def test_servers_may_have_anything_between_them(names: list[str], between: str, 
         assert [member.addresses[0].host for member in config.ensemble.membership.members] == names
 
 
-def test_a_server_of_the_image_that_is_told_no_number_is_the_first(tmp_path: Path) -> None:
+def test_a_server_without_an_id_is_server_1_as_in_the_image(tmp_path: Path) -> None:
     environ = {"ZOO_DATA_DIR": str(tmp_path), "ZOO_SERVERS": "server.1=a:1:2;3 server.2=b:1:2;4 server.3=c:1:2;5"}
     config, [warning] = load(None, {}, environ)
     assert config.ensemble is not None and config.ensemble.server_id == 1
@@ -191,16 +191,16 @@ def test_a_server_of_the_image_that_is_told_no_number_is_the_first(tmp_path: Pat
     assert config.ensemble is not None and (config.ensemble.server_id, warnings) == (3, [])
 
 
-def test_an_ensemble_of_one_is_told_by_the_images_variables_alone(tmp_path: Path) -> None:
+def test_the_images_variables_can_configure_an_ensemble_of_one(tmp_path: Path) -> None:
     config, _ = load(None, {}, {"ZOO_STANDALONE_ENABLED": "false", "ZOO_DATA_DIR": str(tmp_path)})
     assert config.ensemble is not None and len(config.ensemble.membership.members) == 1
     path = tmp_path / "zoo.cfg"
     path.write_text(f"dataDir={tmp_path}\nstandaloneEnabled=false\n")
     config, [warning] = load(path, {}, {})
-    assert config.ensemble is None and "no server.N line names a server, so this one stands alone" in warning
+    assert config.ensemble is None and "no server.N line names a server, so this one runs standalone" in warning
 
 
-def test_servers_in_a_variable_of_nearly_the_right_name_are_not_passed_over() -> None:
+def test_servers_in_a_misspelt_variable_are_refused() -> None:
     with pytest.raises(ConfigError, match=r"ZOO_SERVER=.*did you mean ZOO_SERVERS"):
         load(None, {}, {"ZOO_SERVER": "server.1=a:1:2;3 server.2=b:1:2;4"})
 
@@ -212,7 +212,7 @@ def test_a_line_with_an_address_wins_over_one_for_all_interfaces(tmp_path: Path)
     assert (config.client_host, config.client_port) == ("127.0.0.1", 5)
 
 
-def test_options_for_java_may_stand_in_a_file(tmp_path: Path) -> None:
+def test_jvm_options_may_be_in_an_argument_file(tmp_path: Path) -> None:
     options = tmp_path / "jvm.options"
     options.write_text("-Xmx1g\n-Dzookeeper.snapCount=60\n")
     environ = {"JVMFLAGS": f"-Dzookeeper.maxCnxns=9 @{options} @{tmp_path}/nothing"}
@@ -233,7 +233,7 @@ def test_options_for_java_may_stand_in_a_file(tmp_path: Path) -> None:
         ("java.env", ': "${SERVER_JVMFLAGS:=-Djute.maxbuffer=4000000}"'),
     ],
 )
-def test_files_that_zookeepers_scripts_read_beside_the_configuration_count(
+def test_the_scripts_beside_the_zoo_cfg_are_read(
     tmp_path: Path, name: str, text: str
 ) -> None:
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\n")
@@ -243,13 +243,13 @@ def test_files_that_zookeepers_scripts_read_beside_the_configuration_count(
 
 
 @pytest.mark.parametrize("variable", ["ZOO_CONF_DIR", "ZOOCFGDIR"])
-def test_they_count_where_an_image_would_write_the_configuration_itself(tmp_path: Path, variable: str) -> None:
+def test_the_scripts_are_read_even_where_the_image_generates_the_zoo_cfg(tmp_path: Path, variable: str) -> None:
     (tmp_path / "java.env").write_text('export JVMFLAGS="-Djava.security.auth.login.config=$ZOOCFGDIR/jaas.conf"\n')
     config, warnings = load(None, {}, {**image_variables.PRESETS, variable: str(tmp_path)})
     assert (config.sasl_users_file, warnings) == (tmp_path / "jaas.conf", [])
 
 
-def test_a_file_of_variables_may_name_others_by_them(tmp_path: Path) -> None:
+def test_a_script_may_refer_to_other_variables(tmp_path: Path) -> None:
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\n")
     option = "-Djava.security.auth.login.config"
     for written, meant in (
@@ -276,7 +276,7 @@ def test_a_file_of_variables_may_name_others_by_them(tmp_path: Path) -> None:
         ("pass;#x", "pass"),
     ],
 )
-def test_a_password_in_a_file_of_variables_is_what_a_shell_takes_it_for(
+def test_a_password_in_a_script_is_parsed_as_the_shell_does(
     tmp_path: Path, written: str, meant: str
 ) -> None:
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\n")
@@ -285,7 +285,7 @@ def test_a_password_in_a_file_of_variables_is_what_a_shell_takes_it_for(
     assert load(tmp_path / "zoo.cfg", {}, {"s": "never"})[0].tls_key_password == meant
 
 
-def test_a_file_that_zoocfg_names_has_to_be_there(tmp_path: Path) -> None:
+def test_a_file_that_zoocfg_names_must_exist(tmp_path: Path) -> None:
     environ = {"ZOOCFGDIR": str(tmp_path)}
     assert load(None, {}, environ)[0].client_port == 2181  # as in an image, which writes a zoo.cfg itself
 
@@ -293,7 +293,7 @@ def test_a_file_that_zoocfg_names_has_to_be_there(tmp_path: Path) -> None:
         load(None, {}, {**environ, "ZOOCFG": "zk2.cfg"})
 
 
-def test_a_zoocfg_that_cannot_be_found_is_told(tmp_path: Path) -> None:
+def test_a_zoocfg_without_a_directory_gets_a_warning(tmp_path: Path) -> None:
     environ = {"ZOOCFG": "zk2.cfg"}
     assert load(None, {}, environ) == (
         Config(),
@@ -312,12 +312,12 @@ def test_the_file_is_read_that_zookeepers_scripts_would_find(tmp_path: Path, dir
     assert load(None, {}, environ)[0].client_port == 2191
 
 
-def test_options_that_java_itself_picks_up_last_win() -> None:
+def test_the_jvm_options_that_java_reads_last_win() -> None:
     environ = {"JVMFLAGS": "-Djute.maxbuffer=3000000", "_JAVA_OPTIONS": "-Xmx1g -Djute.maxbuffer=4000000"}
     assert load(None, {}, environ) == (Config(frame_bytes_max=4_000_000), [])
 
 
-def test_a_file_of_kafkas_comes_with_its_options_for_java(tmp_path: Path) -> None:
+def test_kafkas_properties_file_enables_kafkas_jvm_options(tmp_path: Path) -> None:
     environ = {"KAFKA_OPTS": "-Dzookeeper.skipACL=yes -Djava.security.auth.login.config=/etc/kafka/jaas.conf"}
     for name, users in (("zookeeper.properties", Path("/etc/kafka/jaas.conf")), ("zoo.cfg", None)):
         (tmp_path / name).write_text(f"dataDir={tmp_path}\n")
@@ -326,7 +326,7 @@ def test_a_file_of_kafkas_comes_with_its_options_for_java(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("name", ["KAFKA_HEAP_OPTS", "KAFKA_JVM_PERFORMANCE_OPTS", "KAFKA_JMX_OPTS"])
-def test_whichever_of_kafkas_variables_has_an_option_for_java_it_counts(name: str) -> None:
+def test_jvm_options_are_read_from_each_of_kafkas_variables(name: str) -> None:
     environ = {"ZOOKEEPER_CLIENT_PORT": "2181", name: "-Xmx1g -Dzookeeper.sessionRequireClientSASLAuth=true"}
     assert load(None, {}, environ)[0].require_sasl
     assert not load(None, {}, {**environ, "KAFKA_OPTS": "-Dzookeeper.sessionRequireClientSASLAuth=false"})[

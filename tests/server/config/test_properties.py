@@ -37,19 +37,19 @@ def test_a_line_is_a_key_and_a_value(text: str, expected: dict[str, str]) -> Non
     assert settings_of(text) == expected
 
 
-def test_comments_and_empty_lines_count_as_lines_only() -> None:
+def test_comments_and_empty_lines_are_skipped_but_counted() -> None:
     text = "# tickTime=1\n\n  ! tickTime=2\n \t\ntickTime=3\n#"
 
     assert parse(text, "zoo.cfg") == [Property("tickTime", "3", 5)]
 
 
-def test_a_backslash_continues_a_line_whose_number_stays_the_first_ones() -> None:
+def test_a_continued_line_keeps_the_number_of_its_first_line() -> None:
     text = "words=srvr,\\\n    # ruok,\\\n    mntr\nnext=1"
 
     assert parse(text, "zoo.cfg") == [Property("words", "srvr,# ruok,mntr", 1), Property("next", "1", 4)]
 
 
-def test_two_backslashes_continue_nothing() -> None:
+def test_an_escaped_backslash_does_not_continue_the_line() -> None:
     assert settings_of("a=1\\\\\nb=2") == {"a": "1\\", "b": "2"}
 
 
@@ -66,7 +66,7 @@ def test_a_broken_escape_names_its_line() -> None:
         parse("a=1\ndir=C:\\users", "zoo.cfg")
 
 
-def test_half_a_character_is_refused() -> None:
+def test_a_surrogate_escape_is_refused() -> None:
     with pytest.raises(ConfigError, match=r"zoo\.cfg:1: \\ud83d is half a character"):
         parse("dir=/\\ud83d\\ude00", "zoo.cfg")
 

@@ -1,6 +1,6 @@
-"""How every command takes its arguments.
+"""The argument parser that all commands share.
 
-A mistyped argument gets two lines: how the command is called, and what is wrong. All the rest is for `--help`.
+A usage error prints two lines: the usage and the error. Everything else is left to `--help`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _HABITS: Final = {
     **dict.fromkeys(("f", "overwrite"), ("--force",)),
     "ssl": ("--tls",),
 }
-"""Options of other programs, and zkstore's that do the same: the first one that a command has is suggested."""
+"""Maps options of other programs to zkstore's equivalents. The first one that the command has is suggested."""
 
 _NOT_OPTIONS: Final = {
     **dict.fromkeys(("V", "v", "version"), ("", "`zkstore --version` prints the version")),
@@ -34,12 +34,15 @@ _NOT_OPTIONS: Final = {
         ("daemon", "detach"), ("config", "it stays in the foreground; use systemd, or end the line with &")
     ),
 }
-"""Where no option does it: the argument that a command must have for the advice to fit, and the advice."""
+"""Hints for options that have no equivalent. Each applies only to commands that have the named argument ("" is all)."""
 
 
 class Parser(argparse.ArgumentParser):
-    """The parser of `zkstore COMMAND`. `usage` is what follows the command's name in its usage line; by default
-    everything that must be given, and `[options]`."""
+    """The parser for `zkstore COMMAND`.
+
+    `usage` is the text after the command's name in the usage line. By default it lists the arguments and required
+    options, followed by `[options]`.
+    """
 
     def __init__(self, command: str, description: str, *, epilog: str | None = None, usage: str | None = None) -> None:
         super().__init__(
@@ -54,7 +57,7 @@ class Parser(argparse.ArgumentParser):
         """The option to suggest when the user types a zoo.cfg key as an option."""
 
     def add_log_directory(self) -> None:
-        """`--log-directory`: for a log on a disk of its own."""
+        """Add `--log-directory`, for a txn log that is on a separate disk."""
         self.add_argument(
             "--log-directory",
             type=Path,
@@ -66,10 +69,10 @@ class Parser(argparse.ArgumentParser):
         self.add_argument("--json", action="store_true", help="print JSON, for programs")
 
     def parse(self, arguments: Sequence[str]) -> argparse.Namespace:
-        """The options, which may stand between the arguments. Wrong ones end the process with exit code 2."""
+        """Parse the arguments, which may be mixed with options. A usage error exits with code 2."""
         self._short_usage = self._short_usage or self._needed()
         arity = [action.nargs for action in self._actions if not action.option_strings]
-        # Else an argument that may be left out would count as left out where an option stands before it.
+        # Plain parsing treats an optional argument as omitted if an option precedes it.
         known = self.parse_known_intermixed_args if arity[1:] == ["?"] or arity == ["*"] else self.parse_known_args
         options, unknown = known(arguments)
         if unknown:
@@ -77,14 +80,14 @@ class Parser(argparse.ArgumentParser):
         return options
 
     def error(self, message: str) -> NoReturn:
-        """Print the usage line and then the error, which is best seen last; exit."""
+        """Print the usage line and exit. The error comes last, where it is easiest to see."""
         self.exit(2, f"{self.format_usage().rstrip()}; --help tells all\n{self.prog}: {message}\n")
 
     def format_usage(self) -> str:
         return f"usage: {self.prog} {self._short_usage or self._needed()}\n"
 
     def format_help(self) -> str:
-        """The whole page, which begins with that line."""
+        """Return the help page, which starts with the short usage line."""
         self.usage = self.format_usage().removeprefix("usage: ").rstrip().replace("%", "%%")
         return super().format_help()
 
@@ -95,7 +98,7 @@ class Parser(argparse.ArgumentParser):
     def _unknown(self, word: str) -> str:
         if not word.startswith("-"):
             return f"{word!r} is one argument too many"
-        import difflib  # only needed after a typing error
+        import difflib  # Only needed after a typo.
 
         name = word.partition("=")[0]
         bare = name.lstrip("-")
@@ -110,7 +113,7 @@ class Parser(argparse.ArgumentParser):
 
 
 def _word(action: argparse.Action) -> str | None:
-    """How the usage line has it; None for what may be left out by a flag."""
+    """Return the argument as the usage line shows it, or None for an option that is not required."""
     name = action.metavar if isinstance(action.metavar, str) else action.dest.upper()
     if action.option_strings:
         return f"{action.option_strings[0]} {name}" if action.required else None
@@ -121,12 +124,12 @@ def _word(action: argparse.Action) -> str | None:
 
 
 def positive(word: str) -> int:
-    """1 or more. Raises ArgumentTypeError."""
+    """Parse an integer that is at least 1. Raises ArgumentTypeError."""
     return _at_least(1, word)
 
 
 def non_negative(word: str) -> int:
-    """0 or more. Raises ArgumentTypeError."""
+    """Parse an integer that is at least 0. Raises ArgumentTypeError."""
     return _at_least(0, word)
 
 

@@ -1,4 +1,4 @@
-"""`zkstore serve`: run a server until it is told to stop."""
+"""`zkstore serve`: runs a server until it is stopped."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from zkstore.server.runtime import logs
 
 logger = logging.getLogger(__name__)
 
-_INTERRUPTED = 128 + signal.SIGINT  # as shells count a command that Ctrl-C has ended
+_INTERRUPTED = 128 + signal.SIGINT  # The shell's exit code for Ctrl-C.
 
 
 def main(
@@ -38,10 +38,10 @@ def main(
     command: str = "serve",
     usage: str | None = None,
 ) -> int:
-    """Returns the exit code: 0 after an orderly stop, 1 if the server had to stop, 2 if a setting makes no sense.
+    """Run the command. Return 0 after a clean shutdown, 1 after a fatal error, and 2 for an invalid setting.
 
-    `prepare` is called when all settings are known, and may change them or raise ZkStoreError. Another `command` that
-    starts a server is named in its complaints, with its own `usage`.
+    `prepare` is called with the loaded configuration, and may change it or raise ZkStoreError. Another command that
+    starts a server passes its own `command` and `usage`, which appear in error messages.
     """
     options = vars(parse_flags(arguments, command, usage))
     config_path = options.pop("config")
@@ -71,15 +71,15 @@ def main(
 
 
 def run(config: Config) -> int:
-    """Serve; whatever ends the server other than a signal is reported in one line each."""
+    """Run the server and return the exit code. Each expected fatal error is logged as one line."""
     code = 0
     beside = partial(side_services.opened, show=owner_token.show_at_terminal)
     try:
-        # Taking a tree of millions of znodes apart, as Python does at its end, would take seconds.
+        # Exit with os._exit: a normal exit would spend seconds freeing a tree of millions of znodes.
         trio.run(serve, config, partial(word_handlers, config), _announce, partial(os._exit, 0), beside)
     except* ZkStoreError as errors:
         code = _tell(errors)
-    except* PermissionError as errors:  # from a directory that may not even be looked into
+    except* PermissionError as errors:  # For example, a directory that cannot be searched.
         code = _tell(errors)
     except* MemoryError:
         code = 1
@@ -95,8 +95,8 @@ def run(config: Config) -> int:
 
 
 def _run_local_ensemble(count: int, config_path: Path | None, flags: dict[str, str]) -> int:
-    """Several servers on this machine; what is said of all of them goes to each."""
-    # One server, which is what nearly everybody runs, does not wait for the import.
+    """Run several servers on this machine, and pass the remaining flags to each."""
+    # Imported here so that it does not delay the start of a single server.
     from zkstore.cli.serve.local_ensemble import CLIENT_PORT, PER_SERVER_SETTINGS, LocalEnsemble, prepare
 
     with ExitStack() as claims:
@@ -120,7 +120,8 @@ def _announce(line: str) -> None:
     try:
         print(line, flush=True)
     except OSError as error:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # else the interpreter stumbles over it at exit
+        # Otherwise the interpreter fails again when it flushes stdout at exit.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         logger.warning("stdout takes nothing (%s). %s", error.strerror, line)
 
 
@@ -131,7 +132,7 @@ def _tell(errors: BaseExceptionGroup[ZkStoreError | PermissionError]) -> int:
             code = _tell(error)
         elif isinstance(error, PermissionError) and error.filename is not None:
             logger.critical(
-                "%s: %s. Let the server's user into the directories that lead there, or name another place",
+                "%s: %s. Give the server's user access to the parent directories, or choose another path",
                 error.filename,
                 error.strerror,
             )

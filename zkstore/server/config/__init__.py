@@ -1,14 +1,17 @@
-"""What a server is told by flags, variables and files, checked and put together into one `Config`.
+"""Reads a server's flags, variables and files, validates them, and combines them into one `Config`.
 
-config              `Config`, and `load`, which makes it
-settings            the settings that zkstore acts on; `setting_values` parses their values
-foreign_settings    ZooKeeper's other settings, and what becomes of each
-image_variables     what each variable of the container images and of Java means; `java_options` reads Java's
-sources             files, flags and ZKSTORE_* variables; `properties` and `tidying` read the text
-precedence          which source wins
-judging             warnings and refusals for single settings, and which values stay out of messages
-server_lines        the server.N lines, and which of the servers this one is
-ensemble_config     a member's part of a `Config`; `observed_ensemble` is that of an observer of Apache's servers
+config                `Config`, whose fields declare the settings; `declaration` has the helper for that
+ensemble_settings     the settings of ensemble members, declared in the same way
+settings              the index of all supported settings; `value_parsers` parses their values
+unsupported_settings  ZooKeeper's other settings, and how each is handled
+loading               `load`, which builds a `Config` with the help of the modules below
+sources               reads files, flags and ZKSTORE_* variables, using `properties` and `value_cleanup`
+image_variables       reads the container images' variables; `java_options` reads the JVM's options
+precedence            decides which source wins
+validation            checks single settings, and keeps secrets out of messages
+config_warnings       checks combinations of settings
+server_lines          parses the server.N lines and finds this server among them; `myid` reads its id
+ensemble_config       a member's part of a `Config`; `observed_ensemble` covers observers of Apache ensembles
 
-Patterns are kept as text. `re` compiles each when it is first needed, and most servers never need most of them.
+Most regular expressions are kept as strings. `re` compiles each on first use, and a typical start needs few of them.
 """

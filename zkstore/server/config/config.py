@@ -296,18 +296,18 @@ class Config:
 
     @property
     def speaks_tls(self) -> bool:
-        """Whether TLS is spoken with clients of ZooKeeper's protocol."""
+        """Whether the server accepts TLS from ZooKeeper clients."""
         return self.secure_client_port is not None or self.port_unification
 
     @property
     def admin_speaks_tls(self) -> bool:
-        """Whether the HTTP port speaks HTTPS."""
+        """Whether the HTTP port accepts HTTPS."""
         return self.admin_enabled and (self.admin_port_unification or self.admin_force_https)
 
     def other_setting_with_port(self, own: str, port: int) -> str:
-        """The setting other than `own` that names `port`, defaults included; "" if there is none.
+        """Return the key of a setting other than `own` that uses `port`, also by default, or "" if there is none.
 
-        The system only says that a port is taken, which would send people looking for another server.
+        The OS only reports that a port is in use, which would send the operator looking for another process.
         """
         has_metrics = self.metrics_enabled and self.metrics_port is None and self.metrics_secure_port is None
         ports = {
@@ -320,7 +320,7 @@ class Config:
         return next((key for key, other in ports.items() if key != own and other == port), "")
 
     def connection_throttle(self) -> TokenBucket:
-        """The bucket that sessions take their tokens from."""
+        """Create the token bucket that throttles connecting sessions."""
         blue = None
         if self.throttle_freeze_ms is not None:
             blue = BlueSettings(
@@ -341,7 +341,7 @@ class Config:
         )
 
     def request_limits(self) -> RequestLimits | None:
-        """How many requests may be in progress; None is no limit."""
+        """Return the limits on outstanding requests, or None if there are none."""
         if not self.requests_max:
             return None
         drops_stale = self.drop_stale_requests and self.check_request_age

@@ -23,7 +23,7 @@ def warnings_for(config: Config, winners: Mapping[str, Given]) -> list[str]:
 
 
 def _advice(config: Config, winners: Mapping[str, Given]) -> Iterator[str]:
-    """Warnings for settings that have no effect, or more effect than one would think."""
+    """Yield warnings for settings that have no effect, or a surprising one."""
     of_tls = [each.field for each in settings.SETTINGS if each.field.startswith("tls_") and each.field in winners]
     if of_tls and not (config.speaks_tls or config.admin_speaks_tls):
         yield f"{winners[of_tls[0]].label}: there is no secureClientPort, so nothing is encrypted"
@@ -45,7 +45,7 @@ def _advice(config: Config, winners: Mapping[str, Given]) -> Iterator[str]:
         )
     if config.super_digest is not None and not _fits(config.super_digest, config.digest_algorithm):
         yield (
-            f"{winners['super_digest'].label}: another algorithm than this server's made this digest, so nobody can log"
+            f"{winners['super_digest'].label}: this digest was not made with this server's algorithm, so nobody can log"
             " in with it; make it again by `zkstore digest super --config FILE`"
         )
     if config.skip_acl:
@@ -53,15 +53,15 @@ def _advice(config: Config, winners: Mapping[str, Given]) -> Iterator[str]:
 
 
 def _fits(digest: str, algorithm: str) -> bool:
-    """Whether `algorithm` makes digests of that length."""
+    """Whether `digest` has the length that `algorithm` produces."""
     return len(digest.partition(":")[2]) == len(digest_id(b"", algorithm).partition(":")[2])
 
 
 def _admin_advice(config: Config, winners: Mapping[str, Given]) -> Iterator[str]:
-    """Warnings where the HTTP port lets in more people than its settings suggest."""
+    """Yield warnings if the HTTP port is less protected than its settings suggest."""
     if config.admin_enabled and config.admin_needs_client_auth and not config.admin_force_https:
         demand = shown(winners["admin_needs_client_auth"])
-        yield f"{demand}: plain HTTP is answered without a certificate; admin.forceHttps=true ends that"
+        yield f"{demand}: plain HTTP is answered without a certificate; admin.forceHttps=true prevents that"
     if not config.admin_speaks_tls or config.speaks_tls:
         return
     if (
@@ -76,7 +76,7 @@ def _admin_advice(config: Config, winners: Mapping[str, Given]) -> Iterator[str]
 
 
 def _metrics_advice(config: Config, winners: Mapping[str, Given]) -> Iterator[str]:
-    """Warnings where the port for Prometheus lets in more people than its settings suggest."""
+    """Yield warnings if the metrics port is less protected than its settings suggest."""
     if config.metrics_secure_port is None:
         if unused := next((given for name, given in winners.items() if name in _OF_METRICS_HTTPS), None):
             yield f"{unused.label}: there is no metricsProvider.httpsPort, so metrics are not encrypted"

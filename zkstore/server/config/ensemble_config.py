@@ -1,4 +1,4 @@
-"""`EnsembleConfig`, a member's part of a `Config`: which server it is, which the others are, and how they talk."""
+"""`EnsembleConfig`: this server's id, its peers, and how they connect to each other."""
 
 from __future__ import annotations
 
@@ -24,24 +24,21 @@ _ALL_INTERFACES: Final = "0.0.0.0"
 
 @dataclass(frozen=True, slots=True)
 class EnsembleConfig:
-    """One member's part of a `Config`.
+    """The part of a `Config` that only a member of an ensemble has, derived from its settings and server.N lines.
 
     Attributes:
-        server_id: this server's own; it is among the members.
-        membership: what a new data directory starts with, version 0. A reconfiguration in the log counts for more.
-        config_file: the zoo.cfg that is to name the members as clients have changed them (`member_files`); None where
-            they cannot, or something else names them.
-        standalone_enabled: a reconfiguration must leave two voters; without, one will do.
-        init_limit, sync_limit: ticks; see `consensus.settings.PeerSettings`.
-        listens_everywhere: the peer port is open at all interfaces, whatever the server's own line says.
-        encryption: what is spoken at the peer port; EITHER while an ensemble changes to TLS.
-        dials_tls: whether this server speaks TLS where it dials.
-        tls: None where no TLS is spoken.
-        secret: what servers prove themselves by; None where the ensemble has none.
-        holds_version: the ensemble does not go over to a later version (`protocol.versions`) while this server says so.
-        is_apaches: the others are servers of Apache ZooKeeper's, and this one observes or follows them.
-        successor: the ensemble that is to take their place, as this server's own lines name it; None for an observer.
-        login: user and password for Apache's servers, if they ask for a log-in.
+        membership: the members that a new data directory starts with, at version 0. A reconfig in the log overrides it.
+        config_file: the zoo.cfg to update after a reconfig. None if reconfig is off or the lines come from elsewhere.
+        standalone_enabled: if true, a reconfig must leave at least two voters; otherwise one is enough.
+        init_limit, sync_limit: in ticks; see `consensus.settings.PeerSettings`.
+        listens_everywhere: listen for peers on all interfaces, regardless of this server's own line.
+        encryption: what the peer port accepts. It is EITHER while an ensemble migrates to TLS.
+        dials_tls: whether outgoing connections to peers use TLS.
+        secret: the shared secret with which peers authenticate, if there is one.
+        holds_version: keep the ensemble from upgrading to a later format version (`protocol.versions`).
+        is_apaches: the peers are Apache ZooKeeper servers, which this server observes or follows.
+        successor: the ensemble that will take over from them, from this server's own lines. None for a pure observer.
+        login: the user and password for Apache servers that require SASL.
     """
 
     server_id: int
@@ -62,12 +59,12 @@ class EnsembleConfig:
 
     @property
     def me(self) -> Member:
-        """This server as the configuration names it."""
+        """This server's entry in the configured membership."""
         return self.membership.by_id[self.server_id]
 
     @property
     def others(self) -> list[Member]:
-        """The other servers as the configuration names them."""
+        """The other servers in the configured membership."""
         return [member for member in self.membership.members if member.server_id != self.server_id]
 
     @property
@@ -76,16 +73,18 @@ class EnsembleConfig:
         return [address.host for member in self.others for address in member.addresses]
 
     def in_file(self, path: Path | None) -> EnsembleConfig:
-        """A copy with `path` as the `config_file` of the ensemble that this server's own lines name."""
+        """Return a copy with `path` as the `config_file` of the ensemble that this server's own lines describe."""
         if self.successor is not None:
             return replace(self, successor=replace(self.successor, config_file=path))
         return replace(self, config_file=path)
 
     def listen_addresses(self, me: Member) -> list[tuple[str, int]]:
-        """Where to listen for other servers, host and port, if this server is `me`: a reconfiguration may move it.
+        """Return the hosts and ports on which to listen for peers. `me` is the current entry, which reconfig may
+        change.
 
-        Two addresses that differ by their host only are one at all interfaces. Others may call at another port than
-        this server's own line has, if that does not say where they find it: something in between leads them here.
+        When listening on all interfaces, addresses that differ only by host count as one. If this server's own line has
+        no routable address, it listens on the ports of both that line and `me`, because a proxy or NAT may map one to
+        the other.
         """
         is_lost = self.is_lost
         is_everywhere = is_lost or self.listens_everywhere
@@ -94,7 +93,7 @@ class EnsembleConfig:
 
     @property
     def has_proof(self) -> bool:
-        """Whether every server must prove itself, by a certificate or by the secret."""
+        """Whether every peer must authenticate, with a certificate or with the ensemble secret."""
         return self.encryption is Encryption.TLS or (self.secret is not None and not self.secret.is_optional)
 
     @property
@@ -104,7 +103,7 @@ class EnsembleConfig:
 
     @property
     def is_lost(self) -> bool:
-        """Whether this server's own line does not say where others find it."""
+        """Whether this server's own line lacks an address at which its peers can reach it."""
         return wildcard_hosts.lacks_routable_address(self.membership, self.server_id)
 
 
@@ -179,7 +178,7 @@ def _read_secrets(path: Path) -> tuple[str, ...]:
 
 
 def tls_settings(settings: EnsembleSettings) -> TlsSettings:
-    """TLS between servers: both sides show a certificate, and check the other's. Raises ConfigError."""
+    """Return the settings for mutual TLS between servers. Raises ConfigError."""
     from zkstore.net.tls.certificates import PEER_SETTING_NAMES, TlsSettings
 
     if settings.quorum_tls_certificate_file is None:
@@ -213,12 +212,12 @@ def _missing_store(key: str, flag: str) -> ConfigError:
 
 
 def advice(membership: Membership, server_id: int) -> list[str]:
-    """Warnings about this choice of servers."""
+    """Return warnings about the hosts and the number of voters."""
     return [*_advice_on_hosts(membership, server_id), *_advice_on_numbers(membership)]
 
 
 def _advice_on_hosts(membership: Membership, server_id: int) -> list[str]:
-    """A warning for each server that cannot be dialled, at least at first."""
+    """Return a warning for each peer whose only host is a wildcard, which cannot be dialled."""
     named = wildcard_hosts.on_one_machine(membership)
     return [
         f"server.{member.server_id} gives 0.0.0.0 as its host, which cannot be dialled: this server waits for "

@@ -1,8 +1,8 @@
-"""Apache ZooKeeper's settings that zkstore knows but does not act on, each with its verdict and the reason.
+"""The settings of Apache ZooKeeper that zkstore recognizes but does not support, and how each is handled.
 
-The rule: what asks for protection or replication that this server would not give is refused; what
-asks for something that people would miss is warned of; what has nothing to act on here, or is so
-without being asked for, is passed over. Who belongs to an ensemble (`server.N`) is read in `server_lines`.
+A setting is refused if it asks for security or replication that zkstore would not provide. It gets a warning if users
+would miss its effect. It is ignored if it does not apply to zkstore, or if zkstore always behaves that way. The
+`server.N` lines are read in `server_lines`.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ from typing import Final, NamedTuple
 
 
 class SettingVerdict(Enum):
-    """What becomes of a setting."""
+    """How an unsupported setting is handled."""
 
     REFUSED = "refused"
-    WARNED = "warned of"
-    PASSED_OVER = "passed over"
+    WARNED = "warned about"
+    PASSED_OVER = "ignored"
 
 
 class ForeignSetting(NamedTuple):
-    """`pattern` is a key, or several by a `*`; the `harmless` values (lower case) pass silently."""
+    """One row of the table. `pattern` is a key or a glob. The `harmless` values (lower case) are accepted silently."""
 
     pattern: str
     verdict: SettingVerdict
@@ -37,7 +37,7 @@ _STORES: Final = frozenset({"", "pem", "pkcs12", "p12", "jks", "jceks"})
 
 
 def _store_type(pattern: str) -> ForeignSetting:
-    """The row for a store's type. zkstore tells the type from the file, so only one that it cannot read is refused."""
+    """Return the row for a store's type. zkstore detects the type itself, so only unreadable types are refused."""
     how = "convert it by keytool -importkeystore -deststoretype PKCS12, and name the new file"
     return ForeignSetting(pattern, REFUSED, f"zkstore reads stores in PEM, PKCS12 or JKS; {how}", _STORES)
 
@@ -61,9 +61,9 @@ _OWN_PROOF: Final = "zkstore servers recognize each other by zkstore.ensembleSec
 _OWN_TIMEOUTS: Final = "each step of a connection between servers has a limit of its own"
 
 # fmt: off
-# The first match counts, so the particular stands before the general.
+# The first match applies, so specific patterns come before general ones.
 FOREIGN_SETTINGS: Final = (
-    # Protection.
+    # Security.
     ForeignSetting("ssl.quorum.*", PASSED_OVER, _ONE_SERVER),
     _store_type("ssl.keyStore.type"),
     _store_type("ssl.trustStore.type"),
@@ -131,7 +131,7 @@ FOREIGN_SETTINGS: Final = (
     ForeignSetting("txnLogSizeLimitInKb", PASSED_OVER, "LMDB manages the log's space"),
     ForeignSetting("snapshot.*", PASSED_OVER, "it concerns Apache's snapshot files"),
     ForeignSetting("commitLogCount", PASSED_OVER, "a server that lags catches up from the log itself"),
-    ForeignSetting("fsync.warningthresholdms", PASSED_OVER, "sync times are among mntr's figures"),
+    ForeignSetting("fsync.warningthresholdms", PASSED_OVER, "sync times are among mntr's metrics"),
     ForeignSetting("flushDelay", PASSED_OVER, "a group commits as soon as the disk is free"),
     ForeignSetting("maxWriteQueuePollTime", PASSED_OVER, "a group commits as soon as the disk is free"),
     ForeignSetting("maxBatchSize", PASSED_OVER, "a group commits as soon as the disk is free"),
@@ -165,14 +165,14 @@ FOREIGN_SETTINGS: Final = (
     ForeignSetting("intBufferStartingSizeBytes", PASSED_OVER, _JAVA),
     ForeignSetting("jvm.*", PASSED_OVER, _JAVA),
     ForeignSetting("jmx.*", PASSED_OVER, _JAVA),
-    # What files for servers and clients have in common.
+    # Client settings, which appear in files that servers and clients share.
     ForeignSetting("client.secure", PASSED_OVER, _CLIENTS),
     ForeignSetting("clientCnxnSocket", PASSED_OVER, _CLIENTS),
     ForeignSetting("disableAutoWatchReset", PASSED_OVER, _CLIENTS),
     ForeignSetting("hostProvider.*", PASSED_OVER, _CLIENTS),
     ForeignSetting("request.timeout", PASSED_OVER, _CLIENTS),
     ForeignSetting("shuffleDnsResponse", PASSED_OVER, _CLIENTS),
-    # Figures and logs.
+    # Metrics and logs.
     ForeignSetting("messageTracker.*", PASSED_OVER, _TRACES),
     ForeignSetting("pathStats.*", PASSED_OVER, _TRACES),
     ForeignSetting("requestTraceFile", PASSED_OVER, _TRACES),
@@ -193,7 +193,7 @@ FOREIGN_SETTINGS: Final = (
     ForeignSetting("admin.httpVersion", PASSED_OVER, "zkstore always uses HTTP/1.1"),
 )
 
-# A member looks here first. A standalone server passes these over, by the rows above.
+# These rows take precedence on a member of an ensemble. A standalone server uses only the rows above.
 FOREIGN_ENSEMBLE_SETTINGS: Final = (
     _store_type("ssl.quorum.keyStore.type"),
     _store_type("ssl.quorum.trustStore.type"),
@@ -226,6 +226,6 @@ FOREIGN_ENSEMBLE_SETTINGS: Final = (
 
 
 def find(key: str, *, is_member: bool = False) -> ForeignSetting | None:
-    """The entry for `key`, or None for an unknown key."""
+    """Return the row for `key`, or None for an unknown key."""
     entries = FOREIGN_ENSEMBLE_SETTINGS + FOREIGN_SETTINGS if is_member else FOREIGN_SETTINGS
     return next((setting for setting in entries if fnmatchcase(key, setting.pattern)), None)

@@ -1,11 +1,10 @@
-"""What each variable of the official, Bitnami's and Confluent's images and of Java means: one table, `VARIABLES`.
+"""Translates the variables of the official, Bitnami and Confluent container images, and of Java, into settings.
 
-An empty variable counts as not set. A name that is not in the table gets a warning without its value, or is refused if
-it may be meant to protect (`unknown`). `precedence` says which source wins.
+The table `VARIABLES` defines them all. An empty variable counts as unset. An unknown name gets a warning that omits its
+value, or is refused if it looks like a security setting. `precedence` decides which source wins.
 
-- A `ZOO_*` variable and `JVMFLAGS` may come as `NAME_FILE`, with the path of a file that holds the value.
-- Many programs have `ZOOKEEPER_*` variables for the servers that they call. So these count only if a client port is
-  among them, without which Confluent's image does not start.
+- A `ZOO_*` variable and `JVMFLAGS` may be given as `NAME_FILE`, the path of a file that holds the value.
+- Many clients also use `ZOOKEEPER_*` variables. So these apply only if one sets a client port, as Confluent requires.
 """
 
 from __future__ import annotations
@@ -31,20 +30,20 @@ CONFLUENT: Final = "ZOOKEEPER_"
 class Read(Enum):
     """How a variable is read."""
 
-    VALUE = auto()  # Its value is the setting's.
-    OLD_PORT = auto()  # The same, unless ZOO_SERVERS gives client ports.
+    VALUE = auto()  # The value is used as it is.
+    OLD_PORT = auto()  # Like VALUE, unless ZOO_SERVERS has client ports.
     SWITCH = auto()  # With yes, true or 1 the row's `key=value` applies. Other rows may need the switch.
-    USERS = auto()  # Names, which are paired with the passwords.
+    USERS = auto()  # User names, which are paired with PASSWORDS.
     PASSWORDS = auto()
     SERVERS = auto()  # `server.1=zk1:2888:3888;2181 ...`, or Bitnami's `zk1:2888:3888,...` or `zk1:2888:3888::1,...`
-    LIST = auto()  # Items for `setting.1`, `setting.2` and so on, unless they bring their own numbers.
+    LIST = auto()  # Items for `setting.1`, `setting.2` and so on, unless they are already numbered.
     ANY_SETTING = auto()  # The rest of the name is the key: ZOO_CFG_a_b is `a.b`.
-    SETTINGS = auto()  # `key=value` items with blanks between them.
-    CONFIG_FILE = auto()  # It says where the zoo.cfg is; see `config_file`.
-    JAVA_OPTIONS = auto()  # `-Dkey=value` among options for Java; see `java_options`, also for the next four.
+    SETTINGS = auto()  # `key=value` items, separated by whitespace.
+    CONFIG_FILE = auto()  # The location of the zoo.cfg; see `config_file`.
+    JAVA_OPTIONS = auto()  # JVM options with `-Dkey=value`. `java_options` reads this kind and the next four.
     KAFKA_OPTIONS = auto()  # The same, only in Confluent's image or with Kafka's zookeeper.properties.
     SCRIPT = auto()  # A shell script beside the zoo.cfg, which assigns JAVA_OPTIONS variables or ZOO_LOG4J_PROP.
-    LOGBACK = auto()  # A file beside the zoo.cfg, of which the root logger's level counts.
+    LOGBACK = auto()  # A logging configuration beside the zoo.cfg. Only the log level is used.
     LOG4J = auto()
     IGNORED = auto()  # It sets up Java, log files, clients or the image itself.
 
@@ -54,9 +53,9 @@ class Variable(NamedTuple):
 
     Attributes:
         setting: the zoo.cfg key that it sets.
-        needs: a switch that must be on for it to count.
+        needs: a switch that must be on for the variable to apply.
         default: its value if it is not set. A switch that is on by default also sets its key to false.
-        preset: the value that the official image always sets, and which is therefore nobody's wish.
+        preset: the value that the official image always sets, which therefore does not show the user's intent.
     """
 
     name: str
@@ -72,7 +71,7 @@ _QUORUM_TLS: Final = "ZOO_TLS_QUORUM_ENABLE"
 _ADMIN: Final = "ZOO_ENABLE_ADMIN_SERVER"
 _METRICS: Final = "ZOO_ENABLE_PROMETHEUS_METRICS"
 
-# Of two rows for one setting, the later one wins.
+# If two rows set the same key, the later one wins.
 VARIABLES: Final = (
     # The official image and Bitnami's.
     Variable("ZOO_PORT", "clientPort", Read.OLD_PORT),
@@ -238,7 +237,7 @@ VARIABLES: Final = (
 )
 
 DATA_DIRS: Final = {ZOO: "/bitnami/zookeeper/data", CONFLUENT: "/var/lib/zookeeper/data"}
-"""Where an image keeps its data if nothing names a directory, by the prefix of its variables."""
+"""The images' default data directories, by the prefix of their variables."""
 
 PRESETS: Final = {row.name: row.preset for row in VARIABLES if row.preset is not None}
 
@@ -250,7 +249,7 @@ _FILE: Final = "_FILE"
 _NEVER_AS_FILE: Final = (Read.OLD_PORT, Read.ANY_SETTING, Read.CONFIG_FILE, Read.IGNORED)
 
 _BETWEEN_SERVERS: Final = r"[,\s]+|;(?!\d+(?:[;,\s]|$))"
-"""A semicolon also stands before a client port."""
+"""Matches a separator between servers, but not the semicolon before a client port."""
 
 _NUMBERED: Final = r"(?:server|group|weight)\.(\d+)="
 _COMMENT: Final = r"(?m)^\s*#.*$|\s#.*$"
@@ -261,15 +260,14 @@ _SERVICE_LINK: Final = (
 
 
 def names(how: Read) -> list[str]:
-    """The names of the rows that are read this way, in the table's order."""
+    """Return the names of all variables of one kind, in table order."""
     return [row.name for row in VARIABLES if row.read is how]
 
 
 def resolve(environ: Mapping[str, str]) -> dict[str, str]:
-    """`environ` without service links, and with each NAME_FILE replaced by NAME.
+    """Return `environ` without service links, and with each NAME_FILE replaced by NAME.
 
-    Raises:
-        ConfigError: such a file cannot be read.
+    Raises ConfigError if such a file cannot be read.
     """
     resolved = {name: value for name, value in environ.items() if not _is_service_link(name, value)}
     for name, row in _ROWS.items():
@@ -285,7 +283,7 @@ def resolve(environ: Mapping[str, str]) -> dict[str, str]:
 
 
 def _is_service_link(name: str, value: str) -> bool:
-    """Kubernetes and Docker set variables for each service, like ZKSTORE_CLIENT_PORT=tcp://10.96.0.12:2181."""
+    """Whether Kubernetes or Docker set this for a service, like ZKSTORE_CLIENT_PORT=tcp://10.96.0.12:2181."""
     if name.endswith("_NAME"):
         return re.fullmatch(r"/[^/]+/[^/]+", value) is not None
     return bool(re.fullmatch(_SERVICE_LINK, name) or re.match(r"(?i)(?:tcp|udp|sctp)://", value))
@@ -300,17 +298,17 @@ def is_confluent(environ: Mapping[str, str]) -> bool:
 
 
 def read_zoo(environ: Mapping[str, str]) -> list[Given]:
-    """The settings that the `ZOO_*` variables stand for. Raises ConfigError."""
+    """Translate the `ZOO_*` variables into settings. Raises ConfigError."""
     given = _read(ZOO, {name: value.strip() for name, value in environ.items()})
     keys = {each.key.partition(".")[0] for each in given}
     if "secureClientPort" in keys and not keys & {"clientPort", "server"}:
-        # A zoo.cfg that names only a TLS port has no plain one; the images open theirs all the same.
+        # A zoo.cfg with only a TLS port opens no plain port, but the images do.
         given.insert(0, Given("clientPort", str(DEFAULT_CLIENT_PORT), "the image's clientPort"))
     return given
 
 
 def read_confluent(environ: Mapping[str, str]) -> list[Given]:
-    """The settings that the `ZOOKEEPER_*` variables stand for."""
+    """Translate the `ZOOKEEPER_*` variables into settings."""
     return _read(CONFLUENT, environ) if is_confluent(environ) else []
 
 
@@ -348,7 +346,7 @@ def _read_row(row: Variable, environ: Mapping[str, str]) -> Iterator[Given]:
                     key = name.removeprefix(row.name)  # Some keys have underscores of their own.
                     yield sources.variable(key if settings.find(key) else key.replace("_", "."), text, name)
         case Read.SETTINGS if value:
-            # The official image knows no comments, and would take a setting from one.
+            # The official image does not recognize comments, so it would apply a commented-out setting.
             if any("=" in comment for comment in re.findall(_COMMENT, value)):
                 raise ConfigError(f"{row.name}: a setting stands after a #, where the image would take it; remove both")
             yield from _items(row.name, re.sub(_COMMENT, "", value))
@@ -359,7 +357,7 @@ def _is_on(switch: str, environ: Mapping[str, str]) -> bool:
 
 
 def _unquoted(text: str) -> str:
-    """`text` without the quotes that a file of variables may leave around a value."""
+    """Strip the quotes that an env file may leave around a value."""
     return text.strip().strip("\"'").strip()
 
 
@@ -374,7 +372,7 @@ def _users(row: Variable, environ: Mapping[str, str]) -> Iterator[Given]:
 
 
 def _servers(text: str, environ: Mapping[str, str]) -> Iterator[Given]:
-    text = re.sub(r"[\\\"']", "", text)  # a shell's quotes, which no host name has
+    text = re.sub(r"[\\\"']", "", text)  # Leftover shell quoting; no host name has it.
     if not text and _unquoted(environ.get("ZOO_STANDALONE_ENABLED", "")).lower() == "false":
         text = "server.1=localhost:2888:3888;2181"  # the official image's default
     if "=" in text:
@@ -388,7 +386,7 @@ def _servers(text: str, environ: Mapping[str, str]) -> Iterator[Given]:
             raise ConfigError(
                 f"ZOO_SERVERS: {item} is not a server line; give items like server.1=zk1:2888:3888;2181 between blanks"
             )
-        if len(items) > 1:  # In Bitnami's image, one server makes no ensemble.
+        if len(items) > 1:  # Bitnami's image runs a single server standalone.
             client_part = "" if ";" in address else f";{client_port}"
             yield Given(f"server.{number or count}", address + client_part, f"ZOO_SERVERS: {item}")
 
@@ -408,21 +406,21 @@ def _items(variable: str, text: str) -> Iterator[Given]:
 
 
 def unknown(environ: Mapping[str, str]) -> list[str]:
-    """A warning for each variable that has an image's prefix and no row.
+    """Return a warning for each unknown variable that has an image's prefix.
 
-    Raises:
-        ConfigError: it may be meant to protect the server, or to name servers.
+    Raises ConfigError if the variable looks like a security setting or a list of servers.
     """
     warnings = []
     for name, value in environ.items():
         if not value or name in _ROWS:
             continue
         if name.startswith(ZOO) and not name.startswith("ZOO_CFG_") and name.removesuffix(_FILE) not in _ROWS:
-            if re.search(r"[^\s:]:\d+:\d+", value):  # If it were ignored, each server of an ensemble would serve alone.
+            # If a misspelt list of servers were ignored, each member would run standalone.
+            if re.search(r"[^\s:]:\d+:\d+", value):
                 raise ConfigError(f"{name}={value}: no variable has this name; did you mean ZOO_SERVERS?")
             warnings.append(f"{name}: unknown variable, ignored{_hint(ZOO, name, value)}")
         elif name.startswith(CONFLUENT) and is_confluent(environ):
-            # A name that is like nothing here belongs to a program that calls servers.
+            # A name that resembles no known one probably belongs to a client.
             if hint := _hint(CONFLUENT, name, value):
                 warnings.append(f"{name}: unknown variable, ignored{hint}")
             elif field := _field_named(name.removeprefix(CONFLUENT)):
@@ -431,7 +429,7 @@ def unknown(environ: Mapping[str, str]) -> list[str]:
 
 
 def _hint(prefix: str, name: str, value: str) -> str:
-    """The end of a warning, which suggests a similar row, or "". Raises ConfigError if `name` may protect."""
+    """Return a "did you mean" suffix for a warning, or "". Raises ConfigError if `name` looks security-related."""
     import difflib  # Only unknown names need it.
 
     left_out = Read.IGNORED if prefix == CONFLUENT else Read.ANY_SETTING
@@ -445,7 +443,7 @@ def _hint(prefix: str, name: str, value: str) -> str:
 
 
 def _field_named(name: str) -> str:
-    """The field of the setting whose key `name` imitates, as DATA_DIR does dataDir; "" if there is none."""
+    """Return the field of the setting whose key resembles `name`, as dataDir resembles DATA_DIR, or ""."""
     letters = re.sub("[._]", "", name).lower()
     return next((each.field for each in settings.SETTINGS if re.sub("[._]", "", each.key).lower() == letters), "")
 
@@ -454,33 +452,35 @@ def _field_named(name: str) -> str:
 
 
 def config_directory(environ: Mapping[str, str]) -> Path | None:
-    """Where to look for a zoo.cfg and the files beside it: ZOO_CONF_DIR, or ZOOCFGDIR as ZooKeeper's scripts say."""
+    """Return the directory of the zoo.cfg: ZOO_CONF_DIR, or the ZOOCFGDIR of ZooKeeper's scripts."""
     directory = environ.get("ZOO_CONF_DIR") or _unquoted(environ.get("ZOOCFGDIR", ""))
     return Path(directory) if directory else None
 
 
 def config_file(environ: Mapping[str, str], warnings: list[str]) -> Path | None:
-    """`$ZOO_CONF_DIR/zoo.cfg` if it exists, or the file that ZOOCFG names.
+    """Return `$ZOO_CONF_DIR/zoo.cfg` if it exists, or the file that ZOOCFG names.
 
-    A missing zoo.cfg is normal, because the images write it themselves. A file of another name was chosen by somebody.
+    A missing zoo.cfg is normal, because the images generate it. A file with another name was chosen deliberately, so it
+    must exist.
     """
     name = _unquoted(environ.get("ZOOCFG", ""))
     directory = config_directory(environ)
     if directory is None and not name.startswith("/"):
-        if name:  # ZooKeeper's scripts would look beside themselves.
+        if name:  # ZooKeeper's scripts would look in their own installation.
             warnings.append(f"ZOOCFG={name} is not read: ZOOCFGDIR does not say in which directory it is")
         return None
     path = (directory or Path()) / (name or "zoo.cfg")
     try:
         return path if path.name != "zoo.cfg" or path.exists() else None
     except OSError:
-        return path  # Reading it will say what is wrong.
+        return path  # Reading the file will report the error.
 
 
 def beside_file(given: list[Given], path: Path, environ: Mapping[str, str], warnings: list[str]) -> list[Given]:
-    """What still counts of the `ZOO_*` settings beside the file at `path`.
+    """Return the `ZOO_*` settings that still apply when there is a configuration file at `path`.
 
-    Outside an image, which ZOO_CONF_DIR gives away, variables that somebody has set fill in what the file leaves open.
+    In an image, recognized by ZOO_CONF_DIR, the file disables most variables. Elsewhere, the variables that the user
+    has set provide the values that the file omits.
     """
     wished = [each for each in given if PRESETS.get(each.label.partition(":")[0]) != each.value]
     if not environ.get("ZOO_CONF_DIR"):

@@ -1,7 +1,7 @@
-"""Settings from what Java is told: `-D` options, the shell scripts that set them, and the loggers' files.
+"""Reads settings from the JVM's `-D` options, the shell scripts that set them, and logging configuration files.
 
-`image_variables.VARIABLES` names the variables and files. Options for Java itself, like `-Xmx1g`, are ignored. Of a
-logger's file only the level counts: the root logger's, or the console's threshold if that is higher.
+`image_variables.VARIABLES` lists the variables and files. Options for the JVM itself, like `-Xmx1g`, are ignored. From
+a logging configuration only the level is used: the root logger's, or the console threshold if that is higher.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ _ABOVE_FILE: Final = (
     "java.security.auth.login.config",
     "java.security.krb5.conf",
 )
-"""ZooKeeper takes these as options only, and without the prefix `zookeeper.`. They win over a zoo.cfg."""
+"""ZooKeeper reads these only as JVM options, without the prefix `zookeeper.`. They override a zoo.cfg."""
 
 _ROOT_LOGGER: Final = "zookeeper.root.logger"
-"""The option that ZooKeeper's scripts make of ZOO_LOG4J_PROP, and that log4j.properties refers to."""
+"""ZooKeeper's scripts set this option from ZOO_LOG4J_PROP, and log4j.properties refers to it."""
 
 _ASSIGNMENT: Final = r"(?s)(\w+)\+?=(.*)|\$\{(\w+):?=(.*)\}"
 _REFERENCE: Final = r"\\\$|\$(?:(\w+)|\{(\w+)(?::?-([^{}]*))?\})"
-"""It also matches an escaped dollar."""
+"""Matches a reference to a shell variable, or an escaped dollar sign."""
 
 _COMMENT: Final = r"""(?s)("(?:\\.|[^"\\])*"|'[^']*'|\\.|(?<=[^\s;])#)|#[^\n]*"""
 """Group 1 matches what only looks like a comment, and is kept."""
@@ -43,14 +43,14 @@ _XML_VALUE: Final = r"""<(?:property|variable)\b[^>]*?\sname\s*=\s*["']([^"']*)[
 
 
 class JavaOptions(NamedTuple):
-    """Settings that a file wins over, and those that win over a file."""
+    """The settings that a configuration file overrides, and those that override the file."""
 
     below_file: list[Given]
     above_file: list[Given]
 
 
 def read(environ: Mapping[str, str], directory: Path | None, *, is_kafka: bool) -> JavaOptions:
-    """ZooKeeper's settings among the variables, and in the files in `directory`, which is that of the zoo.cfg."""
+    """Read the settings from the variables and from the files in `directory`, the directory of the zoo.cfg."""
     variables = names(Read.JAVA_OPTIONS) + (names(Read.KAFKA_OPTIONS) if is_kafka else [])
     texts_by_label = [(name, environ[name]) for name in variables if name in environ]
     if directory is not None:
@@ -66,22 +66,23 @@ def read(environ: Mapping[str, str], directory: Path | None, *, is_kafka: bool) 
 
 
 def _options_in_file(match: re.Match[str]) -> str:
-    """The options in a file that is named after an @, as Java reads it."""
+    """Expand an `@file` argument, as the JVM does."""
     try:
         return decoding.decode(Path(match[1]).read_bytes())
     except (OSError, ValueError):
-        return match[0]  # Java would not start
+        return match[0]  # The JVM would refuse to start.
 
 
 def _assigned(directory: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """The options that the scripts in `directory` assign, as far as that shows without running them."""
+    """Yield the options that the scripts in `directory` assign. The scripts are parsed, never run."""
     variables = names(Read.JAVA_OPTIONS)
     known = {**environ, "ZOOCFGDIR": str(directory)}
-    known.update((name, " ") for name in variables if environ.get(name))  # Set, but its options count already.
+    # Mark these as set, but do not read their options twice.
+    known.update((name, " ") for name in variables if environ.get(name))
     for file in (directory / name for name in names(Read.SCRIPT)):
         try:
             pieces = _pieces(decoding.decode(file.read_bytes()))
-        except (OSError, ValueError):  # It is missing, or too complex a script.
+        except (OSError, ValueError):  # The script is missing, or too complex to parse.
             continue
         for piece in pieces:
             if (match := re.fullmatch(_ASSIGNMENT, piece)) is None or (match[3] and known.get(match[3])):
@@ -95,15 +96,15 @@ def _assigned(directory: Path, environ: Mapping[str, str]) -> Iterator[tuple[str
 
 
 def _pieces(text: str) -> list[str]:
-    """The words of a shell's script, each without its quotes; semicolons are words, too."""
+    """Split a shell script into unquoted words. A semicolon is a word of its own."""
     lexer = shlex.shlex(re.sub(_COMMENT, r"\1", text), posix=True, punctuation_chars=";")
-    lexer.commenters = ""  # It would take a # within a word for one, such as a password's.
+    lexer.commenters = ""  # shlex would treat a # inside a word, such as a password, as a comment.
     lexer.whitespace_split = True
     return list(lexer)
 
 
 def _filled(text: str, known: Mapping[str, str]) -> str:
-    """`text` with its variables expanded. An unknown one without a default stays, so that a later error names it."""
+    """Expand the variables in `text`. An unknown one without a default is kept, so that a later error shows it."""
 
     def value(match: re.Match[str]) -> str:
         name = match[1] or match[2]
@@ -115,14 +116,14 @@ def _filled(text: str, known: Mapping[str, str]) -> str:
 
 
 def _log_level(directory: Path | None, options: Mapping[str, str]) -> list[Given]:
-    """The level from a logger's file in `directory`, or else from the `options`; empty if neither gives one."""
+    """Return the log level from a logging configuration in `directory` or else from `options`, if either has one."""
     for row in reversed(VARIABLES):
         if directory is None or row.read not in (Read.LOGBACK, Read.LOG4J):
             continue
         path = directory / row.name
         try:
             root, values = (_logback if row.read is Read.LOGBACK else _log4j)(decoding.decode(path.read_bytes()))
-        except (OSError, ConfigError):  # Mostly there is none.
+        except (OSError, ConfigError):  # Usually the file does not exist.
             continue
         values.update(options)
         if level := _level(root, values):
@@ -134,20 +135,20 @@ def _log_level(directory: Path | None, options: Mapping[str, str]) -> list[Given
 
 
 def _logback(text: str) -> tuple[str, dict[str, str]]:
-    """The root logger's level as it is written, and the properties that it may refer to."""
+    """Parse logback.xml. Return the root logger's unexpanded level and the properties that it may refer to."""
     text = re.sub(r"(?s)<!--.*?-->", "", text)
     root = re.search(_XML_ROOT, text)
     return "" if root is None else root[1], dict(re.findall(_XML_VALUE, text))
 
 
 def _log4j(text: str) -> tuple[str, dict[str, str]]:
-    """The same for log4j.properties. Raises ConfigError."""
+    """Like `_logback`, for log4j.properties. Raises ConfigError."""
     values = {each.key: each.value for each in properties.parse(text, "")}
     return values.get("log4j.rootLogger", ""), values
 
 
 def _level(text: str, values: Mapping[str, str]) -> str:
-    """zkstore's name for a level; "" for an unknown one, which is no reason to refuse a start."""
+    """Return zkstore's name for a level, or "" for an unknown one, which should not prevent the start."""
     named = re.sub(r"\$\{([^{}:]+)(?::-([^{}]*))?\}", lambda match: values.get(match[1]) or match[2] or "", text)
     try:
         return log_level(named)

@@ -1,6 +1,7 @@
-"""Judging each setting by itself: zkstore acts on it, warns of it or refuses it. Then its value is parsed.
+"""Validates each setting on its own: it is supported, ignored, warned about or refused. Also parses the values.
 
-An unknown setting gets a warning with its line and without its value. It is refused if it may be meant to protect.
+An unknown setting gets a warning that shows its line but not its value. It is refused if it looks like a security
+setting.
 """
 
 from __future__ import annotations
@@ -31,17 +32,17 @@ _DEFAULT_IF_EMPTY: Final = frozenset(
     | {"letAnySaslUserDoX", "admin.serverPort", "nio.sessionlessCnxnTimeout"}
     | {"znode.container.checkIntervalMs", "znode.container.maxPerMinute", "znode.container.maxNeverUsedIntervalMs"}
 )
-"""Settings that templates write without a value, where Apache's server then goes by its default."""
+"""Templates often leave these settings empty, and Apache ZooKeeper then uses the default."""
 
 
 def acted_on(source: Iterable[Given], warnings: list[str], *, is_member: bool) -> dict[str, Given]:
-    """The settings of `source` that zkstore acts on, by field. The rest are passed over, warned of or refused."""
+    """Return the supported settings of `source` by field. The others are ignored, warned about or refused."""
     by_field: dict[str, Given] = {}
     for written in source:
-        given = written._replace(key=written.key.removeprefix("zookeeper."))  # as in an option for Java
+        given = written._replace(key=written.key.removeprefix("zookeeper."))  # JVM options have this prefix.
         setting = settings.find(given.key)
         if given.key.startswith("authProvider.") and not is_known_provider(given.value):
-            setting = None  # A user's own class.
+            setting = None  # A custom provider class.
         if setting is not None:
             before = by_field.get(setting.field)
             if setting.several and before is not None:
@@ -58,20 +59,21 @@ def acted_on(source: Iterable[Given], warnings: list[str], *, is_member: bool) -
         elif foreign.verdict is SettingVerdict.WARNED:
             warnings.append(f"{shown(given)}: {foreign.reason}")
         else:
-            logger.debug("%s is passed over: %s", given.label, foreign.reason)
+            logger.debug("%s is ignored: %s", given.label, foreign.reason)
     return by_field
 
 
 def field_of(given: Given) -> str | None:
-    """The field of `Config` that `given` sets, if any."""
+    """Return the name of the field that `given` sets, if any."""
     setting = settings.find(given.key.removeprefix("zookeeper."))
     return None if setting is None else setting.field
 
 
 def requires_proof(source: Iterable[Given]) -> Given | None:
-    """The `quorum.auth.*RequireSasl=true` that demands a log-in of other servers, if there is one.
+    """Return the `quorum.auth.*RequireSasl=true` setting that requires peers to authenticate, if there is one.
 
-    It counts even without quorum.auth.enableSasl. Apache's server does not start then, rather than let anybody in.
+    It applies even without quorum.auth.enableSasl. Apache ZooKeeper refuses to start in that case, rather than accept
+    any peer.
     """
     last = {given.key.removeprefix("zookeeper."): given for given in source}
     demands = (last.get(f"quorum.auth.{side}RequireSasl") for side in ("server", "learner"))
@@ -79,19 +81,19 @@ def requires_proof(source: Iterable[Given]) -> Given | None:
 
 
 def is_known(key: str) -> bool:
-    """Whether a setting has exactly this name. A match by wildcard does not count: it may be another program's key."""
+    """Whether a setting has exactly this name. A glob does not count, since it may match another program's key."""
     bare = key.removeprefix("zookeeper.")
     foreign = foreign_settings.find(bare, is_member=True)
     return settings.find(bare) is not None or (foreign is not None and foreign.pattern == bare)
 
 
 def misspelling_of(key: str, source: Iterable[Given]) -> Given | None:
-    """The first line of `source` whose name looks like `key`, if there is one."""
+    """Return the first setting in `source` whose name resembles `key`, if any."""
     return next((given for given in source if given.value and _meant(given).setting is settings.BY_NAME[key]), None)
 
 
 def overruled(settled: Mapping[str, Given], higher: Mapping[str, Given]) -> list[str]:
-    """A warning for each `settled` value that the `higher` source overrides with another one."""
+    """Return a warning for each value in `settled` that the `higher` source overrides with a different one."""
     return [
         f"{shown(settled[name])}: {shown(given)} overrides it"
         for name, given in higher.items()
@@ -100,9 +102,9 @@ def overruled(settled: Mapping[str, Given], higher: Mapping[str, Given]) -> list
 
 
 def is_secret(key: str, value: str = "") -> bool:
-    """Whether the value of `key` must stay out of messages.
+    """Whether the value of `key` must be kept out of messages.
 
-    Any unknown name may be a misspelt secret, unless its `value` is just true or false.
+    Any unknown key may be a misspelt secret, unless its `value` is just true or false.
     """
     key = key.removeprefix("zookeeper.")
     if (setting := settings.find(key)) is not None:
@@ -112,12 +114,12 @@ def is_secret(key: str, value: str = "") -> bool:
 
 
 def shown(given: Given) -> str:
-    """The setting for a message: where it stands, and its value unless that is secret."""
+    """Format a setting for a message: its location, and its value unless that is secret."""
     return given.label if is_secret(given.key, given.value) else f"{given.label}={given.value}"
 
 
 def _unknown_warning(given: Given) -> str:
-    """The warning for an unknown setting. Raises ConfigError if it may be meant to protect the server."""
+    """Return the warning for an unknown setting. Raises ConfigError if it looks like a security setting."""
     meant = _meant(given)
     hint = f"; did you mean {meant.name}?" if meant.name else ""
     is_alike = meant.setting is not None and settings.protects(meant.setting) and given.value.lower() not in OFF
@@ -127,12 +129,12 @@ def _unknown_warning(given: Given) -> str:
 
 
 def switches_protection_on(name: str, value: str) -> bool:
-    """Whether an unknown name and its value read like a wish for TLS or log-ins."""
+    """Whether an unknown name and its value look like an attempt to enable TLS or authentication."""
     return re.search(_ABOUT_PROTECTION, name) is not None and value.strip("\"' ").lower() in _ON
 
 
 class _Meant(NamedTuple):
-    """What an author may have had in mind: its name in that source, and the setting if zkstore acts on it."""
+    """The name that the user probably meant, and its setting if zkstore supports it."""
 
     name: str = ""
     setting: Setting | None = None
@@ -154,12 +156,12 @@ def _meant(given: Given) -> _Meant:
 
 
 def parse(winners: Mapping[str, Given], warnings: list[str]) -> dict[str, Any]:
-    """The values by field. Raises ConfigError."""
+    """Parse the values and return them by field. Raises ConfigError."""
     values: dict[str, Any] = {}
     for name, given in winners.items():
         setting = settings.BY_NAME[name]
         if setting.parse is directory and (odd := setting_values.in_use(given.written)) is not None:
-            values[name] = odd  # The data is there, and would not be found under the tidied name.
+            values[name] = odd  # Existing data would not be found under the cleaned name.
             continue
         if not given.value and setting.key in _DEFAULT_IF_EMPTY:
             warnings.append(f"{shown(given)}: {EMPTY}")

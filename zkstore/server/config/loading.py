@@ -27,14 +27,14 @@ from zkstore.server.config.sources import Given
 
 
 def load(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[str, str]) -> tuple[Config, list[str]]:
-    """The configuration, and the warnings for its author.
+    """Return the configuration and the warnings about it.
 
-    Without `config_path` no file is read, except `$ZOO_CONF_DIR/zoo.cfg` where it exists. `flags` go by
-    the fields of `Config`.
+    Without `config_path` no file is read, except `$ZOO_CONF_DIR/zoo.cfg` if it exists. `flags` are keyed by
+    field name.
 
     Raises:
-        ConfigError: a file that cannot be read, a value that makes no sense, or a setting that asks for
-            protection or replication which this server would not give.
+        ConfigError: a file cannot be read, a value is invalid, or a setting asks for security or replication that
+            this server would not provide.
     """
     gathered = precedence.gather(config_path, flags, environ)
     default_dir = DEFAULT_DATA_DIR.absolute()
@@ -71,14 +71,14 @@ def load(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[st
         )
     elif not of_ensemble.standalone_enabled:
         warnings.append(
-            f"{shown(winners['standalone_enabled'])}: no server.N line names a server, so this one stands alone, and no"
-            " other can join it"
+            f"{shown(winners['standalone_enabled'])}: no server.N line names a server, so this one runs standalone, and"
+            " no other can join it"
         )
     warnings += warnings_for(config, winners)
     return config, warnings
 
 
-# --- a member's part ------------------------------------------------------------------------------
+# --- ensemble members -----------------------------------------------------------------------------
 
 
 def _join(
@@ -88,7 +88,7 @@ def _join(
     winners: Mapping[str, Given],
     warnings: list[str],
 ) -> Config:
-    """`config` with the part of a member. Raises ConfigError."""
+    """Return `config` with its `ensemble` filled in. Raises ConfigError."""
     membership, server_id, where, _, followed = place
     ensemble = ensemble_config.build(membership, server_id, settings)
     if followed:
@@ -122,7 +122,7 @@ def _join(
 def _following(
     successor: EnsembleConfig, voters: Sequence[ObservedVoter], settings: EnsembleSettings
 ) -> EnsembleConfig:
-    """This server's part in Apache's ensemble, until the `successor` takes over."""
+    """Return the configuration for following the Apache ensemble until `successor` takes over."""
     server_id = observed_ensemble.id_there(successor.server_id)
     there = ensemble_config.build(observed_ensemble.membership(voters, server_id), server_id, settings)
     return replace(there, successor=successor)
@@ -132,9 +132,9 @@ def _following(
 
 
 def _with_admin_tls(config: Config, values: Mapping[str, Any], of_ensemble: EnsembleSettings) -> Config:
-    """ZooKeeper's HTTP port goes by `ssl.quorum.*`, even on a server alone. Here `ssl.*` comes first where it is given.
+    """Choose the TLS settings of the HTTP port. Raises ConfigError.
 
-    Raises ConfigError.
+    ZooKeeper uses `ssl.quorum.*` there, even when standalone. zkstore prefers `ssl.*` if that has a certificate.
     """
     if not config.admin_speaks_tls:
         return config
@@ -146,7 +146,7 @@ def _with_admin_tls(config: Config, values: Mapping[str, Any], of_ensemble: Ense
         )
     if not has_own and {"quorum_tls_certificate_file", "quorum_tls_ca_file"} <= values.keys():
         config = replace(config, admin_quorum_tls=ensemble_config.tls_settings(of_ensemble))
-    # The settings that belong to the certificate come first; the other port's fill in what they leave open.
+    # Prefer the settings that belong to the certificate, and fall back to those of the other port.
     prefixes = ("tls_", "quorum_tls_") if has_own else ("quorum_tls_", "tls_")
     protocols = (values.get(prefix + name) for prefix in prefixes for name in ("protocols", "protocol"))
     ciphers = (values.get(f"{prefix}ciphers") for prefix in prefixes)
@@ -158,11 +158,11 @@ def _with_admin_tls(config: Config, values: Mapping[str, Any], of_ensemble: Ense
 
 
 def _build(parsed: Mapping[str, Any], winners: Mapping[str, Given]) -> Config:
-    """The `Config` without its `ensemble`."""
+    """Build the `Config`, except for its `ensemble`."""
     values = {name: value for name, value in parsed.items() if name not in ENSEMBLE_FIELDS}
     _settle_session_timeouts(values, winners)
     if values.get("secure_client_port") is not None:
-        values.setdefault("client_port", None)  # A server that is only told of TLS has no plain port.
+        values.setdefault("client_port", None)  # With only a TLS port set, open no plain port.
     elif "client_port" in values and values["client_port"] is None:
         raise ConfigError(f"{shown(winners['client_port'])}: clients need a port; give this one or secureClientPort")
     if "tls_protocol" in values:
@@ -174,7 +174,7 @@ def _build(parsed: Mapping[str, Any], winners: Mapping[str, Given]) -> Config:
 
 
 def _settle_session_timeouts(values: dict[str, Any], winners: Mapping[str, Given]) -> None:
-    """Fill in the bounds that follow from the tick, and refuse bounds that let no timeout through."""
+    """Derive missing session timeout bounds from the tick. Raises ConfigError if the bounds are invalid."""
     tick_ms = values.get("tick_ms", limits.TICK_MS)
     if values.get("session_timeout_ms_min") is None:
         values["session_timeout_ms_min"] = limits.SESSION_TIMEOUT_TICKS_MIN * tick_ms

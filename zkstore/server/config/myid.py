@@ -16,15 +16,15 @@ _HOW_TO_SET_ID: Final = "write it into that file, or give --my-id (ZKSTORE_MY_ID
 
 
 def my_id_file(data_dir: Path) -> Path:
-    """The file that says to which server a data directory belongs."""
+    """Return the path of the file `myid`."""
     return data_dir / MY_ID_FILE
 
 
 def find_server_id(data_dir: Path, given_id: int | None, label: str) -> int:
-    """This server's id, from a setting or from the file `myid`. If both give one, they must agree.
+    """Return this server's id, from a setting or from the file `myid`. If both have one, they must agree.
 
     Raises:
-        ConfigError: neither gives one, the file makes no sense, or it contradicts the setting at `label`.
+        ConfigError: neither has an id, the file is invalid, or it contradicts the setting at `label`.
     """
     path = my_id_file(data_dir)
     try:
@@ -40,7 +40,7 @@ def find_server_id(data_dir: Path, given_id: int | None, label: str) -> int:
         is_denied = isinstance(error, PermissionError)
         advice = "make it readable for this user" if is_denied else "put this server's number there as text"
         raise ConfigError(f"{path}: cannot be read ({error.strerror}); {advice}") from None
-    first_line = next(filter(None, map(str.strip, decoding.lines(text))), "")  # no server looks further
+    first_line = next(filter(None, map(str.strip, decoding.lines(text))), "")  # Later lines are ignored.
     text = tidied(first_line, may_have_comment=True).value
     if not (text.isascii() and text.isdecimal() and len(text) <= len(str(SERVER_ID_MAX))) or int(text) > SERVER_ID_MAX:
         raise ConfigError(f"{path}: {text[:40]!r} is not a server's number; write one from 1 to {SERVER_ID_MAX}")

@@ -1,7 +1,7 @@
-"""An ensemble of Apache ZooKeeper's that is observed (`zkstore.observe`): its voters, and this server beside them.
+"""Parses `zkstore.observe`, the voters of an observed Apache ZooKeeper ensemble, and picks this server's id there.
 
-The voters' ids are optional; without them, they are numbered in the order given. A server that also has server.N lines
-of its own belongs to the successor, the ensemble that will take over.
+The voters' ids are optional; without them, the voters are numbered in order. A server that also has its own server.N
+lines belongs to the successor, the ensemble that will take over.
 """
 
 from __future__ import annotations
@@ -25,22 +25,24 @@ _PORT_MAX: Final = 65535
 _QUORUM_ADDRESS: Final = r"(?P<host>\[[0-9a-fA-F:.%\w]+\]|[^:/|\s\[\]]+)(?::(?P<port>[0-9]{1,5}))?"
 
 _IDS: Final = range(100, 255)
-"""Few ensembles have as many servers. Higher ones would not fit into a session's id."""
+"""Ids for observers. Few ensembles use ids this high, and higher ones would not fit into a session id."""
 
 _HERE: Final = PeerAddress("localhost", QUORUM_PORT, ELECTION_PORT)
-"""Nobody calls an observer, so nothing is open there."""
+"""A placeholder for this server's address. No peer connects to an observer, so the ports stay closed."""
 
 
 class ObservedVoter(NamedTuple):
-    """A voter of Apache's: all its addresses, and its number there, None if it was not given."""
+    """A voter of the observed ensemble: its id, or None if the user gave none, and all its addresses."""
 
     server_id: int | None
     addresses: tuple[PeerAddress, ...]
 
 
 def observed_voters(text: str) -> tuple[ObservedVoter, ...]:
-    """Hosts with the ports that their servers have for each other, 2888 where none is given. As in a server.N line,
-    several addresses of one server stand with `|` between them, and `N=` may stand before."""
+    """Parse a list of voters, each as `[N=]host[:quorumPort]`. The default port is 2888.
+
+    As in a server.N line, `|` separates several addresses of one server.
+    """
     return tuple(dict.fromkeys(map(_observed_voter, re.split(r"[,;\s]+", text.strip(" ,;")))))
 
 
@@ -58,14 +60,14 @@ def _quorum_address(text: str) -> PeerAddress:
         raise ValueError("the voters with their quorum ports, such as zk1:2888,zk2:2888")
     if port == _CLIENTS_PORT:
         raise ValueError(f"the quorum ports, usually {QUORUM_PORT}: {text} is a port for clients")
-    # Nobody asks at the election port, whatever it is.
+    # The election port is never used, so its value does not matter.
     return PeerAddress(match["host"].strip("[]"), port, ELECTION_PORT)
 
 
 def membership(voters: Sequence[ObservedVoter], server_id: int) -> Membership:
-    """The voters and this server, which their own configuration does not name."""
+    """Return a membership of the voters plus this server, which the voters' own configuration does not list."""
     ids: Iterable[int] = [voter.server_id or 0 for voter in voters]
-    if len({*ids, server_id, 0}) < len(voters) + 2:  # else each has one of its own
+    if len({*ids, server_id, 0}) < len(voters) + 2:  # Some ids are missing or duplicated.
         ids = (number for number in count(1) if number != server_id)
     members = [Member(each, voter.addresses, True, None, None) for each, voter in zip(ids, voters, strict=False)]
     members.append(Member(server_id, (_HERE,), False, None, None))
@@ -73,13 +75,13 @@ def membership(voters: Sequence[ObservedVoter], server_id: int) -> Membership:
 
 
 def is_successor(voters: Sequence[ObservedVoter], own: Membership) -> bool:
-    """Whether these server lines are of another ensemble than the observed one."""
+    """Whether the membership `own` describes a different ensemble from the observed one."""
     observed = {address[:2] for voter in voters for address in voter.addresses}
     return observed.isdisjoint(address[:2] for member in own.members for address in member.addresses)
 
 
 def advice(voters: Sequence[ObservedVoter]) -> list[str]:
-    """Warnings about these voters."""
+    """Return a warning if only some of the voters have a wildcard address."""
     hosts = [{address.host for address in voter.addresses} for voter in voters]
     if all(names & WILDCARDS for names in hosts) or not any(names & WILDCARDS for names in hosts):
         return []
@@ -89,19 +91,22 @@ def advice(voters: Sequence[ObservedVoter]) -> list[str]:
 
 
 def id_there(own_id: int) -> int:
-    """The number that a successor's server gives itself among Apache's, whose own are small: what a voter confirms
-    counts, and two servers with one number would make the same session ids."""
+    """Return the id that a server of the successor uses in the Apache ensemble.
+
+    It must differ from the small ids of Apache's servers: an acknowledgement with a voter's id would count towards the
+    quorum, and two servers with one id would generate the same session ids.
+    """
     return _IDS[(own_id - 1) % len(_IDS)]
 
 
 def another_id(members: bytes) -> int:
-    """An id that no server in `members`, the text of /zookeeper/config, has."""
+    """Return an id that is not used in `members`, the data of /zookeeper/config."""
     taken = {int(number) for number in re.findall(rb"(?m)^server\.(\d+)=", members)}
     return secrets.choice([number for number in _IDS if number not in taken] or _IDS)
 
 
 def own_id(data_dir: Path, values: Mapping[str, Any], label: str) -> int:
-    """The id that this server was given, or one made from its host and directory, which other observers hardly have.
+    """Return the configured id, or one derived from the host and data directory, which is unlikely to collide.
 
     Raises ConfigError.
     """

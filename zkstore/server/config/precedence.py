@@ -1,8 +1,8 @@
-"""Which source of settings wins. `gather` reads them all, from the lowest rank to the highest.
+"""The precedence of the sources of settings. `gather` reads them all, from the lowest rank to the highest.
 
-    -D options of a JVM  <  ZOOKEEPER_*  <  ZOO_*  <  file  <  -D options that no file can give  <  ZKSTORE_*  <  flags
+    -D options of a JVM  <  ZOOKEEPER_*  <  ZOO_*  <  file  <  -D options without a zoo.cfg key  <  ZKSTORE_*  <  flags
 
-In an image, which sets ZOO_CONF_DIR, a file switches off most ZOO_* variables, as it does in ZooKeeper's images.
+In an image, which sets ZOO_CONF_DIR, a file disables most ZOO_* variables, as it does in ZooKeeper's images.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from zkstore.server.config.judging import is_known, misspelling_of
 from zkstore.server.config.sources import Given
 
 _TICK_TIME: Final = Given("tickTime", "3000", "the default tickTime")
-"""ZooKeeper's default for a zoo.cfg that names none. Its sample file and the images say 2000."""
+"""ZooKeeper's default for a zoo.cfg without tickTime. Its sample file and the images set 2000."""
 
 
 class SettingsSource(NamedTuple):
-    """Settings from one place, in their order there; `where` names it.
+    """The settings from one source, in their original order. `where` names the source in messages.
 
-    Among sources that are `is_settled`, overriding is probably a mistake, so the value that loses gets a warning.
+    If one source with `warns_on_override` overrides another, that is probably a mistake and gets a warning.
     """
 
     where: str
@@ -33,7 +33,7 @@ class SettingsSource(NamedTuple):
 
 
 class GivenSettings(NamedTuple):
-    """The sources, the file that was read, and warnings from reading them."""
+    """All sources by ascending rank, the configuration file that was read, and the warnings from reading them."""
 
     sources: list[SettingsSource]
     path: Path | None
@@ -41,10 +41,9 @@ class GivenSettings(NamedTuple):
 
 
 def gather(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[str, str]) -> GivenSettings:
-    """Read every source. Without `config_path` it reads a file only if the images' variables name one.
+    """Read every source. Without `config_path`, read a file only if the images' variables name one.
 
-    Raises:
-        ConfigError: a source cannot be read.
+    Raises ConfigError if a source cannot be read.
     """
     environ = image_variables.resolve(environ)
     zoo = image_variables.read_zoo(environ)
@@ -55,9 +54,9 @@ def gather(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[
     is_confluent = image_variables.is_confluent(environ)
     is_zoo_cfg = path is not None and path.suffix.lower() != ".toml"
     defaults = [_TICK_TIME] if is_zoo_cfg or is_confluent else []
-    # Where an image writes the zoo.cfg itself, people mount a java.env all the same.
+    # Users mount a java.env even where the image generates the zoo.cfg.
     directory = image_variables.config_directory(environ) if path is None else path.parent
-    # Kafka brings a ZooKeeper along, and starts it with a zookeeper.properties.
+    # Kafka bundles ZooKeeper, and starts it with a zookeeper.properties.
     is_kafka = is_confluent or (path is not None and path.suffix == ".properties")
     java = java_options.read(environ, directory, is_kafka=is_kafka)
     ranked = [
@@ -74,9 +73,10 @@ def gather(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[
 
 
 def use_image_data_dir(gathered: GivenSettings, default: Path) -> list[str]:
-    """If nothing names a data directory, use that of the image whose variables are set, and return a note about it.
+    """If no data directory is set, use the default of the image whose variables are set, and return a warning.
 
-    The image's volume is there, while `default` would end with the container. Data already in `default` stays in use.
+    The image has a volume there, whereas `default` would be lost with the container. If `default` already holds data,
+    it stays in use.
     """
     given = [each for source in gathered.sources for each in source.given]
     is_named = any(settings.find(each.key) is settings.BY_NAME["data_dir"] for each in given)
@@ -90,10 +90,9 @@ def use_image_data_dir(gathered: GivenSettings, default: Path) -> list[str]:
 
 
 def data_dir_advice(gathered: GivenSettings, default: Path) -> list[str]:
-    """A warning that the data goes to `default`, if there is a file that could have named another directory.
+    """Return a warning that the data goes to `default`, if there is a configuration file without dataDir.
 
-    Raises:
-        ConfigError: dataDir is misspelt, or the file is no configuration at all.
+    Raises ConfigError if dataDir is misspelt, or if the file has no server settings at all.
     """
     meant = misspelling_of("dataDir", (given for source in gathered.sources for given in source.given))
     if meant is not None:

@@ -1,7 +1,7 @@
-"""The text of a zoo.cfg: Java's properties syntax, read line by line so that every setting knows its line.
+"""A parser for Java's properties syntax, the format of a zoo.cfg, that records each property's line number.
 
-Source: java.util.Properties, "load". Two deliberate differences: the text is UTF-8 (Java would read
-Latin-1, which nobody means today), and blanks at the end of a value are dropped, as ZooKeeper does.
+It follows `java.util.Properties.load`, with two deliberate differences. The text is UTF-8 rather than Latin-1, and
+trailing whitespace in a value is dropped, as ZooKeeper does.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from zkstore.common.decoding import lines
 from zkstore.errors import ConfigError
 from zkstore.server.config.tidying import words
 
-# The blanks of the syntax; a vertical tab or a no-break space is an ordinary character.
+# Whitespace in this syntax. A vertical tab or a no-break space is an ordinary character.
 _BLANKS: Final = " \t\f"
 
 _KEY_AND_VALUE: Final = r"(?s)((?:\\.|[^\\=: \t\f])*)[ \t\f]*[=:]?[ \t\f]*(.*)"
@@ -23,7 +23,7 @@ _ESCAPED: Final = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 
 
 class Property(NamedTuple):
-    """One setting: `line` counts from 1 and is the first line of a continued one."""
+    """One property. `line` is the number of its first line, counted from 1."""
 
     key: str
     value: str
@@ -31,10 +31,9 @@ class Property(NamedTuple):
 
 
 def parse(text: str, name: str) -> list[Property]:
-    """The settings of `text` in the order of their lines, repeated keys included.
+    """Return the properties of `text` in order, including repeated keys.
 
-    Raises:
-        ConfigError: an escape `\\u` that is no character; `name` is the file to point at.
+    Raises ConfigError for an invalid Unicode escape. `name` is the file name for that message.
     """
     properties = []
     for line, logical in _logical_lines(text):
@@ -49,7 +48,7 @@ def parse(text: str, name: str) -> list[Property]:
 
 
 def from_options(text: str) -> Iterator[tuple[str, str]]:
-    """Key and value of each `-Dkey=value` among options for Java."""
+    """Yield the key and value of each `-Dkey=value` in a string of JVM options."""
     for option in words(text):
         key, _, value = option.removeprefix("-D").partition("=")
         if option.startswith("-D") and value:
@@ -57,7 +56,7 @@ def from_options(text: str) -> Iterator[tuple[str, str]]:
 
 
 def _logical_lines(text: str) -> Iterator[tuple[int, str]]:
-    """Lines with their continuations joined, without comments and empty ones; each with its first line's number."""
+    """Yield each logical line with its first line number. Continuations are joined; comments are skipped."""
     first, joined = 0, ""
     for number, raw in enumerate(lines(text), start=1):
         line = raw.lstrip(_BLANKS)
@@ -71,11 +70,11 @@ def _logical_lines(text: str) -> Iterator[tuple[int, str]]:
             yield first, joined
             joined = ""
     if joined:
-        yield first, joined  # the file ends where a continuation was announced
+        yield first, joined  # The file ends with a continuation backslash.
 
 
 def without(text: str, gone: Collection[int]) -> list[str]:
-    """The lines of `text` but those of the properties that begin at these lines; empty ones at the end go, too."""
+    """Return the lines of `text` without the properties that start at the lines `gone`, or trailing blank lines."""
     kept, is_gone = [], False
     for number, line in enumerate(lines(text), start=1):
         is_gone = is_gone or number in gone
@@ -88,7 +87,7 @@ def without(text: str, gone: Collection[int]) -> list[str]:
 
 
 def is_continued(line: str) -> bool:
-    """Whether the next line belongs to this one: it ends in a backslash that is not itself escaped."""
+    """Whether the line ends in an unescaped backslash, which continues it on the next line."""
     return (len(line) - len(line.rstrip("\\"))) % 2 == 1
 
 

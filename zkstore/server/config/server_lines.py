@@ -1,9 +1,9 @@
-"""Who belongs to an ensemble, by the lines `server.N`, `group.N` and `weight.N`, and which of the servers this one is.
+"""Reads the membership lines `server.N`, `group.N` and `weight.N`, and finds this server among them.
 
     server.N = host:peerPort:electionPort[:role][|...][;[[clientHost:]clientPort][;[secureHost:]securePort]]
 
-The lines stand in a zoo.cfg, in a variable, or in a file of their own (dynamicConfigFile). All of them come from one
-source, because two halves would not make an ensemble. The client part of a server's own line says where it listens.
+The lines are in a zoo.cfg, in a variable, or in a separate file (dynamicConfigFile). They are never merged across
+sources, since that would mix two different ensembles. The client part of a server's own line says where it listens.
 `consensus.membership` has the grammar.
 """
 
@@ -42,7 +42,7 @@ _CLIENT_KEYS: Final = (("clientPortAddress", "clientPort"), ("secureClientPortAd
 
 
 class MemberLines(NamedTuple):
-    """The lines of one source; `where` names it, for what concerns them together."""
+    """The membership lines from one source. `where` names the source in messages about all of them."""
 
     given: list[Given]
     where: str
@@ -53,17 +53,17 @@ class MemberLines(NamedTuple):
         return [given for given in self.given if given.key.startswith("server.")]
 
     def of(self, server_id: int) -> Given:
-        """The line of one server, which must exist."""
+        """Return the line of one server, which must exist."""
         return next(given for given in self.servers if _number(given) == server_id)
 
 
 def is_member_line(key: str) -> bool:
-    """Whether `key` says something about who belongs to the ensemble."""
+    """Whether `key` is server.N, group.N or weight.N."""
     return sources.MEMBER_KEY.fullmatch(key) is not None
 
 
 def from_source(source: Iterable[Given], where: str) -> MemberLines | None:
-    """The lines of a source, None if it names no server. Raises ConfigError for a line that nearly is one."""
+    """Return a source's membership lines, or None if it has no server. Raises ConfigError for a misspelt line."""
     lines = MemberLines([], where)
     for given in source:
         if is_member_line(given.key):
@@ -79,9 +79,9 @@ def from_source(source: Iterable[Given], where: str) -> MemberLines | None:
 
 
 def _meant(given: Given) -> str:
-    """The key that a misspelt member line should have; "" for any other line.
+    """Return the key that a misspelt membership line should have, or "" for any other line.
 
-    If such a line were ignored, as unknown settings are, each server of an ensemble would serve alone.
+    If such a line were ignored like other unknown settings, each member would run standalone.
     """
     if settings.find(given.key.removeprefix("zookeeper.")) or foreign_settings.find(given.key):
         return ""
@@ -94,17 +94,17 @@ def _meant(given: Given) -> str:
 
 
 def named_file(source: Iterable[Given]) -> Given | None:
-    """The last dynamicConfigFile of `source`, if it has one."""
+    """Return the last dynamicConfigFile setting of `source`, if any."""
     setting = settings.BY_NAME["dynamicConfigFile"]
     return next((given for given in reversed(list(source)) if settings.find(given.key) is setting), None)
 
 
 def from_file(named: Given) -> MemberLines:
-    """The lines of the file that dynamicConfigFile names. Raises ConfigError.
+    """Read the membership lines from the dynamicConfigFile. Raises ConfigError.
 
-    Its version, in its name or in a line, is that of the ensemble that wrote it; a data directory begins with version
-    0, and what its log says about later ones counts. Servers write all interfaces where they were given none, so a
-    clientPortAddress beside the file contradicts no such line.
+    The version in the file's name or content is ignored: a new data directory starts at version 0, and later versions
+    come from its log. Servers write 0.0.0.0 as the client address if none was given, so that address is dropped and
+    does not conflict with clientPortAddress.
     """
     try:
         path = setting_values.path(named.value, "the path of a file")
@@ -128,7 +128,7 @@ def from_file(named: Given) -> MemberLines:
 
 
 def read(lines: MemberLines) -> Membership:
-    """The members that the lines name. Raises ConfigError, with the line at fault."""
+    """Parse the lines into a membership. Raises ConfigError, which names the invalid line."""
     labelled = ((given.label, f"{given.key}={given.value}") for given in lines.given)
     members = membership.parse_labelled(labelled, lines.where)
     labels = {server_id: lines.of(server_id).label for server_id in members.by_id}
@@ -137,19 +137,19 @@ def read(lines: MemberLines) -> Membership:
 
 
 def only_server(lines: MemberLines) -> int:
-    """The id of the only server, which must be able to stand alone. Raises ConfigError."""
+    """Return the id of the only server. Raises ConfigError if it is an observer, which cannot run standalone."""
     [line] = lines.servers
     member = membership.parse_member(_number(line), line.value, line.label)
     if not member.is_voter:
         raise ConfigError(
-            f"{line.label}={line.value}: a server that stands alone is a participant; remove the role, or add the "
+            f"{line.label}={line.value}: a standalone server must be a participant; remove the role, or add the "
             "lines of the servers that it is to observe"
         )
     return member.server_id
 
 
 def client_settings(line: Given) -> list[Given]:
-    """Where a server's own line, which `read` has taken, says to listen for clients: plain settings."""
+    """Convert the client addresses of a valid server.N line into ordinary settings."""
     stated = []
     parts = line.value.split(";")[1:]
     for part, (host_key, port_key) in zip(parts, _CLIENT_KEYS, strict=False):
@@ -169,11 +169,10 @@ def _number(line: Given) -> int:
 
 
 class OwnPlace(NamedTuple):
-    """Which server of which ensemble this is.
+    """The ensemble that this server belongs to, and its id there.
 
-    Attributes:
-        where, source: where the lines stand, and the source that has them or names their file.
-        followed: Apache's voters, which it follows until its ensemble takes over.
+    `where` is the location of the membership lines, and `source` is the source that contains them or names their file.
+    `followed` lists the Apache voters that this server follows until its own ensemble takes over.
     """
 
     membership: Membership
@@ -184,9 +183,9 @@ class OwnPlace(NamedTuple):
 
 
 def take_member_lines(ranked: list[SettingsSource], warnings: list[str]) -> OwnPlace | None:
-    """Take the lines of members out of all sources; None is a standalone server.
+    """Remove the membership lines from all sources and evaluate them. Return None for a standalone server.
 
-    The client ports of the server's own line take their place, as plain settings of the same source.
+    The client addresses from this server's own line are added to the same source as ordinary settings.
     """
     lines, rank = _member_lines(ranked, warnings)
     for source in ranked:
@@ -223,7 +222,7 @@ def take_member_lines(ranked: list[SettingsSource], warnings: list[str]) -> OwnP
 
 
 def _comparable(text: str) -> str | IPv4Address | IPv6Address:
-    """A port or a host in a form that can be compared: an IPv6 address can be written in many ways."""
+    """Normalize a port or a host for comparison, since an IPv6 address can be written in many ways."""
     try:
         return ip_address(text.strip("[]"))
     except ValueError:
@@ -231,7 +230,7 @@ def _comparable(text: str) -> str | IPv4Address | IPv6Address:
 
 
 def _names_successor(lines: MemberLines | None, values: Mapping[str, Any]) -> bool:
-    """Whether the lines name this server and others, in other places than the observed ones. Raises ConfigError."""
+    """Whether the lines describe a successor ensemble and this server has an id. Raises ConfigError."""
     if lines is None or len(lines.servers) == 1:
         return False
     data_dir = values.get("data_dir", DEFAULT_DATA_DIR)
@@ -242,7 +241,7 @@ def _names_successor(lines: MemberLines | None, values: Mapping[str, Any]) -> bo
 def _observed_place(
     winners: Mapping[str, Given], values: Mapping[str, Any], lines: MemberLines | None, warnings: list[str]
 ) -> OwnPlace:
-    """The place of a server that only observes Apache's ensemble. Its server lines do not count."""
+    """Return the position of a server that only observes an Apache ensemble. Its server.N lines are ignored."""
     where = winners["observe"].label
     if lines is not None:
         warnings.append(
@@ -258,7 +257,7 @@ def _observed_place(
 def _take_id_as_images_do(
     lines: MemberLines, winners: dict[str, Given], values: dict[str, Any], warnings: list[str]
 ) -> None:
-    """In ZooKeeper's images the file `myid` says who a server is, then the variable; else it is server 1."""
+    """Choose the server id as ZooKeeper's images do: the file `myid` first, then the variable, then 1."""
     given = winners.get("my_id")
     file = my_id_file(values.get("data_dir", DEFAULT_DATA_DIR))
     if given is None and lines.where == "ZOO_SERVERS" and not file.exists():
@@ -275,7 +274,7 @@ def _take_id_as_images_do(
 
 
 def _member_lines(ranked: Sequence[SettingsSource], warnings: list[str]) -> tuple[MemberLines | None, int]:
-    """The lines of the highest source that has any, and its rank."""
+    """Return the membership lines of the highest-ranking source that has any, and its rank."""
     highest: tuple[MemberLines | None, int] = None, 0
     in_own_file: Given | None = None
     for rank, source in enumerate(ranked):
@@ -299,7 +298,7 @@ def _member_lines(ranked: Sequence[SettingsSource], warnings: list[str]) -> tupl
 
 
 def _winners(ranked: Iterable[SettingsSource], fields: Collection[str]) -> dict[str, Given]:
-    """The winning lines for `fields`, which must be known before all other settings."""
+    """Return the highest-ranking setting for each of `fields`, which are needed before all others."""
     return {
         setting.field: given
         for source in ranked

@@ -12,13 +12,13 @@ from zkstore.net.listeners import ClientAuth
 from zkstore.server.config.tidying import QUOTES
 
 INT_MAX: Final = 2**31 - 1
-"""Largest number where a client or Java keeps 32 bits."""
+"""The upper bound for values that clients or Java store in 32 bits."""
 
 FRAME_BYTES_CEILING: Final = 1 << 30
 """A longer frame's length could be mistaken for a four-letter word: the lowest, "conf", is 0x636f6e66."""
 
 FRAME_BYTES_MIN: Final = 64
-"""No client could even say hello with less."""
+"""A client needs this much for its handshake."""
 
 _DECIMAL: Final = r"\+?(?:\d{1,20}\.?\d{0,20}|\.\d{1,20})(?:[eE][+-]?\d{1,3})?[dDfF]?"
 _BYTES: Final = r"(?i)([0-9]{1,18}) ?([KMGT]?)(?:i?B)?"
@@ -46,10 +46,10 @@ FOUR_LETTER_WORDS: Final = frozenset(
     {"conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro"}
     | {"mntr", "ruok", "srst", "srvr", "stat", "stmk", "wchc", "wchp", "wchs"}
 )
-"""All that may be listed; `admin` answers them."""
+"""The words that the whitelist may contain. The package `admin` implements them."""
 
 TLS_VERSIONS: Final = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
-"""By Java's names."""
+"""The supported TLS versions, by their Java names."""
 
 _OLD_TLS: Final = frozenset({"sslv2hello", "sslv3", "tlsv1", "tlsv1.1"})
 
@@ -73,20 +73,20 @@ _DRIVE: Final = r"[A-Za-z]:|[^/]*\\"
 _ADDRESS: Final = r"[A-Za-z][A-Za-z0-9+.-]+:/"
 _COMMENT: Final = r"\s(?:#|//|;|/\*|<!--)"
 _NOTHING: Final = r"(?i)null|nil|none|undefined"
-"""What programs write where there is no value."""
+"""Matches what templates and scripts write for a missing value."""
 
 _SEVERAL: Final = r"[,;:|]\s*[/~]|[*?]"
 _BRACKETS: Final = r"\[.*\]|\(.*\)"
 _SECOND_SETTING: Final = r"[\s,;]([A-Za-z][\w.]*)\s*="
 
 UNSET: Final = object()
-"""In an `Adjusted`: as if the setting was not there."""
+"""As the value of an `Adjusted`, it means that the setting is treated as absent."""
 
 EMPTY: Final = "the value is empty, so the default applies"
 _UNITS: Final = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 
 ValueParser = Callable[[str], Any]
-"""Text to value. A ValueError's text is what would do, to be read after "give": "a whole number from 1 to 9"."""
+"""Parses a value. The message of a ValueError completes "give ...", as in "a whole number from 1 to 9"."""
 
 
 class Adjusted(NamedTuple):
@@ -97,7 +97,7 @@ class Adjusted(NamedTuple):
 
 
 def whole_number(lowest: int, highest: int = INT_MAX) -> ValueParser:
-    """Decimal in any script's digits, or hexadecimal after 0x as people write jute.maxbuffer."""
+    """Return a parser for a bounded integer. It accepts any Unicode digits, and hex, as is usual for jute.maxbuffer."""
 
     def parse(text: str) -> int:
         value = _number(text)
@@ -109,7 +109,7 @@ def whole_number(lowest: int, highest: int = INT_MAX) -> ValueParser:
 
 
 def at_least(lowest: int, highest: int = INT_MAX) -> ValueParser:
-    """A whole number that is lifted to `lowest`, as ZooKeeper does it or does without; none is no setting."""
+    """Return a parser for an integer that raises values below `lowest`, with a warning. Empty means unset."""
     number = whole_number(lowest, highest)
 
     def parse(text: str) -> int | Adjusted:
@@ -124,7 +124,7 @@ def at_least(lowest: int, highest: int = INT_MAX) -> ValueParser:
 
 
 def frame_bytes(text: str) -> int | Adjusted:
-    """A size for frames, also in K, M or G; what Java would take and makes no sense here is brought within bounds."""
+    """Parse a frame size, optionally with K, M or G. Values that only Java accepts are adjusted with a warning."""
     if not text:
         return Adjusted(UNSET, EMPTY)
     value = _number(text)
@@ -139,7 +139,7 @@ def frame_bytes(text: str) -> int | Adjusted:
 
 
 def number_or_default(lowest: int) -> ValueParser:
-    """A whole number; -1 asks for the default, given as None."""
+    """Return a parser for an integer, where -1 selects the default and is returned as None."""
     number = at_least(lowest)
 
     def parse(text: str) -> int | Adjusted | None:
@@ -155,7 +155,7 @@ def number_or_default(lowest: int) -> ValueParser:
 
 
 def limit(text: str) -> int | Adjusted:
-    """A whole number; 0 or less means no limit."""
+    """Parse a limit. 0 or less means no limit, and is returned as 0."""
     if not text:
         return Adjusted(UNSET, EMPTY)
     value = _number(text)
@@ -163,12 +163,12 @@ def limit(text: str) -> int | Adjusted:
 
 
 def timeout(text: str) -> int | Adjusted:
-    """A time to wait; 0 or less means for ever, as in Apache's server."""
+    """Parse a timeout. 0 or less means no timeout, as in Apache ZooKeeper."""
     return limit(text) or INT_MAX
 
 
 def backlog(text: str) -> int | Adjusted | None:
-    """A whole number; 0 or less means the default, as in Java, and gives None."""
+    """Parse a listen backlog. 0 or less selects the default, as in Java, and is returned as None."""
     return limit(text) or None
 
 
@@ -183,21 +183,21 @@ _FALSE: Final = ("false", "no", "off", "0", "f", "n")
 
 
 def boolean(text: str) -> bool:
-    """`true` or `false` as ZooKeeper has them, and what else people write for them, in any case."""
+    """Parse `true`, `false` or a common synonym, ignoring case."""
     if text.lower() in _TRUE + _FALSE:
         return text.lower() in _TRUE
     raise ValueError("true or false")
 
 
 def yes_or_no(text: str) -> bool:
-    """skipACL's own spelling beside the booleans'; nothing else, for yes takes a protection away."""
+    """Parse skipACL. Only `yes` and `true` enable it, because it turns off access control."""
     if text.lower() in ("yes", "true", "", *_FALSE):
         return text.lower() in ("yes", "true")
     raise ValueError("yes or no")
 
 
 def byte_count(text: str) -> int:
-    """Bytes, or with K, M, G or T a multiple of 1024 of them."""
+    """Parse a number of bytes, optionally with the binary suffix K, M, G or T."""
     match = re.fullmatch(_BYTES, text)
     if match is None or int(match[1]) == 0:
         raise ValueError("a number of bytes above 0, such as 1073741824, 512M or 1G")
@@ -205,17 +205,16 @@ def byte_count(text: str) -> int:
 
 
 def unfilled(text: str) -> str:
-    """The variable in `text` that somebody should have filled in, if there is one."""
+    """Return the first unexpanded variable or template placeholder in `text`, or ""."""
     found = re.search(_UNFILLED, text)
     return "" if found is None else found[0]
 
 
 def path(text: str, what: str) -> Path:
-    """The path that `text` means; `what` says of what, for the message.
+    """Parse a path. `what` describes the expected path in error messages.
 
-    Raises:
-        ValueError: it is none, with what would do, to be read after "give". A stray quote, an unreplaced variable
-            or a Windows drive would otherwise make a directory of that odd name, and the data would seem lost.
+    Raises ValueError for a stray quote, an unexpanded variable, a Windows drive and the like. Otherwise the server
+    would create a directory with that odd name, and the data would seem lost.
     """
     marks = {*QUOTES, *QUOTES.values()}
     if not text:
@@ -251,7 +250,7 @@ def path(text: str, what: str) -> Path:
 
 
 def in_use(written: str) -> Path | None:
-    """A data directory that already has the odd name `written`, from a time when such a text was taken as it stood."""
+    """Return `written` as a path if a data directory with that literal name exists, as older releases created it."""
     try:
         directory = Path(written)
         return directory if written and (directory / "format").is_file() else None
@@ -260,43 +259,43 @@ def in_use(written: str) -> Path | None:
 
 
 def directory(text: str) -> Path:
-    """A path; whether it can be used is for storage to find out."""
+    """Parse a directory's path. The storage layer checks whether it is usable."""
     return path(text, "the path of a directory")
 
 
 def file(text: str) -> Path:
-    """A path; whether it can be read is for its reader to find out."""
+    """Parse a file's path. Its reader checks whether it is readable."""
     return path(text, "the path of a file")
 
 
 def audit_file(text: str) -> Path | None:
-    """The path of a file; None is the server's log."""
+    """Parse the audit log's path. `log` selects the server's own log, and is returned as None."""
     return None if text == "log" else file(text)
 
 
 def store(text: str) -> Path | Adjusted:
-    """The path of a store of keys or authorities; an empty one counts as not set."""
-    if text.lower().endswith(".bcfks"):  # as Apache's server tells what it is
+    """Parse the path of a key store or trust store. Empty means unset."""
+    if text.lower().endswith(".bcfks"):  # Apache ZooKeeper also detects the type by the suffix.
         raise ValueError("a store in PEM, PKCS12 or JKS; BCFKS is not read here")
     return file(text) if text else Adjusted(UNSET, "the path is empty, so no store is used")
 
 
 def name(text: str) -> str:
-    """Any text that is not empty."""
+    """Accept any name that is not empty."""
     if not text:
         raise ValueError("a name")
     return text
 
 
 def password(text: str) -> str:
-    """Any text that is not empty."""
+    """Accept any password that is not empty."""
     if not text:
         raise ValueError("a password")
     return text
 
 
 def passwords(text: str) -> tuple[tuple[str, str], ...]:
-    """Users with their passwords, which have no comma."""
+    """Parse comma-separated `user=password` pairs. A password cannot contain a comma."""
     pairs = [item.partition("=") for item in text.split(",")]
     if not all(user.strip() and word for user, _, word in pairs):
         raise ValueError("user=password items with commas between them")
@@ -304,7 +303,7 @@ def passwords(text: str) -> tuple[tuple[str, str], ...]:
 
 
 def host(text: str) -> str:
-    """A host name or an address; brackets around an IPv6 address are dropped."""
+    """Parse a host name or an address, and drop the brackets around an IPv6 address."""
     bare = text[1:-1] if text.startswith("[") and text.endswith("]") else text
     if variable := unfilled(text):
         raise ValueError(f"a host name or an address as it is; {variable} is not replaced here")
@@ -314,15 +313,15 @@ def host(text: str) -> str:
 
 
 def ratio(text: str) -> float:
-    """A part of one, as a decimal."""
-    # Java's own suffixes of a number with a point are d and f.
+    """Parse a decimal number from 0 to 1."""
+    # Java allows the suffixes d and f on floating-point numbers.
     if re.fullmatch(_DECIMAL, text) and 0.0 <= (value := float(text.rstrip("dDfF"))) <= 1.0:
         return value
     raise ValueError("a number from 0 to 1, such as 0.02")
 
 
 def port(text: str) -> int | None:
-    """A port, or -1 for none, as the four-letter word conf says it."""
+    """Parse a port. -1 means none, as in the output of `conf`, and is returned as None."""
     if text == "-1":
         return None
     try:
@@ -332,24 +331,24 @@ def port(text: str) -> int | None:
 
 
 def listening_host(text: str) -> str | Adjusted:
-    """Where to listen; nothing means this machine alone, as to Java."""
+    """Parse an address to listen on. Empty means loopback, as in Java."""
     if not text:
         return Adjusted("127.0.0.1", "the address is empty, so only this machine can connect; 0.0.0.0 allows all")
     return host(text)
 
 
 def names(text: str) -> frozenset[str]:
-    """A comma list; blanks round a name do not count, and those in it do."""
+    """Parse comma-separated names, which may contain spaces."""
     return frozenset(word.strip() for word in text.split(",") if word.strip())
 
 
 def words(text: str) -> frozenset[str]:
-    """Words with commas or blanks between them, or what else people take for it."""
+    """Parse a list of words, separated by commas, whitespace or similar punctuation."""
     return frozenset(word for word in re.split(r"[\s,;|\[\]\"']+", text) if word)
 
 
 def four_letter_words(text: str) -> frozenset[str] | Adjusted:
-    """Those that are answered; an unknown word is left out with a warning."""
+    """Parse the whitelist. An unknown word is dropped with a warning."""
     found = frozenset(word.lower() for word in words(text))
     unknown = found - FOUR_LETTER_WORDS - {"*"}
     if not unknown:
@@ -361,7 +360,7 @@ def four_letter_words(text: str) -> frozenset[str] | Adjusted:
 
 
 def client_auth(text: str) -> ClientAuth:
-    """One of three names, in any case."""
+    """Parse need, want or none, ignoring case."""
     try:
         return ClientAuth(text.lower())
     except ValueError:
@@ -369,7 +368,7 @@ def client_auth(text: str) -> ClientAuth:
 
 
 def tls_versions(text: str) -> frozenset[ssl.TLSVersion] | Adjusted:
-    """A comma list of Java's names; of those that nobody should use any more, none is spoken."""
+    """Parse a list of TLS versions. Versions older than 1.2 are dropped with a warning."""
     found = {word.lower() for word in words(text)}
     by_name = {name.lower(): version for name, version in TLS_VERSIONS.items()}
     versions = frozenset(by_name[word] for word in found & by_name.keys())
@@ -381,17 +380,17 @@ def tls_versions(text: str) -> frozenset[ssl.TLSVersion] | Adjusted:
 
 
 def tls_version(text: str) -> frozenset[ssl.TLSVersion] | Adjusted:
-    """One version, or `TLS` for all of them."""
+    """Parse one TLS version, or `TLS` for all supported versions."""
     return frozenset(TLS_VERSIONS.values()) if text.upper() == "TLS" else tls_versions(text)
 
 
 def ciphers(text: str) -> tuple[str, ...]:
-    """Standard names with commas, colons or blanks between them, in the order of preference."""
+    """Parse a list of standard cipher names, in order of preference."""
     return tuple(word for word in re.split(r"[\s,:]+", text) if word)
 
 
 def kerberos_rules(text: str) -> str:
-    """Those of auth_to_local, as krb5.conf and Hadoop write them."""
+    """Validate auth_to_local rules, in the syntax of krb5.conf and Hadoop."""
     from zkstore.model import kerberos_names  # Most servers have no such rules.
 
     kerberos_names.parse_rules(text)
@@ -399,7 +398,7 @@ def kerberos_rules(text: str) -> str:
 
 
 def auth_providers(text: str) -> frozenset[str]:
-    """Schemes, or the classes that serve them in Apache's server."""
+    """Parse a list of schemes, given by name or by Apache ZooKeeper's provider class."""
     found = words(text)
     if not found or not all(is_known_provider(word) for word in found):
         raise ValueError("digest, ensemble, ip, sasl or x509")
@@ -407,19 +406,19 @@ def auth_providers(text: str) -> frozenset[str]:
 
 
 def is_known_provider(text: str) -> bool:
-    """Whether it is a scheme that is served here, or its class in Apache's server."""
+    """Whether `text` is a supported scheme, or the class that provides it in Apache ZooKeeper."""
     return text in _PROVIDERS.values() or text in {_PROVIDERS_PACKAGE + name for name in _PROVIDERS}
 
 
 def peer_type(text: str) -> str:
-    """One of two names, in any case."""
+    """Parse participant or observer, ignoring case."""
     if text.lower() not in ("participant", "observer"):
         raise ValueError("participant or observer")
     return text.lower()
 
 
 def digest_algorithm(text: str) -> str:
-    """hashlib's name for one of Java's names."""
+    """Convert Java's name for a hash algorithm to hashlib's."""
     try:
         return _DIGEST_ALGORITHMS[text.upper()]
     except KeyError:
@@ -427,7 +426,7 @@ def digest_algorithm(text: str) -> str:
 
 
 def super_digest(text: str) -> str:
-    """`user:base64(digest(user:password))`, as the shell and DigestAuthenticationProvider print it."""
+    """Validate `user:base64(digest(user:password))`, as the shell and DigestAuthenticationProvider print it."""
     if re.fullmatch(_SUPER_DIGEST, text) is None:
         raise ValueError(
             "the digest that `zkstore digest super` prints, not the password; see `zkstore manual security`"
@@ -436,7 +435,7 @@ def super_digest(text: str) -> str:
 
 
 def log_level(text: str) -> str:
-    """One of four names, in any case, or what Java's loggers call them; of `INFO, CONSOLE` the first counts."""
+    """Parse a log level by zkstore's or Java's name. In `INFO, CONSOLE`, only the first item is used."""
     level = text.partition(",")[0].strip().lower()
     level = _JAVA_LEVELS.get(level, level)
     if level not in ("debug", "info", "warning", "error"):
@@ -445,14 +444,14 @@ def log_level(text: str) -> str:
 
 
 def url_path(text: str) -> str:
-    """A path of an address, with a slash at its start and none at its end."""
+    """Parse a URL path, and drop a trailing slash."""
     if re.fullmatch(r"(/[\w.~-]+)+/?", text, re.ASCII) is None:
         raise ValueError("a path such as /commands")
     return text.removesuffix("/")
 
 
 def host_names(text: str) -> frozenset[str]:
-    """Names in lower case. A name may come as the address that people copy from a browser."""
+    """Parse host names into lower case. A name may be given as a URL, as copied from a browser."""
     found = [
         re.fullmatch(r"(?:https?://)?(\*|[\w-]+(?:\.[\w-]+)*)\.?(?::\d+)?/?", word, re.ASCII)
         for word in text.lower().replace(",", " ").split()
@@ -463,7 +462,7 @@ def host_names(text: str) -> frozenset[str]:
 
 
 def metrics_provider(text: str) -> bool | Adjusted:
-    """Whether the class is ZooKeeper's provider for Prometheus. The word mntr gives metrics in any case."""
+    """Whether the class is ZooKeeper's Prometheus provider. `mntr` reports metrics either way."""
     name = text.rpartition(".")[2]
     if name != _SCRAPED and name not in _SILENT:
         return Adjusted(
@@ -473,7 +472,7 @@ def metrics_provider(text: str) -> bool | Adjusted:
 
 
 def ensemble_secrets(text: str) -> tuple[str, ...]:
-    """One or more secrets; a random one of that length cannot be guessed."""
+    """Parse one or more secrets, each long enough to be unguessable if it is random."""
     found = tuple(re.findall(r"[^,\s]+", text))
     if not found or min(map(len, found)) < _SECRET_LENGTH_MIN:
         raise ValueError(

@@ -21,7 +21,7 @@ _SEVERAL: Final = {setting.key: setting for setting in SETTINGS if setting.sever
 
 
 def find(key: str) -> Setting | None:
-    """The setting with this key or field; `authProvider.1` finds `authProvider`."""
+    """Return the setting with this key or field name, if any. `authProvider.1` finds `authProvider`."""
     stem, dot, _ = key.partition(".")
     return BY_NAME.get(key) or (_SEVERAL.get(stem) if dot else None)
 
@@ -33,12 +33,12 @@ _PROTECTING: Final = (
 
 
 def protects(setting: Setting) -> bool:
-    """Whether a server that does not act on it may let in more people than its owner thinks, or encrypt less."""
+    """Whether ignoring the setting could weaken authentication or encryption, or expose the server."""
     return re.match(_PROTECTING, setting.field) is not None
 
 
 def in_any_case(key: str) -> Setting | None:
-    """The setting that goes by `key` but for capitals, or dashes as flags have them."""
+    """Like `find`, but ignore case and accept dashes for underscores."""
     return _BY_SMALL_LETTERS.get(key.lower()) or _BY_SMALL_LETTERS.get(key.lower().replace("-", "_"))
 
 

@@ -1,4 +1,4 @@
-"""Files, flags and `ZKSTORE_*` variables, each read into a list of `Given`s in its own order. Nothing is judged yet."""
+"""Reads files, flags and `ZKSTORE_*` variables into lists of `RawSetting`. `validation` checks them later."""
 
 from __future__ import annotations
 
@@ -16,12 +16,10 @@ from zkstore.server.config.tidying import bare, has_more, tidied
 
 
 class Given(NamedTuple):
-    """One setting as somebody wrote it.
+    """One setting as the user wrote it.
 
-    Attributes:
-        label: names it and where it stands, for messages ("zoo.cfg:3: tickTime").
-        written: its value before quotes and the like were taken off, where there were any.
-        note: how the value was taken, if its author should know.
+    `label` is its location and name, for messages ("zoo.cfg:3: tickTime"). `written` is the value before quotes and
+    comments were removed. `note` is a warning about how the value was interpreted.
     """
 
     key: str
@@ -32,35 +30,34 @@ class Given(NamedTuple):
 
 
 PREFIX: Final = "ZKSTORE_"
-"""Of zkstore's own variables; the field's name in capitals follows."""
+"""The prefix of zkstore's own variables. The field name in upper case follows it."""
 
 MEMBER_KEY: Final = re.compile(r"(server|group|weight)\.[0-9]+")
-"""Of the lines that say who belongs to an ensemble; see `server_lines`."""
+"""Matches the keys of membership lines; see `server_lines`."""
 
 _LONE_BACKSLASH: Final = r"(?<!\\)(?:\\\\)*\\(?!u[0-9a-fA-F]{4})[A-Za-z0-9_.]"
 
 _FILE_BYTES_MAX: Final = 4 << 20
-_NUMBER_BITS_MAX: Final = 256  # Python refuses to print the longest numbers.
+_NUMBER_BITS_MAX: Final = 256  # Python refuses to convert huge integers to text.
 _DEEP_KEY: Final = re.compile(r"(?:[^.=#,]*+\.){100}")
 _KINDS: Final = "give a string, a number, true or false, or a list of strings"
 _HEADINGS: Final = ("zkstore", "zookeeper", "server", "settings")
-"""Tables of a TOML file that people put all settings in."""
+"""Names of TOML tables under which users may put all their settings."""
 
 _SHELL_WORDS: Final = ("export", "set", "declare")
 _ASSIGNMENT: Final = r"(?s)([\w.-]+)\s*=\s*(.*)"
 
 _NOT_SETTINGS: Final = (failpoints.VARIABLE, "ZKSTORE_AUTH", "ZKSTORE_FENCE", "ZKSTORE_LOCK_ZNODE")
-"""Variables with the prefix that are not settings: the log-in of commands, and what `zkstore lock` sets."""
+"""Variables with the prefix that are not settings: failpoints, the CLI's credentials, and what `zkstore lock` sets."""
 
 
 def from_file(path: Path) -> list[Given]:
-    """The settings of a zoo.cfg, or of a TOML file if the name ends in `.toml`, in whatever case.
+    """Read a zoo.cfg, or a TOML file if the suffix is `.toml` in any case.
 
-    Raises:
-        ConfigError: the file cannot be read or does not parse.
+    Raises ConfigError if the file cannot be read or parsed.
     """
     text = _read(path)
-    if not text.strip("\0 \t\r\n"):  # as a full disk or a loss of power leaves it
+    if not text.strip("\0 \t\r\n"):  # A full disk or a power loss can leave such a file.
         raise ConfigError(f"{path}: there is nothing in this file; restore it, or give none to start with the defaults")
     source = list(_from_toml(text, path) if path.suffix.lower() == ".toml" else from_properties(text, path))
     names = {given.key for given in source}
@@ -83,7 +80,8 @@ def from_file(path: Path) -> list[Given]:
 
 
 def _in_its_own_capitals(given: Given, names: Collection[str]) -> Given:
-    """`secureclientport` can only mean secureClientPort, unless the file has that, too: no other counts in Java."""
+    """Correct the case of a key such as `secureclientport`, unless the file also has the exact key, as Java requires.
+    """
     key = given.key.removeprefix("zookeeper.")
     setting = None if settings.find(key) else settings.in_any_case(key)
     if setting is None or setting.key in names:
@@ -92,7 +90,7 @@ def _in_its_own_capitals(given: Given, names: Collection[str]) -> Given:
 
 
 def from_environ(environ: Mapping[str, str]) -> list[Given]:
-    """`ZKSTORE_CLIENT_PORT=2182` and its like: the field's name in capitals. An empty one is not set."""
+    """Read variables such as `ZKSTORE_CLIENT_PORT=2182`. An empty variable counts as unset."""
     return [
         variable(name.removeprefix(PREFIX).lower(), value, name)
         for name, value in environ.items()
@@ -101,12 +99,12 @@ def from_environ(environ: Mapping[str, str]) -> list[Given]:
 
 
 def variable(key: str, value: str, label: str) -> Given:
-    """A setting from a variable, which files of variables may give with quotes and comments."""
+    """Create a setting from a variable. An env file may leave quotes and comments in the value."""
     return _tidied(Given(key, value.strip(), label), may_have_comment=True)
 
 
 def from_flags(flags: Mapping[str, str]) -> list[Given]:
-    """`--client-port` and its like, given by the field's name."""
+    """Read the flags, which are keyed by field name."""
     return [
         _tidied(Given(name, value, f"--{name.replace('_', '-')}"), may_have_comment=False)
         for name, value in flags.items()
@@ -115,7 +113,7 @@ def from_flags(flags: Mapping[str, str]) -> list[Given]:
 
 def _tidied(given: Given, *, may_have_comment: bool) -> Given:
     setting = settings.find(given.key.removeprefix("zookeeper."))
-    # Quotes and # may be part of a password, but not of a digest. A key in the wrong case is not known yet.
+    # Quotes and # may be part of a password, but not of a digest. Keys in the wrong case are not corrected yet.
     is_password = setting.secret and setting.parse is not super_digest if setting else "password" in given.key.lower()
     if is_password:
         if may_have_comment and has_more(given.value):
@@ -123,12 +121,12 @@ def _tidied(given: Given, *, may_have_comment: bool) -> Given:
         return given
     value, note = tidied(given.value, may_have_comment=may_have_comment)
     if MEMBER_KEY.fullmatch(given.key) and given.value.rstrip().endswith(";"):
-        note = ""  # no address for clients follows
+        note = ""  # Here the semicolon only means that there is no client address.
     return given._replace(value=value, written=given.value, note=note and f"{given.label}: {note}")
 
 
 def from_properties(text: str, path: Path) -> Iterator[Given]:
-    """The settings in the text of a zoo.cfg, in their order. Raises ConfigError."""
+    """Yield the settings in the text of a zoo.cfg, in order. Raises ConfigError."""
     if text.lstrip()[:1] in ("{", "<"):
         raise ConfigError(f"{path}: this is JSON or XML; give a zoo.cfg, with lines such as dataDir=/var/lib/zkstore")
     lines = decoding.lines(text)
@@ -153,7 +151,7 @@ def from_properties(text: str, path: Path) -> Iterator[Given]:
 
 
 def _names_setting(line: str) -> str:
-    """The setting that a line would be about, if it stood alone."""
+    """Return the known key that `line` would set if it were not a continuation, or ""."""
     key = re.split(r"[=:]", line, maxsplit=1)[0].strip() if re.search(r"[=:]", line) else ""
     return key if settings.find(key) is not None or MEMBER_KEY.fullmatch(key) else ""
 
@@ -174,7 +172,7 @@ def _read(path: Path) -> str:
 
 
 def _from_toml(text: str, path: Path) -> Iterator[Given]:
-    import tomllib  # Few write TOML.
+    import tomllib  # Imported here because few servers use TOML.
 
     lines = decoding.lines(text)
     for number, line in enumerate(lines, 1):
@@ -182,7 +180,7 @@ def _from_toml(text: str, path: Path) -> Iterator[Given]:
             raise ConfigError(f"{path}:{number}: this key is nested too deeply; no setting has such a name")
     try:
         table = tomllib.loads(text.replace("\r\n", "\n").replace("\r", "\n"))
-    except ValueError as error:  # also of a number with thousands of digits
+    except ValueError as error:  # Also raised for a number with thousands of digits.
         raise ConfigError(f"{path}: not TOML: {shorten(str(error))}{_hint(str(error), lines)}") from None
     except RecursionError:
         raise ConfigError(f"{path}: a value is nested too deeply; {_KINDS}") from None
@@ -205,7 +203,7 @@ def _from_toml(text: str, path: Path) -> Iterator[Given]:
 
 
 def _hint(complaint: str, lines: list[str]) -> str:
-    """Advice on the line that `tomllib` complains of, or nothing."""
+    """Return a hint about the line that `tomllib` rejected, or ""."""
     place = re.search(r"at line (\d+)", complaint)
     line = lines[int(place[1]) - 1] if place else ""
     if line.startswith("```"):
@@ -216,7 +214,7 @@ def _hint(complaint: str, lines: list[str]) -> str:
 
 
 def _line_of(key: str, lines: list[str]) -> str:
-    """`:3` where a line begins with the key or, in a table, with its last part; the reader of TOML does not tell."""
+    """Return the key's line number as `:3`, or "". It searches the text, because `tomllib` gives no positions."""
     for name in (key, key.rpartition(".")[2]):
         for number, line in enumerate(lines, 1):
             if re.match(rf"\s*[\"']?{re.escape(name)}[\"']?\s*=", line):
@@ -225,7 +223,7 @@ def _line_of(key: str, lines: list[str]) -> str:
 
 
 def _flatten(table: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
-    """`autopurge.snapRetainCount = 3` is a table in a table to TOML; here it is the key it looks like."""
+    """Yield dotted keys with their values. TOML parses `autopurge.snapRetainCount = 3` as a nested table."""
     rest = list(table.items())[::-1]
     while rest:
         key, value = rest.pop()

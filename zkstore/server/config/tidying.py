@@ -1,6 +1,6 @@
-"""Taking off what people put around a value: blanks, quotes, a comment after it, a semicolon or comma at its end.
+"""Strips what users accidentally put around a value: whitespace, quotes, a comment, or a trailing separator.
 
-Java takes all of these for a part of the value, so nobody means them. Secrets stay as they are written.
+Java would treat all of these as part of the value, which is never the intention. Callers leave passwords as they are.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ import re
 from typing import Final, NamedTuple
 
 QUOTES: Final = {'"': '"', "'": "'", "“": "”", "„": "“", "‘": "’", "`": "`"}
-"""Opening quotes, word processors' among them, each with its closing one."""
+"""Maps opening quotes, including typographic ones, to their closing quotes."""
 
 _COMMENT: Final = r"(?s)(?:^|\s)#.*"
 _COMMENT_NOTE: Final = "what follows # is taken for a comment; give it a line of its own"
@@ -17,28 +17,30 @@ _BLANKS: Final = " \t\n\v\f\r\x1c\x1d\x1e\x1f\x85\xa0\u1680\u2028\u2029\u202f\u2
     map(chr, range(0x2000, 0x2010))
 )
 _WITHOUT_WIDTH: Final = "[\u00ad\u200b\u200e\u200f\u202a-\u202e\u2060\u2066-\u2069\ufeff]"
-"""Marks for line breaks and text direction, which come along with text copied from web pages. A path with one of them
-would name another directory that looks the same."""
+"""Invisible marks for line breaks and text direction, which text copied from web pages often contains.
+
+A path with one of them would name a different directory that looks the same.
+"""
 
 _PAIRED: Final = r""""[^"]*"|'[^']*'"""
 _WORD: Final = rf"""(?:[^\s"']|{_PAIRED}|["']|(?<=,)\s+(?!-|[\w.]+\s*=))+"""
 
 
 class Tidied(NamedTuple):
-    """A value, and what its author should know of how it was taken; mostly nothing."""
+    """A cleaned value, and a warning if the user should know how it was interpreted."""
 
     value: str
     note: str = ""
 
 
 def bare(text: str) -> str:
-    """`text` without invisible characters: blanks of any kind at its ends, and marks without a width anywhere."""
+    """Strip Unicode whitespace from both ends of `text`, and remove zero-width marks everywhere."""
     return re.sub(_WITHOUT_WIDTH, "", text).strip(_BLANKS)
 
 
 def words(text: str) -> list[str]:
-    """The words of a variable, without quotes. A blank within quotes or after a comma does not end a word."""
-    text = text.strip(_BLANKS)  # There may be secrets in it.
+    """Split a variable into unquoted words. Whitespace inside quotes or after a comma does not end a word."""
+    text = text.strip(_BLANKS)  # Keep zero-width marks, since the text may contain secrets.
     inner, rest = _quoted(text)
     if inner is not None and not rest:
         text = inner
@@ -46,7 +48,7 @@ def words(text: str) -> list[str]:
 
 
 def tidied(text: str, *, may_have_comment: bool) -> Tidied:
-    """The value that `text` stands for."""
+    """Return `text` without surrounding quotes, a trailing comment, or a trailing comma or semicolon."""
     text = bare(text)
     inner, rest = _quoted(text)
     if inner is not None and (not rest or (may_have_comment and rest.startswith("#"))):
@@ -60,11 +62,11 @@ def tidied(text: str, *, may_have_comment: bool) -> Tidied:
 
 
 def has_more(text: str) -> bool:
-    """Whether quotes stand round a value, or a comment after it, of which nothing is to be taken off."""
+    """Whether `text` starts with a quoted string or contains a comment."""
     return _quoted(text)[0] is not None or re.search(_COMMENT, text) is not None
 
 
 def _quoted(text: str) -> tuple[str | None, str]:
-    """What stands between the quotes that `text` begins with, and after them; None if it begins with none."""
+    """Return the quoted string that `text` starts with and the text after it, or (None, "") if there is none."""
     end = text.find(QUOTES[text[0]], 1) if text[:1] in QUOTES else -1
     return (None, "") if end < 0 else (text[1:end], text[end + 1 :].strip(" \t;,"))
