@@ -19,7 +19,7 @@ from zkstore.admin import http_port
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import listen
 from zkstore.server.config.config import Config
-from zkstore.server.config.setting_values import host_names
+from zkstore.server.config.value_parsers import host_names
 from zkstore.server.member import boot
 from zkstore.server.service import open_service
 from zkstore.testing.ports import free_ports
@@ -108,9 +108,7 @@ async def test_https_uses_the_certificate_for_clients(tmp_path: Path) -> None:
 
 
 @needs_curl
-async def test_it_accepts_every_host_name_of_this_machine(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_it_accepts_every_host_name_of_this_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = tmp_path / "hosts"
     hosts.write_text("127.0.0.1 localhost\n127.0.1.1\tVM.example.com vm  # full name\n10.0.0.7 other.example.com\n\n")
     monkeypatch.setattr(http_port, "_HOSTS", hosts)

@@ -15,7 +15,7 @@ from zkstore.cli.inspect import program as inspect
 from zkstore.cli.serve import program as serve
 from zkstore.cli.shell import program as shell
 from zkstore.model.record import stat_of
-from zkstore.server.config.tidying import tidied
+from zkstore.server.config.value_cleanup import clean_value
 from zkstore.storage.backup import jsonlines_reader
 from zkstore.testing.servers import Server
 
@@ -140,7 +140,7 @@ def test_a_server_refuses_bad_settings_in_one_short_line(tmp_path: Path, capsys:
 
 
 def test_any_number_of_semicolons_after_a_value_is_ignored() -> None:
-    assert tidied("2181" + "; " * 5_000, may_have_comment=True).value == "2181"
+    assert clean_value("2181" + "; " * 5_000, may_have_comment=True).value == "2181"
 
 
 # --- deep trees -----------------------------------------------------------------------------------

@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 
 from zkstore.admin import four_letter_words
 from zkstore.errors import ConfigError
-from zkstore.server.config import setting_values
+from zkstore.server.config import value_parsers
 from zkstore.server.config.config import Config
 from zkstore.server.config.loading import load
-from zkstore.server.config.tidying import QUOTES, bare, tidied, words
+from zkstore.server.config.value_cleanup import QUOTES, clean_value, split_words, strip_invisible
 
 pytestmark = pytest.mark.thorough
 
@@ -40,8 +40,8 @@ def refusal(directory: Path, text: str | bytes, name: str = "zoo.cfg") -> str:
 @given(value=BARE, invisible=st.text("\u00a0\u200b\u3000\ufeff \t", max_size=4), end=st.sampled_from(["", ";", ","]))
 def test_invisible_characters_at_the_ends_are_not_part_of_a_value(value: str, invisible: str, end: str) -> None:
     for written in (f"{invisible}{value}{end}{invisible}", f'{invisible}"{value}"{end}'):
-        assert tidied(written, may_have_comment=False).value == value
-    assert bare(invisible + value + invisible) == value
+        assert clean_value(written, may_have_comment=False).value == value
+    assert strip_invisible(invisible + value + invisible) == value
 
 
 @settings(deadline=None)
@@ -52,14 +52,14 @@ def test_variables_hold_items_with_blanks_between_and_quotes_round_any_part(
     items: list[tuple[str, str]], between: str
 ) -> None:
     plain = [f"{key}={value}" for key, value in items]
-    assert words(between.join(f'"{item}"' for item in plain)) == plain
-    assert words(between.join(f"{key}='{value}'" for key, value in items)) == plain
+    assert split_words(between.join(f'"{item}"' for item in plain)) == plain
+    assert split_words(between.join(f"{key}='{value}'" for key, value in items)) == plain
     without_blanks = [item for item in plain if " " not in item]
-    assert words(f'"{between.join(without_blanks)}"') == without_blanks
+    assert split_words(f'"{between.join(without_blanks)}"') == without_blanks
 
 
 def test_a_comma_holds_a_list_together_but_not_two_settings() -> None:
-    found = words("4lw=ruok, mntr, stat -Dx=1, -Dy=2 a=3, b=4")
+    found = split_words("4lw=ruok, mntr, stat -Dx=1, -Dy=2 a=3, b=4")
     assert found == ["4lw=ruok, mntr, stat", "-Dx=1,", "-Dy=2", "a=3,", "b=4"]
 
 
@@ -69,14 +69,14 @@ def test_quotes_blanks_and_a_comment_are_no_part_of_a_value(
     value: str, quote: str, before: str, behind: str, comment: str
 ) -> None:
     written = f"{before}{quote}{value}{QUOTES.get(quote, '')}{behind}"
-    assert tidied(written, may_have_comment=True) == (value, "")
-    assert tidied(f"{written} #{comment}", may_have_comment=True).value == value
-    assert tidied(f"{written} #{comment}", may_have_comment=True).note
+    assert clean_value(written, may_have_comment=True) == (value, "")
+    assert clean_value(f"{written} #{comment}", may_have_comment=True).value == value
+    assert clean_value(f"{written} #{comment}", may_have_comment=True).note
 
 
 def test_quotes_that_belong_to_a_value_stay_and_so_does_a_secret(tmp_path: Path) -> None:
-    assert tidied('a "b" c', may_have_comment=True).value == 'a "b" c'
-    assert tidied("a#b", may_have_comment=True).value == "a#b"
+    assert clean_value('a "b" c', may_have_comment=True).value == 'a "b" c'
+    assert clean_value("a#b", may_have_comment=True).value == "a#b"
     for written in ('"a #1"', "'a'", "a # the old one"):
         config, [warning] = load_text(tmp_path, f"dataDir=x\nSASLAuthenticationProvider.superPassword={written}")
         assert config.sasl_super_password == written
@@ -180,7 +180,7 @@ def test_a_number_that_means_no_limit_is_not_taken_as_the_smallest_limit(tmp_pat
 @settings(deadline=None)
 @given(st.integers(1, 2**31 - 1))
 def test_numbers_are_read_as_java_reads_them(number: int) -> None:
-    read = setting_values.whole_number(1)
+    read = value_parsers.whole_number(1)
     arabic = str(number).translate({48 + digit: 0x660 + digit for digit in range(10)})
     assert read(f"+{number}") == read(f"{number:012}") == read(hex(number)) == read(arabic) == number
 
@@ -189,18 +189,18 @@ def test_numbers_are_read_as_java_reads_them(number: int) -> None:
 @given(st.floats(0, 1))
 def test_a_ratio_is_read_in_every_notation(value: float) -> None:
     for text in (repr(value), f"{value}d", f"+{value}", f"{value:e}"):
-        assert setting_values.ratio(text) == pytest.approx(value)
+        assert value_parsers.ratio(text) == pytest.approx(value)
 
 
 @settings(deadline=None)
-@given(words=st.sets(st.sampled_from(sorted(setting_values.FOUR_LETTER_WORDS)), min_size=1), data=st.data())
+@given(words=st.sets(st.sampled_from(sorted(value_parsers.FOUR_LETTER_WORDS)), min_size=1), data=st.data())
 def test_words_may_have_anything_between_them(words: set[str], data: st.DataObject) -> None:
     between = data.draw(st.sampled_from([",", " ", ", ", "\t", ";", " | ", '","']))
-    assert setting_values.four_letter_words(between.join(words)) == words
+    assert value_parsers.four_letter_words(between.join(words)) == words
 
 
 def test_all_words_that_are_answered_are_known() -> None:
-    assert {word.decode() for word in four_letter_words.WORDS} == setting_values.FOUR_LETTER_WORDS
+    assert {word.decode() for word in four_letter_words.WORDS} == value_parsers.FOUR_LETTER_WORDS
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 from zkstore.cli.main import main as zkstore
 from zkstore.errors import ConfigError
 from zkstore.server.access import owner_token
-from zkstore.server.config import loading
+from zkstore.server.config import loading as configuration
 from zkstore.server.config.config import Config
 from zkstore.storage.directory import has_apache_data
 from zkstore.version import ZOOKEEPER_VERSION
@@ -92,7 +92,7 @@ def main(arguments: Sequence[str], environ: MutableMapping[str, str] = os.enviro
     _keep_data_on_the_volume(environ)
     is_to_import = environ.pop(_IMPORT, "").strip().lower() in _YES
     try:
-        config, _ = loading.load(path, {}, environ)
+        config, _ = configuration.load(path, {}, environ)
         _stay_where_the_data_is(config, environ)
         if command == "status":
             return _tell_status(config)

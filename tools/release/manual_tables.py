@@ -19,12 +19,7 @@ from zkstore.admin.metrics import FILES
 from zkstore.manual.differences import CONFIGURATION, DIFFERENCES
 from zkstore.server.config import settings
 from zkstore.server.config.declaration import Setting
-from zkstore.server.config.foreign_settings import (
-    FOREIGN_ENSEMBLE_SETTINGS,
-    FOREIGN_SETTINGS,
-    ForeignSetting,
-    SettingVerdict,
-)
+from zkstore.server.config.unsupported_settings import UNSUPPORTED, UNSUPPORTED_ON_MEMBERS, Handling, Unsupported
 from zkstore.server.metrics.metric import Metric
 from zkstore.server.metrics.table import SECTIONS
 
@@ -69,23 +64,23 @@ def _default(setting: Setting) -> str:
 
 
 def _foreign_settings() -> str:
-    def rows(entries: Iterable[ForeignSetting]) -> Iterable[Sequence[str]]:
-        return ((f"`{entry.pattern}`", _VERDICTS[entry.verdict], entry.reason) for entry in entries)
+    def rows(entries: Iterable[Unsupported]) -> Iterable[Sequence[str]]:
+        return ((f"`{entry.pattern}`", _VERDICTS[entry.handling], entry.reason) for entry in entries)
 
     heading = "setting", "result", "why"
     return "\n\n".join(
         (
-            table(heading, rows(FOREIGN_SETTINGS)),
+            table(heading, rows(UNSUPPORTED)),
             "On a member of an ensemble, these rows come first:",
-            table(heading, rows(FOREIGN_ENSEMBLE_SETTINGS)),
+            table(heading, rows(UNSUPPORTED_ON_MEMBERS)),
         )
     )
 
 
 _VERDICTS: Final = {
-    SettingVerdict.REFUSED: "prevents the start, unless its value turns the feature off",
-    SettingVerdict.WARNED: "a warning",
-    SettingVerdict.PASSED_OVER: "ignored",
+    Handling.REFUSED: "prevents the start, unless its value turns the feature off",
+    Handling.WARNED: "a warning",
+    Handling.IGNORED: "ignored",
 }
 
 

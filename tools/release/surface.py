@@ -122,7 +122,7 @@ def flags() -> dict[str, list[str] | None]:
 def _flags_in(show_help: Callable[[], object]) -> list[str]:
     # Use a wide terminal, so that no flag is broken across lines.
     with patch.dict(os.environ, COLUMNS="1000"):
-        return sorted(set(_FLAG.findall(_said(show_help))))
+        return sorted(set(_FLAG.findall(_stdout_of(show_help))))
 
 
 def _run_launcher(launcher: Path) -> None:
@@ -130,7 +130,7 @@ def _run_launcher(launcher: Path) -> None:
         runpy.run_path(str(launcher), run_name="__main__")
 
 
-def _said(run: Callable[[], object]) -> str:
+def _stdout_of(run: Callable[[], object]) -> str:
     out = io.StringIO()
     with redirect_stdout(out), redirect_stderr(io.StringIO()), suppress(SystemExit):
         run()
@@ -212,18 +212,18 @@ def fields(sample: Path) -> dict[str, list[str] | None]:
         data = next(path for path in Path(home).iterdir() if path.is_dir())
         with Server(four_letter_words="*") as server:
             places = {"DATA": str(data), "HOME": home, "SERVER": server.address}
-            _said(partial(zkstore, ["shell", "--server", server.address, "create", "/app", "two"]))
+            _stdout_of(partial(zkstore, ["shell", "--server", server.address, "create", "/app", "two"]))
             for example in _EXAMPLES:
                 command = [_filled(word, places) for word in example.split()]
-                said = _said(partial(zkstore, command))
+                said = _stdout_of(partial(zkstore, command))
                 found[example] = sorted(set(_paths(_values(said))))
             for word in _WORDS:
-                labels = set(_LABEL.findall(_answer(server.port, word)))
+                labels = set(_LABEL.findall(_four_letter_word(server.port, word)))
                 found[word] = sorted(labels | _EXTENSION_LABELS if labels & _EXTENSION_LABELS else labels)
     return found
 
 
-def _answer(port: int, word: str) -> str:
+def _four_letter_word(port: int, word: str) -> str:
     with socket.create_connection(("127.0.0.1", port)) as connection:
         connection.sendall(word.encode())
         return b"".join(iter(lambda: connection.recv(65536), b"")).decode()

@@ -13,7 +13,7 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.common import decoding
 from zkstore.errors import ZkStoreError
 from zkstore.model.acl import DIGEST_ALGORITHM, digest_id
-from zkstore.server.config import judging, precedence
+from zkstore.server.config import precedence, validation
 
 _ALGORITHM: Final = "digest_algorithm"
 _BYTES_MAX: Final = 1 << 16
@@ -55,8 +55,10 @@ def main(arguments: list[str]) -> int:
 def _algorithm(config: Path | None, flag: str | None) -> str:
     """Return the configured algorithm. Other settings are not validated: they may be meant for another machine."""
     gathered = precedence.gather(config, {} if flag is None else {_ALGORITHM: flag}, os.environ)
-    stated = [given for source in gathered.sources for given in source.given if judging.field_of(given) == _ALGORITHM]
-    return judging.parse({_ALGORITHM: stated[-1]}, [])[_ALGORITHM] if stated else DIGEST_ALGORITHM
+    stated = [
+        given for source in gathered.sources for given in source.given if validation.field_of(given) == _ALGORITHM
+    ]
+    return validation.parse_values({_ALGORITHM: stated[-1]}, [])[_ALGORITHM] if stated else DIGEST_ALGORITHM
 
 
 def _prompt_password(user: str) -> str:

@@ -17,7 +17,7 @@ from zkstore.errors import ConfigError, StorageError
 from zkstore.model.escaping import quoted
 from zkstore.model.integers import parse_long
 from zkstore.server.config import settings, sources
-from zkstore.server.config.setting_values import directory
+from zkstore.server.config.value_parsers import directory
 from zkstore.storage.backup import compressed_files, jsonlines_reader, new_directory
 from zkstore.storage.backup.apache import importing, layout, snappy, snapshot_reader
 from zkstore.storage.backup.apache.importing import ImportResult

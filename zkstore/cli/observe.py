@@ -26,7 +26,7 @@ from zkstore.protocol import versions
 from zkstore.server.cluster.leader_search import STANDALONE_ADVICE
 from zkstore.server.config import server_lines, settings, sources
 from zkstore.server.config.config import Config
-from zkstore.server.config.sources import Given
+from zkstore.server.config.sources import RawSetting
 from zkstore.storage import directory, history_archive
 from zkstore.storage.inspection.source import open_source
 from zkstore.storage.lock import holder_of
@@ -71,7 +71,7 @@ write from now on, so you get history, undo and backups. It also serves clients.
   --data-dir   a directory that no other server has used (default: ./data)
   --new        start empty, as for another ensemble; the old data moves to former-* in the data directory
   --my-id N    the observer's id, 1 to 254, which no other server has; by default derived from host and directory
-  FLAGS        any flag of `zkstore serve --help-all`. If port 8080 is taken, the web UI gets the next free port
+  FLAGS        those of `zkstore serve` (--help, --help-all). If port 8080 is taken, the web UI gets the next free port
 
 examples:
   zkstore observe zk1:2888,zk2:2888,zk3:2888 --client-port 2182 --data-dir observed
@@ -173,7 +173,7 @@ def _from_file(path: Path) -> list[str]:
         raise ConfigError(f"{path}: {what}; give a server's zoo.cfg, or name the voters, as in zk1:2888,zk2:2888")
     given = sources.from_file(path)
     lines = server_lines.from_source(given, str(path))
-    if lines is None and (named := server_lines.named_file(given)) is not None:
+    if lines is None and (named := server_lines.dynamic_config_setting(given)) is not None:
         lines = server_lines.from_file(named)
     if lines is None:
         raise ConfigError(f"{path}: no server.N line names a server. {STANDALONE_ADVICE}")
@@ -202,7 +202,7 @@ def _from_file(path: Path) -> list[str]:
     return [word for field, value in flags.items() for word in (f"--{field.replace('_', '-')}", value)]
 
 
-def _key(given: Given) -> str:
+def _key(given: RawSetting) -> str:
     return given.key.removeprefix("zookeeper.")
 
 
@@ -216,7 +216,7 @@ def _is_free(host: str, port: int) -> bool:
     return True
 
 
-def _is_standalone_enabled(given: Iterable[Given]) -> bool:
+def _is_standalone_enabled(given: Iterable[RawSetting]) -> bool:
     """Return whether a sole server runs standalone, without a quorum port. It does unless standaloneEnabled=false."""
     values = [each.value for each in given if settings.find(each.key) is settings.BY_NAME["standalone_enabled"]]
     return not values or values[-1].strip().lower() != "false"

@@ -141,7 +141,9 @@ def test_members_may_be_in_a_dynamic_config_file_whose_version_is_ignored(tmp_pa
         ((), "there is no server.7"),
     ],
 )
-def test_a_dynamic_config_file_must_agree_with_the_other_settings(tmp_path: Path, lines: tuple[str, ...], complaint: str) -> None:
+def test_a_dynamic_config_file_must_fit_the_other_settings(
+    tmp_path: Path, lines: tuple[str, ...], complaint: str
+) -> None:
     (tmp_path / "dynamic").write_text("\n".join(THREE), encoding="utf-8")
 
     assert complaint in refusal(tmp_path, f"dynamicConfigFile={tmp_path}/dynamic", *lines, my_id="7")
@@ -207,7 +209,9 @@ def test_a_dynamic_config_file_may_contain_only_membership_lines(tmp_path: Path)
         ((*THREE, "clientPort=2181"), "/zoo.cfg:5: clientPort=2181: /zoo.cfg:3: server.2 says 2182"),
     ],
 )
-def test_an_invalid_membership_is_reported_with_its_line(tmp_path: Path, lines: tuple[str, ...], complaint: str) -> None:
+def test_an_invalid_membership_is_reported_with_its_line(
+    tmp_path: Path, lines: tuple[str, ...], complaint: str
+) -> None:
     assert complaint in refusal(tmp_path, *lines)
 
 

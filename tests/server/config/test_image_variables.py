@@ -8,7 +8,7 @@ import pytest
 
 from zkstore.errors import ConfigError
 from zkstore.server.access import authentication
-from zkstore.server.config import foreign_settings, image_variables, settings
+from zkstore.server.config import image_variables, settings, unsupported_settings
 from zkstore.server.config.loading import load
 
 BITNAMI = {
@@ -195,9 +195,7 @@ def test_confluents_server_list_accepts_other_separators_and_numbered_items(betw
     assert warnings == ["ZOOKEEPER_SNAP_COUNTS: unknown variable, ignored; did you mean ZOOKEEPER_SNAP_COUNT?"]
 
 
-def test_the_default_data_directory_is_the_images_volume(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_default_data_directory_is_the_images_volume(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(image_variables, "DATA_DIRS", {"ZOO_": str(tmp_path / "volume")})
     assert load(None, {}, BITNAMI)[0].data_dir == Path("data")
@@ -239,9 +237,9 @@ def test_an_unknown_confluent_variable_that_resembles_a_setting_gets_a_hint(name
 def test_each_variable_has_one_row_and_names_a_setting_that_exists() -> None:
     rows = image_variables.VARIABLES
     assert len({row.name for row in rows}) == len(rows)
-    assert {row.needs for row in rows} <= {"", *image_variables.names(image_variables.Read.SWITCH)}
+    assert {row.needs for row in rows} <= {"", *image_variables.names(image_variables.Kind.SWITCH)}
     keys = {row.setting.partition("=")[0] for row in rows} - {"", "server", "group", "weight"}
-    assert [key for key in keys if not (settings.find(key) or foreign_settings.find(key, is_member=True))] == []
+    assert [key for key in keys if not (settings.find(key) or unsupported_settings.find(key, is_member=True))] == []
 
 
 def test_an_unknown_variable_gets_a_warning_without_its_value() -> None:

@@ -27,9 +27,7 @@ def observed(tmp_path: Path, voters: str, **flags: str) -> EnsembleConfig:
         ("10.0.0.1:2888", [("10.0.0.1", 2888)]),
     ],
 )
-def test_voters_are_named_by_their_quorum_ports(
-    tmp_path: Path, voters: str, addresses: list[tuple[str, int]]
-) -> None:
+def test_voters_are_named_by_their_quorum_ports(tmp_path: Path, voters: str, addresses: list[tuple[str, int]]) -> None:
     ensemble = observed(tmp_path, voters)
 
     named = [member for member in ensemble.membership.members if member.is_voter]

@@ -26,9 +26,7 @@ SERVICE_NAMES = st.from_regex(r"[A-Z][A-Z0-9]{0,8}(_[A-Z][A-Z0-9]{0,8}){0,2}", f
     port=st.integers(1, 65535),
     protocol=st.sampled_from(["TCP", "UDP", "SCTP"]),
 )
-def test_kubernetes_service_variables_are_ignored(
-    base: str, more: str, port: int, protocol: str
-) -> None:
+def test_kubernetes_service_variables_are_ignored(base: str, more: str, port: int, protocol: str) -> None:
     address = f"{protocol.lower()}://10.96.0.12:{port}"
     numbered = f"{base}{more}_PORT_{port}_{protocol}"
     environ = {
@@ -233,9 +231,7 @@ def test_jvm_options_may_be_in_an_argument_file(tmp_path: Path) -> None:
         ("java.env", ': "${SERVER_JVMFLAGS:=-Djute.maxbuffer=4000000}"'),
     ],
 )
-def test_the_scripts_beside_the_zoo_cfg_are_read(
-    tmp_path: Path, name: str, text: str
-) -> None:
+def test_the_scripts_beside_the_zoo_cfg_are_read(tmp_path: Path, name: str, text: str) -> None:
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\n")
     (tmp_path / name).write_text(text)
     config, warnings = load(tmp_path / "zoo.cfg", {}, {"JVMFLAGS": "-Djute.maxbuffer=1000"})
@@ -276,9 +272,7 @@ def test_a_script_may_refer_to_other_variables(tmp_path: Path) -> None:
         ("pass;#x", "pass"),
     ],
 )
-def test_a_password_in_a_script_is_parsed_as_the_shell_does(
-    tmp_path: Path, written: str, meant: str
-) -> None:
+def test_a_password_in_a_script_is_parsed_as_the_shell_does(tmp_path: Path, written: str, meant: str) -> None:
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\n")
     text = f"# don't lose this\nJVMFLAGS=-Dzookeeper.ssl.keyStore.password={written}\n"
     (tmp_path / "java.env").write_text(text)

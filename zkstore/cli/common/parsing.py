@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NoReturn
 
-_ALIKE: Final = 0.7
+_SIMILARITY_MIN: Final = 0.7
 
-_HABITS: Final = {
+_EQUIVALENT_OPTIONS: Final = {
     **dict.fromkeys(("p", "port"), ("--client-port", "--server")),
     **dict.fromkeys(("d", "dir", "data", "directory", "datadir"), ("--data-dir",)),
     **dict.fromkeys(("bind", "listen", "address", "ip"), ("--client-host", "--server")),
@@ -26,7 +26,7 @@ _HABITS: Final = {
 }
 """Maps options of other programs to zkstore's equivalents. The first one that the command has is suggested."""
 
-_NOT_OPTIONS: Final = {
+_HINTS: Final = {
     **dict.fromkeys(("V", "v", "version"), ("", "`zkstore --version` prints the version")),
     **dict.fromkeys(("c", "f", "conf", "config"), ("config", "name the file without an option")),
     **dict.fromkeys(("s", "p", "server", "host", "port"), ("servers", "name HOST:PORT without an option")),
@@ -92,7 +92,7 @@ class Parser(argparse.ArgumentParser):
         return super().format_help()
 
     def _needed(self) -> str:
-        words = [word for action in self._actions if (word := _word(action))]
+        words = [word for action in self._actions if (word := _usage_word(action))]
         return " ".join([*words, "[options]"])
 
     def _unknown(self, word: str) -> str:
@@ -103,16 +103,16 @@ class Parser(argparse.ArgumentParser):
         name = word.partition("=")[0]
         bare = name.lstrip("-")
         known = self._option_string_actions
-        candidates = (self.options_by_key.get(bare, ""), f"--{bare}", *_HABITS.get(bare, ()))
+        candidates = (self.options_by_key.get(bare, ""), f"--{bare}", *_EQUIVALENT_OPTIONS.get(bare, ()))
         near = [each for each in candidates if each in known]
-        argument, advice = _NOT_OPTIONS.get(bare, (None, ""))
+        argument, advice = _HINTS.get(bare, (None, ""))
         if not near and argument in ("", *(action.dest for action in self._actions)):
             return f"there is no option {name}; {advice}"
-        near = near or difflib.get_close_matches(name, known, n=1, cutoff=_ALIKE)
+        near = near or difflib.get_close_matches(name, known, n=1, cutoff=_SIMILARITY_MIN)
         return f"there is no option {name}" + (f"; did you mean {near[0]}?" if near else "")
 
 
-def _word(action: argparse.Action) -> str | None:
+def _usage_word(action: argparse.Action) -> str | None:
     """Return the argument as the usage line shows it, or None for an option that is not required."""
     name = action.metavar if isinstance(action.metavar, str) else action.dest.upper()
     if action.option_strings:

@@ -15,7 +15,7 @@ from zkstore.cli.common.client_properties import ClientProperties, NamedFile
 from zkstore.errors import ConfigError
 from zkstore.net.tls.certificates import CLIENT_SETTING_NAMES, restrict_protocols
 from zkstore.net.tls.key_stores import KeyFile, load_identity, load_trust
-from zkstore.server.config.setting_values import TLS_VERSIONS
+from zkstore.server.config.value_parsers import TLS_VERSIONS
 
 _TERMINAL: Final = Path("/dev/tty")
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from zkstore.cli.common.parsing import Parser
 from zkstore.server.access.authentication import HOW_TO_LOG_IN
-from zkstore.server.config import setting_values
+from zkstore.server.config import value_parsers
 from zkstore.server.config.declaration import Setting
 from zkstore.server.config.settings import SETTINGS
 from zkstore.server.config.sources import PREFIX
@@ -46,26 +46,26 @@ _HEADINGS: Final = {
 _WITHOUT_FLAG: Final = "ensemble_secret"  # Every local user can read a command line. Use the file or the variable.
 
 _METAVARS: Final[dict[object, str]] = {
-    setting_values.directory: "DIR",
-    setting_values.listening_host: "ADDRESS",
-    setting_values.ratio: "RATIO",
-    setting_values.log_level: "LEVEL",
-    **dict.fromkeys((setting_values.file, setting_values.store, setting_values.audit_file), "FILE"),
-    **dict.fromkeys((setting_values.byte_count, setting_values.frame_bytes), "SIZE"),
-    **dict.fromkeys((setting_values.boolean, setting_values.yes_or_no), "BOOL"),
-    **dict.fromkeys((setting_values.tls_version, setting_values.tls_versions), "VERSION"),
-    **dict.fromkeys((setting_values.name, setting_values.digest_algorithm), "NAME"),
-    **dict.fromkeys((setting_values.names, setting_values.host_names), "NAMES"),
-    **dict.fromkeys((setting_values.words, setting_values.auth_providers), "SCHEMES"),
-    setting_values.four_letter_words: "WORDS",
-    setting_values.ciphers: "CIPHERS",
-    setting_values.client_auth: "MODE",
-    setting_values.peer_type: "ROLE",
-    setting_values.super_digest: "DIGEST",
-    setting_values.passwords: "USERS",
-    setting_values.kerberos_rules: "RULES",
-    setting_values.url_path: "PATH",
-    setting_values.metrics_provider: "CLASS",
+    value_parsers.directory: "DIR",
+    value_parsers.listening_host: "ADDRESS",
+    value_parsers.ratio: "RATIO",
+    value_parsers.log_level: "LEVEL",
+    **dict.fromkeys((value_parsers.file, value_parsers.store, value_parsers.audit_file), "FILE"),
+    **dict.fromkeys((value_parsers.byte_count, value_parsers.frame_bytes), "SIZE"),
+    **dict.fromkeys((value_parsers.boolean, value_parsers.yes_or_no), "BOOL"),
+    **dict.fromkeys((value_parsers.tls_version, value_parsers.tls_versions), "VERSION"),
+    **dict.fromkeys((value_parsers.name, value_parsers.digest_algorithm), "NAME"),
+    **dict.fromkeys((value_parsers.names, value_parsers.host_names), "NAMES"),
+    **dict.fromkeys((value_parsers.words, value_parsers.auth_providers), "SCHEMES"),
+    value_parsers.four_letter_words: "WORDS",
+    value_parsers.ciphers: "CIPHERS",
+    value_parsers.client_auth: "MODE",
+    value_parsers.peer_type: "ROLE",
+    value_parsers.super_digest: "DIGEST",
+    value_parsers.passwords: "USERS",
+    value_parsers.kerberos_rules: "RULES",
+    value_parsers.url_path: "PATH",
+    value_parsers.metrics_provider: "CLASS",
 }
 """Placeholders for flag values, by the setting's parser."""
 

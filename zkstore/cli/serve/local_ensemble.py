@@ -131,7 +131,7 @@ def prepare(directory: Path, count: int, first_port: int, claims: ExitStack) -> 
 def _read(directory: Path) -> list[LocalServer]:
     path = _config_path(directory, 1)
     given = sources.from_file(path)
-    named = server_lines.named_file(given)  # With reconfig enabled, the members are in a dynamic file.
+    named = server_lines.dynamic_config_setting(given)  # With reconfig enabled, the members are in a dynamic file.
     if named is not None:
         given = sources.from_file(Path(named.value))
     lines = [(one.label, f"{one.key}={one.value}") for one in given if one.key.startswith("server.")]

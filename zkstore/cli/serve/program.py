@@ -21,7 +21,7 @@ from zkstore.common import failpoints
 from zkstore.errors import ConfigError, ZkStoreError
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.server.access import owner_token
-from zkstore.server.config import loading, setting_values, settings
+from zkstore.server.config import loading, settings, value_parsers
 from zkstore.server.config.config import Config
 from zkstore.server.process import serve, stop_on_stdin_eof
 from zkstore.server.runtime import logs
@@ -78,9 +78,9 @@ def run(config: Config) -> int:
         # Exit with os._exit: a normal exit would spend seconds freeing a tree of millions of znodes.
         trio.run(serve, config, partial(word_handlers, config), _announce, partial(os._exit, 0), beside)
     except* ZkStoreError as errors:
-        code = _tell(errors)
+        code = _log_errors(errors)
     except* PermissionError as errors:  # For example, a directory that cannot be searched.
-        code = _tell(errors)
+        code = _log_errors(errors)
     except* MemoryError:
         code = 1
         logger.critical(
@@ -105,8 +105,8 @@ def _run_local_ensemble(count: int, config_path: Path | None, flags: dict[str, s
                 raise ConfigError(f"{config_path}: with --ensemble each server has a file of its own, below --data-dir")
             for name in sorted(flags.keys() & PER_SERVER_SETTINGS):
                 raise ConfigError(f"--{name.replace('_', '-')} is for one server, not for an ensemble")
-            directory = setting_values.directory(flags.pop("data_dir", os.environ.get("ZKSTORE_DATA_DIR", "ensemble")))
-            port = setting_values.whole_number(1, 65535)(flags.pop("client_port", str(CLIENT_PORT)))
+            directory = value_parsers.directory(flags.pop("data_dir", os.environ.get("ZKSTORE_DATA_DIR", "ensemble")))
+            port = value_parsers.whole_number(1, 65535)(flags.pop("client_port", str(CLIENT_PORT)))
             servers = prepare(directory, count, port, claims)
         except (ConfigError, ValueError) as error:
             reason = error if isinstance(error, ConfigError) else f"--data-dir and --client-port: give {error}"
@@ -125,11 +125,11 @@ def _announce(line: str) -> None:
         logger.warning("stdout takes nothing (%s). %s", error.strerror, line)
 
 
-def _tell(errors: BaseExceptionGroup[ZkStoreError | PermissionError]) -> int:
+def _log_errors(errors: BaseExceptionGroup[ZkStoreError | PermissionError]) -> int:
     code = 1
     for error in errors.exceptions:
         if isinstance(error, BaseExceptionGroup):
-            code = _tell(error)
+            code = _log_errors(error)
         elif isinstance(error, PermissionError) and error.filename is not None:
             logger.critical(
                 "%s: %s. Give the server's user access to the parent directories, or choose another path",

@@ -22,7 +22,7 @@ from zkstore.consensus.membership import ClientAddress, Member, Membership
 from zkstore.errors import ConfigError, StorageError
 from zkstore.net.listeners import ALL_INTERFACES
 from zkstore.server.config import properties, settings, sources
-from zkstore.server.config.sources import MEMBER_KEY, Given
+from zkstore.server.config.sources import MEMBER_KEY, RawSetting
 from zkstore.storage.durable_files import replace_file
 
 logger = logging.getLogger(__name__)
@@ -102,7 +102,7 @@ def write(config_file: Path, members: Membership, me: Member) -> None:
     logger.info("%s now refers to the committed membership in %s", config_file, lines_file.name)
 
 
-def _redundant(line: ClientAddress | None, keys: tuple[str, str], given: Iterable[Given]) -> Collection[str]:
+def _redundant(line: ClientAddress | None, keys: tuple[str, str], given: Iterable[RawSetting]) -> Collection[str]:
     """Return those of `keys`, a port's and its address's, that this server's own line makes redundant.
 
     A line without a host means all interfaces. A narrower address setting is kept then, because it restricts access.

@@ -17,7 +17,7 @@ from zkstore.model.acl import DIGEST_ALGORITHM
 from zkstore.net.listeners import ClientAuth
 from zkstore.replica.connection_throttle import BlueSettings, TokenBucket
 from zkstore.replica.settings import RequestLimits
-from zkstore.server.config import setting_values as parse
+from zkstore.server.config import value_parsers as parse
 from zkstore.server.config.declaration import setting
 
 if TYPE_CHECKING:

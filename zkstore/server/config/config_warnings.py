@@ -9,20 +9,20 @@ from zkstore.model.acl import digest_id
 from zkstore.net.listeners import ClientAuth
 from zkstore.server.config import settings
 from zkstore.server.config.config import Config
-from zkstore.server.config.judging import shown
-from zkstore.server.config.sources import Given
+from zkstore.server.config.sources import RawSetting
+from zkstore.server.config.validation import describe
 
-_OF_METRICS_HTTPS: Final = frozenset(
+_METRICS_TLS_FIELDS: Final = frozenset(
     setting.field for setting in settings.SETTINGS if setting.key.startswith("metricsProvider.ssl.")
 )
 
 
-def warnings_for(config: Config, winners: Mapping[str, Given]) -> list[str]:
+def warnings_for(config: Config, winners: Mapping[str, RawSetting]) -> list[str]:
     """Return the warnings for `config`. `winners` has the line, variable or flag that set each field."""
-    return [*_advice(config, winners), *_admin_advice(config, winners), *_metrics_advice(config, winners)]
+    return [*_general_warnings(config, winners), *_admin_warnings(config, winners), *_metrics_warnings(config, winners)]
 
 
-def _advice(config: Config, winners: Mapping[str, Given]) -> Iterator[str]:
+def _general_warnings(config: Config, winners: Mapping[str, RawSetting]) -> Iterator[str]:
     """Yield warnings for settings that have no effect, or a surprising one."""
     of_tls = [each.field for each in settings.SETTINGS if each.field.startswith("tls_") and each.field in winners]
     if of_tls and not (config.speaks_tls or config.admin_speaks_tls):
@@ -30,20 +30,20 @@ def _advice(config: Config, winners: Mapping[str, Given]) -> Iterator[str]:
     if "request_wait_ms_max" in winners and not config.requests_max:
         yield f"{winners['request_wait_ms_max'].label}: without request_throttle_max_requests no request waits"
     if config.local_sessions and config.ensemble is None:
-        yield f"{shown(winners['local_sessions'])}: a standalone server has no local sessions"
+        yield f"{describe(winners['local_sessions'])}: a standalone server has no local sessions"
     elif config.local_sessions_upgrading and not config.local_sessions:
-        yield f"{shown(winners['local_sessions_upgrading'])}: without localSessionsEnabled=true no session is local"
+        yield f"{describe(winners['local_sessions_upgrading'])}: without localSessionsEnabled=true no session is local"
     if config.read_only_mode and config.ensemble is not None and not config.local_sessions:
         yield (
-            f"{shown(winners['read_only_mode'])}: without localSessionsEnabled=true a server that has no leader opens "
-            "no sessions, and so serves nobody"
+            f"{describe(winners['read_only_mode'])}: without localSessionsEnabled=true a server that"
+            " has no leader opens no sessions, and so serves nobody"
         )
     if config.require_sasl and not (config.sasl_users_file or config.sasl_super_password or config.sasl_passwords):
         yield (
-            f"{shown(winners['require_sasl'])}: without java.security.auth.login.config nobody can log in, and every"
+            f"{describe(winners['require_sasl'])}: without java.security.auth.login.config nobody can log in, and every"
             " request is refused"
         )
-    if config.super_digest is not None and not _fits(config.super_digest, config.digest_algorithm):
+    if config.super_digest is not None and not _matches_algorithm(config.super_digest, config.digest_algorithm):
         yield (
             f"{winners['super_digest'].label}: this digest was not made with this server's algorithm, so nobody can log"
             " in with it; make it again by `zkstore digest super --config FILE`"
@@ -52,15 +52,15 @@ def _advice(config: Config, winners: Mapping[str, Given]) -> Iterator[str]:
         yield f"{winners['skip_acl'].label}={winners['skip_acl'].value}: ACLs are not checked"
 
 
-def _fits(digest: str, algorithm: str) -> bool:
+def _matches_algorithm(digest: str, algorithm: str) -> bool:
     """Whether `digest` has the length that `algorithm` produces."""
     return len(digest.partition(":")[2]) == len(digest_id(b"", algorithm).partition(":")[2])
 
 
-def _admin_advice(config: Config, winners: Mapping[str, Given]) -> Iterator[str]:
+def _admin_warnings(config: Config, winners: Mapping[str, RawSetting]) -> Iterator[str]:
     """Yield warnings if the HTTP port is less protected than its settings suggest."""
     if config.admin_enabled and config.admin_needs_client_auth and not config.admin_force_https:
-        demand = shown(winners["admin_needs_client_auth"])
+        demand = describe(winners["admin_needs_client_auth"])
         yield f"{demand}: plain HTTP is answered without a certificate; admin.forceHttps=true prevents that"
     if not config.admin_speaks_tls or config.speaks_tls:
         return
@@ -69,28 +69,32 @@ def _admin_advice(config: Config, winners: Mapping[str, Given]) -> Iterator[str]
         and config.tls_client_auth is ClientAuth.NEED
         and not config.admin_needs_client_auth
     ):
-        yield f"{shown(winners['tls_client_auth'])}: it does not hold for the HTTP port; give admin.needClientAuth=true"
+        yield (
+            f"{describe(winners['tls_client_auth'])}: it does not hold for the HTTP port; give"
+            " admin.needClientAuth=true"
+        )
     if config.tls_certificate_file is None:
         for name in sorted({"tls_ca_file", "tls_crl_file"} & winners.keys()):
             yield f"{winners[name].label}: without ssl.keyStore.location the HTTP port uses ssl.quorum.* instead"
 
 
-def _metrics_advice(config: Config, winners: Mapping[str, Given]) -> Iterator[str]:
+def _metrics_warnings(config: Config, winners: Mapping[str, RawSetting]) -> Iterator[str]:
     """Yield warnings if the metrics port is less protected than its settings suggest."""
     if config.metrics_secure_port is None:
-        if unused := next((given for name, given in winners.items() if name in _OF_METRICS_HTTPS), None):
+        if unused := next((given for name, given in winners.items() if name in _METRICS_TLS_FIELDS), None):
             yield f"{unused.label}: there is no metricsProvider.httpsPort, so metrics are not encrypted"
     elif config.metrics_ca_file is None:
         if config.metrics_needs_client_auth is None:
             yield (
-                f"{shown(winners['metrics_secure_port'])}: without metricsProvider.ssl.trustStore.location no scraper"
-                " is asked for a certificate; name a trust store, or give metricsProvider.ssl.need.client.auth=false"
+                f"{describe(winners['metrics_secure_port'])}: without"
+                " metricsProvider.ssl.trustStore.location no scraper is asked for a certificate; name a trust store,"
+                " or give metricsProvider.ssl.need.client.auth=false"
             )
         elif config.metrics_wants_client_auth and "metrics_wants_client_auth" in winners:
-            wish = shown(winners["metrics_wants_client_auth"])
+            wish = describe(winners["metrics_wants_client_auth"])
             yield f"{wish}: without metricsProvider.ssl.trustStore.location no scraper is asked for a certificate"
     elif config.metrics_needs_client_auth is not False and config.metrics_port is not None:
         yield (
-            f"{shown(winners['metrics_port'])}: plain HTTP gives the metrics without a certificate; remove the setting"
-            " to have HTTPS alone"
+            f"{describe(winners['metrics_port'])}: plain HTTP gives the metrics without a"
+            " certificate; remove the setting to have HTTPS alone"
         )

@@ -7,7 +7,7 @@ from enum import Enum
 from ssl import TLSVersion
 from typing import Any, NamedTuple, TypeVar
 
-from zkstore.server.config.setting_values import ValueParser
+from zkstore.server.config.value_parsers import ValueParser
 
 _T = TypeVar("_T")
 

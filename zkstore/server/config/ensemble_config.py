@@ -13,7 +13,7 @@ from zkstore.consensus.settings import INIT_LIMIT_TICKS, SYNC_LIMIT_TICKS
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import Encryption
 from zkstore.server.config.ensemble_settings import EnsembleSettings
-from zkstore.server.config.setting_values import ensemble_secrets
+from zkstore.server.config.value_parsers import ensemble_secrets
 
 if TYPE_CHECKING:
     from zkstore.net.peers.authentication import EnsembleSecret
@@ -211,12 +211,12 @@ def _missing_store(key: str, flag: str) -> ConfigError:
     )
 
 
-def advice(membership: Membership, server_id: int) -> list[str]:
+def membership_warnings(membership: Membership, server_id: int) -> list[str]:
     """Return warnings about the hosts and the number of voters."""
-    return [*_advice_on_hosts(membership, server_id), *_advice_on_numbers(membership)]
+    return [*_host_warnings(membership, server_id), *_voter_count_warnings(membership)]
 
 
-def _advice_on_hosts(membership: Membership, server_id: int) -> list[str]:
+def _host_warnings(membership: Membership, server_id: int) -> list[str]:
     """Return a warning for each peer whose only host is a wildcard, which cannot be dialled."""
     named = wildcard_hosts.on_one_machine(membership)
     return [
@@ -227,7 +227,7 @@ def _advice_on_hosts(membership: Membership, server_id: int) -> list[str]:
     ]
 
 
-def _advice_on_numbers(membership: Membership) -> list[str]:
+def _voter_count_warnings(membership: Membership) -> list[str]:
     voters = len(membership.voters)
     if membership.groups or voters % 2:
         return []

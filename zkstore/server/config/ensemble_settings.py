@@ -8,7 +8,7 @@ from pathlib import Path
 
 from zkstore.consensus.membership import SERVER_ID_MAX
 from zkstore.consensus.settings import INIT_LIMIT_TICKS, SYNC_LIMIT_TICKS
-from zkstore.server.config import setting_values as parse
+from zkstore.server.config import value_parsers as parse
 from zkstore.server.config.declaration import setting
 from zkstore.server.config.observed_ensemble import ObservedVoter, observed_voters
 

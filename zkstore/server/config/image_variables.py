@@ -17,17 +17,17 @@ from typing import Final, NamedTuple
 
 from zkstore.common import decoding
 from zkstore.errors import ConfigError
-from zkstore.server.config import judging, settings, sources
+from zkstore.server.config import settings, sources, validation
 from zkstore.server.config.config import DEFAULT_CLIENT_PORT
-from zkstore.server.config.foreign_settings import OFF
-from zkstore.server.config.sources import Given
-from zkstore.server.config.tidying import words
+from zkstore.server.config.sources import RawSetting
+from zkstore.server.config.unsupported_settings import OFF
+from zkstore.server.config.value_cleanup import split_words
 
 ZOO: Final = "ZOO_"
 CONFLUENT: Final = "ZOOKEEPER_"
 
 
-class Read(Enum):
+class Kind(Enum):
     """How a variable is read."""
 
     VALUE = auto()  # The value is used as it is.
@@ -60,7 +60,7 @@ class Variable(NamedTuple):
 
     name: str
     setting: str = ""
-    read: Read = Read.VALUE
+    kind: Kind = Kind.VALUE
     needs: str = ""
     default: str = ""
     preset: str | None = None
@@ -74,7 +74,7 @@ _METRICS: Final = "ZOO_ENABLE_PROMETHEUS_METRICS"
 # If two rows set the same key, the later one wins.
 VARIABLES: Final = (
     # The official image and Bitnami's.
-    Variable("ZOO_PORT", "clientPort", Read.OLD_PORT),
+    Variable("ZOO_PORT", "clientPort", Kind.OLD_PORT),
     Variable("ZOO_DATA_DIR", "dataDir", preset="/data"),
     Variable("ZOO_DATA_LOG_DIR", "dataLogDir", preset="/datalog"),
     Variable("ZOO_TICK_TIME", "tickTime", preset="2000"),
@@ -102,15 +102,15 @@ VARIABLES: Final = (
     Variable("ZOO_STANDALONE_ENABLED", "standaloneEnabled", preset="true"),
     Variable("ZOO_ADMINSERVER_ENABLED", "admin.enableServer", preset="true"),
     # Bitnami's switches, and what depends on them.
-    Variable("ZOO_RECONFIG_ENABLED", "reconfigEnabled=true", Read.SWITCH),
-    Variable("ZOO_DATADIR_AUTOCREATE_DISABLE", "datadir.autocreate=false", Read.SWITCH),
-    Variable("ZOO_LISTEN_ALLIPS_ENABLED", "quorumListenOnAllIPs=true", Read.SWITCH),
-    Variable("ZOO_ENABLE_ADMIN_SERVER", "admin.enableServer=true", Read.SWITCH, default="yes"),
-    Variable("ZOO_ENABLE_PROMETHEUS_METRICS", "metricsProvider.className=PrometheusMetricsProvider", Read.SWITCH),
-    Variable("ZOO_ENABLE_AUTH", "sessionRequireClientSASLAuth=true", Read.SWITCH),
-    Variable("ZOO_ENABLE_QUORUM_AUTH", "quorum.auth.enableSasl=true", Read.SWITCH),
-    Variable("ZOO_TLS_QUORUM_ENABLE", "sslQuorum=true", Read.SWITCH),
-    Variable("ZOO_TLS_CLIENT_ENABLE", read=Read.SWITCH),
+    Variable("ZOO_RECONFIG_ENABLED", "reconfigEnabled=true", Kind.SWITCH),
+    Variable("ZOO_DATADIR_AUTOCREATE_DISABLE", "datadir.autocreate=false", Kind.SWITCH),
+    Variable("ZOO_LISTEN_ALLIPS_ENABLED", "quorumListenOnAllIPs=true", Kind.SWITCH),
+    Variable("ZOO_ENABLE_ADMIN_SERVER", "admin.enableServer=true", Kind.SWITCH, default="yes"),
+    Variable("ZOO_ENABLE_PROMETHEUS_METRICS", "metricsProvider.className=PrometheusMetricsProvider", Kind.SWITCH),
+    Variable("ZOO_ENABLE_AUTH", "sessionRequireClientSASLAuth=true", Kind.SWITCH),
+    Variable("ZOO_ENABLE_QUORUM_AUTH", "quorum.auth.enableSasl=true", Kind.SWITCH),
+    Variable("ZOO_TLS_QUORUM_ENABLE", "sslQuorum=true", Kind.SWITCH),
+    Variable("ZOO_TLS_CLIENT_ENABLE", kind=Kind.SWITCH),
     Variable("ZOO_TLS_PORT_NUMBER", "secureClientPort", needs=_TLS, default="3181"),
     Variable("ZOO_TLS_CLIENT_KEYSTORE_FILE", "ssl.keyStore.location", needs=_TLS),
     Variable("ZOO_TLS_CLIENT_KEYSTORE_PASSWORD", "ssl.keyStore.password", needs=_TLS),
@@ -129,13 +129,13 @@ VARIABLES: Final = (
     Variable("ZOO_ADMIN_SERVER_ADDRESS", "admin.serverAddress", needs=_ADMIN),
     Variable("ZOO_ADMIN_SERVER_PORT_NUMBER", "admin.serverPort", needs=_ADMIN),
     Variable("ZOO_PROMETHEUS_METRICS_PORT_NUMBER", "metricsProvider.httpPort", needs=_METRICS),
-    Variable("ZOO_SERVER_USERS", "zkstore.saslPasswords", Read.USERS, needs="ZOO_ENABLE_AUTH"),
-    Variable("ZOO_SERVER_PASSWORDS", "zkstore.saslPasswords", Read.PASSWORDS, needs="ZOO_ENABLE_AUTH"),
+    Variable("ZOO_SERVER_USERS", "zkstore.saslPasswords", Kind.USERS, needs="ZOO_ENABLE_AUTH"),
+    Variable("ZOO_SERVER_PASSWORDS", "zkstore.saslPasswords", Kind.PASSWORDS, needs="ZOO_ENABLE_AUTH"),
     # Servers, any other setting, and the zoo.cfg.
-    Variable("ZOO_SERVERS", "server", Read.SERVERS),
-    Variable("ZOO_CFG_", read=Read.ANY_SETTING),
-    Variable("ZOO_CFG_EXTRA", read=Read.SETTINGS),
-    *(Variable(name, read=Read.CONFIG_FILE) for name in ("ZOO_CONF_DIR", "ZOOCFGDIR", "ZOOCFG")),
+    Variable("ZOO_SERVERS", "server", Kind.SERVERS),
+    Variable("ZOO_CFG_", kind=Kind.ANY_SETTING),
+    Variable("ZOO_CFG_EXTRA", kind=Kind.SETTINGS),
+    *(Variable(name, kind=Kind.CONFIG_FILE) for name in ("ZOO_CONF_DIR", "ZOOCFGDIR", "ZOOCFG")),
     # Confluent's image. OCPS is its own spelling.
     Variable("ZOOKEEPER_CLIENT_PORT", "clientPort"),
     Variable("ZOOKEEPER_CLIENT_PORT_ADDRESS", "clientPortAddress"),
@@ -203,27 +203,27 @@ VARIABLES: Final = (
     Variable("ZOOKEEPER_SSL_QUORUM_OCPS", "ssl.quorum.ocsp"),
     Variable("ZOOKEEPER_SSL_HANDSHAKE_DETECTION_TIMEOUT_MILLIS", "ssl.handshakeDetectionTimeoutMillis"),
     Variable("ZOOKEEPER_SSL_QUORUM_HANDSHAKE_DETECTION_TIMEOUT_MILLIS", "ssl.quorum.handshakeDetectionTimeoutMillis"),
-    Variable("ZOOKEEPER_SERVERS", "server", Read.LIST),
-    Variable("ZOOKEEPER_GROUPS", "group", Read.LIST),
-    Variable("ZOOKEEPER_WEIGHTS", "weight", Read.LIST),
+    Variable("ZOOKEEPER_SERVERS", "server", Kind.LIST),
+    Variable("ZOOKEEPER_GROUPS", "group", Kind.LIST),
+    Variable("ZOOKEEPER_WEIGHTS", "weight", Kind.LIST),
     # Java, and the scripts that start ZooKeeper or Kafka. The file `environment` is Debian's.
-    Variable("JAVA_TOOL_OPTIONS", read=Read.JAVA_OPTIONS),
-    Variable("JDK_JAVA_OPTIONS", read=Read.JAVA_OPTIONS),
-    Variable("JAVA_OPTS", read=Read.JAVA_OPTIONS),
-    Variable("SERVER_JVMFLAGS", read=Read.JAVA_OPTIONS),
-    Variable("JVMFLAGS", read=Read.JAVA_OPTIONS),
-    Variable("_JAVA_OPTIONS", read=Read.JAVA_OPTIONS),
-    Variable("KAFKA_HEAP_OPTS", read=Read.KAFKA_OPTIONS),
-    Variable("KAFKA_JVM_PERFORMANCE_OPTS", read=Read.KAFKA_OPTIONS),
-    Variable("KAFKA_JMX_OPTS", read=Read.KAFKA_OPTIONS),
-    Variable("KAFKA_OPTS", read=Read.KAFKA_OPTIONS),
-    Variable("environment", read=Read.SCRIPT),
-    Variable("zookeeper-env.sh", read=Read.SCRIPT),
-    Variable("java.env", read=Read.SCRIPT),
-    Variable("log4j.properties", "zkstore.logLevel", Read.LOG4J),
-    Variable("logback.xml", "zkstore.logLevel", Read.LOGBACK),
+    Variable("JAVA_TOOL_OPTIONS", kind=Kind.JAVA_OPTIONS),
+    Variable("JDK_JAVA_OPTIONS", kind=Kind.JAVA_OPTIONS),
+    Variable("JAVA_OPTS", kind=Kind.JAVA_OPTIONS),
+    Variable("SERVER_JVMFLAGS", kind=Kind.JAVA_OPTIONS),
+    Variable("JVMFLAGS", kind=Kind.JAVA_OPTIONS),
+    Variable("_JAVA_OPTIONS", kind=Kind.JAVA_OPTIONS),
+    Variable("KAFKA_HEAP_OPTS", kind=Kind.KAFKA_OPTIONS),
+    Variable("KAFKA_JVM_PERFORMANCE_OPTS", kind=Kind.KAFKA_OPTIONS),
+    Variable("KAFKA_JMX_OPTS", kind=Kind.KAFKA_OPTIONS),
+    Variable("KAFKA_OPTS", kind=Kind.KAFKA_OPTIONS),
+    Variable("environment", kind=Kind.SCRIPT),
+    Variable("zookeeper-env.sh", kind=Kind.SCRIPT),
+    Variable("java.env", kind=Kind.SCRIPT),
+    Variable("log4j.properties", "zkstore.logLevel", Kind.LOG4J),
+    Variable("logback.xml", "zkstore.logLevel", Kind.LOGBACK),
     *(
-        Variable(name, read=Read.IGNORED)
+        Variable(name, kind=Kind.IGNORED)
         for name in (
             {"ZOO_CONF_FILE", "ZOO_DEFAULT_CONF_DIR", "ZOO_BASE_DIR", "ZOO_VOLUME_DIR", "ZOO_BIN_DIR", "ZOO_LOG_DIR"}
             | {"ZOO_LOG_FILE", "ZOO_HEAP_SIZE", "ZOO_HC_TIMEOUT", "ZOO_USER", "ZOO_DAEMON_USER", "ZOO_DAEMON_GROUP"}
@@ -246,7 +246,7 @@ _BESIDE_FILE: Final = ("zkstore.myId", "peerType", "zkstore.logLevel")
 
 _ROWS: Final = {row.name: row for row in VARIABLES}
 _FILE: Final = "_FILE"
-_NEVER_AS_FILE: Final = (Read.OLD_PORT, Read.ANY_SETTING, Read.CONFIG_FILE, Read.IGNORED)
+_NEVER_AS_FILE: Final = (Kind.OLD_PORT, Kind.ANY_SETTING, Kind.CONFIG_FILE, Kind.IGNORED)
 
 _BETWEEN_SERVERS: Final = r"[,\s]+|;(?!\d+(?:[;,\s]|$))"
 """Matches a separator between servers, but not the semicolon before a client port."""
@@ -259,9 +259,9 @@ _SERVICE_LINK: Final = (
 )
 
 
-def names(how: Read) -> list[str]:
+def names(kind: Kind) -> list[str]:
     """Return the names of all variables of one kind, in table order."""
-    return [row.name for row in VARIABLES if row.read is how]
+    return [row.name for row in VARIABLES if row.kind is kind]
 
 
 def resolve(environ: Mapping[str, str]) -> dict[str, str]:
@@ -271,7 +271,7 @@ def resolve(environ: Mapping[str, str]) -> dict[str, str]:
     """
     resolved = {name: value for name, value in environ.items() if not _is_service_link(name, value)}
     for name, row in _ROWS.items():
-        may_be_file = name == "JVMFLAGS" or (name.startswith(ZOO) and row.read not in _NEVER_AS_FILE)
+        may_be_file = name == "JVMFLAGS" or (name.startswith(ZOO) and row.kind not in _NEVER_AS_FILE)
         if may_be_file and (path := _unquoted(resolved.pop(name + _FILE, ""))):
             try:
                 resolved[name] = decoding.decode(Path(path).read_bytes()).strip()
@@ -297,55 +297,55 @@ def is_confluent(environ: Mapping[str, str]) -> bool:
 # --- from variables to settings ---------------------------------------------------------------------
 
 
-def read_zoo(environ: Mapping[str, str]) -> list[Given]:
+def read_zoo(environ: Mapping[str, str]) -> list[RawSetting]:
     """Translate the `ZOO_*` variables into settings. Raises ConfigError."""
     given = _read(ZOO, {name: value.strip() for name, value in environ.items()})
     keys = {each.key.partition(".")[0] for each in given}
     if "secureClientPort" in keys and not keys & {"clientPort", "server"}:
         # A zoo.cfg with only a TLS port opens no plain port, but the images do.
-        given.insert(0, Given("clientPort", str(DEFAULT_CLIENT_PORT), "the image's clientPort"))
+        given.insert(0, RawSetting("clientPort", str(DEFAULT_CLIENT_PORT), "the image's clientPort"))
     return given
 
 
-def read_confluent(environ: Mapping[str, str]) -> list[Given]:
+def read_confluent(environ: Mapping[str, str]) -> list[RawSetting]:
     """Translate the `ZOOKEEPER_*` variables into settings."""
     return _read(CONFLUENT, environ) if is_confluent(environ) else []
 
 
-def _read(prefix: str, environ: Mapping[str, str]) -> list[Given]:
+def _read(prefix: str, environ: Mapping[str, str]) -> list[RawSetting]:
     rows = (row for row in VARIABLES if row.name.startswith(prefix) and (not row.needs or _is_on(row.needs, environ)))
     return [given for row in rows for given in _read_row(row, environ)]
 
 
-def _read_row(row: Variable, environ: Mapping[str, str]) -> Iterator[Given]:
+def _read_row(row: Variable, environ: Mapping[str, str]) -> Iterator[RawSetting]:
     value = environ.get(row.name, "")
-    match row.read:
-        case Read.VALUE if value or row.default:
+    match row.kind:
+        case Kind.VALUE if value or row.default:
             yield sources.variable(row.setting, value or row.default, row.name)
-        case Read.OLD_PORT if value and ";" not in environ.get("ZOO_SERVERS", ""):
+        case Kind.OLD_PORT if value and ";" not in environ.get("ZOO_SERVERS", ""):
             yield sources.variable(row.setting, value, row.name)
-        case Read.SWITCH if row.setting and _unquoted(value):
+        case Kind.SWITCH if row.setting and _unquoted(value):
             key, _, when_on = row.setting.partition("=")
             if _is_on(row.name, environ):
-                yield Given(key, when_on, row.name)
+                yield RawSetting(key, when_on, row.name)
             elif row.default:
-                yield Given(key, "false", row.name)
-        case Read.USERS:
+                yield RawSetting(key, "false", row.name)
+        case Kind.USERS:
             yield from _users(row, environ)
-        case Read.SERVERS:
+        case Kind.SERVERS:
             yield from _servers(value, environ)
-        case Read.LIST:
+        case Kind.LIST:
             items = re.split(_BETWEEN_SERVERS if row.setting == "server" else r"[,;\s]+", value.strip("\"' "))
             for count, item in enumerate(filter(None, items), 1):
                 own = re.match(_NUMBERED, item)
                 key = f"{row.setting}.{own[1] if own else count}"
-                yield Given(key, item[own.end() :] if own else item, f"{row.name}: {item}")
-        case Read.ANY_SETTING:
+                yield RawSetting(key, item[own.end() :] if own else item, f"{row.name}: {item}")
+        case Kind.ANY_SETTING:
             for name, text in environ.items():
-                if name.startswith(row.name) and name not in names(Read.SETTINGS) and text:
+                if name.startswith(row.name) and name not in names(Kind.SETTINGS) and text:
                     key = name.removeprefix(row.name)  # Some keys have underscores of their own.
                     yield sources.variable(key if settings.find(key) else key.replace("_", "."), text, name)
-        case Read.SETTINGS if value:
+        case Kind.SETTINGS if value:
             # The official image does not recognize comments, so it would apply a commented-out setting.
             if any("=" in comment for comment in re.findall(_COMMENT, value)):
                 raise ConfigError(f"{row.name}: a setting stands after a #, where the image would take it; remove both")
@@ -361,17 +361,17 @@ def _unquoted(text: str) -> str:
     return text.strip().strip("\"'").strip()
 
 
-def _users(row: Variable, environ: Mapping[str, str]) -> Iterator[Given]:
-    [partner] = names(Read.PASSWORDS)
+def _users(row: Variable, environ: Mapping[str, str]) -> Iterator[RawSetting]:
+    [partner] = names(Kind.PASSWORDS)
     lists = (re.sub(r"""(?s)^(["'])(.*)\1$""", r"\2", environ.get(name, "")) for name in (row.name, partner))
     users, passwords = (re.split(r"[;,\s]+", text) for text in lists)
     if len(users) != len(passwords):
         raise ConfigError(f"{row.name}: as many names are needed as {partner} has passwords, with commas between")
     if pairs := [f"{user}={password}" for user, password in zip(users, passwords, strict=True) if user and password]:
-        yield Given(row.setting, ",".join(pairs), row.name)
+        yield RawSetting(row.setting, ",".join(pairs), row.name)
 
 
-def _servers(text: str, environ: Mapping[str, str]) -> Iterator[Given]:
+def _servers(text: str, environ: Mapping[str, str]) -> Iterator[RawSetting]:
     text = re.sub(r"[\\\"']", "", text)  # Leftover shell quoting; no host name has it.
     if not text and _unquoted(environ.get("ZOO_STANDALONE_ENABLED", "")).lower() == "false":
         text = "server.1=localhost:2888:3888;2181"  # the official image's default
@@ -388,15 +388,15 @@ def _servers(text: str, environ: Mapping[str, str]) -> Iterator[Given]:
             )
         if len(items) > 1:  # Bitnami's image runs a single server standalone.
             client_part = "" if ";" in address else f";{client_port}"
-            yield Given(f"server.{number or count}", address + client_part, f"ZOO_SERVERS: {item}")
+            yield RawSetting(f"server.{number or count}", address + client_part, f"ZOO_SERVERS: {item}")
 
 
-def _items(variable: str, text: str) -> Iterator[Given]:
+def _items(variable: str, text: str) -> Iterator[RawSetting]:
     before = ""
-    for item in words(re.sub(r"\s+=\s+", "=", text)):
+    for item in split_words(re.sub(r"\s+=\s+", "=", text)):
         key, equals, value = item.partition("=")
         if not equals:
-            what = f"what follows {before}" if before and judging.is_secret(before) else item
+            what = f"what follows {before}" if before and validation.is_secret(before) else item
             raise ConfigError(f"{variable}: {what} is not a setting; give key=value items with blanks between them")
         before = key
         yield sources.variable(key, value, f"{variable}: {key}")
@@ -405,7 +405,7 @@ def _items(variable: str, text: str) -> Iterator[Given]:
 # --- names that are not in the table ----------------------------------------------------------------
 
 
-def unknown(environ: Mapping[str, str]) -> list[str]:
+def unknown_variable_warnings(environ: Mapping[str, str]) -> list[str]:
     """Return a warning for each unknown variable that has an image's prefix.
 
     Raises ConfigError if the variable looks like a security setting or a list of servers.
@@ -432,12 +432,12 @@ def _hint(prefix: str, name: str, value: str) -> str:
     """Return a "did you mean" suffix for a warning, or "". Raises ConfigError if `name` looks security-related."""
     import difflib  # Only unknown names need it.
 
-    left_out = Read.IGNORED if prefix == CONFLUENT else Read.ANY_SETTING
-    known = [row.name.removeprefix(prefix) for row in VARIABLES if row.name.startswith(prefix) and row.read != left_out]
+    left_out = Kind.IGNORED if prefix == CONFLUENT else Kind.ANY_SETTING
+    known = [row.name.removeprefix(prefix) for row in VARIABLES if row.name.startswith(prefix) and row.kind != left_out]
     close = difflib.get_close_matches(name.removeprefix(prefix), known, n=1, cutoff=0.8)
     hint = f"; did you mean {prefix}{close[0]}?" if close else ""
     is_alike = re.search("_(TLS|SSL|AUTH|SERVER_USERS)", hint) and value.strip("\"' ").lower() not in OFF
-    if is_alike or judging.switches_protection_on(name, value):
+    if is_alike or validation.looks_like_security_switch(name, value):
         raise ConfigError(f"{name}: no variable has this name, and it may be meant to protect{hint}")
     return hint
 
@@ -476,7 +476,9 @@ def config_file(environ: Mapping[str, str], warnings: list[str]) -> Path | None:
         return path  # Reading the file will report the error.
 
 
-def beside_file(given: list[Given], path: Path, environ: Mapping[str, str], warnings: list[str]) -> list[Given]:
+def beside_file(
+    given: list[RawSetting], path: Path, environ: Mapping[str, str], warnings: list[str]
+) -> list[RawSetting]:
     """Return the `ZOO_*` settings that still apply when there is a configuration file at `path`.
 
     In an image, recognized by ZOO_CONF_DIR, the file disables most variables. Elsewhere, the variables that the user

@@ -15,9 +15,9 @@ from typing import Final, NamedTuple
 from zkstore.common import decoding
 from zkstore.errors import ConfigError
 from zkstore.server.config import properties, sources
-from zkstore.server.config.image_variables import VARIABLES, Read, names
-from zkstore.server.config.setting_values import log_level
-from zkstore.server.config.sources import Given
+from zkstore.server.config.image_variables import VARIABLES, Kind, names
+from zkstore.server.config.sources import RawSetting
+from zkstore.server.config.value_parsers import log_level
 
 _ABOVE_FILE: Final = (
     "jute.maxbuffer",
@@ -45,16 +45,16 @@ _XML_VALUE: Final = r"""<(?:property|variable)\b[^>]*?\sname\s*=\s*["']([^"']*)[
 class JavaOptions(NamedTuple):
     """The settings that a configuration file overrides, and those that override the file."""
 
-    below_file: list[Given]
-    above_file: list[Given]
+    below_file: list[RawSetting]
+    above_file: list[RawSetting]
 
 
 def read(environ: Mapping[str, str], directory: Path | None, *, is_kafka: bool) -> JavaOptions:
     """Read the settings from the variables and from the files in `directory`, the directory of the zoo.cfg."""
-    variables = names(Read.JAVA_OPTIONS) + (names(Read.KAFKA_OPTIONS) if is_kafka else [])
+    variables = names(Kind.JAVA_OPTIONS) + (names(Kind.KAFKA_OPTIONS) if is_kafka else [])
     texts_by_label = [(name, environ[name]) for name in variables if name in environ]
     if directory is not None:
-        texts_by_label.extend(_assigned(directory.absolute(), environ))
+        texts_by_label.extend(_options_in_scripts(directory.absolute(), environ))
     options = [
         sources.variable(key, value, f"{label}: {key}")
         for label, text in texts_by_label
@@ -73,21 +73,21 @@ def _options_in_file(match: re.Match[str]) -> str:
         return match[0]  # The JVM would refuse to start.
 
 
-def _assigned(directory: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+def _options_in_scripts(directory: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     """Yield the options that the scripts in `directory` assign. The scripts are parsed, never run."""
-    variables = names(Read.JAVA_OPTIONS)
+    variables = names(Kind.JAVA_OPTIONS)
     known = {**environ, "ZOOCFGDIR": str(directory)}
     # Mark these as set, but do not read their options twice.
     known.update((name, " ") for name in variables if environ.get(name))
-    for file in (directory / name for name in names(Read.SCRIPT)):
+    for file in (directory / name for name in names(Kind.SCRIPT)):
         try:
-            pieces = _pieces(decoding.decode(file.read_bytes()))
+            pieces = _shell_words(decoding.decode(file.read_bytes()))
         except (OSError, ValueError):  # The script is missing, or too complex to parse.
             continue
         for piece in pieces:
             if (match := re.fullmatch(_ASSIGNMENT, piece)) is None or (match[3] and known.get(match[3])):
                 continue
-            name, value = match[1] or match[3], _filled(match[2] or match[4] or "", known)
+            name, value = match[1] or match[3], _expand(match[2] or match[4] or "", known)
             known[name] = " " if name in variables else value
             if name in variables:
                 yield str(file), value
@@ -95,7 +95,7 @@ def _assigned(directory: Path, environ: Mapping[str, str]) -> Iterator[tuple[str
                 yield str(file), f'"-D{_ROOT_LOGGER}={value}"'
 
 
-def _pieces(text: str) -> list[str]:
+def _shell_words(text: str) -> list[str]:
     """Split a shell script into unquoted words. A semicolon is a word of its own."""
     lexer = shlex.shlex(re.sub(_COMMENT, r"\1", text), posix=True, punctuation_chars=";")
     lexer.commenters = ""  # shlex would treat a # inside a word, such as a password, as a comment.
@@ -103,35 +103,35 @@ def _pieces(text: str) -> list[str]:
     return list(lexer)
 
 
-def _filled(text: str, known: Mapping[str, str]) -> str:
+def _expand(text: str, known: Mapping[str, str]) -> str:
     """Expand the variables in `text`. An unknown one without a default is kept, so that a later error shows it."""
 
     def value(match: re.Match[str]) -> str:
         name = match[1] or match[2]
         if name is None:
             return "$"
-        return known.get(name) or (known.get(name, match[0]) if match[3] is None else _filled(match[3], known))
+        return known.get(name) or (known.get(name, match[0]) if match[3] is None else _expand(match[3], known))
 
     return re.sub(_REFERENCE, value, text)
 
 
-def _log_level(directory: Path | None, options: Mapping[str, str]) -> list[Given]:
+def _log_level(directory: Path | None, options: Mapping[str, str]) -> list[RawSetting]:
     """Return the log level from a logging configuration in `directory` or else from `options`, if either has one."""
     for row in reversed(VARIABLES):
-        if directory is None or row.read not in (Read.LOGBACK, Read.LOG4J):
+        if directory is None or row.kind not in (Kind.LOGBACK, Kind.LOG4J):
             continue
         path = directory / row.name
         try:
-            root, values = (_logback if row.read is Read.LOGBACK else _log4j)(decoding.decode(path.read_bytes()))
+            root, values = (_logback if row.kind is Kind.LOGBACK else _log4j)(decoding.decode(path.read_bytes()))
         except (OSError, ConfigError):  # Usually the file does not exist.
             continue
         values.update(options)
         if level := _level(root, values):
             threshold = _level(values.get("zookeeper.console.threshold", ""), values) or level
             level = max(level, threshold, key=("debug", "info", "warning", "error").index)
-            return [Given(row.setting, level, f"{path}: the root logger")]
+            return [RawSetting(row.setting, level, f"{path}: the root logger")]
     level = _level(options.get(_ROOT_LOGGER, ""), options)
-    return [Given("zkstore.logLevel", level, _ROOT_LOGGER)] if level else []
+    return [RawSetting("zkstore.logLevel", level, _ROOT_LOGGER)] if level else []
 
 
 def _logback(text: str) -> tuple[str, dict[str, str]]:

@@ -18,12 +18,18 @@ from zkstore.server.config.config import ALWAYS_ALLOWED_WORDS, DEFAULT_DATA_DIR,
 from zkstore.server.config.config_warnings import warnings_for
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.config.ensemble_settings import EnsembleSettings
-from zkstore.server.config.judging import acted_on, overruled, parse, requires_proof, shown
 from zkstore.server.config.observed_ensemble import ObservedVoter
-from zkstore.server.config.server_lines import OwnPlace
-from zkstore.server.config.setting_values import INT_MAX
+from zkstore.server.config.server_lines import EnsemblePosition
 from zkstore.server.config.settings import ENSEMBLE_FIELDS
-from zkstore.server.config.sources import Given
+from zkstore.server.config.sources import RawSetting
+from zkstore.server.config.validation import (
+    describe,
+    override_warnings,
+    parse_values,
+    peer_auth_requirement,
+    supported_settings,
+)
+from zkstore.server.config.value_parsers import INT_MAX
 
 
 def load(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[str, str]) -> tuple[Config, list[str]]:
@@ -40,25 +46,25 @@ def load(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[st
     default_dir = DEFAULT_DATA_DIR.absolute()
     warnings = [*gathered.notes, *precedence.use_image_data_dir(gathered, default_dir)]
     place = server_lines.take_member_lines(gathered.sources, warnings)
-    winners: dict[str, Given] = {}
-    settled: dict[str, Given] = {}
+    winners: dict[str, RawSetting] = {}
+    settled: dict[str, RawSetting] = {}
     for source in gathered.sources:
-        by_field = acted_on(source.given, warnings, is_member=place is not None)
-        if source.is_settled:
-            warnings.extend(overruled(settled, by_field))
+        by_field = supported_settings(source.given, warnings, is_member=place is not None)
+        if source.warns_on_override:
+            warnings.extend(override_warnings(settled, by_field))
             settled.update(by_field)
         winners.update(by_field)
     if "data_dir" not in winners:
-        warnings.extend(precedence.data_dir_advice(gathered, default_dir))
+        warnings.extend(precedence.data_dir_warnings(gathered, default_dir))
     if place is None:  # Files for a standalone server may set these to 0.
         winners = {name: given for name, given in winners.items() if name not in ("init_limit", "sync_limit")}
-    elif (demand := requires_proof(given for source in gathered.sources for given in source.given)) is not None:
+    elif (demand := peer_auth_requirement(given for source in gathered.sources for given in source.given)) is not None:
         winners["ensemble_proof"] = demand
-    values = parse(winners, warnings)
+    values = parse_values(winners, warnings)
     of_ensemble = EnsembleSettings(**{name: values[name] for name in values.keys() & ENSEMBLE_FIELDS})
     config = _with_admin_tls(_build(values, winners), values, of_ensemble)
     if place is not None:
-        config = _join(config, place, of_ensemble, winners, warnings)
+        config = _with_ensemble(config, place, of_ensemble, winners, warnings)
         is_zoo_cfg = (
             gathered.path is not None and place.source == str(gathered.path) and gathered.path.suffix.lower() != ".toml"
         )
@@ -66,13 +72,13 @@ def load(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[st
             config = replace(config, ensemble=config.ensemble.in_file(gathered.path))
     elif of_ensemble.peer_type == "observer":
         raise ConfigError(
-            f"{shown(winners['peer_type'])}: this server is standalone, so it cannot be an observer; "
+            f"{describe(winners['peer_type'])}: this server is standalone, so it cannot be an observer; "
             "name the servers of its ensemble by server.N lines"
         )
     elif not of_ensemble.standalone_enabled:
         warnings.append(
-            f"{shown(winners['standalone_enabled'])}: no server.N line names a server, so this one runs standalone, and"
-            " no other can join it"
+            f"{describe(winners['standalone_enabled'])}: no server.N line names a server, so this one"
+            " runs standalone, and no other can join it"
         )
     warnings += warnings_for(config, winners)
     return config, warnings
@@ -81,11 +87,11 @@ def load(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[st
 # --- ensemble members -----------------------------------------------------------------------------
 
 
-def _join(
+def _with_ensemble(
     config: Config,
-    place: OwnPlace,
+    place: EnsemblePosition,
     settings: EnsembleSettings,
-    winners: Mapping[str, Given],
+    winners: Mapping[str, RawSetting],
     warnings: list[str],
 ) -> Config:
     """Return `config` with its `ensemble` filled in. Raises ConfigError."""
@@ -95,18 +101,18 @@ def _join(
         ensemble = replace(ensemble, is_apaches=False)
     if settings.ensemble_proof and not ensemble.has_proof:
         raise ConfigError(
-            f"{shown(winners['ensemble_proof'])}: zkstore servers use a secret or certificates, not SASL; give "
+            f"{describe(winners['ensemble_proof'])}: zkstore servers use a secret or certificates, not SASL; give "
             "zkstore.ensembleSecretFile or sslQuorum=true, too"
         )
     role = "participant" if ensemble.me.is_voter else "observer"
     if settings.peer_type not in (None, role):
-        warnings.append(f"{shown(winners['peer_type'])}: the line server.{server_id} overrides it with {role}")
+        warnings.append(f"{describe(winners['peer_type'])}: the line server.{server_id} overrides it with {role}")
     if ensemble.tls is None:
         unused = next((given for name, given in winners.items() if name.startswith("quorum_tls_")), None)
         if unused is not None:
             warnings.append(f"{unused.label}: without sslQuorum=true nothing is encrypted between servers")
     if not ensemble.is_apaches:
-        warnings.extend(f"{where}: {text}" for text in ensemble_config.advice(membership, server_id))
+        warnings.extend(f"{where}: {text}" for text in ensemble_config.membership_warnings(membership, server_id))
         hosts = {config.client_host, config.secure_client_host}
         if hosts & {*WILDCARDS, *(address.host for address in ensemble.me.addresses)}:
             warnings.extend(
@@ -123,7 +129,7 @@ def _following(
     successor: EnsembleConfig, voters: Sequence[ObservedVoter], settings: EnsembleSettings
 ) -> EnsembleConfig:
     """Return the configuration for following the Apache ensemble until `successor` takes over."""
-    server_id = observed_ensemble.id_there(successor.server_id)
+    server_id = observed_ensemble.id_in_observed_ensemble(successor.server_id)
     there = ensemble_config.build(observed_ensemble.membership(voters, server_id), server_id, settings)
     return replace(there, successor=successor)
 
@@ -157,14 +163,14 @@ def _with_admin_tls(config: Config, values: Mapping[str, Any], of_ensemble: Ense
     )
 
 
-def _build(parsed: Mapping[str, Any], winners: Mapping[str, Given]) -> Config:
+def _build(parsed: Mapping[str, Any], winners: Mapping[str, RawSetting]) -> Config:
     """Build the `Config`, except for its `ensemble`."""
     values = {name: value for name, value in parsed.items() if name not in ENSEMBLE_FIELDS}
-    _settle_session_timeouts(values, winners)
+    _derive_session_timeouts(values, winners)
     if values.get("secure_client_port") is not None:
         values.setdefault("client_port", None)  # With only a TLS port set, open no plain port.
     elif "client_port" in values and values["client_port"] is None:
-        raise ConfigError(f"{shown(winners['client_port'])}: clients need a port; give this one or secureClientPort")
+        raise ConfigError(f"{describe(winners['client_port'])}: clients need a port; give this one or secureClientPort")
     if "tls_protocol" in values:
         values.setdefault("tls_protocols", values.pop("tls_protocol"))
     words = values.get("four_letter_words", frozenset()) | ALWAYS_ALLOWED_WORDS
@@ -173,7 +179,7 @@ def _build(parsed: Mapping[str, Any], winners: Mapping[str, Given]) -> Config:
     return replace(Config(), **{**values, "four_letter_words": words})
 
 
-def _settle_session_timeouts(values: dict[str, Any], winners: Mapping[str, Given]) -> None:
+def _derive_session_timeouts(values: dict[str, Any], winners: Mapping[str, RawSetting]) -> None:
     """Derive missing session timeout bounds from the tick. Raises ConfigError if the bounds are invalid."""
     tick_ms = values.get("tick_ms", limits.TICK_MS)
     if values.get("session_timeout_ms_min") is None:

@@ -8,7 +8,7 @@ from typing import Final
 from zkstore.common import decoding
 from zkstore.consensus.membership import SERVER_ID_MAX
 from zkstore.errors import ConfigError
-from zkstore.server.config.tidying import tidied
+from zkstore.server.config.value_cleanup import clean_value
 
 MY_ID_FILE: Final = "myid"
 
@@ -41,7 +41,7 @@ def find_server_id(data_dir: Path, given_id: int | None, label: str) -> int:
         advice = "make it readable for this user" if is_denied else "put this server's number there as text"
         raise ConfigError(f"{path}: cannot be read ({error.strerror}); {advice}") from None
     first_line = next(filter(None, map(str.strip, decoding.lines(text))), "")  # Later lines are ignored.
-    text = tidied(first_line, may_have_comment=True).value
+    text = clean_value(first_line, may_have_comment=True).value
     if not (text.isascii() and text.isdecimal() and len(text) <= len(str(SERVER_ID_MAX))) or int(text) > SERVER_ID_MAX:
         raise ConfigError(f"{path}: {text[:40]!r} is not a server's number; write one from 1 to {SERVER_ID_MAX}")
     if given_id is not None and given_id != int(text):

@@ -27,7 +27,7 @@ _QUORUM_ADDRESS: Final = r"(?P<host>\[[0-9a-fA-F:.%\w]+\]|[^:/|\s\[\]]+)(?::(?P<
 _IDS: Final = range(100, 255)
 """Ids for observers. Few ensembles use ids this high, and higher ones would not fit into a session id."""
 
-_HERE: Final = PeerAddress("localhost", QUORUM_PORT, ELECTION_PORT)
+_OWN_ADDRESS: Final = PeerAddress("localhost", QUORUM_PORT, ELECTION_PORT)
 """A placeholder for this server's address. No peer connects to an observer, so the ports stay closed."""
 
 
@@ -70,7 +70,7 @@ def membership(voters: Sequence[ObservedVoter], server_id: int) -> Membership:
     if len({*ids, server_id, 0}) < len(voters) + 2:  # Some ids are missing or duplicated.
         ids = (number for number in count(1) if number != server_id)
     members = [Member(each, voter.addresses, True, None, None) for each, voter in zip(ids, voters, strict=False)]
-    members.append(Member(server_id, (_HERE,), False, None, None))
+    members.append(Member(server_id, (_OWN_ADDRESS,), False, None, None))
     return Membership(tuple(sorted(members, key=lambda member: member.server_id)))
 
 
@@ -80,7 +80,7 @@ def is_successor(voters: Sequence[ObservedVoter], own: Membership) -> bool:
     return observed.isdisjoint(address[:2] for member in own.members for address in member.addresses)
 
 
-def advice(voters: Sequence[ObservedVoter]) -> list[str]:
+def voter_warnings(voters: Sequence[ObservedVoter]) -> list[str]:
     """Return a warning if only some of the voters have a wildcard address."""
     hosts = [{address.host for address in voter.addresses} for voter in voters]
     if all(names & WILDCARDS for names in hosts) or not any(names & WILDCARDS for names in hosts):
@@ -90,7 +90,7 @@ def advice(voters: Sequence[ObservedVoter]) -> list[str]:
     ]
 
 
-def id_there(own_id: int) -> int:
+def id_in_observed_ensemble(own_id: int) -> int:
     """Return the id that a server of the successor uses in the Apache ensemble.
 
     It must differ from the small ids of Apache's servers: an acknowledgement with a voter's id would count towards the

@@ -14,10 +14,10 @@ from typing import Final, NamedTuple
 
 from zkstore.errors import ConfigError
 from zkstore.server.config import image_variables, java_options, settings, sources
-from zkstore.server.config.judging import is_known, misspelling_of
-from zkstore.server.config.sources import Given
+from zkstore.server.config.sources import RawSetting
+from zkstore.server.config.validation import is_known, misspelling_of
 
-_TICK_TIME: Final = Given("tickTime", "3000", "the default tickTime")
+_TICK_TIME: Final = RawSetting("tickTime", "3000", "the default tickTime")
 """ZooKeeper's default for a zoo.cfg without tickTime. Its sample file and the images set 2000."""
 
 
@@ -28,11 +28,11 @@ class SettingsSource(NamedTuple):
     """
 
     where: str
-    given: list[Given]
-    is_settled: bool = False
+    given: list[RawSetting]
+    warns_on_override: bool = False
 
 
-class GivenSettings(NamedTuple):
+class GatheredSettings(NamedTuple):
     """All sources by ascending rank, the configuration file that was read, and the warnings from reading them."""
 
     sources: list[SettingsSource]
@@ -40,14 +40,14 @@ class GivenSettings(NamedTuple):
     notes: list[str]
 
 
-def gather(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[str, str]) -> GivenSettings:
+def gather(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[str, str]) -> GatheredSettings:
     """Read every source. Without `config_path`, read a file only if the images' variables name one.
 
     Raises ConfigError if a source cannot be read.
     """
     environ = image_variables.resolve(environ)
     zoo = image_variables.read_zoo(environ)
-    notes = image_variables.unknown(environ)
+    notes = image_variables.unknown_variable_warnings(environ)
     path = config_path or image_variables.config_file(environ, notes)
     if path is not None:
         zoo = image_variables.beside_file(zoo, path, environ, notes)
@@ -61,18 +61,18 @@ def gather(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[
     java = java_options.read(environ, directory, is_kafka=is_kafka)
     ranked = [
         SettingsSource("options of Java", defaults + java.below_file),
-        SettingsSource("ZOOKEEPER_SERVERS", image_variables.read_confluent(environ), is_settled=True),
-        SettingsSource("ZOO_SERVERS", zoo, is_settled=True),
-        SettingsSource(str(path), sources.from_file(path) if path is not None else [], is_settled=True),
-        SettingsSource("options of Java", java.above_file, is_settled=True),
+        SettingsSource("ZOOKEEPER_SERVERS", image_variables.read_confluent(environ), warns_on_override=True),
+        SettingsSource("ZOO_SERVERS", zoo, warns_on_override=True),
+        SettingsSource(str(path), sources.from_file(path) if path is not None else [], warns_on_override=True),
+        SettingsSource("options of Java", java.above_file, warns_on_override=True),
         SettingsSource("environment", sources.from_environ(environ)),
         SettingsSource("flags", sources.from_flags(flags)),
     ]
     notes += [given.note for source in ranked for given in source.given if given.note]
-    return GivenSettings(ranked, path, notes)
+    return GatheredSettings(ranked, path, notes)
 
 
-def use_image_data_dir(gathered: GivenSettings, default: Path) -> list[str]:
+def use_image_data_dir(gathered: GatheredSettings, default: Path) -> list[str]:
     """If no data directory is set, use the default of the image whose variables are set, and return a warning.
 
     The image has a volume there, whereas `default` would be lost with the container. If `default` already holds data,
@@ -84,12 +84,12 @@ def use_image_data_dir(gathered: GivenSettings, default: Path) -> list[str]:
         return []
     for prefix, place in image_variables.DATA_DIRS.items():
         if any(each.label.startswith(prefix) for each in given) and os.access(place, os.W_OK | os.X_OK):
-            gathered.sources[0].given.append(Given("dataDir", place, "the image's dataDir"))
+            gathered.sources[0].given.append(RawSetting("dataDir", place, "the image's dataDir"))
             return [f"no data directory is named; using {place}, as the image does"]
     return []
 
 
-def data_dir_advice(gathered: GivenSettings, default: Path) -> list[str]:
+def data_dir_warnings(gathered: GatheredSettings, default: Path) -> list[str]:
     """Return a warning that the data goes to `default`, if there is a configuration file without dataDir.
 
     Raises ConfigError if dataDir is misspelt, or if the file has no server settings at all.

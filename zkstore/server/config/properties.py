@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from zkstore.common.decoding import lines
 from zkstore.errors import ConfigError
-from zkstore.server.config.tidying import words
+from zkstore.server.config.value_cleanup import split_words
 
 # Whitespace in this syntax. A vertical tab or a no-break space is an ordinary character.
 _BLANKS: Final = " \t\f"
@@ -49,7 +49,7 @@ def parse(text: str, name: str) -> list[Property]:
 
 def from_options(text: str) -> Iterator[tuple[str, str]]:
     """Yield the key and value of each `-Dkey=value` in a string of JVM options."""
-    for option in words(text):
+    for option in split_words(text):
         key, _, value = option.removeprefix("-D").partition("=")
         if option.startswith("-D") and value:
             yield key, value

@@ -19,19 +19,13 @@ from zkstore.consensus import membership, wildcard_hosts
 from zkstore.consensus.membership import Membership
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import ALL_INTERFACES
-from zkstore.server.config import (
-    foreign_settings,
-    observed_ensemble,
-    setting_values,
-    settings,
-    sources,
-)
+from zkstore.server.config import observed_ensemble, settings, sources, unsupported_settings, value_parsers
 from zkstore.server.config.config import DEFAULT_DATA_DIR
-from zkstore.server.config.judging import parse
 from zkstore.server.config.myid import find_server_id, my_id_file
 from zkstore.server.config.observed_ensemble import ObservedVoter
 from zkstore.server.config.precedence import SettingsSource
-from zkstore.server.config.sources import Given
+from zkstore.server.config.sources import RawSetting
+from zkstore.server.config.validation import parse_values
 
 _NUMBERLESS_KEY: Final = r"(server|group|weight)\..*"
 _DOTLESS_KEY: Final = r"(?i)(group|weight)[ _-]?([0-9]+)"
@@ -44,15 +38,15 @@ _CLIENT_KEYS: Final = (("clientPortAddress", "clientPort"), ("secureClientPortAd
 class MemberLines(NamedTuple):
     """The membership lines from one source. `where` names the source in messages about all of them."""
 
-    given: list[Given]
+    given: list[RawSetting]
     where: str
 
     @property
-    def servers(self) -> list[Given]:
+    def servers(self) -> list[RawSetting]:
         """The server.N lines, without groups and weights."""
         return [given for given in self.given if given.key.startswith("server.")]
 
-    def of(self, server_id: int) -> Given:
+    def of(self, server_id: int) -> RawSetting:
         """Return the line of one server, which must exist."""
         return next(given for given in self.servers if _number(given) == server_id)
 
@@ -62,28 +56,28 @@ def is_member_line(key: str) -> bool:
     return sources.MEMBER_KEY.fullmatch(key) is not None
 
 
-def from_source(source: Iterable[Given], where: str) -> MemberLines | None:
+def from_source(source: Iterable[RawSetting], where: str) -> MemberLines | None:
     """Return a source's membership lines, or None if it has no server. Raises ConfigError for a misspelt line."""
     lines = MemberLines([], where)
     for given in source:
         if is_member_line(given.key):
-            if variable := setting_values.unfilled(given.value):
+            if variable := value_parsers.find_placeholder(given.value):
                 raise ConfigError(f"{given.label}={given.value}: {variable} is not replaced here; write its value")
             lines.given.append(given)
         elif re.fullmatch(_NUMBERLESS_KEY, given.key):
             kind = given.key.partition(".")[0]
             raise ConfigError(f"{given.label}: a number must follow '{kind}.', as in {kind}.1")
-        elif meant := _meant(given):
+        elif meant := _intended_key(given):
             raise ConfigError(f"{given.label}: no setting has this name; did you mean {meant}?")
     return lines if lines.servers else None
 
 
-def _meant(given: Given) -> str:
+def _intended_key(given: RawSetting) -> str:
     """Return the key that a misspelt membership line should have, or "" for any other line.
 
     If such a line were ignored like other unknown settings, each member would run standalone.
     """
-    if settings.find(given.key.removeprefix("zookeeper.")) or foreign_settings.find(given.key):
+    if settings.find(given.key.removeprefix("zookeeper.")) or unsupported_settings.find(given.key):
         return ""
     if dotless := re.fullmatch(_DOTLESS_KEY, given.key):
         return f"{dotless[1].lower()}.{dotless[2]}"
@@ -93,13 +87,13 @@ def _meant(given: Given) -> str:
     return f"server.{number[0]}" if number and re.fullmatch(_SERVER, given.value) else ""
 
 
-def named_file(source: Iterable[Given]) -> Given | None:
+def dynamic_config_setting(source: Iterable[RawSetting]) -> RawSetting | None:
     """Return the last dynamicConfigFile setting of `source`, if any."""
     setting = settings.BY_NAME["dynamicConfigFile"]
     return next((given for given in reversed(list(source)) if settings.find(given.key) is setting), None)
 
 
-def from_file(named: Given) -> MemberLines:
+def from_file(named: RawSetting) -> MemberLines:
     """Read the membership lines from the dynamicConfigFile. Raises ConfigError.
 
     The version in the file's name or content is ignored: a new data directory starts at version 0, and later versions
@@ -107,7 +101,7 @@ def from_file(named: Given) -> MemberLines:
     does not conflict with clientPortAddress.
     """
     try:
-        path = setting_values.path(named.value, "the path of a file")
+        path = value_parsers.path(named.value, "the path of a file")
     except ValueError as error:
         raise ConfigError(f"{named.label}={named.value}: give {error}") from None
     if not path.exists():
@@ -148,27 +142,27 @@ def only_server(lines: MemberLines) -> int:
     return member.server_id
 
 
-def client_settings(line: Given) -> list[Given]:
+def client_settings(line: RawSetting) -> list[RawSetting]:
     """Convert the client addresses of a valid server.N line into ordinary settings."""
     stated = []
     parts = line.value.split(";")[1:]
     for part, (host_key, port_key) in zip(parts, _CLIENT_KEYS, strict=False):
         host, colon, port = part.strip().rpartition(":")
         if host and colon:
-            stated.append(Given(host_key, host, f"{line.label}, {host_key}"))
+            stated.append(RawSetting(host_key, host, f"{line.label}, {host_key}"))
         if port:
-            stated.append(Given(port_key, port, f"{line.label}, {port_key}"))
+            stated.append(RawSetting(port_key, port, f"{line.label}, {port_key}"))
     return stated
 
 
-def _number(line: Given) -> int:
+def _number(line: RawSetting) -> int:
     return int(line.key.partition(".")[2])
 
 
 # --- which of the servers this one is ------------------------------------------------------------
 
 
-class OwnPlace(NamedTuple):
+class EnsemblePosition(NamedTuple):
     """The ensemble that this server belongs to, and its id there.
 
     `where` is the location of the membership lines, and `source` is the source that contains them or names their file.
@@ -182,7 +176,7 @@ class OwnPlace(NamedTuple):
     followed: Sequence[ObservedVoter] = ()
 
 
-def take_member_lines(ranked: list[SettingsSource], warnings: list[str]) -> OwnPlace | None:
+def take_member_lines(ranked: list[SettingsSource], warnings: list[str]) -> EnsemblePosition | None:
     """Remove the membership lines from all sources and evaluate them. Return None for a standalone server.
 
     The client addresses from this server's own line are added to the same source as ordinary settings.
@@ -191,13 +185,13 @@ def take_member_lines(ranked: list[SettingsSource], warnings: list[str]) -> OwnP
     for source in ranked:
         source.given[:] = [given for given in source.given if not is_member_line(given.key)]
     winners = _winners(ranked, ("data_dir", "my_id", "standalone_enabled", "observe"))
-    values = parse(winners, [])
+    values = parse_values(winners, [])
     if "observe" in values and not _names_successor(lines, values):
-        return _observed_place(winners, values, lines, warnings)
+        return _observer_position(winners, values, lines, warnings)
     if lines is None:
         return None
     _take_id_as_images_do(lines, winners, values, warnings)
-    place: OwnPlace | None = None
+    place: EnsemblePosition | None = None
     if len(lines.servers) == 1 and values.get("standalone_enabled", True):
         server_id = only_server(lines)
     else:
@@ -210,7 +204,7 @@ def take_member_lines(ranked: list[SettingsSource], warnings: list[str]) -> OwnP
             raise ConfigError(
                 f"{lines.where}: there is no server.{server_id}, but {who} gives that number; there are {ids}"
             )
-        place = OwnPlace(members, server_id, lines.where, ranked[rank].where, values.get("observe", ()))
+        place = EnsemblePosition(members, server_id, lines.where, ranked[rank].where, values.get("observe", ()))
     own = lines.of(server_id)
     for given in client_settings(own):
         setting = settings.BY_NAME[given.key]
@@ -238,9 +232,9 @@ def _names_successor(lines: MemberLines | None, values: Mapping[str, Any]) -> bo
     return is_known and observed_ensemble.is_successor(values["observe"], read(lines))
 
 
-def _observed_place(
-    winners: Mapping[str, Given], values: Mapping[str, Any], lines: MemberLines | None, warnings: list[str]
-) -> OwnPlace:
+def _observer_position(
+    winners: Mapping[str, RawSetting], values: Mapping[str, Any], lines: MemberLines | None, warnings: list[str]
+) -> EnsemblePosition:
     """Return the position of a server that only observes an Apache ensemble. Its server.N lines are ignored."""
     where = winners["observe"].label
     if lines is not None:
@@ -248,14 +242,14 @@ def _observed_place(
             f"{lines.where}: {where} names the ensemble to observe, so its server lines do not count. To have it take"
             " their place one day, name the new servers there, and give it its number (myid)"
         )
-    warnings += [f"{where}: {text}" for text in observed_ensemble.advice(values["observe"])]
+    warnings += [f"{where}: {text}" for text in observed_ensemble.voter_warnings(values["observe"])]
     id_label = winners["my_id"].label if "my_id" in winners else ""
     server_id = observed_ensemble.own_id(values.get("data_dir", DEFAULT_DATA_DIR), values, id_label)
-    return OwnPlace(observed_ensemble.membership(values["observe"], server_id), server_id, where, "")
+    return EnsemblePosition(observed_ensemble.membership(values["observe"], server_id), server_id, where, "")
 
 
 def _take_id_as_images_do(
-    lines: MemberLines, winners: dict[str, Given], values: dict[str, Any], warnings: list[str]
+    lines: MemberLines, winners: dict[str, RawSetting], values: dict[str, Any], warnings: list[str]
 ) -> None:
     """Choose the server id as ZooKeeper's images do: the file `myid` first, then the variable, then 1."""
     given = winners.get("my_id")
@@ -276,18 +270,18 @@ def _take_id_as_images_do(
 def _member_lines(ranked: Sequence[SettingsSource], warnings: list[str]) -> tuple[MemberLines | None, int]:
     """Return the membership lines of the highest-ranking source that has any, and its rank."""
     highest: tuple[MemberLines | None, int] = None, 0
-    in_own_file: Given | None = None
+    in_own_file: RawSetting | None = None
     for rank, source in enumerate(ranked):
         lines = from_source(source.given, source.where)
         if lines is not None:
-            if highest[0] is not None and source.is_settled:
+            if highest[0] is not None and source.warns_on_override:
                 warnings.append(f"{highest[0].where}: {lines.where} names servers too, and overrides these")
             highest = lines, rank
-        if (named := named_file(source.given)) is not None:
+        if (named := dynamic_config_setting(source.given)) is not None:
             in_own_file, own_rank = named, rank
     if in_own_file is None:
         return highest
-    if highest[0] is not None and highest[1] < own_rank and ranked[own_rank].is_settled:
+    if highest[0] is not None and highest[1] < own_rank and ranked[own_rank].warns_on_override:
         warnings.append(f"{highest[0].where}: {in_own_file.label} names servers too, and overrides these")
     elif highest[0] is not None:
         raise ConfigError(
@@ -297,7 +291,7 @@ def _member_lines(ranked: Sequence[SettingsSource], warnings: list[str]) -> tupl
     return from_file(in_own_file), own_rank
 
 
-def _winners(ranked: Iterable[SettingsSource], fields: Collection[str]) -> dict[str, Given]:
+def _winners(ranked: Iterable[SettingsSource], fields: Collection[str]) -> dict[str, RawSetting]:
     """Return the highest-ranking setting for each of `fields`, which are needed before all others."""
     return {
         setting.field: given

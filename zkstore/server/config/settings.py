@@ -26,20 +26,20 @@ def find(key: str) -> Setting | None:
     return BY_NAME.get(key) or (_SEVERAL.get(stem) if dot else None)
 
 
-_PROTECTING: Final = (
+_SECURITY_FIELDS: Final = (
     "(quorum_)?tls_|quorum_tls|port_unification|(secure_)?client_host|secure_client_port|ensemble_secret|sasl_"
     "|require_sasl|enforce_auth"
 )
 
 
-def protects(setting: Setting) -> bool:
+def is_security_setting(setting: Setting) -> bool:
     """Whether ignoring the setting could weaken authentication or encryption, or expose the server."""
-    return re.match(_PROTECTING, setting.field) is not None
+    return re.match(_SECURITY_FIELDS, setting.field) is not None
 
 
-def in_any_case(key: str) -> Setting | None:
+def find_ignoring_case(key: str) -> Setting | None:
     """Like `find`, but ignore case and accept dashes for underscores."""
-    return _BY_SMALL_LETTERS.get(key.lower()) or _BY_SMALL_LETTERS.get(key.lower().replace("-", "_"))
+    return _BY_LOWERCASE_NAME.get(key.lower()) or _BY_LOWERCASE_NAME.get(key.lower().replace("-", "_"))
 
 
-_BY_SMALL_LETTERS: Final = {name.lower(): setting for name, setting in BY_NAME.items()}
+_BY_LOWERCASE_NAME: Final = {name.lower(): setting for name, setting in BY_NAME.items()}

@@ -11,11 +11,11 @@ from zkstore.common import decoding, failpoints
 from zkstore.errors import ConfigError
 from zkstore.model.escaping import shorten
 from zkstore.server.config import properties, settings
-from zkstore.server.config.setting_values import directory, file, in_use, store, super_digest
-from zkstore.server.config.tidying import bare, has_more, tidied
+from zkstore.server.config.value_cleanup import clean_value, has_quotes_or_comment, strip_invisible
+from zkstore.server.config.value_parsers import directory, existing_data_dir, file, store, super_digest
 
 
-class Given(NamedTuple):
+class RawSetting(NamedTuple):
     """One setting as the user wrote it.
 
     `label` is its location and name, for messages ("zoo.cfg:3: tickTime"). `written` is the value before quotes and
@@ -51,7 +51,7 @@ _NOT_SETTINGS: Final = (failpoints.VARIABLE, "ZKSTORE_AUTH", "ZKSTORE_FENCE", "Z
 """Variables with the prefix that are not settings: failpoints, the CLI's credentials, and what `zkstore lock` sets."""
 
 
-def from_file(path: Path) -> list[Given]:
+def from_file(path: Path) -> list[RawSetting]:
     """Read a zoo.cfg, or a TOML file if the suffix is `.toml` in any case.
 
     Raises ConfigError if the file cannot be read or parsed.
@@ -61,14 +61,14 @@ def from_file(path: Path) -> list[Given]:
         raise ConfigError(f"{path}: there is nothing in this file; restore it, or give none to start with the defaults")
     source = list(_from_toml(text, path) if path.suffix.lower() == ".toml" else from_properties(text, path))
     names = {given.key for given in source}
-    found: list[Given] = []
+    found: list[RawSetting] = []
     for given in source:
         # A comment in another encoding does no harm, but a value would be misread.
         if not decoding.is_valid(given.key + given.value):
             place, _, key = given.label.rpartition(" ")
             shown = key.encode("utf-8", "backslashreplace").decode()
             raise ConfigError(f"{place} {shown}: this is not UTF-8; save the file as UTF-8 text")
-        given = _in_its_own_capitals(given, names)
+        given = _correct_case(given, names)
         before = next((each for each in found if each.key == given.key), None)
         if before is not None and before.value == given.value:
             continue
@@ -79,17 +79,17 @@ def from_file(path: Path) -> list[Given]:
     return found
 
 
-def _in_its_own_capitals(given: Given, names: Collection[str]) -> Given:
-    """Correct the case of a key such as `secureclientport`, unless the file also has the exact key, as Java requires.
-    """
+def _correct_case(given: RawSetting, names: Collection[str]) -> RawSetting:
+    """Correct the case of a key such as `secureclientport`, unless the file also has the"
+    " exact key, as Java requires."""
     key = given.key.removeprefix("zookeeper.")
-    setting = None if settings.find(key) else settings.in_any_case(key)
+    setting = None if settings.find(key) else settings.find_ignoring_case(key)
     if setting is None or setting.key in names:
         return given
     return given._replace(key=setting.key, note=given.note or f"{given.label}: taken for {setting.key}")
 
 
-def from_environ(environ: Mapping[str, str]) -> list[Given]:
+def from_environ(environ: Mapping[str, str]) -> list[RawSetting]:
     """Read variables such as `ZKSTORE_CLIENT_PORT=2182`. An empty variable counts as unset."""
     return [
         variable(name.removeprefix(PREFIX).lower(), value, name)
@@ -98,51 +98,51 @@ def from_environ(environ: Mapping[str, str]) -> list[Given]:
     ]
 
 
-def variable(key: str, value: str, label: str) -> Given:
+def variable(key: str, value: str, label: str) -> RawSetting:
     """Create a setting from a variable. An env file may leave quotes and comments in the value."""
-    return _tidied(Given(key, value.strip(), label), may_have_comment=True)
+    return _cleaned(RawSetting(key, value.strip(), label), may_have_comment=True)
 
 
-def from_flags(flags: Mapping[str, str]) -> list[Given]:
+def from_flags(flags: Mapping[str, str]) -> list[RawSetting]:
     """Read the flags, which are keyed by field name."""
     return [
-        _tidied(Given(name, value, f"--{name.replace('_', '-')}"), may_have_comment=False)
+        _cleaned(RawSetting(name, value, f"--{name.replace('_', '-')}"), may_have_comment=False)
         for name, value in flags.items()
     ]
 
 
-def _tidied(given: Given, *, may_have_comment: bool) -> Given:
+def _cleaned(given: RawSetting, *, may_have_comment: bool) -> RawSetting:
     setting = settings.find(given.key.removeprefix("zookeeper."))
     # Quotes and # may be part of a password, but not of a digest. Keys in the wrong case are not corrected yet.
     is_password = setting.secret and setting.parse is not super_digest if setting else "password" in given.key.lower()
     if is_password:
-        if may_have_comment and has_more(given.value):
+        if may_have_comment and has_quotes_or_comment(given.value):
             return given._replace(note=f"{given.label}: taken as it is written, with its quotes and all that follows")
         return given
-    value, note = tidied(given.value, may_have_comment=may_have_comment)
+    value, note = clean_value(given.value, may_have_comment=may_have_comment)
     if MEMBER_KEY.fullmatch(given.key) and given.value.rstrip().endswith(";"):
         note = ""  # Here the semicolon only means that there is no client address.
     return given._replace(value=value, written=given.value, note=note and f"{given.label}: {note}")
 
 
-def from_properties(text: str, path: Path) -> Iterator[Given]:
+def from_properties(text: str, path: Path) -> Iterator[RawSetting]:
     """Yield the settings in the text of a zoo.cfg, in order. Raises ConfigError."""
     if text.lstrip()[:1] in ("{", "<"):
         raise ConfigError(f"{path}: this is JSON or XML; give a zoo.cfg, with lines such as dataDir=/var/lib/zkstore")
     lines = decoding.lines(text)
     for written, value, line in properties.parse(text, str(path)):
-        key = bare(written)
+        key = strip_invisible(written)
         if key in _SHELL_WORDS and (assigned := re.fullmatch(_ASSIGNMENT, value)) is not None:
             key, value = assigned.groups()
-        if properties.is_continued(lines[line - 1]) and (swallowed := _names_setting("".join(lines[line : line + 1]))):
+        if properties.is_continued(lines[line - 1]) and (swallowed := _key_in_line("".join(lines[line : line + 1]))):
             raise ConfigError(
                 f"{path}:{line}: {key}: the backslash at the end of this line makes the next one, {swallowed}, a part"
                 " of its value; remove it"
             )
-        given = _tidied(Given(key, value, f"{path}:{line}: {key}"), may_have_comment=True)
+        given = _cleaned(RawSetting(key, value, f"{path}:{line}: {key}"), may_have_comment=True)
         setting = settings.find(key)
         is_path = setting is not None and setting.parse in (directory, file, store)
-        if is_path and re.search(_LONE_BACKSLASH, lines[line - 1]) and in_use(value) is None:
+        if is_path and re.search(_LONE_BACKSLASH, lines[line - 1]) and existing_data_dir(value) is None:
             raise ConfigError(
                 f"{given.label}: a backslash is an escape here, so the value is {value}; give a path of this machine"
                 " with / between directories, or two backslashes for one in a name"
@@ -150,7 +150,7 @@ def from_properties(text: str, path: Path) -> Iterator[Given]:
         yield given
 
 
-def _names_setting(line: str) -> str:
+def _key_in_line(line: str) -> str:
     """Return the known key that `line` would set if it were not a continuation, or ""."""
     key = re.split(r"[=:]", line, maxsplit=1)[0].strip() if re.search(r"[=:]", line) else ""
     return key if settings.find(key) is not None or MEMBER_KEY.fullmatch(key) else ""
@@ -171,7 +171,7 @@ def _read(path: Path) -> str:
     return decoding.decode(content)
 
 
-def _from_toml(text: str, path: Path) -> Iterator[Given]:
+def _from_toml(text: str, path: Path) -> Iterator[RawSetting]:
     import tomllib  # Imported here because few servers use TOML.
 
     lines = decoding.lines(text)
@@ -191,13 +191,13 @@ def _from_toml(text: str, path: Path) -> Iterator[Given]:
         label = f"{path}{_line_of(key, lines)}: {shorten(key)}"
         match value:
             case bool():
-                yield Given(key, str(value).lower(), label)
+                yield RawSetting(key, str(value).lower(), label)
             case int() if value.bit_length() > _NUMBER_BITS_MAX:
                 raise ConfigError(f"{label}: the number is too large; give a smaller one")
             case int() | float() | str():
-                yield _tidied(Given(key, str(value), label), may_have_comment=False)
+                yield _cleaned(RawSetting(key, str(value), label), may_have_comment=False)
             case list() if all(isinstance(item, str) for item in value):
-                yield Given(key, ",".join(value), label)
+                yield RawSetting(key, ",".join(value), label)
             case _:
                 raise ConfigError(f"{label}: {_KINDS}")
 

@@ -16,7 +16,7 @@ _COMMENT_NOTE: Final = "what follows # is taken for a comment; give it a line of
 _BLANKS: Final = " \t\n\v\f\r\x1c\x1d\x1e\x1f\x85\xa0\u1680\u2028\u2029\u202f\u205f\u2060\u3000\ufeff" + "".join(
     map(chr, range(0x2000, 0x2010))
 )
-_WITHOUT_WIDTH: Final = "[\u00ad\u200b\u200e\u200f\u202a-\u202e\u2060\u2066-\u2069\ufeff]"
+_ZERO_WIDTH: Final = "[\u00ad\u200b\u200e\u200f\u202a-\u202e\u2060\u2066-\u2069\ufeff]"
 """Invisible marks for line breaks and text direction, which text copied from web pages often contains.
 
 A path with one of them would name a different directory that looks the same.
@@ -26,19 +26,19 @@ _PAIRED: Final = r""""[^"]*"|'[^']*'"""
 _WORD: Final = rf"""(?:[^\s"']|{_PAIRED}|["']|(?<=,)\s+(?!-|[\w.]+\s*=))+"""
 
 
-class Tidied(NamedTuple):
+class CleanedValue(NamedTuple):
     """A cleaned value, and a warning if the user should know how it was interpreted."""
 
     value: str
     note: str = ""
 
 
-def bare(text: str) -> str:
+def strip_invisible(text: str) -> str:
     """Strip Unicode whitespace from both ends of `text`, and remove zero-width marks everywhere."""
-    return re.sub(_WITHOUT_WIDTH, "", text).strip(_BLANKS)
+    return re.sub(_ZERO_WIDTH, "", text).strip(_BLANKS)
 
 
-def words(text: str) -> list[str]:
+def split_words(text: str) -> list[str]:
     """Split a variable into unquoted words. Whitespace inside quotes or after a comma does not end a word."""
     text = text.strip(_BLANKS)  # Keep zero-width marks, since the text may contain secrets.
     inner, rest = _quoted(text)
@@ -47,21 +47,21 @@ def words(text: str) -> list[str]:
     return [re.sub(_PAIRED, lambda quoted: quoted[0][1:-1], word) for word in re.findall(_WORD, text)]
 
 
-def tidied(text: str, *, may_have_comment: bool) -> Tidied:
+def clean_value(text: str, *, may_have_comment: bool) -> CleanedValue:
     """Return `text` without surrounding quotes, a trailing comment, or a trailing comma or semicolon."""
-    text = bare(text)
+    text = strip_invisible(text)
     inner, rest = _quoted(text)
     if inner is not None and (not rest or (may_have_comment and rest.startswith("#"))):
-        return Tidied(inner.strip(), _COMMENT_NOTE if rest else "")
+        return CleanedValue(inner.strip(), _COMMENT_NOTE if rest else "")
     if may_have_comment and (found := re.search(_COMMENT, text)) is not None:
-        return Tidied(tidied(text[: found.start()], may_have_comment=False).value, _COMMENT_NOTE)
+        return CleanedValue(clean_value(text[: found.start()], may_have_comment=False).value, _COMMENT_NOTE)
     if text[-1:] in (";", ","):
         inner = text.rstrip(f";,{_BLANKS}")
-        return Tidied(tidied(inner, may_have_comment=False).value, f"the {text[-1]} at its end is ignored")
-    return Tidied(text)
+        return CleanedValue(clean_value(inner, may_have_comment=False).value, f"the {text[-1]} at its end is ignored")
+    return CleanedValue(text)
 
 
-def has_more(text: str) -> bool:
+def has_quotes_or_comment(text: str) -> bool:
     """Whether `text` starts with a quoted string or contains a comment."""
     return _quoted(text)[0] is not None or re.search(_COMMENT, text) is not None
 

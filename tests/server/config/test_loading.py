@@ -242,7 +242,7 @@ def test_invalid_session_timeout_bounds_are_refused(tmp_path: Path) -> None:
         ("ssl.context.supplier.class=org.example.Supplier", "it may be meant to protect"),
         ("X509AuthenticationProvider.clientCertIdType=SAN", "always the subject of its certificate"),
         ("peerType=observer", "is standalone"),
-        ("server.1=a:2888:3888:observer;2181", "is a participant"),
+        ("server.1=a:2888:3888:observer;2181", "must be a participant"),
         ("server.1=a", "give host:peerPort:electionPort[:role];[clientHost:]clientPort"),
         ("server.1=a:2888:2888", "give two different ones"),
         ("server.1=a:2888:3888;x:y", "give host:peerPort:electionPort[:role];[clientHost:]clientPort"),

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from zkstore.net.listeners import ClientAuth
-from zkstore.server.config.tidying import QUOTES
+from zkstore.server.config.value_cleanup import QUOTES
 
 INT_MAX: Final = 2**31 - 1
 """The upper bound for values that clients or Java store in 32 bits."""
@@ -61,21 +61,21 @@ _JAVA_LEVELS: Final = {
     "critical": "error",
     "off": "error",
 }
-_SCRAPED: Final = "PrometheusMetricsProvider"
-_SILENT: Final = ("DefaultMetricsProvider", "NullMetricsProvider", "")
+_PROMETHEUS: Final = "PrometheusMetricsProvider"
+_PROVIDERS_WITHOUT_PORT: Final = ("DefaultMetricsProvider", "NullMetricsProvider", "")
 _SECRET_LENGTH_MIN: Final = 16
 
-_UNFILLED: Final = (
+_PLACEHOLDER: Final = (
     r"\$\{[^}]*\}?|\$\([^)]*\)?|\$[A-Za-z_]\w*|\{\{.*?\}\}|%[A-Za-z_]\w*%|@[A-Za-z_][\w.]*@|<[^<>/]+>"
     r"|%\(\w+\)s|[%#]?\{[\w. -]+\}|\[\[.*?\]\]|\[%.*?%\]|__[A-Z][A-Z0-9_]*__|(?<![^/])%[A-Za-z](?![^/])"
 )
 _DRIVE: Final = r"[A-Za-z]:|[^/]*\\"
-_ADDRESS: Final = r"[A-Za-z][A-Za-z0-9+.-]+:/"
+_URL: Final = r"[A-Za-z][A-Za-z0-9+.-]+:/"
 _COMMENT: Final = r"\s(?:#|//|;|/\*|<!--)"
-_NOTHING: Final = r"(?i)null|nil|none|undefined"
+_NULL_WORDS: Final = r"(?i)null|nil|none|undefined"
 """Matches what templates and scripts write for a missing value."""
 
-_SEVERAL: Final = r"[,;:|]\s*[/~]|[*?]"
+_SEVERAL_PATHS: Final = r"[,;:|]\s*[/~]|[*?]"
 _BRACKETS: Final = r"\[.*\]|\(.*\)"
 _SECOND_SETTING: Final = r"[\s,;]([A-Za-z][\w.]*)\s*="
 
@@ -204,9 +204,9 @@ def byte_count(text: str) -> int:
     return int(match[1]) * _UNITS[match[2].upper()]
 
 
-def unfilled(text: str) -> str:
+def find_placeholder(text: str) -> str:
     """Return the first unexpanded variable or template placeholder in `text`, or ""."""
-    found = re.search(_UNFILLED, text)
+    found = re.search(_PLACEHOLDER, text)
     return "" if found is None else found[0]
 
 
@@ -223,9 +223,9 @@ def path(text: str, what: str) -> Path:
         raise ValueError(what)
     if text[0] in "=>":
         raise ValueError(f"{what} after one =")
-    if variable := unfilled(text):
+    if variable := find_placeholder(text):
         raise ValueError(f"{what} as it is; {variable} is not replaced here")
-    if re.match(_ADDRESS, text):
+    if re.match(_URL, text):
         raise ValueError(f"{what} on this machine, such as /var/lib/zkstore, not a URL")
     if re.match(_DRIVE, text):
         raise ValueError(f"{what} on this machine, such as /var/lib/zkstore; this looks like a Windows path")
@@ -233,9 +233,9 @@ def path(text: str, what: str) -> Path:
         raise ValueError(f"{what} alone; a comment has a line of its own, which begins with #")
     if second := re.search(_SECOND_SETTING, text):
         raise ValueError(f"{what} alone; {second[1]} has a line of its own")
-    if re.fullmatch(_NOTHING, text):
+    if re.fullmatch(_NULL_WORDS, text):
         raise ValueError(f"{what}, or remove the line")
-    if re.search(_SEVERAL, text):
+    if re.search(_SEVERAL_PATHS, text):
         raise ValueError(f"{what}, and no more than one")
     if re.fullmatch(_BRACKETS, text):
         raise ValueError(f"{what} without brackets")
@@ -249,7 +249,7 @@ def path(text: str, what: str) -> Path:
         raise ValueError(f"{what} without ~; the home directory of {text.split('/')[0]} is unknown") from None
 
 
-def in_use(written: str) -> Path | None:
+def existing_data_dir(written: str) -> Path | None:
     """Return `written` as a path if a data directory with that literal name exists, as older releases created it."""
     try:
         directory = Path(written)
@@ -305,7 +305,7 @@ def passwords(text: str) -> tuple[tuple[str, str], ...]:
 def host(text: str) -> str:
     """Parse a host name or an address, and drop the brackets around an IPv6 address."""
     bare = text[1:-1] if text.startswith("[") and text.endswith("]") else text
-    if variable := unfilled(text):
+    if variable := find_placeholder(text):
         raise ValueError(f"a host name or an address as it is; {variable} is not replaced here")
     if not bare or re.search(r"[\s\[\]/,;*]", bare) or bare.count(":") == 1:
         raise ValueError("a host name or an address, such as 127.0.0.1, or 0.0.0.0 for all interfaces")
@@ -464,11 +464,11 @@ def host_names(text: str) -> frozenset[str]:
 def metrics_provider(text: str) -> bool | Adjusted:
     """Whether the class is ZooKeeper's Prometheus provider. `mntr` reports metrics either way."""
     name = text.rpartition(".")[2]
-    if name != _SCRAPED and name not in _SILENT:
+    if name != _PROMETHEUS and name not in _PROVIDERS_WITHOUT_PORT:
         return Adjusted(
-            False, f"zkstore does not know this class; a name that ends with {_SCRAPED} opens a port for Prometheus"
+            False, f"zkstore does not know this class; a name that ends with {_PROMETHEUS} opens a port for Prometheus"
         )
-    return name == _SCRAPED
+    return name == _PROMETHEUS
 
 
 def ensemble_secrets(text: str) -> tuple[str, ...]:

@@ -12,15 +12,15 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
 from zkstore.errors import ConfigError
-from zkstore.server.config import foreign_settings, setting_values, settings, sources
+from zkstore.server.config import settings, sources, unsupported_settings, value_parsers
 from zkstore.server.config.declaration import Setting
-from zkstore.server.config.foreign_settings import OFF, SettingVerdict
-from zkstore.server.config.setting_values import EMPTY, UNSET, Adjusted, directory, is_known_provider
-from zkstore.server.config.sources import Given
+from zkstore.server.config.sources import RawSetting
+from zkstore.server.config.unsupported_settings import OFF, Handling
+from zkstore.server.config.value_parsers import EMPTY, UNSET, Adjusted, directory, is_known_provider
 
 logger = logging.getLogger(__name__)
 
-_ALIKE: Final = 0.75
+_SIMILARITY_MIN: Final = 0.75
 _ABOUT_PROTECTION: Final = "(?i)tls|ssl|sasl|auth(?!or)"
 _NEAR_SECRETS: Final = r"ssl\.|.*AuthenticationProvider\."
 _ON: Final = ("true", "yes", "on", "1", "need", "required", "enabled")
@@ -35,9 +35,9 @@ _DEFAULT_IF_EMPTY: Final = frozenset(
 """Templates often leave these settings empty, and Apache ZooKeeper then uses the default."""
 
 
-def acted_on(source: Iterable[Given], warnings: list[str], *, is_member: bool) -> dict[str, Given]:
+def supported_settings(source: Iterable[RawSetting], warnings: list[str], *, is_member: bool) -> dict[str, RawSetting]:
     """Return the supported settings of `source` by field. The others are ignored, warned about or refused."""
-    by_field: dict[str, Given] = {}
+    by_field: dict[str, RawSetting] = {}
     for written in source:
         given = written._replace(key=written.key.removeprefix("zookeeper."))  # JVM options have this prefix.
         setting = settings.find(given.key)
@@ -49,27 +49,27 @@ def acted_on(source: Iterable[Given], warnings: list[str], *, is_member: bool) -
                 given = given._replace(value=f"{before.value},{given.value}")
             by_field[setting.field] = given
             continue
-        foreign = foreign_settings.find(given.key, is_member=is_member)
-        if foreign is None:
+        unsupported = unsupported_settings.find(given.key, is_member=is_member)
+        if unsupported is None:
             warnings.append(_unknown_warning(given))
-        elif given.value.lower() in foreign.harmless:
+        elif given.value.lower() in unsupported.harmless:
             continue
-        elif foreign.verdict is SettingVerdict.REFUSED:
-            raise ConfigError(f"{shown(given)}: {foreign.reason}")
-        elif foreign.verdict is SettingVerdict.WARNED:
-            warnings.append(f"{shown(given)}: {foreign.reason}")
+        elif unsupported.handling is Handling.REFUSED:
+            raise ConfigError(f"{describe(given)}: {unsupported.reason}")
+        elif unsupported.handling is Handling.WARNED:
+            warnings.append(f"{describe(given)}: {unsupported.reason}")
         else:
-            logger.debug("%s is ignored: %s", given.label, foreign.reason)
+            logger.debug("%s is ignored: %s", given.label, unsupported.reason)
     return by_field
 
 
-def field_of(given: Given) -> str | None:
+def field_of(given: RawSetting) -> str | None:
     """Return the name of the field that `given` sets, if any."""
     setting = settings.find(given.key.removeprefix("zookeeper."))
     return None if setting is None else setting.field
 
 
-def requires_proof(source: Iterable[Given]) -> Given | None:
+def peer_auth_requirement(source: Iterable[RawSetting]) -> RawSetting | None:
     """Return the `quorum.auth.*RequireSasl=true` setting that requires peers to authenticate, if there is one.
 
     It applies even without quorum.auth.enableSasl. Apache ZooKeeper refuses to start in that case, rather than accept
@@ -83,19 +83,19 @@ def requires_proof(source: Iterable[Given]) -> Given | None:
 def is_known(key: str) -> bool:
     """Whether a setting has exactly this name. A glob does not count, since it may match another program's key."""
     bare = key.removeprefix("zookeeper.")
-    foreign = foreign_settings.find(bare, is_member=True)
-    return settings.find(bare) is not None or (foreign is not None and foreign.pattern == bare)
+    unsupported = unsupported_settings.find(bare, is_member=True)
+    return settings.find(bare) is not None or (unsupported is not None and unsupported.pattern == bare)
 
 
-def misspelling_of(key: str, source: Iterable[Given]) -> Given | None:
+def misspelling_of(key: str, source: Iterable[RawSetting]) -> RawSetting | None:
     """Return the first setting in `source` whose name resembles `key`, if any."""
-    return next((given for given in source if given.value and _meant(given).setting is settings.BY_NAME[key]), None)
+    return next((given for given in source if given.value and _suggest(given).setting is settings.BY_NAME[key]), None)
 
 
-def overruled(settled: Mapping[str, Given], higher: Mapping[str, Given]) -> list[str]:
+def override_warnings(settled: Mapping[str, RawSetting], higher: Mapping[str, RawSetting]) -> list[str]:
     """Return a warning for each value in `settled` that the `higher` source overrides with a different one."""
     return [
-        f"{shown(settled[name])}: {shown(given)} overrides it"
+        f"{describe(settled[name])}: {describe(given)} overrides it"
         for name, given in higher.items()
         if name in settled and settled[name].value != given.value
     ]
@@ -113,65 +113,67 @@ def is_secret(key: str, value: str = "") -> bool:
     return not is_harmless or re.match(_NEAR_SECRETS, key) is not None
 
 
-def shown(given: Given) -> str:
+def describe(given: RawSetting) -> str:
     """Format a setting for a message: its location, and its value unless that is secret."""
     return given.label if is_secret(given.key, given.value) else f"{given.label}={given.value}"
 
 
-def _unknown_warning(given: Given) -> str:
+def _unknown_warning(given: RawSetting) -> str:
     """Return the warning for an unknown setting. Raises ConfigError if it looks like a security setting."""
-    meant = _meant(given)
+    meant = _suggest(given)
     hint = f"; did you mean {meant.name}?" if meant.name else ""
-    is_alike = meant.setting is not None and settings.protects(meant.setting) and given.value.lower() not in OFF
-    if is_alike or switches_protection_on(given.key, given.value):
+    is_alike = (
+        meant.setting is not None and settings.is_security_setting(meant.setting) and given.value.lower() not in OFF
+    )
+    if is_alike or looks_like_security_switch(given.key, given.value):
         raise ConfigError(f"{given.label}: no setting has this name, and it may be meant to protect{hint}")
     return f"{given.label}: unknown setting, ignored{hint}"
 
 
-def switches_protection_on(name: str, value: str) -> bool:
+def looks_like_security_switch(name: str, value: str) -> bool:
     """Whether an unknown name and its value look like an attempt to enable TLS or authentication."""
     return re.search(_ABOUT_PROTECTION, name) is not None and value.strip("\"' ").lower() in _ON
 
 
-class _Meant(NamedTuple):
+class _Suggestion(NamedTuple):
     """The name that the user probably meant, and its setting if zkstore supports it."""
 
     name: str = ""
     setting: Setting | None = None
 
 
-def _meant(given: Given) -> _Meant:
+def _suggest(given: RawSetting) -> _Suggestion:
     import difflib
 
     key = given.key.lower()
     if given.label == f"{sources.PREFIX}{given.key.upper()}":
         fields = {setting.field: setting for setting in settings.SETTINGS}
-        close = difflib.get_close_matches(key, fields, n=1, cutoff=_ALIKE)
-        return _Meant(f"{sources.PREFIX}{close[0].upper()}", fields[close[0]]) if close else _Meant()
-    foreign = [entry.pattern for entry in foreign_settings.FOREIGN_SETTINGS if not entry.pattern.endswith("*")]
-    names = {name.lower(): name for name in [*foreign, *settings.BY_NAME]}
+        close = difflib.get_close_matches(key, fields, n=1, cutoff=_SIMILARITY_MIN)
+        return _Suggestion(f"{sources.PREFIX}{close[0].upper()}", fields[close[0]]) if close else _Suggestion()
+    unsupported = [entry.pattern for entry in unsupported_settings.UNSUPPORTED if not entry.pattern.endswith("*")]
+    names = {name.lower(): name for name in [*unsupported, *settings.BY_NAME]}
     close = [name for name in names if name.endswith(f".{key}")]
-    close = close or difflib.get_close_matches(key, names, n=1, cutoff=_ALIKE)
-    return _Meant(names[close[0]], settings.find(names[close[0]])) if close else _Meant()
+    close = close or difflib.get_close_matches(key, names, n=1, cutoff=_SIMILARITY_MIN)
+    return _Suggestion(names[close[0]], settings.find(names[close[0]])) if close else _Suggestion()
 
 
-def parse(winners: Mapping[str, Given], warnings: list[str]) -> dict[str, Any]:
+def parse_values(winners: Mapping[str, RawSetting], warnings: list[str]) -> dict[str, Any]:
     """Parse the values and return them by field. Raises ConfigError."""
     values: dict[str, Any] = {}
     for name, given in winners.items():
         setting = settings.BY_NAME[name]
-        if setting.parse is directory and (odd := setting_values.in_use(given.written)) is not None:
+        if setting.parse is directory and (odd := value_parsers.existing_data_dir(given.written)) is not None:
             values[name] = odd  # Existing data would not be found under the cleaned name.
             continue
         if not given.value and setting.key in _DEFAULT_IF_EMPTY:
-            warnings.append(f"{shown(given)}: {EMPTY}")
+            warnings.append(f"{describe(given)}: {EMPTY}")
             continue
         try:
             value = setting.parse(given.value)
         except ValueError as error:
-            raise ConfigError(f"{shown(given)}: give {error}") from None
+            raise ConfigError(f"{describe(given)}: give {error}") from None
         if isinstance(value, Adjusted):
-            warnings.append(f"{shown(given)}: {value.why}")
+            warnings.append(f"{describe(given)}: {value.why}")
             value = value.value
             if value is UNSET:
                 continue

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from zkstore.errors import ConfigError
-from zkstore.server.config.judging import is_secret
 from zkstore.server.config.loading import load
+from zkstore.server.config.validation import is_secret
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,231 @@
+"""The settings of Apache ZooKeeper that zkstore recognizes but does not support, and how each is handled.
+
+A setting is refused if it asks for security or replication that zkstore would not provide. It gets a warning if users
+would miss its effect. It is ignored if it does not apply to zkstore, or if zkstore always behaves that way. The
+`server.N` lines are read in `server_lines`.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from fnmatch import fnmatchcase
+from typing import Final, NamedTuple
+
+
+class Handling(Enum):
+    """How an unsupported setting is handled."""
+
+    REFUSED = "refused"
+    WARNED = "warned about"
+    IGNORED = "ignored"
+
+
+class Unsupported(NamedTuple):
+    """One row of the table. `pattern` is a key or a glob. The `harmless` values (lower case) are accepted silently."""
+
+    pattern: str
+    handling: Handling
+    reason: str
+    harmless: frozenset[str] = frozenset()
+
+
+OFF: Final = frozenset({"", "false", "no"})
+ON: Final = frozenset({"", "true", "yes"})
+REFUSED, WARNED, IGNORED = Handling.REFUSED, Handling.WARNED, Handling.IGNORED
+
+_STORES: Final = frozenset({"", "pem", "pkcs12", "p12", "jks", "jceks"})
+
+
+def _store_type(pattern: str) -> Unsupported:
+    """Return the row for a store's type. zkstore detects the type itself, so only unreadable types are refused."""
+    how = "convert it by keytool -importkeystore -deststoretype PKCS12, and name the new file"
+    return Unsupported(pattern, REFUSED, f"zkstore reads stores in PEM, PKCS12 or JKS; {how}", _STORES)
+
+
+_REVOKED: Final = "zkstore does not check revocation over the network; list revoked certificates in zkstore.tlsCrlFile"
+_SUBJECTS: Final = "a client's identity is always the subject of its certificate; remove the setting"
+_MAY_PROTECT: Final = "zkstore does not know this setting, and it may be meant to protect the server; remove it"
+_NO_TUNING: Final = "metrics need no tuning"
+_KEYTAB: Final = "the server reads its keytab at each log-in, and has no ticket to renew"
+_APACHE_PEERS: Final = "it concerns traffic between Apache's servers"
+_OWN_ELECTION: Final = "zkstore servers find and follow their leader in their own way"
+_THREADS: Final = "zkstore needs no tuning of threads and queues"
+_JAVA: Final = "it concerns Java"
+_CREATED: Final = "zkstore always creates a missing data directory; make sure that its disk is mounted first"
+_CLIENTS: Final = "it concerns clients"
+_TRACES: Final = "zkstore counts requests and does not trace them"
+_LOGS: Final = "the log goes to stderr; see zkstore.logLevel"
+_SERVERS_REVOKED: Final = "zkstore does not check revocation over the network; use zkstore.quorumTlsCrlFile"
+_NO_NAMES: Final = "zkstore makes no reverse DNS lookups; a certificate has to name the host of its server's line"
+_OWN_PEER_AUTH: Final = "zkstore servers recognize each other by zkstore.ensembleSecretFile or by sslQuorum"
+_OWN_TIMEOUTS: Final = "each step of a connection between servers has a limit of its own"
+
+# fmt: off
+# The first match applies, so specific patterns come before general ones.
+UNSUPPORTED: Final = (
+    # Security.
+    Unsupported("ssl.quorum.*", IGNORED, _APACHE_PEERS),
+    _store_type("ssl.keyStore.type"),
+    _store_type("ssl.trustStore.type"),
+    Unsupported("ssl.crl", REFUSED, _REVOKED, OFF),
+    Unsupported("ssl.ocsp", REFUSED, _REVOKED, OFF),
+    Unsupported("ssl.clientHostnameVerification", REFUSED, _SUBJECTS, OFF),
+    Unsupported("ssl.hostnameVerification", IGNORED, _CLIENTS),
+    Unsupported("ssl.endpoint.identification.algorithm", IGNORED, _CLIENTS),
+    Unsupported("ssl.allowReverseDnsLookup", WARNED, "zkstore makes no reverse DNS lookups", OFF),
+    Unsupported("ssl.sslProvider", IGNORED, _JAVA),
+    Unsupported("ssl.client.enable", IGNORED, _CLIENTS),
+    Unsupported("ssl.authProvider", REFUSED, _SUBJECTS, frozenset({"", "x509"})),
+    Unsupported("ssl.handshakeDetectionTimeoutMillis", IGNORED, "see nio.sessionlessCnxnTimeout"),
+    Unsupported("ssl.*", REFUSED, _MAY_PROTECT),
+    Unsupported("client.certReload", IGNORED, "the server always reloads certificates that change"),
+    Unsupported("requireClientAuthScheme", WARNED,
+                "it has no effect, so clients can connect without a log-in; set sessionRequireClientSASLAuth=true",
+                frozenset({"", "none"})),
+    Unsupported("authProvider.*", WARNED,
+                "zkstore cannot load this class; its schemes are ip, digest, x509 and sasl"),
+    Unsupported("X509AuthenticationProvider.*", REFUSED, _SUBJECTS),
+    Unsupported("sasl.*", IGNORED, _CLIENTS),
+    Unsupported("jaasLoginRenew", IGNORED, _KEYTAB),
+    Unsupported("requireKerberosConfig", IGNORED, _KEYTAB),
+    Unsupported("server.principal", IGNORED, _CLIENTS),
+    Unsupported("server.realm", IGNORED, _CLIENTS),
+    Unsupported("kinit", IGNORED, _KEYTAB),
+    Unsupported("kerberos.minReLoginTimeMs", IGNORED, _KEYTAB),
+    Unsupported("kerberos.canonicalizeHostNames", IGNORED,
+                "it concerns Kerberos between servers, which zkstore does not use"),
+    Unsupported("IPAuthenticationProvider.usexforwardedfor", WARNED,
+                "ACLs of the scheme ip ignore X-Forwarded-For, so they see the address of a proxy", OFF),
+    Unsupported("IPAuthenticationProvider.*", IGNORED, "it concerns HTTP"),
+    Unsupported("fips-mode", WARNED, "zkstore has no such mode, and refuses no algorithm for it", OFF),
+    Unsupported("audit.enabled", WARNED, "no setting has this name; audit.enable=true writes the audit log", OFF),
+    Unsupported("audit.*", IGNORED, "the audit log goes to zkstore.auditFile"),
+    # Replication.
+    Unsupported("version", IGNORED, "the log records the version of the membership"),
+    Unsupported("oraclePath", REFUSED,
+                "zkstore has no oracle for elections; remove the setting, and run three servers"),
+    Unsupported("connectToLearnerMasterLimit", IGNORED, _APACHE_PEERS),
+    Unsupported("electionAlg", IGNORED, _APACHE_PEERS),
+    Unsupported("electionPortBindRetry", IGNORED, _APACHE_PEERS),
+    Unsupported("cnxTimeout", IGNORED, _APACHE_PEERS),
+    Unsupported("quorum*", IGNORED, _APACHE_PEERS),
+    Unsupported("sslQuorum*", IGNORED, _APACHE_PEERS),
+    Unsupported("multiAddress.*", IGNORED, _APACHE_PEERS),
+    Unsupported("observer*", IGNORED, _APACHE_PEERS),
+    Unsupported("learner.*", IGNORED, _APACHE_PEERS),
+    Unsupported("follower.*", IGNORED, _APACHE_PEERS),
+    Unsupported("leader.*", IGNORED, _APACHE_PEERS),
+    Unsupported("leaderServes", IGNORED, _APACHE_PEERS),
+    Unsupported("leaderConnectDelayDuringRetryMs", IGNORED, _OWN_ELECTION),
+    Unsupported("fastleader.*", IGNORED, _OWN_ELECTION),
+    Unsupported("forceSnapshotSync", IGNORED, _OWN_ELECTION),
+    Unsupported("snapshotSizeFactor", IGNORED, _OWN_ELECTION),
+    Unsupported("forward_learner_requests_to_commit_processor_disabled", IGNORED, _OWN_ELECTION),
+    Unsupported("syncEnabled", IGNORED, _APACHE_PEERS),
+    Unsupported("tcpKeepAlive", IGNORED, _APACHE_PEERS),
+    # The disk.
+    Unsupported("forceSync", WARNED, "zkstore always syncs before it answers a write", frozenset({"yes", "true"})),
+    Unsupported("autopurge.purgeInterval", IGNORED, "history is kept within zkstore.historyBytesMax"),
+    Unsupported("preAllocSize", IGNORED, "LMDB manages the log's space"),
+    Unsupported("snapSizeLimitInKb", IGNORED, "a checkpoint costs what changed; snapCount sets how often"),
+    Unsupported("txnLogSizeLimitInKb", IGNORED, "LMDB manages the log's space"),
+    Unsupported("snapshot.*", IGNORED, "it concerns Apache's snapshot files"),
+    Unsupported("commitLogCount", IGNORED, "a server that lags catches up from the log itself"),
+    Unsupported("fsync.warningthresholdms", IGNORED, "sync times are among mntr's metrics"),
+    Unsupported("flushDelay", IGNORED, "a group commits as soon as the disk is free"),
+    Unsupported("maxWriteQueuePollTime", IGNORED, "a group commits as soon as the disk is free"),
+    Unsupported("maxBatchSize", IGNORED, "a group commits as soon as the disk is free"),
+    Unsupported("digest.enabled", IGNORED, "the tree's digest is always checked"),
+    Unsupported("jute.maxbuffer.extrasize", IGNORED, "records on disk need no extra limit"),
+    Unsupported("closeSessionTxn.enabled", IGNORED, "it concerns Apache's log"),
+    Unsupported("serializeLastProcessedZxid.enabled", IGNORED, "checkpoints always carry their zxid"),
+    Unsupported("datadir.autocreate", WARNED, _CREATED, ON),
+    Unsupported("db.autocreate", WARNED, _CREATED, ON),
+    Unsupported("trust.empty.snapshot", IGNORED, "recovery never trusts what it cannot check"),
+    # Requests and connections.
+    Unsupported("maxResponseCacheSize", IGNORED, "znodes are stored ready to send, so there is no cache"),
+    Unsupported("maxGetChildrenResponseCacheSize", IGNORED,
+                "znodes are stored ready to send, so there is no cache"),
+    Unsupported("emulate353TTLNodes", IGNORED, "it concerns Apache's log of 3.5.3"),
+    Unsupported("request_throttle_stall_time", IGNORED, "a queued request goes on as soon as there is room"),
+    Unsupported("request_stale_connection_check", WARNED,
+                "queued requests are always dropped when their connection closes", ON),
+    Unsupported("request_throttler.shutdownTimeout", IGNORED,
+                "a server that stops finishes the requests that it has read"),
+    Unsupported("largeRequest*", IGNORED, "frames and memory are bounded without it"),
+    Unsupported("clientTcpKeepAlive", IGNORED, "session timeouts find dead clients"),
+    Unsupported("serverCnxnFactory", IGNORED, _JAVA),
+    Unsupported("nio.*", IGNORED, _THREADS),
+    Unsupported("netty.*", IGNORED, _JAVA),
+    Unsupported("commitProcessor.*", IGNORED, _THREADS),
+    Unsupported("watchManagerName", IGNORED, _JAVA),
+    Unsupported("watcherClean*", IGNORED, _JAVA),
+    Unsupported("maxInProcessingDeadWatchers", IGNORED, _JAVA),
+    Unsupported("bitHashCacheSize", IGNORED, _JAVA),
+    Unsupported("intBufferStartingSizeBytes", IGNORED, _JAVA),
+    Unsupported("jvm.*", IGNORED, _JAVA),
+    Unsupported("jmx.*", IGNORED, _JAVA),
+    # Client settings, which appear in files that servers and clients share.
+    Unsupported("client.secure", IGNORED, _CLIENTS),
+    Unsupported("clientCnxnSocket", IGNORED, _CLIENTS),
+    Unsupported("disableAutoWatchReset", IGNORED, _CLIENTS),
+    Unsupported("hostProvider.*", IGNORED, _CLIENTS),
+    Unsupported("request.timeout", IGNORED, _CLIENTS),
+    Unsupported("shuffleDnsResponse", IGNORED, _CLIENTS),
+    # Metrics and logs.
+    Unsupported("messageTracker.*", IGNORED, _TRACES),
+    Unsupported("pathStats.*", IGNORED, _TRACES),
+    Unsupported("requestTraceFile", IGNORED, _TRACES),
+    Unsupported("traceFile", IGNORED, _TRACES),
+    Unsupported("root.logger", IGNORED, _LOGS),
+    Unsupported("log.*", IGNORED, _LOGS),
+    Unsupported("console.threshold", IGNORED, _LOGS),
+    Unsupported("tracelog.*", IGNORED, _LOGS),
+    Unsupported("auditlog.*", IGNORED, _LOGS),
+    _store_type("metricsProvider.ssl.*Store.type"),
+    Unsupported("metricsProvider.ssl.*", REFUSED, _MAY_PROTECT),
+    Unsupported("metricsProvider.numWorkerThreads", IGNORED, _NO_TUNING),
+    Unsupported("metricsProvider.maxQueueSize", IGNORED, _NO_TUNING),
+    Unsupported("metricsProvider.workerShutdownTimeoutMs", IGNORED, _NO_TUNING),
+    Unsupported("metricsProvider.prometheusMetricsSummaryRotate*", IGNORED, _NO_TUNING),
+    Unsupported("metricsProvider.httpVersion", IGNORED, "zkstore always uses HTTP/1.1"),
+    Unsupported("metricsProvider.*", WARNED, "the port for Prometheus has no such setting, so it is ignored"),
+    Unsupported("admin.httpVersion", IGNORED, "zkstore always uses HTTP/1.1"),
+)
+
+# These rows take precedence on a member of an ensemble. A standalone server uses only the rows above.
+UNSUPPORTED_ON_MEMBERS: Final = (
+    _store_type("ssl.quorum.keyStore.type"),
+    _store_type("ssl.quorum.trustStore.type"),
+    Unsupported("ssl.quorum.clientAuth", WARNED, "every server must show a certificate", frozenset({"", "need"})),
+    Unsupported("ssl.quorum.allowReverseDnsLookup", WARNED, _NO_NAMES, OFF),
+    Unsupported("ssl.quorum.crl", REFUSED, _SERVERS_REVOKED, OFF),
+    Unsupported("ssl.quorum.ocsp", REFUSED, _SERVERS_REVOKED, OFF),
+    Unsupported("ssl.quorum.handshakeDetectionTimeoutMillis", IGNORED, _OWN_TIMEOUTS),
+    Unsupported("ssl.quorum.*", REFUSED, _MAY_PROTECT),
+    Unsupported("sslQuorumReloadCertFiles", IGNORED, "the server always reloads certificates that change"),
+    Unsupported("sslQuorum*", REFUSED, "no setting has this name; did you mean sslQuorum?", OFF),
+    Unsupported("quorum.auth.enable*", REFUSED,
+                "no setting has this name; did you mean quorum.auth.enableSasl?", OFF),
+    Unsupported("quorum.auth.*RequireSasl", IGNORED, "true has the same effect as quorum.auth.enableSasl=true"),
+    Unsupported("quorum.auth.kerberos.*", IGNORED, _OWN_PEER_AUTH),
+    Unsupported("quorum.auth.*.saslLoginContext", IGNORED, _OWN_PEER_AUTH),
+    Unsupported("electionAlg", REFUSED,
+                "zkstore has only one election algorithm; give 3, or remove the setting", frozenset({"3"})),
+    Unsupported("leaderServes", WARNED, "the leader always serves clients", ON),
+    Unsupported("syncEnabled", WARNED, "observers always write their log", ON),
+    Unsupported("observerMasterPort", WARNED, "observers always connect to the leader", frozenset({"", "0"})),
+    Unsupported("connectToLearnerMasterLimit", IGNORED, "initLimit also limits the time to connect"),
+    Unsupported("cnxTimeout", IGNORED, _OWN_TIMEOUTS),
+    Unsupported("quorumCnxnTimeoutMs", IGNORED, _OWN_TIMEOUTS),
+    Unsupported("electionPortBindRetry", IGNORED, "servers talk at one port; the election port stays closed"),
+    Unsupported("multiAddress.*", IGNORED,
+                "zkstore dials all addresses of a server, and uses the first that answers"),
+)
+# fmt: on
+
+
+def find(key: str, *, is_member: bool = False) -> Unsupported | None:
+    """Return the row for `key`, or None for an unknown key."""
+    entries = UNSUPPORTED_ON_MEMBERS + UNSUPPORTED if is_member else UNSUPPORTED
+    return next((setting for setting in entries if fnmatchcase(key, setting.pattern)), None)
