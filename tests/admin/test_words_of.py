@@ -36,7 +36,7 @@ def test_a_word_that_fails_closes_only_its_own_connection(
 
     with caplog.at_level(logging.ERROR):
         for _ in range(3):
-            asking = world.stranger()
+            asking = world.raw_client()
             asking.receive(word)
             assert asking.is_ended
             assert asking.output() == b""
@@ -44,6 +44,6 @@ def test_a_word_that_fails_closes_only_its_own_connection(
 
     assert len(caplog.records) == 1, "whoever asks every second must not fill the log"
     assert client.get_data(b"/a").data == b"here"
-    asking = world.stranger()
+    asking = world.raw_client()
     asking.receive(b"ruok")
     assert asking.output() == b"imok"

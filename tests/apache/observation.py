@@ -132,13 +132,13 @@ class Observation:
 
     # --- for clients: see `tests.replica.world.World` ---------------------------------------------------
 
-    def stranger(self, host: str = "127.0.0.1") -> Client:
+    def raw_client(self, host: str = "127.0.0.1") -> Client:
         """Return a connected client that has not sent its handshake."""
         return Client(self, host, 4000)  # type: ignore[arg-type]
 
     def client(self, **changes: Any) -> Client:
         """Return a client with a new session."""
-        return self.stranger().connect(**changes)
+        return self.raw_client().connect(**changes)
 
     def run_disk(self) -> None:
         """Forward pending client requests to the leader, and deliver the replies."""
@@ -162,7 +162,7 @@ class Observation:
         self.now_ms += by_ms
         self.call(self.member.tick)
 
-    # --- what the member asks for -----------------------------------------------------------------
+    # --- effects ----------------------------------------------------------------------------------
 
     def _carry_out(self) -> None:
         while self.member.effects or self.disk_queue:

@@ -121,7 +121,7 @@ def test_following_under_the_id_of_a_voter_is_refused() -> None:
 # --- clients of the observer ----------------------------------------------------------------------
 
 
-def in_step(seed: int = 5) -> tuple[Ensemble, Leader, Observation]:
+def in_sync(seed: int = 5) -> tuple[Ensemble, Leader, Observation]:
     ensemble, observation = Ensemble(seed), Observation()
     leader = Leader(ensemble)
     observation.connect(leader)
@@ -129,7 +129,7 @@ def in_step(seed: int = 5) -> tuple[Ensemble, Leader, Observation]:
 
 
 def test_writes_are_answered_as_by_the_leader_itself() -> None:
-    ensemble, _, observation = in_step()
+    ensemble, _, observation = in_sync()
     client = observation.client()
 
     assert client.create(b"/x", b"one").path == b"/x"
@@ -143,18 +143,18 @@ def test_writes_are_answered_as_by_the_leader_itself() -> None:
 
 
 def test_an_unparsable_request_gets_its_error_reply_in_order() -> None:
-    ensemble, _, observation = in_step()
+    ensemble, _, observation = in_sync()
     client = observation.client()
     client.send.create(b"/before")
     client.request(Opcode.CREATE, b"\0\0\0\5/")
     client.send.create(b"/after")
     observation.run_disk()
-    assert [reply.code for reply in client.answers()] == [0, MarshallingError.code, 0]
+    assert [reply.code for reply in client.replies()] == [0, MarshallingError.code, 0]
     check_same(observation, ensemble)
 
 
 def test_a_sync_waits_for_all_that_was_agreed_on_before() -> None:
-    ensemble, _, observation = in_step()
+    ensemble, _, observation = in_sync()
     client = observation.client()
     ensemble.run(20)
     client.sync(b"/")
@@ -162,7 +162,7 @@ def test_a_sync_waits_for_all_that_was_agreed_on_before() -> None:
 
 
 def test_a_session_comes_back_by_the_password_that_every_server_there_knows() -> None:
-    ensemble, _, observation = in_step()
+    ensemble, _, observation = in_sync()
     client = observation.client()
     assert client.password == conversion.password_of(client.session_id)
     client.create(b"/mine", b"", CreateMode.EPHEMERAL)
@@ -180,7 +180,7 @@ def test_a_session_comes_back_by_the_password_that_every_server_there_knows() ->
 
 
 def test_a_wrong_password_and_an_expired_session_are_refused() -> None:
-    ensemble, _, observation = in_step()
+    ensemble, _, observation = in_sync()
     client = observation.client()
     assert client.reconnect(password=b"?" * 16).session_id == 0
     ensemble.expire(client.session_id)
@@ -189,7 +189,7 @@ def test_a_wrong_password_and_an_expired_session_are_refused() -> None:
 
 
 def test_the_leader_is_told_which_sessions_are_active() -> None:
-    _, leader, observation = in_step()
+    _, leader, observation = in_sync()
     client = observation.client()
     leader.heard.clear()
     client.get_data(b"/")

@@ -70,7 +70,7 @@ def test_an_observer_has_the_ensembles_tree_whatever_happens(seed: int, steps: l
         check(observation, ensemble)
 
 
-# --- how a learner comes in step ------------------------------------------------------------------
+# --- synchronisation ------------------------------------------------------------------------------
 
 
 def exchanged(leader: Leader, *said: Packet) -> list[Packet]:

@@ -186,7 +186,7 @@ class Node:
             self.disk.carry_out(effect)
             self.call("on_disk_done", effect)
 
-    def told(self, effect: Effect) -> None:
+    def sent_votes(self, effect: Effect) -> None:
         """Record an effect for the state machine, and check that it keeps the contract."""
         self.story.append(effect)
         match effect:
@@ -232,7 +232,7 @@ class World:
     def __getitem__(self, server_id: int) -> Node:
         return self.nodes[server_id]
 
-    # --- the course of things ---------------------------------------------------------------------
+    # --- running ----------------------------------------------------------------------------------
 
     def start(self, *server_ids: int) -> None:
         for server_id in server_ids or self.nodes:
@@ -331,7 +331,7 @@ class World:
             case _ if isinstance(effect, DISK):
                 node.pending_disk.append(effect)
             case _:
-                node.told(effect)
+                node.sent_votes(effect)
 
     def dial(self, me: int, link: int, server_id: int) -> None:
         assert link < 0
@@ -358,7 +358,7 @@ class World:
         self.send(me, link, SnapshotEnd(messages.SNAPSHOT_END, ()))
         node.call("on_snapshot_sent", link, *point)
 
-    # --- what must hold ---------------------------------------------------------------------------
+    # --- invariants -------------------------------------------------------------------------------
 
     def check_committed(self, node: Node, zxid: int) -> None:
         """Assert that all servers apply one history. Equal CRCs at a zxid imply equal histories up to it."""

@@ -48,7 +48,7 @@ def leaders(world: World) -> list[int]:
     return [node.server_id for node in world.nodes.values() if node.is_up and node.peer.role == LEADING]
 
 
-# --- beginnings -----------------------------------------------------------------------------------
+# --- founding -------------------------------------------------------------------------------------
 
 
 def test_new_servers_begin_at_once_when_all_are_there() -> None:
@@ -315,7 +315,7 @@ def test_enrol_of_another_epoch_or_too_early_ends_the_link() -> None:
         assert not script.core.is_enrolled
 
 
-# --- what is said ---------------------------------------------------------------------------------
+# --- log lines ------------------------------------------------------------------------------------
 
 
 def test_what_has_begun_to_arrive_is_said() -> None:

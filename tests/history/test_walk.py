@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.replica.client import Told
+from tests.replica.client import WatchEvent
 from tests.replica.world import World
 from zkstore.history import walk
 from zkstore.history.access import HistoryAccess
@@ -24,7 +24,7 @@ def world() -> World:
     return World()
 
 
-def live_and_replayed(world: World, path: bytes) -> tuple[list[Told], list[Told]]:
+def live_and_replayed(world: World, path: bytes) -> tuple[list[WatchEvent], list[WatchEvent]]:
     """Return the events that a watcher of `path` receives live, and those replayed from the log afterwards."""
     watcher, client = world.client(), world.client()
     watcher.add_watch(path, AddWatchMode.PERSISTENT_RECURSIVE)
@@ -42,10 +42,10 @@ def live_and_replayed(world: World, path: bytes) -> tuple[list[Told], list[Told]
     client.create(b"/e", flags=1)
     client.delete(b"/a/b")
     client.close()
-    live = [item for item in watcher.take() if isinstance(item, Told)]
+    live = [item for item in watcher.take() if isinstance(item, WatchEvent)]
     found, looked_to, end = walk.events(world.segments, begin, world.tree.zxid, path, None, 1 << 20)
     assert looked_to == end == world.tree.zxid
-    return live, [Told(kind, where, zxid) for zxid, _, kind, where in found]
+    return live, [WatchEvent(kind, where, zxid) for zxid, _, kind, where in found]
 
 
 def test_replayed_events_match_a_watch_on_a_subtree(world: World) -> None:
@@ -138,11 +138,11 @@ def test_a_znode_older_than_the_log_is_checked_by_its_acl_at_the_time(world: Wor
 def test_long_replies_are_split_between_txns_and_nothing_is_lost(world: World) -> None:
     live, past = live_and_replayed(world, b"/")
     begin, end = live[0].zxid - 1, world.tree.zxid
-    pieces: list[Told] = []
+    pieces: list[WatchEvent] = []
     looked_to, calls = begin, 0
     while looked_to < end:
         found, looked_to, _ = walk.events(world.segments, looked_to, end, b"/", None, 1)
-        pieces += [Told(kind, where, zxid) for zxid, _, kind, where in found]
+        pieces += [WatchEvent(kind, where, zxid) for zxid, _, kind, where in found]
         calls += 1
     assert pieces == past
     assert calls > 5

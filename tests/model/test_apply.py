@@ -223,8 +223,8 @@ def test_a_segment_is_what_its_txns_make_one_by_one(steps: list[tuple[bytes, boo
     apply.apply_segment(at_once, 1, txns)
     for each in (one_by_one, at_once):
         each.touched = {}
-    assert not at_once.late_counts.owed
-    names = set(Tree.__slots__) - {"late_counts"}
+    assert not at_once.deferred_counts.owed
+    names = set(Tree.__slots__) - {"deferred_counts"}
     assert all(getattr(at_once, name) == getattr(one_by_one, name) for name in names)
 
 
@@ -232,7 +232,7 @@ def test_a_long_parents_data_is_not_copied_for_each_child(tree: Tree) -> None:
     owned = tuple(b"/p/%d" % number for number in range(9))
     apply.apply_segment(tree, 6, [SetDataTxn(SET_DATA, 0, 0, 1_000, b"/p", LONG, 1)])
     before, stat = tree.records[b"/p"], tree.stat(b"/p")
-    tree.late_counts.begin()
+    tree.deferred_counts.begin()
     for zxid, path in enumerate(owned, 7):
         apply.create(tree, zxid, create(path, owner=SESSION))
     apply.close_session(tree, 16, CloseSessionTxn(CLOSE_SESSION, SESSION, 0, 0, owned[1:] + owned[:1]))

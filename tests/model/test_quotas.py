@@ -13,7 +13,7 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, DELETE, SET_DATA, CreateTxn, DeleteTxn, SetDataTxn
 
 
-class Workshop:
+class TreeBuilder:
     """A tree to which txns are applied one by one."""
 
     def __init__(self) -> None:
@@ -60,54 +60,54 @@ def test_limits_are_read_as_clients_of_all_ages_write_them(text: bytes | None, q
 
 
 def test_a_new_stats_znode_gets_the_real_usage_instead_of_what_was_written() -> None:
-    workshop = Workshop()
-    workshop.create(b"/app", b"12345")
-    workshop.create(b"/app/child", b"123")
-    workshop.set_quota(b"/app", b"count=10,bytes=100")
-    assert workshop.usage(b"/app") == b"count=2,bytes=8"
+    builder = TreeBuilder()
+    builder.create(b"/app", b"12345")
+    builder.create(b"/app/child", b"123")
+    builder.set_quota(b"/app", b"count=10,bytes=100")
+    assert builder.usage(b"/app") == b"count=2,bytes=8"
 
 
 def test_changes_below_are_counted_without_a_trace_in_the_stat() -> None:
-    workshop = Workshop()
-    workshop.create(b"/app", b"12345")
-    workshop.set_quota(b"/app", b"count=10,bytes=100")
-    before = workshop.tree.stat(b"/zookeeper/quota/app/zookeeper_stats")
-    workshop.create(b"/app/a", b"1234567")
-    workshop.set(b"/app/a", b"12")
-    workshop.create(b"/app/b", None)
-    workshop.delete(b"/app/a")
-    assert workshop.usage(b"/app") == b"count=2,bytes=5"
-    after = workshop.tree.stat(b"/zookeeper/quota/app/zookeeper_stats")
+    builder = TreeBuilder()
+    builder.create(b"/app", b"12345")
+    builder.set_quota(b"/app", b"count=10,bytes=100")
+    before = builder.tree.stat(b"/zookeeper/quota/app/zookeeper_stats")
+    builder.create(b"/app/a", b"1234567")
+    builder.set(b"/app/a", b"12")
+    builder.create(b"/app/b", None)
+    builder.delete(b"/app/a")
+    assert builder.usage(b"/app") == b"count=2,bytes=5"
+    after = builder.tree.stat(b"/zookeeper/quota/app/zookeeper_stats")
     assert after._replace(data_length=0) == before._replace(data_length=0)
 
 
 def test_a_sibling_with_the_same_beginning_is_not_counted() -> None:
-    workshop = Workshop()
-    workshop.create(b"/app")
-    workshop.set_quota(b"/app", b"count=10,bytes=100")
-    workshop.create(b"/application", b"123")
-    assert workshop.usage(b"/app") == b"count=1,bytes=0"
+    builder = TreeBuilder()
+    builder.create(b"/app")
+    builder.set_quota(b"/app", b"count=10,bytes=100")
+    builder.create(b"/application", b"123")
+    assert builder.usage(b"/app") == b"count=1,bytes=0"
 
 
 def test_of_nested_quotas_the_deepest_counts() -> None:
-    workshop = Workshop()
-    workshop.create(b"/a")
-    workshop.create(b"/a/b")
-    workshop.set_quota(b"/a", b"count=10,bytes=100")
-    workshop.set_quota(b"/a/b", b"count=10,bytes=100")
-    workshop.create(b"/a/b/c", b"xyz")
-    assert workshop.usage(b"/a") == b"count=2,bytes=0"
-    assert workshop.usage(b"/a/b") == b"count=2,bytes=3"
+    builder = TreeBuilder()
+    builder.create(b"/a")
+    builder.create(b"/a/b")
+    builder.set_quota(b"/a", b"count=10,bytes=100")
+    builder.set_quota(b"/a/b", b"count=10,bytes=100")
+    builder.create(b"/a/b/c", b"xyz")
+    assert builder.usage(b"/a") == b"count=2,bytes=0"
+    assert builder.usage(b"/a/b") == b"count=2,bytes=3"
 
 
 def test_without_its_limits_znode_a_quota_is_not_active() -> None:
-    workshop = Workshop()
-    workshop.create(b"/app")
-    workshop.set_quota(b"/app", b"count=10,bytes=100")
-    workshop.delete(b"/zookeeper/quota/app/zookeeper_limits")
-    workshop.create(b"/app/a", b"x")
-    assert workshop.usage(b"/app") == b"count=1,bytes=0"
-    assert not workshop.tree.quotas
+    builder = TreeBuilder()
+    builder.create(b"/app")
+    builder.set_quota(b"/app", b"count=10,bytes=100")
+    builder.delete(b"/zookeeper/quota/app/zookeeper_limits")
+    builder.create(b"/app/a", b"x")
+    assert builder.usage(b"/app") == b"count=1,bytes=0"
+    assert not builder.tree.quotas
 
 
 _NAMES = st.sampled_from([b"/q/a", b"/q/b", b"/q/a/c", b"/x"])
@@ -117,21 +117,21 @@ _NAMES = st.sampled_from([b"/q/a", b"/q/b", b"/q/a/c", b"/x"])
 def test_usage_is_what_a_count_of_the_subtree_gives_and_survives_a_load(
     steps: list[tuple[bytes, str, bytes]],
 ) -> None:
-    workshop = Workshop()
-    tree = workshop.tree
-    workshop.create(b"/q")
-    workshop.set_quota(b"/q", b"count=1,bytes=1")
+    builder = TreeBuilder()
+    tree = builder.tree
+    builder.create(b"/q")
+    builder.set_quota(b"/q", b"count=1,bytes=1")
     for path, verb, data in steps:
         exists = path in tree.records
         if verb == "create" and not exists and path.rsplit(b"/", 1)[0] in (b"", *tree.records):
-            workshop.create(path, data)
+            builder.create(path, data)
         elif verb == "set" and exists:
-            workshop.set(path, data)
+            builder.set(path, data)
         elif verb == "delete" and exists and path not in tree.children:
-            workshop.delete(path)
+            builder.delete(path)
     below = [path for path in tree.records if path == b"/q" or path.startswith(b"/q/")]
     size = sum(len(data_of(tree.records[path]) or b"") for path in below)
-    assert workshop.usage(b"/q") == b"count=%d,bytes=%d" % (len(below), size)
+    assert builder.usage(b"/q") == b"count=%d,bytes=%d" % (len(below), size)
     loaded = Tree.load(tree.records.items(), tree.sessions, tree.zxid, tree.digest)
     assert loaded.quotas == tree.quotas
     assert loaded.data_bytes == tree.data_bytes

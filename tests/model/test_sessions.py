@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zkstore.model.sessions import LOOKS_PER_EXPIRY, SessionTracker, first_session_id, negotiate
+from zkstore.model.sessions import CHECKS_PER_EXPIRY, SessionTracker, first_session_id, negotiate
 
 PLENTY = 1_000_000
 
@@ -92,7 +92,7 @@ def test_many_expirations_are_spread_over_turns(tracker: SessionTracker) -> None
 
 
 def test_one_turn_looks_at_a_bounded_number_of_touched_sessions(tracker: SessionTracker) -> None:
-    sessions = LOOKS_PER_EXPIRY * 3
+    sessions = CHECKS_PER_EXPIRY * 3
     for session_id in range(sessions):
         tracker.add(session_id, timeout_ms=300, now_ms=0)
         tracker.touch(session_id, now_ms=350)
@@ -131,7 +131,7 @@ def test_buckets_show_true_deadlines_the_earliest_first(tracker: SessionTracker)
     assert list(tracker.buckets()) == [450, 1050]
 
 
-# --- the naive twin -------------------------------------------------------------------------------
+# --- the naive model ------------------------------------------------------------------------------
 
 TICK_MS = 20
 IDS = st.integers(1, 5)

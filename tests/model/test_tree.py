@@ -272,8 +272,7 @@ def test_slices_are_of_the_asked_size_and_together_everything_once(tree: Tree) -
 
 
 def test_a_capture_hands_out_znodes_in_the_order_in_which_they_were_changed(tree: Tree) -> None:
-    """If that is the order of their paths, the checkpoint's LMDB pages are full. In reverse order they are half full.
-    """
+    """If that is path order, the checkpoint's LMDB pages are full. In reverse order they are half full."""
     paths = [b"/%d" % number for number in range(5)]
     grow(tree, *map(created, paths))
     capture = tree.begin_capture()

@@ -197,7 +197,7 @@ def test_dropping_a_watcher_leaves_the_others(watches: Watches[str]) -> None:
     assert watches.connections_watching == 1
 
 
-# --- figures --------------------------------------------------------------------------------------
+# --- stats ----------------------------------------------------------------------------------------
 
 
 def test_stats_describe_the_data_table(watches: Watches[str]) -> None:
@@ -217,7 +217,7 @@ def test_a_connection_counts_as_watching_after_its_last_watch_fired(watches: Wat
     assert (watches.connections_watching, watches.paths_watched, watches.total) == (1, 0, 0)
 
 
-# --- the naive twin -------------------------------------------------------------------------------
+# --- the naive model ------------------------------------------------------------------------------
 
 
 class NaiveWatches:
@@ -263,34 +263,34 @@ STEPS = st.one_of(
 )
 
 
-def naive_events(twin: NaiveWatches, what: str, path: bytes) -> list[tuple[int, bytes, set[int]]]:
+def naive_events(naive: NaiveWatches, what: str, path: bytes) -> list[tuple[int, bytes, set[int]]]:
     event_type = {"create": CREATED, "change": DATA_CHANGED, "delete": DELETED}[what]
-    events = [(event_type, path, twin.trigger("data", path))]
+    events = [(event_type, path, naive.trigger("data", path))]
     if what == "delete":
-        events[0][2].update(twin.trigger("child", path))
+        events[0][2].update(naive.trigger("child", path))
     if what != "change":
         parent = paths.parent_of(path)
-        events.append((CHILDREN_CHANGED, parent, twin.trigger("child", parent)))
+        events.append((CHILDREN_CHANGED, parent, naive.trigger("child", parent)))
     return [event for event in events if event[2]]
 
 
-def register(watches: Watches[int], twin: NaiveWatches, what: str, path: bytes, watcher: int) -> None:
+def register(watches: Watches[int], naive: NaiveWatches, what: str, path: bytes, watcher: int) -> None:
     if what == "data":
         watches.watch_data(path, watcher)
-        twin.add("data", path, watcher, "standard")
+        naive.add("data", path, watcher, "standard")
     elif what == "child":
         watches.watch_children(path, watcher)
-        twin.add("child", path, watcher, "standard")
+        naive.add("child", path, watcher, "standard")
     else:
         watches.add_persistent(path, watcher, recursive=what == "recursive")
         for table in ["data"] if what == "recursive" else ["data", "child"]:
-            twin.add(table, path, watcher, what)
+            naive.add(table, path, watcher, what)
 
 
 @given(st.lists(STEPS, max_size=40))
 def test_any_history_fires_what_the_naive_model_fires(steps: list[tuple[str, bytes, int]]) -> None:
     watches: Watches[int] = Watches()
-    twin = NaiveWatches()
+    naive = NaiveWatches()
     for what, path, watcher in steps:
         if what in ("create", "change", "delete"):
             parent = paths.parent_of(path)
@@ -301,16 +301,16 @@ def test_any_history_fires_what_the_naive_model_fires(steps: list[tuple[str, byt
             else:
                 events = watches.changed(path)
             assert all(len(event.watchers) == len(set(event.watchers)) for event in events)
-            assert [(e.event_type, e.path, set(e.watchers)) for e in events] == naive_events(twin, what, path)
+            assert [(e.event_type, e.path, set(e.watchers)) for e in events] == naive_events(naive, what, path)
         elif what == "drop":
             watches.drop(watcher)
-            twin.drop(watcher)
+            naive.drop(watcher)
         elif what.startswith("remove"):
             kind = int(what[-1])
             found = watches.has(path, watcher, kind)
-            assert watches.remove(path, watcher, kind) == found == twin.remove(path, watcher, kind)
+            assert watches.remove(path, watcher, kind) == found == naive.remove(path, watcher, kind)
         else:
-            register(watches, twin, what, path, watcher)
-        assert watches.watch_count == len({r[:3] for r in twin.registrations})
-        assert watches.paths_watched == len({r[1] for r in twin.registrations if r[0] == "data"})
-        assert watches.total == len({r[1:3] for r in twin.registrations if r[0] == "data"})
+            register(watches, naive, what, path, watcher)
+        assert watches.watch_count == len({r[:3] for r in naive.registrations})
+        assert watches.paths_watched == len({r[1] for r in naive.registrations if r[0] == "data"})
+        assert watches.total == len({r[1:3] for r in naive.registrations if r[0] == "data"})

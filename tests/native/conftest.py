@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="session", autouse=True)
 def extension() -> Extension:
-    assert not native.error, "the passes are built, but do not fit the Python"
+    assert not native.error, "the C extension is built, but does not match the Python code"
     if native.extension is None:
-        pytest.skip("the compiled passes are not built from these sources, or are switched off")
+        pytest.skip("the C extension is not built from these sources, or is switched off")
     return native.extension

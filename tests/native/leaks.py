@@ -10,7 +10,7 @@ import sys
 from array import array
 from itertools import product
 
-from tests.native.play import Play
+from tests.native.scenario import Scenario
 from zkstore import native
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.paths import ROOT
@@ -21,10 +21,10 @@ from zkstore.replica.role import UNKNOWN_TXN
 SHARED = None, True, False, 0, 1, 5, b"", (), ROOT, OPEN_ACL, UNKNOWN_TXN, Proposal, ClientConnection
 
 
-def play_and_count(counts: array[int]) -> None:
+def run_and_count(counts: array[int]) -> None:
     """An array holds no objects, so the counts do not count themselves."""
     for seed, has_learner in product(range(3), (False, True)):
-        list(Play(seed, has_learner=has_learner, oddness=0.1).steps(50))
+        list(Scenario(seed, has_learner=has_learner, oddness=0.1).steps(50))
     sys._clear_type_cache()
     gc.collect()
     counts[:] = array("q", [sys.getallocatedblocks(), *map(sys.getrefcount, SHARED)])
@@ -34,5 +34,5 @@ if __name__ == "__main__":
     assert native.extension is not None
     before, after = array("q", [0]), array("q", [0])
     for counts in (before, after) * 3:  # The interpreter fills its caches in the first rounds.
-        play_and_count(counts)
+        run_and_count(counts)
     sys.stdout.write(" ".join(str(late - early) for early, late in zip(before, after, strict=True)))

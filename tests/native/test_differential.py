@@ -12,8 +12,8 @@ import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
-from tests.native.likeness import Excuses, UnlikeError, assert_alike
-from tests.native.play import Play
+from tests.native.deep_compare import DifferenceError, Normalisers, assert_deep_equal
+from tests.native.scenario import Scenario
 from tests.trials import IN_CI
 from zkstore import limits
 from zkstore.replica import compiled, learning
@@ -21,7 +21,7 @@ from zkstore.replica.clients import requests
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.replica import Replica
 
-EXCUSES: Excuses = {
+NORMALISERS: Normalisers = {
     # The switch itself.
     "ReplicaState.extension": lambda _: None,
     "Replica._serve_all": lambda _: None,
@@ -60,13 +60,13 @@ def low_limits() -> Iterator[None]:
         compiled.bind(Replica)
 
 
-def play_twins(seed: int | str, count: int = 50, **how: Any) -> None:
-    quick, plain = Play(seed, compiled=True, **how), Play(seed, compiled=False, **how)
-    assert quick.leader.extension is not None and plain.leader.extension is None
-    for number, (step, _) in enumerate(zip(quick.steps(count), plain.steps(count), strict=True)):
+def run_both(seed: int | str, count: int = 50, **how: Any) -> None:
+    native, plain = Scenario(seed, compiled=True, **how), Scenario(seed, compiled=False, **how)
+    assert native.leader.extension is not None and plain.leader.extension is None
+    for number, (step, _) in enumerate(zip(native.steps(count), plain.steps(count), strict=True)):
         try:
-            assert_alike(quick.state(), plain.state(), EXCUSES)
-        except UnlikeError as error:
+            assert_deep_equal(native.state(), plain.state(), NORMALISERS)
+        except DifferenceError as error:
             error.add_note(f"after step {number}, {step}; the compiled side is named first")
             raise
 
@@ -76,7 +76,7 @@ def play_twins(seed: int | str, count: int = 50, **how: Any) -> None:
 @settings(max_examples=8 if IN_CI else 2, phases=[Phase.generate])
 @given(seed=st.integers(0, 1 << 32))
 def test_c_and_python_have_the_same_state_after_every_step(kind: str, has_learner: bool, seed: int) -> None:
-    play_twins(f"{kind} {seed}", has_learner=has_learner, oddness=(0.15, 0.05, 0.3)[seed % 3], **KINDS[kind])
+    run_both(f"{kind} {seed}", has_learner=has_learner, oddness=(0.15, 0.05, 0.3)[seed % 3], **KINDS[kind])
 
 
 @pytest.mark.parametrize("has_learner", [False, True], ids=["alone", "with a learner"])
@@ -84,11 +84,13 @@ def test_c_and_python_have_the_same_state_after_every_step(kind: str, has_learne
 @given(seed=st.integers(0, 1 << 32))
 def test_c_and_python_pause_at_the_same_request(has_learner: bool, seed: int) -> None:
     with low_limits():
-        play_twins(seed, has_learner=has_learner, oddness=(0.03, 0.15)[seed % 2])
+        run_both(seed, has_learner=has_learner, oddness=(0.03, 0.15)[seed % 2])
 
 
 @pytest.mark.parametrize("has_learner", [False, True], ids=["alone", "with a learner"])
-def test_the_extension_does_much_of_the_work_in_these_scenarios(monkeypatch: pytest.MonkeyPatch, has_learner: bool) -> None:
+def test_the_extension_does_much_of_the_work_in_these_scenarios(
+    monkeypatch: pytest.MonkeyPatch, has_learner: bool
+) -> None:
     in_python: Counter[bool] = Counter()
     propose_set = LeaderRole.propose_set
 
@@ -99,14 +101,14 @@ def test_the_extension_does_much_of_the_work_in_these_scenarios(monkeypatch: pyt
     monkeypatch.setattr(LeaderRole, "propose_set", counting)
     for seed in range(5):
         for is_compiled in (True, False):
-            list(Play(seed, has_learner=has_learner, oddness=0.05, compiled=is_compiled).steps(50))
+            list(Scenario(seed, has_learner=has_learner, oddness=0.05, compiled=is_compiled).steps(50))
     assert in_python[True] < 0.7 * in_python[False]
 
 
 def test_the_comparison_finds_a_difference_deep_inside() -> None:
-    one, other = (Play(1, has_learner=False, oddness=0.0) for _ in range(2))
+    one, other = (Scenario(1, has_learner=False, oddness=0.0) for _ in range(2))
     list(one.steps(10)), list(other.steps(10))
-    assert_alike(one.state(), other.state(), EXCUSES)
+    assert_deep_equal(one.state(), other.state(), NORMALISERS)
     next(iter(other.leader.tracker._sessions.values())).touched_ms += 1
-    with pytest.raises(UnlikeError, match="touched_ms"):
-        assert_alike(one.state(), other.state(), EXCUSES)
+    with pytest.raises(DifferenceError, match="touched_ms"):
+        assert_deep_equal(one.state(), other.state(), NORMALISERS)

@@ -16,7 +16,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.native import leaks
-from tests.native.play import Frames, Play
+from tests.native.scenario import Frames, Scenario
 from tests.trials import trials
 from zkstore.model.tree import sum_up
 from zkstore.replica.connection import ClientConnection
@@ -63,10 +63,10 @@ def test_a_segment_is_summed_up_as_in_python(
 # --- misuse ---------------------------------------------------------------------------------------
 
 
-def busy_play(*, has_learner: bool = False) -> Play:
-    play = Play(1, has_learner=has_learner, oddness=0)
-    list(play.steps(0))
-    return play
+def busy_scenario(*, has_learner: bool = False) -> Scenario:
+    scenario = Scenario(1, has_learner=has_learner, oddness=0)
+    list(scenario.steps(0))
+    return scenario
 
 
 def plain_requests() -> bytes:
@@ -75,20 +75,20 @@ def plain_requests() -> bytes:
     return say.get_data(b"/a") + writes
 
 
-def ask_and_finish(play: Play) -> None:
-    for guest in play.guests:
-        guest.replica.receive(guest.connection, plain_requests())
-    play.finish()
+def ask_and_finish(scenario: Scenario) -> None:
+    for client in scenario.clients:
+        client.replica.receive(client.connection, plain_requests())
+    scenario.finish()
 
 
 def test_a_wrong_argument_raises(extension: Extension) -> None:
-    play = busy_play()
-    replica, connection = play.leader, play.guests[0].connection
+    scenario = busy_scenario()
+    replica, connection = scenario.leader, scenario.clients[0].connection
     replica.receive(connection, plain_requests())
     calls: dict[str, tuple[object, ...]] = {
         "serve_all": (replica, [(connection, plain_requests() + b"\0")], print),
         "commit_all": (replica, replica._commits, [Proposal(UNKNOWN_TXN, None, 0, 0, 0)], 100),
-        "take_forwards": (replica, play.leading, 1, 2, ((0,) * 8,), max),
+        "take_forwards": (replica, scenario.leading, 1, 2, ((0,) * 8,), max),
         "sum_up": ({b"/": b""}, {}, {}),
         "receive_all": ([(1, 1)], {None: None}, print),
         "send_all": ([connection], {None: None}),
@@ -109,22 +109,22 @@ def test_a_wrong_argument_raises(extension: Extension) -> None:
 @pytest.mark.thorough
 @pytest.mark.parametrize("has_learner", [False, True])
 def test_a_slot_that_is_empty_or_holds_something_else_never_crashes(has_learner: bool) -> None:
-    def owners(play: Play) -> list[Any]:
-        replica = play.replicas[-1]
-        connection = next(guest.connection for guest in play.guests if guest.replica is replica)
+    def owners(scenario: Scenario) -> list[Any]:
+        replica = scenario.replicas[-1]
+        connection = next(client.connection for client in scenario.clients if client.replica is replica)
         return [replica, replica.role, replica.tree, replica.outstanding, replica.tracker, connection]
 
     raised = 0
-    for index, owner in enumerate(owners(busy_play(has_learner=has_learner))):
+    for index, owner in enumerate(owners(busy_scenario(has_learner=has_learner))):
         slots = [slot for base in type(owner).__mro__ for slot in vars(base).get("__slots__", ())]
         for slot, is_empty in product(slots, (True, False)):
-            play = busy_play(has_learner=has_learner)
+            scenario = busy_scenario(has_learner=has_learner)
             if is_empty:
-                delattr(owners(play)[index], slot)
+                delattr(owners(scenario)[index], slot)
             else:
-                setattr(owners(play)[index], slot, 1.5j)
+                setattr(owners(scenario)[index], slot, 1.5j)
             try:
-                ask_and_finish(play)
+                ask_and_finish(scenario)
             except (TypeError, AttributeError, SystemError, AssertionError, ValueError, struct.error):
                 raised += 1
     assert raised > 50
@@ -134,17 +134,18 @@ def test_a_class_without_the_slots_or_an_unknown_name_binds_nothing(extension: E
     for names in ({"Conversation": Proposal}, {"Conversation": 1}, {"Proposal": Proposal, "Nothing": 1}):
         with pytest.raises(TypeError):
             extension.bind(**names, ROOT=None)
-    play = busy_play()
-    connection: ClientConnection = play.guests[0].connection
-    play.leader.receive(connection, Frames().create(b"/new"))
-    play.finish()
-    assert b"/new" in play.leader.tree.children[b"/"]
+    scenario = busy_scenario()
+    connection: ClientConnection = scenario.clients[0].connection
+    scenario.leader.receive(connection, Frames().create(b"/new"))
+    scenario.finish()
+    assert b"/new" in scenario.leader.tree.children[b"/"]
 
 
 def test_a_function_raises_before_anything_is_bound(extension: Extension) -> None:
     program = (
         "import importlib.util, sys\n"
-        "extension = importlib.util.module_from_spec(importlib.util.spec_from_file_location('_extension', sys.argv[1]))\n"
+        "spec = importlib.util.spec_from_file_location('_extension', sys.argv[1])\n"
+        "extension = importlib.util.module_from_spec(spec)\n"
         "for call in 'sum_up({b\"/\": None}, {}, {})', 'receive_all([], {}, id)', 'serve_all(1, [(1, 1)], print)':\n"
         "    try: eval('extension.' + call)\n"
         "    except TypeError: print('raised')\n"
@@ -169,11 +170,11 @@ def test_any_allocation_may_fail(has_learner: bool) -> None:
     hooks = pytest.importorskip("_testcapi", reason="this Python cannot make allocations fail")
     failures = 0
     for number in range(0, 600, 600 // trials(300)):
-        play = busy_play(has_learner=has_learner)
+        scenario = busy_scenario(has_learner=has_learner)
         try:
             with suppress(SystemError):  # The interpreter itself loses some of its MemoryErrors.
                 hooks.set_nomemory(number, number + 1)
-                ask_and_finish(play)
+                ask_and_finish(scenario)
         except MemoryError:
             failures += 1
         finally:

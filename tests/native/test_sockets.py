@@ -42,7 +42,7 @@ def port_with(count: int) -> Iterator[tuple[World, list[socket.socket], list[Cli
         yield world, clients, list(world.port.clients.values())
 
 
-def story(seed: int) -> list[object]:
+def transcript(seed: int) -> list[object]:
     """Return what the clients read, and the port's state for each, after every round."""
     random = Random(seed)
     told: list[object] = []
@@ -78,9 +78,9 @@ def story(seed: int) -> list[object]:
 
 @pytest.mark.parametrize("seed", range(trials(8)))
 def test_the_port_does_the_same_both_ways(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
-    compiled = story(seed)
+    compiled = transcript(seed)
     monkeypatch.setattr(native, "extension", None)
-    for one, other in zip(compiled, story(seed), strict=True):
+    for one, other in zip(compiled, transcript(seed), strict=True):
         assert one == other
 
 

@@ -147,7 +147,7 @@ def test_a_missing_terminator_is_refused() -> None:
         MultiRequest.decode(Reader(WRITES.encode().removesuffix(TERMINATOR)))
 
 
-def test_requests_and_answers_cut_anywhere_are_refused() -> None:
+def test_requests_and_replies_cut_anywhere_are_refused() -> None:
     request, response = WRITES.encode(), RESULTS.encode()
     for end in range(len(request)):
         with pytest.raises((TruncatedRecordError, MarshallingError)):

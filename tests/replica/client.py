@@ -51,7 +51,7 @@ T = TypeVar("T")
 SESSION_TIMEOUT_MS = 30_000
 
 
-class Answer(NamedTuple):
+class Reply(NamedTuple):
     """One reply, with its body still encoded."""
 
     xid: int
@@ -99,7 +99,7 @@ class Answer(NamedTuple):
         return set(WhoAmIResponse.decode(Reader(self.body)).identities)
 
 
-class Told(NamedTuple):
+class WatchEvent(NamedTuple):
     """One watch event."""
 
     type: int
@@ -222,7 +222,7 @@ class Sending(Verbs[int]):
         return self._client.request(opcode, body)
 
 
-class Client(Verbs[Answer]):
+class Client(Verbs[Reply]):
     """One connection. Each method sends a request, lets the disk finish, and returns the reply. See also `send`."""
 
     def __init__(self, world: World, host: str, port: int) -> None:
@@ -233,7 +233,7 @@ class Client(Verbs[Answer]):
         self.password = bytes(16)
         self.timeout_ms = 0
         self._xid = 0
-        self._events: list[Told] = []
+        self._events: list[WatchEvent] = []
 
     @property
     def is_blocked(self) -> bool:
@@ -270,12 +270,12 @@ class Client(Verbs[Answer]):
 
     # --- the handshake ----------------------------------------------------------------------------
 
-    def greet(self, **changes: Any) -> None:
+    def send_connect(self, **changes: Any) -> None:
         """Send a ConnectRequest, for a new session unless `changes` say otherwise."""
         request = ConnectRequest(0, 0, SESSION_TIMEOUT_MS, 0, bytes(16), False)._replace(**changes)
         self.receive(jute.buffer(request.encode()))
 
-    def greeted(self) -> ConnectResponse:
+    def connect_response(self) -> ConnectResponse:
         """Return the ConnectResponse, which must be the only output."""
         (frame,) = self.frames()
         response = ConnectResponse.decode(Reader(frame))
@@ -285,16 +285,16 @@ class Client(Verbs[Answer]):
 
     def connect(self, **changes: Any) -> Client:
         """Perform a whole handshake."""
-        self.greet(**changes)
+        self.send_connect(**changes)
         self.world.run_disk()
-        self.greeted()
+        self.connect_response()
         return self
 
     def reconnect(self, **changes: Any) -> Client:
         """Return a new connection for the same session."""
-        return self.world.stranger().connect(**{"session_id": self.session_id, "password": self.password, **changes})
+        return self.world.raw_client().connect(**{"session_id": self.session_id, "password": self.password, **changes})
 
-    def vanish(self) -> None:
+    def disconnect(self) -> None:
         """Break the connection."""
         self.connection.on_socket_closed()
 
@@ -307,45 +307,45 @@ class Client(Verbs[Answer]):
         self.receive(jute.buffer(jute.int32(xid) + jute.int32(opcode) + body))
         return xid
 
-    def take(self) -> list[Answer | Told]:
+    def take(self) -> list[Reply | WatchEvent]:
         """Return the replies and events since the last call, in the order in which they were sent."""
-        taken: list[Answer | Told] = []
+        taken: list[Reply | WatchEvent] = []
         for frame in self.frames():
             reader = Reader(frame)
             xid, zxid, code = ReplyHeader.decode(reader)
             if xid == XID_NOTIFICATION:
                 event = WatcherEvent.decode(reader)
                 assert (code, event.state, reader.remaining) == (0, 3, 0)
-                taken.append(Told(event.type, event.path, zxid))
+                taken.append(WatchEvent(event.type, event.path, zxid))
             else:
-                taken.append(Answer(xid, zxid, code, frame[16:]))
+                taken.append(Reply(xid, zxid, code, frame[16:]))
         return taken
 
-    def answers(self) -> list[Answer]:
+    def replies(self) -> list[Reply]:
         """Like `take`, but return only the replies. The events stay available through `events`."""
         taken = self.take()
-        self._events += [item for item in taken if isinstance(item, Told)]
-        return [item for item in taken if isinstance(item, Answer)]
+        self._events += [item for item in taken if isinstance(item, WatchEvent)]
+        return [item for item in taken if isinstance(item, Reply)]
 
     def events(self) -> list[tuple[int, bytes | None]]:
         """Return the type and path of all events since the last call, in order."""
-        self._events += [item for item in self.take() if isinstance(item, Told)]
+        self._events += [item for item in self.take() if isinstance(item, WatchEvent)]
         events, self._events = self._events, []
         return [(event.type, event.path) for event in events]
 
-    def _do(self, opcode: int, body: bytes) -> Answer:
-        before = self.answers()
+    def _do(self, opcode: int, body: bytes) -> Reply:
+        before = self.replies()
         assert not before, f"nobody took {before}"
         xid = self.request(opcode, body)
         self.world.run_disk()
-        (reply,) = self.answers()
+        (reply,) = self.replies()
         assert reply.xid == xid
         return reply
 
     def add_auth(self, scheme: str, credential: bytes | None) -> int:
         """Send an auth packet, and return the code of its reply."""
         self.request(Opcode.AUTH, AuthPacket(0, scheme, credential).encode(), xid=XID_AUTH)
-        (reply,) = self.answers()
+        (reply,) = self.replies()
         assert (reply.xid, reply.zxid, reply.body) == (XID_AUTH, 0, b"")
         return reply.code
 
@@ -356,5 +356,5 @@ class Client(Verbs[Answer]):
     def children2(self, path: bytes) -> Children2Response:
         return Children2Response.decode(Reader(self.get_children2(path).body))
 
-    def created2(self, reply: Answer) -> CreatedResponse:
+    def created2(self, reply: Reply) -> CreatedResponse:
         return CreatedResponse.decode(Reader(reply.body))

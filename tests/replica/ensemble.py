@@ -108,13 +108,13 @@ class Host(harness.Node):
 
     # --- for clients ------------------------------------------------------------------------------
 
-    def stranger(self, host: str = "127.0.0.1") -> Client:
+    def raw_client(self, host: str = "127.0.0.1") -> Client:
         """Return a connected client that has not sent its handshake."""
         return Client(self, host, next(self._ports))  # type: ignore[arg-type]
 
     def client(self, host: str = "127.0.0.1", **changes: Any) -> Client:
         """Return a client with a new session."""
-        return self.stranger(host).connect(**changes)
+        return self.raw_client(host).connect(**changes)
 
     def run_disk(self) -> None:
         """Complete everything that is in flight in the ensemble."""

@@ -32,9 +32,9 @@ def test_reads_after_own_writes_wait_and_see_exactly_their_state(client: Client)
         client.send.get_data(b"/a"),
         client.send.get_data(b"/a"),
     ]
-    assert client.answers() == []
+    assert client.replies() == []
     client.world.run_disk()
-    first, read_1, second, read_2, read_2_again = replies = client.answers()
+    first, read_1, second, read_2, read_2_again = replies = client.replies()
     assert [reply.xid for reply in replies] == sent
     assert (read_1.data, read_1.zxid, read_1.stat) == (b"1", first.zxid, first.stat)
     assert (read_2.data, read_2.zxid, read_2.stat) == (b"2", second.zxid, second.stat)
@@ -51,7 +51,7 @@ def test_a_read_between_creates_sees_the_parent_as_it_is_then(client: Client, da
         client.send.exists(b"/p")
         client.send.exists(b"/p/%d" % number)
     client.world.run_disk()
-    stats = [reply.stat for reply in client.answers() if len(reply.body) == STAT_BYTES]
+    stats = [reply.stat for reply in client.replies() if len(reply.body) == STAT_BYTES]
     assert [stat.num_children for stat in stats] == [1, 1, 2, 1, 3, 1, 4, 1]
     assert [stat.cversion for stat in stats] == [1, 1, 2, 1, 3, 1, 4, 1]
 
@@ -62,7 +62,7 @@ def test_other_connections_do_not_wait_and_see_what_is_committed(client: Client)
     client.send.set_data(b"/a", b"new")
     client.world.seal()
     other.send.get_data(b"/a")
-    (reply,) = other.answers()
+    (reply,) = other.replies()
     assert reply.data == b"old"
     client.world.finish()
     assert other.get_data(b"/a").data == b"new"
@@ -73,13 +73,13 @@ def test_a_failed_write_is_answered_in_its_turn_and_takes_a_zxid(client: Client)
     client.send.create(b"/a")
     client.send.create(b"/b")
     client.world.run_disk()
-    created, failed, next_created = client.answers()
+    created, failed, next_created = client.replies()
     assert [created.code, failed.code, next_created.code] == [0, -110, 0]
     assert [created.zxid, failed.zxid, next_created.zxid] == [2, 3, 4]
     assert client.stat(b"/b").czxid == 4
 
 
-def test_answers_to_reads_carry_the_last_applied_zxid(client: Client) -> None:
+def test_replies_to_reads_carry_the_last_applied_zxid(client: Client) -> None:
     client.create(b"/a")
     for reply in (client.get_data(b"/a"), client.get_data(b"/none"), client.exists(b"/a"), client.who_am_i()):
         assert reply.zxid == 2
@@ -91,9 +91,9 @@ def test_writes_are_applied_as_far_as_the_disk_has_come(client: Client) -> None:
     client.send.create(b"/b")
     client.world.seal()
     client.world.finish()
-    assert [reply.path for reply in client.answers()] == [b"/a"]
+    assert [reply.path for reply in client.replies()] == [b"/a"]
     client.world.finish()
-    assert [reply.path for reply in client.answers()] == [b"/b"]
+    assert [reply.path for reply in client.replies()] == [b"/b"]
 
 
 def test_one_report_of_the_disk_may_cover_several_segments(client: Client) -> None:
@@ -105,7 +105,7 @@ def test_one_report_of_the_disk_may_cover_several_segments(client: Client) -> No
     client.world.replica.commit_to(last.last_zxid)
     client.world.segments += client.world.sealed
     client.world.sealed.clear()
-    assert [reply.path for reply in client.answers()] == [b"/a", b"/b"]
+    assert [reply.path for reply in client.replies()] == [b"/a", b"/b"]
 
 
 # --- pings and syncs ------------------------------------------------------------------------------
@@ -114,7 +114,7 @@ def test_one_report_of_the_disk_may_cover_several_segments(client: Client) -> No
 def test_a_ping_does_not_wait_for_the_disk(client: Client) -> None:
     client.send.create(b"/a")
     client.request(Opcode.PING, b"", xid=XID_PING)
-    (reply,) = client.answers()
+    (reply,) = client.replies()
     assert reply == (XID_PING, 1, 0, b"")
 
 
@@ -124,16 +124,16 @@ def test_sync_echoes_any_path(client: Client, path: bytes | None) -> None:
     assert (reply.code, reply.path) == (0, path)
 
 
-def test_sync_waits_for_what_others_have_under_way(client: Client) -> None:
+def test_sync_waits_for_what_others_have_in_flight(client: Client) -> None:
     other = client.world.client()
     client.create(b"/a", b"old")
     client.send.set_data(b"/a", b"new")
     other.send.sync(b"/a")
     other.send.get_data(b"/a")
     client.world.seal()
-    assert other.answers() == []
+    assert other.replies() == []
     client.world.finish()
-    synced, read = other.answers()
+    synced, read = other.replies()
     assert (synced.zxid, read.data) == (3 + 1, b"new")
 
 
@@ -144,7 +144,7 @@ def test_a_sync_between_two_writes_of_one_segment_is_answered_between_them(clien
     client.send.set_data(b"/a", b"2")
     client.send.sync(b"/a")
     client.world.run_disk()
-    created, synced, read, changed, synced_again = client.answers()
+    created, synced, read, changed, synced_again = client.replies()
     assert (created.zxid, synced.zxid, read.zxid, read.data) == (2, 2, 2, b"1")
     assert (changed.zxid, synced_again.zxid) == (3, 3)
 
@@ -156,7 +156,7 @@ def test_a_sync_does_not_wait_for_what_came_later(client: Client) -> None:
     client.world.seal()
     client.send.create(b"/b")
     client.world.finish()
-    assert len(other.answers()) == 1
+    assert len(other.replies()) == 1
     client.world.run_disk()
 
 
@@ -164,19 +164,19 @@ def test_a_sync_of_a_client_that_left_harms_nobody(client: Client) -> None:
     other = client.world.client()
     client.send.create(b"/a")
     other.send.sync(b"/a")
-    other.vanish()
+    other.disconnect()
     client.world.run_disk()
-    assert len(client.answers()) == 1
+    assert len(client.replies()) == 1
     assert other.output() == b""
 
 
-# --- what is malformed ----------------------------------------------------------------------------
+# --- malformed requests ---------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("opcode", [*sorted(NEVER_A_CLIENTS), 10, 23, 99, 108, 1 << 30])
 def test_an_unknown_opcode_is_answered_and_the_connection_goes_on(client: Client, opcode: int) -> None:
     xid = client.request(opcode, b"")
-    (reply,) = client.answers()
+    (reply,) = client.replies()
     assert reply == (xid, -1, -6, b"")
     assert client.exists(b"/").code == 0
 
@@ -189,7 +189,7 @@ def test_an_unknown_opcode_is_answered_and_the_connection_goes_on(client: Client
 def test_a_malformed_body_is_answered_and_the_connection_goes_on(client: Client, opcode: int, body: bytes) -> None:
     xid = client.request(opcode, body)
     client.world.run_disk()
-    (reply,) = client.answers()
+    (reply,) = client.replies()
     assert (reply.xid, reply.code, reply.body) == (xid, -5, b"")
     assert client.exists(b"/").code == 0
 
@@ -214,7 +214,7 @@ def test_a_malformed_body_is_answered_and_the_connection_goes_on(client: Client,
 def test_nulls_and_numbers_out_of_range_are_marshalling_errors(client: Client, opcode: int, body: bytes) -> None:
     client.request(opcode, body)
     client.world.run_disk()
-    (reply,) = client.answers()
+    (reply,) = client.replies()
     assert reply.code == -5
 
 
@@ -232,7 +232,7 @@ def test_a_null_path_is_a_bad_one_or_one_that_nobody_watches(
 ) -> None:
     client.request(opcode, body)
     client.world.run_disk()
-    (reply,) = client.answers()
+    (reply,) = client.replies()
     assert reply.code == code
 
 
@@ -240,17 +240,17 @@ def test_a_reconfig_is_refused_and_takes_a_zxid(client: Client) -> None:
     before = client.exists(b"/").zxid
     xid = client.request(Opcode.RECONFIG, jute.NULL * 3 + jute.int64(-1))
     client.world.run_disk()
-    assert client.answers() == [(xid, before + 1, -123, b"")]
+    assert client.replies() == [(xid, before + 1, -123, b"")]
 
 
 def test_an_auth_packet_s_xid_comes_back(client: Client) -> None:
     client.request(Opcode.AUTH, AuthPacket(0, "digest", b"user:secret").encode(), xid=77)
-    assert client.answers() == [(77, 0, 0, b"")]
+    assert client.replies() == [(77, 0, 0, b"")]
 
 
 @pytest.mark.parametrize("opcode", sorted(ENDED_BY_A_BAD_BODY))
 @pytest.mark.parametrize("body", [b"", b"\0\0", b"\0\0\0\x05abc"])
-def test_a_malformed_packet_of_a_login_ends_the_conversation_without_an_answer(
+def test_a_malformed_packet_of_a_login_ends_the_connection_without_a_reply(
     client: Client, opcode: int, body: bytes
 ) -> None:
     client.request(opcode, body)
@@ -262,20 +262,20 @@ def test_a_malformed_packet_of_a_login_ends_the_conversation_without_an_answer(
 def test_a_sasl_token_gets_a_null_one_at_once_because_nobody_can_log_in(client: Client, token: bytes) -> None:
     client.send.create(b"/a")
     xid = client.request(Opcode.SASL, jute.buffer(token))
-    assert client.answers() == [(xid, 0, 0, jute.NULL)]
+    assert client.replies() == [(xid, 0, 0, jute.NULL)]
     client.world.run_disk()
-    assert [reply.code for reply in client.answers()] == [0]
+    assert [reply.code for reply in client.replies()] == [0]
 
 
-def test_a_client_that_answers_a_null_token_with_another_is_hung_up_on(client: Client) -> None:
+def test_a_client_that_answers_a_null_token_with_another_is_disconnected(client: Client) -> None:
     client.request(Opcode.SASL, jute.buffer(b""))
-    assert len(client.answers()) == 1
+    assert len(client.replies()) == 1
     client.request(Opcode.SASL, jute.buffer(b""))
     assert client.is_ended
     assert client.output() == b""
 
 
-def test_a_sasl_packet_without_a_token_ends_the_conversation(client: Client) -> None:
+def test_a_sasl_packet_without_a_token_ends_the_connection(client: Client) -> None:
     client.request(Opcode.SASL, jute.NULL)
     assert client.is_ended
     assert client.output() == b""
@@ -284,11 +284,11 @@ def test_a_sasl_packet_without_a_token_ends_the_conversation(client: Client) -> 
 def test_bytes_after_the_last_field_are_ignored(client: Client) -> None:
     client.request(Opcode.EXISTS, jute.buffer(b"/") + b"\0" + b"more")
     client.request(Opcode.GET_DATA, jute.buffer(b"/") + b"\0" + b"more")
-    assert [reply.code for reply in client.answers()] == [0, 0]
+    assert [reply.code for reply in client.replies()] == [0, 0]
 
 
 @pytest.mark.parametrize("length", [-1, -(1 << 31), 0, 7, limits.FRAME_BYTES_MAX + 1, (1 << 31) - 1])
-def test_a_frame_of_impossible_length_ends_the_conversation_with_a_reason(client: Client, length: int) -> None:
+def test_a_frame_of_impossible_length_ends_the_connection_with_a_reason(client: Client, length: int) -> None:
     client.receive(jute.int32(length))
     assert client.is_ended
     assert str(length) in (client.connection.end_reason or "")
@@ -298,7 +298,7 @@ def test_a_frame_of_impossible_length_ends_the_conversation_with_a_reason(client
 def test_what_came_before_an_impossible_frame_is_answered(client: Client) -> None:
     client.send.exists(b"/")
     client.receive(jute.int32(-1))
-    assert len(client.answers()) == 1
+    assert len(client.replies()) == 1
 
 
 def test_the_largest_frame_is_still_served(client: Client) -> None:
@@ -315,7 +315,7 @@ def test_the_largest_frame_may_be_set(make_world: type[World]) -> None:
     assert small.is_ended
 
 
-# --- ends -----------------------------------------------------------------------------------------
+# --- closing --------------------------------------------------------------------------------------
 
 
 def test_closing_is_answered_and_what_follows_it_is_dropped(client: Client) -> None:
@@ -323,7 +323,7 @@ def test_closing_is_answered_and_what_follows_it_is_dropped(client: Client) -> N
     client.send.create(b"/never")
     assert client.connection.state == ConnectionState.CLOSING
     client.world.run_disk()
-    (reply,) = client.answers()
+    (reply,) = client.replies()
     assert (reply.zxid, reply.code, reply.body) == (2, 0, b"")
     assert client.is_ended
     assert client.connection.end_reason is None
@@ -335,13 +335,13 @@ def test_reads_before_the_close_are_answered_before_it(client: Client) -> None:
     client.send.get_data(b"/a")
     client.send.close()
     client.world.run_disk()
-    assert [reply.code for reply in client.answers()] == [0, 0, 0]
+    assert [reply.code for reply in client.replies()] == [0, 0, 0]
 
 
-def test_a_connection_that_is_lost_forgets_its_answers_but_not_its_writes(client: Client) -> None:
+def test_a_connection_that_is_lost_forgets_its_replies_but_not_its_writes(client: Client) -> None:
     client.send.create(b"/a")
     client.send.get_data(b"/a")
-    client.vanish()
+    client.disconnect()
     client.world.run_disk()
     assert client.output() == b""
     assert b"/a" in client.world.tree.records
@@ -359,18 +359,18 @@ def test_a_connection_with_bytes_to_send_is_ready(client: Client) -> None:
     assert list(client.world.replica.ready) == [client.connection, other.connection]
 
 
-def test_a_slow_reader_of_answers_is_not_read(client: Client) -> None:
+def test_a_slow_reader_of_replies_is_not_read(client: Client) -> None:
     client.create(b"/a", bytes(1 << 19))
     request = jute.buffer(jute.int32(1) + jute.int32(Opcode.GET_DATA) + jute.buffer(b"/a") + b"\0")
     client.receive(request * 4)
     connection = client.connection
     assert client.is_blocked
-    answered = len(client.answers())
+    answered = len(client.replies())
     assert answered == 2
     while client.is_blocked or connection.has_input:
-        answered += len(client.answers())
+        answered += len(client.replies())
         client.receive(b"")
-    assert answered + len(client.answers()) == 4
+    assert answered + len(client.replies()) == 4
 
 
 def test_a_slow_reader_of_events_is_cut_off(world: World) -> None:
@@ -395,10 +395,10 @@ def test_reads_after_a_write_cannot_fill_the_memory(client: Client) -> None:
     assert client.connection.out_bytes <= limits.UNSENT_BYTES_MAX + (2 << 20)
 
 
-# --- figures --------------------------------------------------------------------------------------
+# --- stats ----------------------------------------------------------------------------------------
 
 
-def test_a_conversation_counts_what_it_receives_and_sends(client: Client) -> None:
+def test_a_connection_counts_what_it_receives_and_sends(client: Client) -> None:
     connection = client.connection
     client.create(b"/a")
     client.world.replica.now_ms += 7
@@ -423,7 +423,7 @@ def test_a_client_that_only_reads_has_last_response_stats(client: Client) -> Non
     assert connection.last_latency_ms == 0
 
 
-def test_latency_is_from_reading_to_the_answer(client: Client) -> None:
+def test_latency_is_from_reading_to_the_reply(client: Client) -> None:
     client.send.create(b"/a")
     client.world.replica.now_ms += 25
     client.world.run_disk()

@@ -38,7 +38,7 @@ def limited() -> World:
     owner.create(b"/p")
     owner.multi(*(Ops.create(b"/p/%060d" % number) for number in range(1_000)))
     owner.close()
-    owner.vanish()
+    owner.disconnect()
     return world
 
 
@@ -160,7 +160,7 @@ def held_after(world: World, load: Load, connections: int, rounds: int) -> int:
 
     held = tracemalloc.get_traced_memory()[0]
     while greedy:
-        greedy.pop().vanish()
+        greedy.pop().disconnect()
     del client
     world.replica.ready.clear()
     assert world.replica.memory.counted_bytes < 20_000, "only the neighbour is counted now"
@@ -220,13 +220,13 @@ def test_a_mirror_without_memory_is_throttled_and_opens_when_there_is_room_again
     other.create(b"/quiet")
     fill_with_watches(client)
     xid = client.request(MIRROR, opening(1, b"/quiet"))
-    assert [(reply.xid, reply.code) for reply in client.answers()] == [(xid, THROTTLED)]
+    assert [(reply.xid, reply.code) for reply in client.replies()] == [(xid, THROTTLED)]
     assert not world.replica.mirrors.streams
     other.request(MIRROR, opening(1, b"/quiet"))
     assert list(world.replica.mirrors.streams) == [b"/quiet"]
 
 
-def test_an_answer_that_does_not_fit_is_refused_and_the_connection_goes_on(world: World) -> None:
+def test_a_reply_that_does_not_fit_is_refused_and_the_connection_goes_on(world: World) -> None:
     client = world.client()
     assert client.multi_read(*[Ops.get_data(b"/long")] * 30).code == SYSTEM_ERROR
     assert len(client.multi_read(*[Ops.get_data(b"/long")] * 10).results) == 10
@@ -238,10 +238,10 @@ def test_a_value_or_a_listing_that_waits_for_many_clients_counts_once(world: Wor
     for client in clients:
         client.send.get_data(b"/long")
         client.send.get_children2(b"/p")
-    assert [[reply.code for reply in client.answers()] for client in clients] == [[OK, OK]] * 60
+    assert [[reply.code for reply in client.replies()] for client in clients] == [[OK, OK]] * 60
 
 
-def test_the_answers_of_an_ended_connection_count_until_its_socket_is_closed(world: World) -> None:
+def test_the_replies_of_an_ended_connection_count_until_its_socket_is_closed(world: World) -> None:
     leaving, other = world.client(), world.client()
     leaving.send.multi_read(*[Ops.get_data(b"/long")] * 15)
     leaving.receive(jute.int32(-1))
@@ -254,7 +254,7 @@ def test_the_answers_of_an_ended_connection_count_until_its_socket_is_closed(wor
 def test_the_address_that_holds_the_most_yields_however_it_spreads_its_load(world: World) -> None:
     alone = world.client("10.0.0.1")
     alone.receive(jute.int32(1_000_000) + LONG * 3)
-    crowd = [world.stranger("10.0.0.2") for _ in range(30)]
+    crowd = [world.raw_client("10.0.0.2") for _ in range(30)]
     for each in crowd:
         each.receive(jute.int32(1_000_000) + LONG)
     assert not alone.is_ended
@@ -264,10 +264,10 @@ def test_the_address_that_holds_the_most_yields_however_it_spreads_its_load(worl
 def test_idle_connections_are_refused_before_they_cost_others_theirs(world: World) -> None:
     memory, accepted = world.replica.memory, []
     while memory.refusal_reason(limits.CONNECTION_BYTES) is None:
-        accepted.append(world.stranger())
+        accepted.append(world.raw_client())
     assert HELD_MAX // 2 < len(accepted) * limits.CONNECTION_BYTES < HELD_MAX
     assert not any(each.is_ended for each in accepted)
-    accepted.pop().vanish()
+    accepted.pop().disconnect()
     assert memory.refusal_reason(limits.CONNECTION_BYTES) is None
 
 

@@ -46,8 +46,8 @@ def test_grants_never_exceed_the_initial_tokens_plus_refills(tokens: int, fill_m
 def test_a_client_without_a_token_is_disconnected_and_may_come_again() -> None:
     world = World(throttle=TokenBucket(1, 1000, 1))
     world.client()
-    late = world.stranger()
-    late.greet()
+    late = world.raw_client()
+    late.send_connect()
     assert late.is_ended
     assert "connection_throttle_tokens" in (late.connection.end_reason or "")
     world.replica.now_ms += 1000
@@ -81,13 +81,13 @@ def test_a_resumed_session_costs_the_renewal_weight() -> None:
     client = world.client()
     world.replica.settings.throttle.take(world.replica.now_ms + 1_000_000)  # full, and empty again
     world.replica.now_ms += 2_000_000 - 1
-    client.vanish()
-    late = world.stranger()
-    late.greet()
+    client.disconnect()
+    late = world.raw_client()
+    late.send_connect()
     assert late.is_ended
     world.replica.now_ms += 1
     for _ in range(3):
         client.reconnect()
-    fourth = world.stranger()
-    fourth.greet(session_id=client.session_id, password=client.password)
+    fourth = world.raw_client()
+    fourth.send_connect(session_id=client.session_id, password=client.password)
     assert fourth.is_ended

@@ -104,7 +104,7 @@ def check_that_others_are_served(world: World) -> None:
 @given(data=st.binary(max_size=200))
 def test_random_bytes_in_place_of_a_handshake(make_world: type[World], data: bytes) -> None:
     world = make_world()
-    world.stranger().receive(data)
+    world.raw_client().receive(data)
     check_that_others_are_served(world)
 
 
@@ -113,7 +113,7 @@ def test_random_bytes_in_place_of_a_handshake(make_world: type[World], data: byt
 def test_random_bytes_in_place_of_requests(make_world: type[World], data: bytes) -> None:
     client = make_world().client()
     client.receive(data)
-    assert not client.is_ended or client.connection.end_reason or client.answers()
+    assert not client.is_ended or client.connection.end_reason or client.replies()
     check_that_others_are_served(client.world)
 
 
@@ -134,7 +134,7 @@ def test_requests_that_were_damaged_are_answered_one_by_one(
             expected.append(xid)
     was_cut = client.is_ended
     client.world.run_disk()
-    answered = [reply.xid for reply in client.answers() if reply.xid in expected]
+    answered = [reply.xid for reply in client.replies() if reply.xid in expected]
     assert was_cut or answered == expected
     check_that_others_are_served(client.world)
 
@@ -149,7 +149,7 @@ def test_bytes_in_pieces_are_as_good_as_whole(
     pieces = [stream[start:stop] for start, stop in zip([0, *cuts], [*cuts, len(stream)], strict=True)]
     outputs = []
     for chunks in (pieces, [stream], [stream[at : at + 1] for at in range(len(stream))]):
-        client = make_world().stranger()
+        client = make_world().raw_client()
         for chunk in chunks:
             client.receive(chunk)
         client.world.run_disk()
@@ -173,22 +173,22 @@ def set_bodies(draw: st.DrawFn) -> bytes:
 @given(bodies=st.lists(set_bodies(), min_size=1, max_size=12))
 def test_the_fast_path_of_a_set_matches_the_general_path(make_world: type[World], bodies: list[bytes]) -> None:
     outcomes = []
-    for is_quick in (True, False):
+    for is_fast_path in (True, False):
         world = make_world()
         client = world.client()
         client.create(b"/a")
         client.create(b"/mine", acl=((31, "ip", "127.0.0.1"),))
         client.get_data(b"/a", watch=True)
         for xid, body in enumerate(bodies, 1):
-            send_set(client, xid, body, is_quick)
+            send_set(client, xid, body, is_fast_path)
         world.run_disk()
         outcomes.append((client.output(), world.tree.records, world.replica.stats.proposals))
     assert outcomes[0] == outcomes[1]
 
 
-def send_set(client: Client, xid: int, body: bytes, is_quick: bool) -> None:
+def send_set(client: Client, xid: int, body: bytes, is_fast_path: bool) -> None:
     """Send the request through the fast path, or through the general path that it falls back to."""
-    if is_quick:
+    if is_fast_path:
         client.receive(framed((Opcode.SET_DATA, body), xid))
         return
     connection, replica = client.connection, client.world.replica

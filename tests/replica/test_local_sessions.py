@@ -40,8 +40,8 @@ def at(ensemble: Ensemble, place: str) -> Host:
 
 def back(host: Host, client: Client, password: bytes | None = None) -> Client:
     """Reconnect the client to this server, up to the reply to its handshake."""
-    again = host.stranger()
-    again.greet(session_id=client.session_id, password=client.password if password is None else password)
+    again = host.raw_client()
+    again.send_connect(session_id=client.session_id, password=client.password if password is None else password)
     host.world.settle()
     return again
 
@@ -118,7 +118,7 @@ def test_the_order_of_a_connections_requests_holds_across_the_upgrade(ensemble: 
     client.send.close()
     ensemble.settle()
 
-    replies = client.answers()
+    replies = client.replies()
     assert [reply.xid for reply in replies] == list(range(1, 9))
     assert [reply.code for reply in replies] == [0, NoNodeError.code, 0, 0, 0, 0, 0, 0]
     assert client.is_ended
@@ -158,24 +158,22 @@ def test_a_failed_create_of_an_ephemeral_upgrades_as_well(ensemble: Ensemble, pl
 def test_a_client_that_comes_back_to_its_server_finds_its_session(ensemble: Ensemble, place: str) -> None:
     host = at(ensemble, place)
     client = host.client()
-    client.vanish()
+    client.disconnect()
     again = back(host, client)
-    assert again.greeted().session_id == client.session_id
+    assert again.connect_response().session_id == client.session_id
     assert again.create(b"/a").code == 0
 
 
 @pytest.mark.parametrize("place", PLACES)
 @pytest.mark.parametrize("is_upgraded", [False, True])
-def test_a_wrong_password_is_refused_and_disturbs_nobody(
-    ensemble: Ensemble, place: str, is_upgraded: bool
-) -> None:
+def test_a_wrong_password_is_refused_and_disturbs_nobody(ensemble: Ensemble, place: str, is_upgraded: bool) -> None:
     host = at(ensemble, place)
     client = host.client()
     if is_upgraded:
         assert client.create(b"/e", flags=EPHEMERAL).code == 0
-    assert back(host, client, password=bytes(16)).greeted().timeout_ms == 0
+    assert back(host, client, password=bytes(16)).connect_response().timeout_ms == 0
     assert client.exists(b"/").code == 0
-    assert back(host, client).greeted().timeout_ms > 0
+    assert back(host, client).connect_response().timeout_ms > 0
     assert client.is_ended
 
 
@@ -186,9 +184,9 @@ def test_another_server_does_not_know_the_session(ensemble: Ensemble, place: str
     for other in ensemble.nodes.values():
         if other is not host:
             refused = back(other, client)
-            assert refused.greeted().timeout_ms == 0
+            assert refused.connect_response().timeout_ms == 0
             assert refused.is_ended
-    assert back(host, client).greeted().timeout_ms > 0
+    assert back(host, client).connect_response().timeout_ms > 0
 
 
 @pytest.mark.parametrize("place", PLACES)
@@ -198,15 +196,13 @@ def test_an_upgraded_session_moves_as_any_other(ensemble: Ensemble, place: str) 
     assert client.create(b"/e", flags=EPHEMERAL).code == 0
     for other in ensemble.nodes.values():
         moved = back(other, client)
-        assert moved.greeted().session_id == client.session_id
+        assert moved.connect_response().session_id == client.session_id
         assert moved.set_data(b"/e", b"at %d" % other.server_id).code == 0
     ensemble.check()
 
 
 @pytest.mark.parametrize("place", PLACES)
-def test_local_sessions_expire_and_are_kept_alive_without_the_leader(
-    ensemble: Ensemble, place: str
-) -> None:
+def test_local_sessions_expire_and_are_kept_alive_without_the_leader(ensemble: Ensemble, place: str) -> None:
     host, before = at(ensemble, place), ensemble.leader().tree.zxid
     silent, lively = host.client(timeout_ms=TIMEOUT_MS), host.client(timeout_ms=TIMEOUT_MS)
     for _ in range(8):
@@ -214,7 +210,7 @@ def test_local_sessions_expire_and_are_kept_alive_without_the_leader(
         ensemble.pass_time(TIMEOUT_MS // 4)
     assert silent.is_ended
     assert not lively.is_ended
-    assert back(host, silent).greeted().timeout_ms == 0
+    assert back(host, silent).connect_response().timeout_ms == 0
     assert ensemble.leader().tree.zxid == before
     assert host.replica.stats.sessions_expired == 1
 
@@ -231,21 +227,21 @@ def test_closing_takes_no_txn_and_is_answered_in_its_turn(ensemble: Ensemble, pl
     host = at(ensemble, place)
     client, idle = host.client(), host.client()
     idle.send.close()
-    assert [reply.code for reply in idle.answers()] == [0]
+    assert [reply.code for reply in idle.replies()] == [0]
     before = ensemble.leader().tree.zxid
     client.send.create(b"/a")
     client.send.close()
     client.send.create(b"/b")
     ensemble.settle()
-    assert [(reply.xid, reply.code) for reply in client.answers()] == [(1, 0), (2, 0)]
+    assert [(reply.xid, reply.code) for reply in client.replies()] == [(1, 0), (2, 0)]
     assert client.is_ended and idle.is_ended
     assert ensemble.leader().tree.zxid == before + 1
-    assert back(host, client).greeted().timeout_ms == 0
+    assert back(host, client).connect_response().timeout_ms == 0
     assert len(host.replica.local_sessions) == 0
 
 
 @pytest.mark.parametrize("place", PLACES)
-def test_a_request_under_way_when_the_session_expires_happens_and_harms_nobody(ensemble: Ensemble, place: str) -> None:
+def test_a_request_in_flight_when_the_session_expires_happens_and_harms_nobody(ensemble: Ensemble, place: str) -> None:
     host = at(ensemble, place)
     client = host.client(timeout_ms=TIMEOUT_MS)
     client.send.create(b"/a")
@@ -264,13 +260,13 @@ def test_a_client_that_leaves_in_the_middle_of_its_upgrade_finds_its_session_and
     host = at(ensemble, place)
     client = host.client(timeout_ms=TIMEOUT_MS)
     client.send.create(b"/e", flags=EPHEMERAL)
-    client.vanish()
-    again = host.stranger()
-    again.greet(session_id=client.session_id, password=client.password, timeout_ms=TIMEOUT_MS)
+    client.disconnect()
+    again = host.raw_client()
+    again.send_connect(session_id=client.session_id, password=client.password, timeout_ms=TIMEOUT_MS)
     ensemble.settle()
-    assert again.greeted().session_id == client.session_id
+    assert again.connect_response().session_id == client.session_id
     assert again.get_data(b"/e").code == 0
-    again.vanish()
+    again.disconnect()
     ensemble.pass_time(3 * TIMEOUT_MS)
     assert not ensemble.leader().tree.ephemerals
     ensemble.check()
@@ -308,9 +304,9 @@ def test_a_session_outlives_a_change_of_leaders_at_its_server_with_its_whole_tim
     assert later.session_id in host.replica.local_sessions  # nobody could come back meanwhile
     host.replica.follow(host.member, 1)
     host.replica.tick()
-    again = host.stranger()
-    again.greet(session_id=later.session_id, password=later.password)
-    assert again.greeted().session_id == later.session_id
+    again = host.raw_client()
+    again.send_connect(session_id=later.session_id, password=later.password)
+    assert again.connect_response().session_id == later.session_id
 
 
 def test_writes_go_on_under_another_leader(ensemble: Ensemble) -> None:
@@ -321,7 +317,7 @@ def test_writes_go_on_under_another_leader(ensemble: Ensemble) -> None:
     ensemble.pass_time(TIMEOUT_MS // 2)
     assert client.is_ended
     again = back(host, client)
-    assert again.greeted().session_id == client.session_id
+    assert again.connect_response().session_id == client.session_id
     assert again.set_data(b"/a", b"y").code == 0
     assert again.create(b"/e", flags=EPHEMERAL).code == 0
     assert is_global(ensemble, client)
@@ -334,7 +330,7 @@ def test_a_restart_forgets_the_sessions_and_gives_new_ones_other_ids(ensemble: E
     ensemble.pass_time(200)
     host.boot()
     ensemble.pass_time(5_000)
-    assert back(host, client).greeted().timeout_ms == 0
+    assert back(host, client).connect_response().timeout_ms == 0
     assert host.client().session_id != client.session_id
 
 
@@ -373,19 +369,19 @@ def test_a_client_that_only_reads_keeps_its_session_through_the_time_without_a_l
     ensemble.isolate(host.server_id)
     ensemble.pass_time(20_000)
     assert host.replica.role.is_read_only
-    again = host.stranger()
-    again.greet(session_id=client.session_id, password=client.password, read_only=True)
-    greeted = again.greeted()
-    assert (greeted.session_id, greeted.read_only) == (client.session_id, True)
+    again = host.raw_client()
+    again.send_connect(session_id=client.session_id, password=client.password, read_only=True)
+    connect_response = again.connect_response()
+    assert (connect_response.session_id, connect_response.read_only) == (client.session_id, True)
     again.send.create(b"/e", flags=EPHEMERAL)
     host.call("flush")
-    assert [reply.code for reply in again.answers()] == [-119]
+    assert [reply.code for reply in again.replies()] == [-119]
 
     ensemble.heal()
     ensemble.pass_time(5_000)
     assert not host.replica.role.is_read_only
     third = back(host, client)
-    assert third.greeted().session_id == client.session_id
+    assert third.connect_response().session_id == client.session_id
     assert third.create(b"/e", flags=EPHEMERAL).code == 0
 
 

@@ -38,7 +38,7 @@ def test_a_long_request_is_whole_in_the_end_and_so_is_what_follows(world: World,
     for at in range(0, len(sent), piece):
         client.receive(sent[at : at + piece])
     world.run_disk()
-    assert [reply.code for reply in client.answers()] == [0, 0, 0]
+    assert [reply.code for reply in client.replies()] == [0, 0, 0]
     assert [len(client.get_data(path).data or b"") for path in (b"/a", b"/b", b"/c")] == [3 * MIB, 5, 2 * MIB]
     assert world.replica.long_requests.reserved_bytes == 0
 
@@ -57,7 +57,7 @@ def test_long_requests_that_come_at_once_are_bounded_together_and_one_alone_is_n
     begin(first, 1 << 30)
     begin(second, 2 * MIB)
     assert second.is_ended and not first.is_ended
-    first.vanish()
+    first.disconnect()
     begin(third, limits.LONG_REQUESTS_BYTES_MAX + 1)
     assert not third.is_ended
 
@@ -72,18 +72,20 @@ def test_a_request_that_memory_has_no_room_for_is_not_waited_for(world: World) -
 
 
 def test_a_connection_without_a_session_cannot_send_long_requests(world: World) -> None:
-    stranger = world.stranger()
-    stranger.receive(jute.int32(limits.FRAME_BYTES_MAX + 1))
-    assert stranger.is_ended
+    anonymous = world.raw_client()
+    anonymous.receive(jute.int32(limits.FRAME_BYTES_MAX + 1))
+    assert anonymous.is_ended
 
 
-def test_a_client_that_is_being_sent_a_long_znode_still_gets_events_and_replies(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_client_that_is_being_sent_a_long_znode_still_gets_events_and_replies(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(limits, "UNSENT_BYTES_MAX", 2 * MIB)
     world = World(frame_bytes_max=4 * MIB)
     reader, writer = world.client(), world.client()
     writer.receive(frame(b"/long", 3 * MIB))
     world.run_disk()
-    writer.answers()
+    writer.replies()
     reader.exists(b"/", watch=True)
     reader.send.get_data(b"/long")
     writer.set_data(b"/")
@@ -92,4 +94,4 @@ def test_a_client_that_is_being_sent_a_long_znode_still_gets_events_and_replies(
     reader.send.exists(b"/")
     world.run_disk()
     assert not reader.is_ended
-    assert [type(each).__name__ for each in reader.take()] == ["Answer", "Told", *["Answer"] * 3]
+    assert [type(each).__name__ for each in reader.take()] == ["Reply", "WatchEvent", *["Reply"] * 3]

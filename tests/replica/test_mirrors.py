@@ -11,7 +11,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tests.replica.client import Answer, Client, Ops
+from tests.replica.client import Client, Ops, Reply
 from tests.replica.world import World
 from tests.trials import trials
 from zkstore.client.chroot import Chroot
@@ -53,7 +53,7 @@ class Follower:
 
     def read(self) -> bool:
         """Consume what has arrived, acknowledge it, and return whether there was anything."""
-        frames = [each for each in self.client.take() if isinstance(each, Answer) and each.xid == XID_MIRROR]
+        frames = [each for each in self.client.take() if isinstance(each, Reply) and each.xid == XID_MIRROR]
         for frame in frames:
             self.received += frame.body
             _, status, ticket = HEAD.unpack_from(frame.body)
@@ -222,15 +222,15 @@ def test_the_root_and_containers_are_mirrored_with_their_stats() -> None:
     }
 
 
-@pytest.mark.parametrize("end", ["close", "vanish", "nonsense", "cut short"])
+@pytest.mark.parametrize("end", ["close", "disconnect", "nonsense", "cut short"])
 def test_a_stream_that_ends_leaves_nothing_behind(end: str) -> None:
     world = World()
     follower = Follower(world.client())
     assert world.replica.mirrors.streams
     if end == "close":
         follower.say(Verb.CLOSE)
-    elif end == "vanish":
-        follower.client.vanish()
+    elif end == "disconnect":
+        follower.client.disconnect()
     else:
         follower.client.request(MIRROR, MirrorRequest(99, 1).encode()[: 5 if end == "cut short" else None])
     assert follower.client.is_ended == (end != "close")
@@ -251,7 +251,7 @@ def test_many_unread_first_copies_do_not_each_keep_the_old_tree(monkeypatch: pyt
         writer.set_data(path, b"new")
     world.pass_time(3_000)
     assert sum(feed.connection is greedy.connection for feed in world.replica.mirrors.streams[TOP]) == 2
-    frames = [each for each in greedy.take() if isinstance(each, Answer) and each.xid == XID_MIRROR]
+    frames = [each for each in greedy.take() if isinstance(each, Reply) and each.xid == XID_MIRROR]
     assert [HEAD.unpack_from(frame.body)[1] for frame in frames].count(Status.OVERRUN) == 8
     modest.read_all()
     assert modest.copy.znodes == readable(world.tree, "")

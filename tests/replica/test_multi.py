@@ -97,19 +97,19 @@ def test_a_failing_batch_gives_its_numbers_back(client: Client) -> None:
     client.send.multi(ops.create(b"/p/s", flags=SEQUENTIAL), ops.create(b"/p/s", flags=SEQUENTIAL), ops.check(b"/p", 9))
     client.send.create(b"/p/s", flags=SEQUENTIAL)
     client.world.run_disk()
-    first, failed, second = client.answers()
+    first, failed, second = client.replies()
     assert failed.codes == [0, 0, -103]
     assert (first.path, second.path) == (b"/p/s0000000000", b"/p/s0000000001")
 
 
-def test_a_failing_batch_takes_back_what_it_did_to_znodes_under_way(client: Client) -> None:
+def test_a_failing_batch_takes_back_what_it_did_to_znodes_in_flight(client: Client) -> None:
     ops = client.world.ops
     client.send.create(b"/a")
     client.send.multi(ops.set_data(b"/a", b"x"), ops.create(b"/a/b"), ops.delete(b"/none"))
     client.send.set_data(b"/a", b"y", version=0)
     client.send.delete(b"/a", version=1)
     client.world.run_disk()
-    assert [reply.code for reply in client.answers()] == [0, 0, 0, 0]
+    assert [reply.code for reply in client.replies()] == [0, 0, 0, 0]
 
 
 def test_ephemerals_of_a_failing_batch_are_not_deleted_at_the_end(client: Client) -> None:
@@ -117,10 +117,10 @@ def test_ephemerals_of_a_failing_batch_are_not_deleted_at_the_end(client: Client
     client.send.multi(ops.create(b"/e", flags=1), ops.delete(b"/none"))
     client.send.close()
     client.world.run_disk()
-    assert [reply.code for reply in client.answers()] == [0, 0]
+    assert [reply.code for reply in client.replies()] == [0, 0]
 
 
-def test_ephemerals_of_a_batch_under_way_go_with_their_session(client: Client) -> None:
+def test_ephemerals_of_a_batch_in_flight_go_with_their_session(client: Client) -> None:
     ops = client.world.ops
     client.send.multi(ops.create(b"/e", flags=1), ops.create(b"/f", flags=1), ops.delete(b"/f"))
     client.send.close()
@@ -128,7 +128,7 @@ def test_ephemerals_of_a_batch_under_way_go_with_their_session(client: Client) -
     assert set(client.world.tree.records) == {b"/", b"/zookeeper", b"/zookeeper/quota", b"/zookeeper/config"}
 
 
-def test_events_of_a_batch_come_operation_by_operation_and_before_its_answer(client: Client) -> None:
+def test_events_of_a_batch_come_operation_by_operation_and_before_its_reply(client: Client) -> None:
     ops = client.world.ops
     client.exists(b"/a", watch=True)
     client.get_children(b"/", watch=True)
@@ -177,7 +177,7 @@ def test_a_batch_that_does_not_parse_fails_as_a_whole(client: Client, body: byte
     client.create(b"/a")
     client.request(Opcode.MULTI, body)
     client.world.run_disk()
-    (reply,) = client.answers()
+    (reply,) = client.replies()
     assert (reply.code, reply.body, reply.zxid) == (-5, b"", 3)
 
 
@@ -214,7 +214,7 @@ def test_a_multi_read_leaves_no_watch(client: Client) -> None:
     get = client.world.ops.get_data(b"/")
     watching = get._replace(request=get.request._replace(watch=True))
     client.request(Opcode.MULTI_READ, MultiRequest((watching,)).encode())
-    client.answers()
+    client.replies()
     assert client.world.replica.watches.total == 0
 
 

@@ -23,7 +23,7 @@ def outstanding(tree: Tree) -> Outstanding:
     return Outstanding(tree)
 
 
-def prospect(zxid: int, **changes: object) -> ChangeRecord:
+def change_record(zxid: int, **changes: object) -> ChangeRecord:
     return ChangeRecord(zxid, True, 0, 0, 0, 0, 0, ())._replace(**changes)
 
 
@@ -39,53 +39,53 @@ def test_without_change_records_the_tree_is_consulted(tree: Tree, outstanding: O
 
 @pytest.mark.parametrize(("owner", "is_ephemeral"), [(0, False), (SESSION, True), (-5, True)])
 def test_only_a_sessions_znode_is_ephemeral(owner: int, is_ephemeral: bool) -> None:
-    assert prospect(1, owner=owner).is_ephemeral is is_ephemeral
-    assert not prospect(1, owner=CONTAINER_OWNER).is_ephemeral
-    assert not prospect(1, owner=ttl_owner(1)).is_ephemeral
+    assert change_record(1, owner=owner).is_ephemeral is is_ephemeral
+    assert not change_record(1, owner=CONTAINER_OWNER).is_ephemeral
+    assert not change_record(1, owner=ttl_owner(1)).is_ephemeral
 
 
-def test_the_last_prospect_of_a_znode_holds_until_its_own_txn_is_applied(outstanding: Outstanding) -> None:
-    outstanding.put(b"/a", prospect(7))
-    outstanding.put(b"/a", prospect(8, version=1))
+def test_the_last_change_record_of_a_znode_holds_until_its_own_txn_is_applied(outstanding: Outstanding) -> None:
+    outstanding.put(b"/a", change_record(7))
+    outstanding.put(b"/a", change_record(8, version=1))
     outstanding.retire(b"/a", 7)
-    assert outstanding.get(b"/a") == prospect(8, version=1)
+    assert outstanding.get(b"/a") == change_record(8, version=1)
     outstanding.retire(b"/a", 8)
     assert outstanding.get(b"/a") is None
     assert len(outstanding) == 0
 
 
 def test_what_will_be_deleted_is_not_there(outstanding: Outstanding) -> None:
-    outstanding.put(b"/zookeeper", prospect(7, exists=False))
+    outstanding.put(b"/zookeeper", change_record(7, exists=False))
     assert outstanding.get(b"/zookeeper") is None
     outstanding.clear()
     assert outstanding.get(b"/zookeeper") is not None
 
 
 def test_changes_since_begin_can_be_rolled_back(outstanding: Outstanding) -> None:
-    outstanding.put(b"/a", prospect(7))
+    outstanding.put(b"/a", change_record(7))
     outstanding.begin()
-    outstanding.put(b"/a", prospect(8, exists=False))
-    outstanding.put(b"/a", prospect(8, version=3))
-    outstanding.put(b"/b", prospect(8))
+    outstanding.put(b"/a", change_record(8, exists=False))
+    outstanding.put(b"/a", change_record(8, version=3))
+    outstanding.put(b"/b", change_record(8))
     outstanding.rollback()
-    assert outstanding.get(b"/a") == prospect(7)
+    assert outstanding.get(b"/a") == change_record(7)
     assert outstanding.get(b"/b") is None
     assert len(outstanding) == 1
 
 
 def test_changes_since_begin_can_be_committed(outstanding: Outstanding) -> None:
     outstanding.begin()
-    outstanding.put(b"/a", prospect(8))
+    outstanding.put(b"/a", change_record(8))
     outstanding.commit()
-    assert outstanding.get(b"/a") == prospect(8)
+    assert outstanding.get(b"/a") == change_record(8)
 
 
-def test_a_sessions_ephemerals_are_those_of_the_tree_and_those_under_way(tree: Tree, outstanding: Outstanding) -> None:
+def test_a_sessions_ephemerals_are_those_of_the_tree_and_those_in_flight(tree: Tree, outstanding: Outstanding) -> None:
     for name in (b"/kept", b"/deleted", b"/taken"):
         apply.create(tree, 5, CreateTxn(CREATE, 0, 0, 0, name, None, None, SESSION))
-    outstanding.put(b"/deleted", prospect(6, exists=False))
-    outstanding.put(b"/taken", prospect(6, owner=99))
-    outstanding.put(b"/born", prospect(6, owner=SESSION))
+    outstanding.put(b"/deleted", change_record(6, exists=False))
+    outstanding.put(b"/taken", change_record(6, owner=99))
+    outstanding.put(b"/born", change_record(6, owner=SESSION))
     outstanding.add_ephemeral(SESSION, b"/born")
     outstanding.add_ephemeral(SESSION, b"/born")
     outstanding.retire_ephemeral(SESSION, b"/born")
@@ -117,7 +117,7 @@ def test_of_a_znode_that_is_only_set_the_last_set_is_kept(outstanding: Outstandi
 def test_a_change_record_replaces_a_set_until_it_is_rolled_back(outstanding: Outstanding) -> None:
     outstanding.sets[b"/zookeeper"] = set_to(1)
     outstanding.begin()
-    outstanding.put(b"/zookeeper", prospect(8, exists=False))
+    outstanding.put(b"/zookeeper", change_record(8, exists=False))
     assert outstanding.get(b"/zookeeper") is None
     assert not outstanding.sets
     outstanding.rollback()

@@ -37,9 +37,9 @@ def host(ensemble: Ensemble) -> Host:
 
 
 def reader(host: Host) -> Client:
-    client = host.stranger()
-    client.greet(read_only=True, timeout_ms=TIMEOUT_MS)
-    assert client.greeted().read_only is True
+    client = host.raw_client()
+    client.send_connect(read_only=True, timeout_ms=TIMEOUT_MS)
+    assert client.connect_response().read_only is True
     return client
 
 
@@ -50,24 +50,24 @@ def test_a_member_without_a_leader_serves_a_read_only_client(host: Host) -> None
 
 
 def test_a_read_write_client_is_disconnected(host: Host) -> None:
-    client = host.stranger()
-    client.greet()
+    client = host.raw_client()
+    client.send_connect()
     assert client.is_ended
     assert client.output() == b""
 
 
 def test_nobody_is_served_where_it_is_not_switched_on() -> None:
     _, host = left_alone(read_only_mode=False)
-    client = host.stranger()
-    client.greet(read_only=True)
+    client = host.raw_client()
+    client.send_connect(read_only=True)
     assert client.is_ended
 
 
 def test_no_global_session_is_created() -> None:
     _, host = left_alone(local_sessions=False)
     assert host.replica.role.is_read_only
-    client = host.stranger()
-    client.greet(read_only=True)
+    client = host.raw_client()
+    client.send_connect(read_only=True)
     assert client.is_ended
     assert client.output() == b""
 
@@ -84,7 +84,7 @@ def test_a_leader_is_looked_for_before_the_mode_begins() -> None:
     assert any("read-only mode begins" in notice for notice in replica.notices)
 
 
-def test_writes_and_syncs_are_refused_in_their_turn_among_the_answers(host: Host) -> None:
+def test_writes_and_syncs_are_refused_in_their_turn_among_the_replies(host: Host) -> None:
     client = reader(host)
     client.send.get_data(b"/a")
     client.send.create(b"/b")
@@ -94,7 +94,7 @@ def test_writes_and_syncs_are_refused_in_their_turn_among_the_answers(host: Host
     client.send.multi(client.world.ops.delete(b"/a"))
     client.send.sync(b"/")
     host.call("flush")
-    replies = client.answers()
+    replies = client.replies()
     assert [reply.xid for reply in replies] == [1, 2, 3, 4, 5, 6, 7]
     refused = [NOT_READ_ONLY, NOT_READ_ONLY]
     assert [reply.code for reply in replies] == [0, *refused, 0, *refused, NOT_READ_ONLY]
@@ -104,27 +104,27 @@ def test_writes_and_syncs_are_refused_in_their_turn_among_the_answers(host: Host
 
 def test_a_session_of_the_mode_can_come_back_and_needs_its_password(host: Host) -> None:
     client = reader(host)
-    client.vanish()
-    again, thief = host.stranger(), host.stranger()
-    again.greet(session_id=client.session_id, password=client.password, read_only=True)
-    assert again.greeted().session_id == client.session_id
-    thief.greet(session_id=client.session_id, password=bytes(16), read_only=True)
-    assert thief.greeted().timeout_ms == 0
+    client.disconnect()
+    again, thief = host.raw_client(), host.raw_client()
+    again.send_connect(session_id=client.session_id, password=client.password, read_only=True)
+    assert again.connect_response().session_id == client.session_id
+    thief.send_connect(session_id=client.session_id, password=bytes(16), read_only=True)
+    assert thief.connect_response().timeout_ms == 0
 
 
 def test_a_session_of_the_ensemble_is_neither_granted_nor_said_to_be_gone(ensemble: Ensemble, host: Host) -> None:
     client = ensemble[2].client()
-    stranger = host.stranger()
-    stranger.greet(session_id=client.session_id, password=client.password, read_only=True)
-    assert stranger.is_ended
-    assert stranger.output() == b""
+    anonymous = host.raw_client()
+    anonymous.send_connect(session_id=client.session_id, password=client.password, read_only=True)
+    assert anonymous.is_ended
+    assert anonymous.output() == b""
 
 
 def test_a_session_of_the_mode_can_be_closed(host: Host) -> None:
     client = reader(host)
     client.send.close()
     host.call("flush")
-    (reply,) = client.answers()
+    (reply,) = client.replies()
     assert reply.code == 0
     assert client.is_ended
     assert not host.replica.role.has_session(client.session_id)

@@ -109,13 +109,13 @@ def test_a_snapshot_replaces_all_state() -> None:
 
 def test_only_clients_with_a_session_are_disconnected_when_an_election_starts() -> None:
     world = World()
-    client, stranger = world.client(), world.stranger()
+    client, anonymous = world.client(), world.raw_client()
     client.send.create(b"/a")
     world.seal()
     client.send.create(b"/b")
     world.replica.go_idle("the leader is gone")
     assert client.is_ended
-    assert not stranger.is_ended
+    assert not anonymous.is_ended
     assert world.replica.notices == ["1 clients' connections closed: the leader is gone"]
     assert world.replica.outstanding_bytes == 0
     assert isinstance(world.replica.role, IdleRole)

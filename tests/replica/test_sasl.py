@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from puresasl.client import SASLClient
 
-from tests.replica.client import Answer, Client
+from tests.replica.client import Client, Reply
 from tests.replica.world import World
 from zkstore.errors import AuthFailedError
 from zkstore.model.acl import Acl
@@ -112,17 +112,17 @@ def world_of(*, demanded: frozenset[str] = frozenset(), **sasl: Any) -> World:
     )
 
 
-def ask(client: Client, token: bytes) -> Answer:
+def ask(client: Client, token: bytes) -> Reply:
     client.request(Opcode.SASL, jute.buffer(token))
-    (reply,) = client.answers()
+    (reply,) = client.replies()
     return reply
 
 
-def token_of(reply: Answer) -> bytes | None:
+def token_of(reply: Reply) -> bytes | None:
     return Reader(reply.body).buffer()
 
 
-def log_in(client: Client, user: str, password: str) -> Answer:
+def log_in(client: Client, user: str, password: str) -> Reply:
     challenge = token_of(ask(client, b""))
     assert challenge is not None
     return ask(client, respond(user, password, challenge))
@@ -182,7 +182,7 @@ def test_a_client_may_continue_after_a_failed_login_if_that_is_allowed() -> None
     assert log_in(client, "bob", "builder").code == 0
 
 
-# --- where it is demanded -------------------------------------------------------------------------
+# --- required SASL --------------------------------------------------------------------------------
 
 
 def test_a_failed_login_is_refused_where_sasl_is_required_even_if_failures_are_allowed() -> None:

@@ -40,13 +40,13 @@ class World:
     def tree(self) -> Tree:
         return self.replica.tree
 
-    def stranger(self, host: str = "127.0.0.1") -> Client:
+    def raw_client(self, host: str = "127.0.0.1") -> Client:
         """Return a connected client that has not sent its handshake."""
         return Client(self, host, next(self._ports))
 
     def client(self, host: str = "127.0.0.1", **changes: Any) -> Client:
         """Return a client with a new session."""
-        return self.stranger(host).connect(**changes)
+        return self.raw_client(host).connect(**changes)
 
     # --- the disk ---------------------------------------------------------------------------------
 
@@ -88,7 +88,7 @@ class World:
             self.replica.time_ms += step_ms
             self.replica.tick()
 
-    # --- what must hold at any time ---------------------------------------------------------------
+    # --- invariants -------------------------------------------------------------------------------
 
     def check_chain(self, base: Tree | None = None) -> Tree:
         """Assert that the durable segments form a chain whose replay gives this tree, and return the replayed tree."""

@@ -14,7 +14,8 @@ The next leader may discard txns that arrive before UPTODATE, so they are logged
 committed are truncated before this server joins. A snapshot is fuzzy, so the txns after it are applied leniently (see
 `tree`), and the tree is exact from NEWLEADER on.
 
-An observer receives a txn when it is committed. A non-voting follower gets it earlier; see `server.takeover.participant_state`.
+An observer receives a txn when it is committed. A non-voting follower gets it earlier; see
+`server.takeover.participant_state`.
 
 The adapter is pure. Input goes to `feed` and `from_learner`, and output collects in `to_leader` and `to_learner`.
 """

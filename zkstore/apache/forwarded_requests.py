@@ -72,7 +72,7 @@ class ForwardedRequests:
         self._forwarded: deque[Forward] = deque()
         self._unreadable: set[int] = set()
         self._syncs: deque[int] = deque()
-        self._returning: deque[Revalidate | None] = deque()
+        self._revalidating: deque[Revalidate | None] = deque()
 
     @property
     def are_open(self) -> bool:
@@ -126,9 +126,9 @@ class ForwardedRequests:
 
     # --- syncs ------------------------------------------------------------------------------------
 
-    def sync(self, asking: SyncRequest) -> Packet:
+    def sync(self, request: SyncRequest) -> Packet:
         """Return the packet that forwards a client's sync."""
-        self._syncs.append(asking.ticket)
+        self._syncs.append(request.ticket)
         session_id = next(reversed(self._replica.by_session), 0)
         return _request(Forward(0, 0, session_id, 0, Opcode.SYNC, _SYNC_ROOT, ()))
 
@@ -140,30 +140,32 @@ class ForwardedRequests:
 
     # --- session revalidation ---------------------------------------------------------------------
 
-    def revalidate(self, asking: Revalidate) -> Packet | Revalidated:
+    def revalidate(self, request: Revalidate) -> Packet | Revalidated:
         """Return the packet that revalidates a session, or an immediate refusal if the password is wrong."""
-        if asking.password != password_of(asking.session_id):
-            return Revalidated(REVALIDATED, asking.ticket, 0)
-        self._returning.append(asking)
-        return Packet(packets.REVALIDATE, -1, packets.revalidation(asking.session_id, asking.timeout_ms))
+        if request.password != password_of(request.session_id):
+            return Revalidated(REVALIDATED, request.ticket, 0)
+        self._revalidating.append(request)
+        return Packet(packets.REVALIDATE, -1, packets.revalidation(request.session_id, request.timeout_ms))
 
     def barrier(self) -> Packet:
         """Return a no-op request. Its reply follows everything that the leader had queued for this server."""
-        self._returning.append(None)
+        self._revalidating.append(None)
         return Packet(packets.REVALIDATE, -1, packets.revalidation(_NO_SESSION, 0))
 
     @property
     def is_barrier_pending(self) -> bool:
         """Whether a `barrier` is outstanding. The reply to an earlier one says nothing about the latest."""
-        return None in self._returning
+        return None in self._revalidating
 
     def revalidated(self, data: bytes) -> Revalidated | None:
         """Handle a REVALIDATE reply, and return None if it is a barrier's. Raises ProtocolError if it is unexpected."""
         session_id, is_valid = packets.validity(data)
-        asking = self._returning.popleft() if self._returning else None
-        if session_id != (_NO_SESSION if asking is None else asking.session_id):
+        request = self._revalidating.popleft() if self._revalidating else None
+        if session_id != (_NO_SESSION if request is None else request.session_id):
             raise ProtocolError(f"the leader revalidated session {hex_text(session_id)}, which was not requested")
-        return None if asking is None else Revalidated(REVALIDATED, asking.ticket, asking.timeout_ms if is_valid else 0)
+        return (
+            None if request is None else Revalidated(REVALIDATED, request.ticket, request.timeout_ms if is_valid else 0)
+        )
 
 
 def _request(forward: Forward) -> Packet:

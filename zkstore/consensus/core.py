@@ -101,7 +101,7 @@ class Core:
         self.abilities: Mapping[int, VersionSupport] = {}
         self.is_stopped = False
         self.backlog_bytes = self.znode_count = 0
-        self.disk_asked_ms = now_ms
+        self.disk_requested_ms = now_ms
         self._disk: deque[tuple[DiskEffect, LogPosition | None, int]] = deque()
         self._ends: deque[int] = deque()
 
@@ -141,7 +141,7 @@ class Core:
 
     def _enqueue(self, effect: DiskEffect, point: LogPosition | None = None, size: int = 0) -> None:
         if not self._disk:
-            self.disk_asked_ms = self.now_ms
+            self.disk_requested_ms = self.now_ms
         self._disk.append((effect, point, size))
         self.backlog_bytes += size
         self.effects.append(effect)
@@ -200,7 +200,7 @@ class Core:
         assert self._disk and self._disk[0][0] == effect, f"{effect!r:.60} is not what the disk was to do next"
         asked, point, size = self._disk.popleft()
         self.backlog_bytes -= size
-        self.disk_asked_ms = self.now_ms
+        self.disk_requested_ms = self.now_ms
         if point is not None:
             self.durable = point
             if isinstance(asked, Append):

@@ -1,7 +1,8 @@
 """The effects that consensus requests from its owner. A `Peer` appends them to `effects`, to be taken in order.
 
 The owner carries out disk effects one at a time in that order, though it may combine consecutive appends. It reports
-each through `Peer.on_disk_done` only once it is durable. All other effects are carried out at once and never wait for the disk.
+each through `Peer.on_disk_done` only once it is durable. All other effects are carried out at once and never wait for
+the disk.
 """
 
 # `from __future__ import annotations` is omitted: every NamedTuple would compile its annotations at each start.
@@ -23,7 +24,7 @@ class Gossip(NamedTuple):
 
 
 class Dial(NamedTuple):
-    """Open a link to a server's peer port. The owner reports the result with `Peer.on_dialled` or `Peer.on_link_broken`."""
+    """Open a link to a server's peer port. The result comes through `Peer.on_dialled` or `Peer.on_link_broken`."""
 
     link: int
     server_id: int
@@ -46,9 +47,9 @@ class CloseLink(NamedTuple):
 class SendSnapshot(NamedTuple):
     """Stream the newest checkpoint on a link, in the background and at the link's pace.
 
-    The owner sends SnapshotBegin, SnapshotRows and SnapshotEnd, then calls `Peer.on_snapshot_sent` with the checkpoint's
-    zxid and CRC. If the checkpoint is older than `after_zxid`, the owner must write a new one first. It should also do
-    so if the checkpoint is older than `recent_zxid`, but may send the old one if it cannot.
+    The owner sends SnapshotBegin, SnapshotRows and SnapshotEnd, then calls `Peer.on_snapshot_sent` with the
+    checkpoint's zxid and CRC. If the checkpoint is older than `after_zxid`, the owner must write a new one first. It
+    should also do so if the checkpoint is older than `recent_zxid`, but may send the old one if it cannot.
     """
 
     link: int

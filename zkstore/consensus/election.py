@@ -36,7 +36,7 @@ ROUND_MAX: Final = 1 << 60
 _OVERDUE_FACTOR: Final = 8
 """An election is overdue once the resend interval has grown by this factor: the vote was sent four times in vain."""
 
-GUESTS_MAX: Final = 64
+NON_VOTERS_MAX: Final = 64
 """The most servers unknown as voters that receive our votes. A newer configuration adds only a few."""
 
 
@@ -101,11 +101,11 @@ class FastLeaderElection:
         # The reports of voters that are not looking. After the decision, it holds every voter's latest vote.
         self._settled: dict[int, Vote] = {}
         # Servers that are not voters here. They may be voters in a newer configuration, so they get our votes.
-        self._guests: set[int] = set()
-        # Guests that vote for themselves. They have a newer configuration, so our list of voters is incomplete.
+        self._non_voters: set[int] = set()
+        # Non-voters that vote for themselves. They have a newer configuration, so our list of voters is incomplete.
         self._contenders: set[int] = set()
         # The last reply to each server, so that two servers that disagree do not reply to each other forever.
-        self._answers: dict[int, tuple[Vote, Vote]] = {}
+        self._last_replies: dict[int, tuple[Vote, Vote]] = {}
         self._gone: set[int] = set()
         self._heard: set[int] = set()
         self._is_established = self._is_cut_off = False
@@ -128,7 +128,7 @@ class FastLeaderElection:
         members = self._voters | current.observers | (pending.observers if pending else frozenset())
         self._observers = members - self._voters
         self._config_version = current.version
-        self._guests.clear()
+        self._non_voters.clear()
         self._contenders.clear()
         if self.state == LOOKING:
             self._votes = {sender: vote for sender, vote in self._votes.items() if sender in self._voters}
@@ -156,7 +156,7 @@ class FastLeaderElection:
         self.state, self.decision, self._is_established, self._is_cut_off = LOOKING, None, False, False
         self._votes.clear()
         self._settled.clear()
-        self._answers.clear()
+        self._last_replies.clear()
         self._gone = set(gone)
         self._heard = {self.server_id}
         self._finalize_due_ms = None
@@ -184,8 +184,8 @@ class FastLeaderElection:
             self._heard.add(vote.sender)
             self._receive_from_voter(vote, now_ms)
             self._resume_candidacy(now_ms)
-        elif vote.sender in self._guests or len(self._guests) < GUESTS_MAX:
-            self._guests.add(vote.sender)
+        elif vote.sender in self._non_voters or len(self._non_voters) < NON_VOTERS_MAX:
+            self._non_voters.add(vote.sender)
             if vote.config_version > self._config_version:
                 self._receive_from_voter(vote, now_ms)
             elif vote.state == LEADING:
@@ -201,7 +201,7 @@ class FastLeaderElection:
         if self._finalize_due_ms is not None and now_ms >= self._finalize_due_ms:
             self._decide(self._vote, f"a quorum agrees in round {self.round}")
         elif self._resend_due_ms is not None and now_ms >= self._resend_due_ms:
-            self._send_vote(self._voters | self._guests)
+            self._send_vote(self._voters | self._non_voters)
             self._resend_ms = min(self._resend_ms * 2, self._settings.resend_max_ms)
             self._resend_due_ms = now_ms + self._staggered(self._resend_ms)
             if self._is_late:
@@ -282,7 +282,7 @@ class FastLeaderElection:
         self._finalize_due_ms = None
         if self._is_voter:
             self._votes[self.server_id] = candidate
-        self._send_vote(self._voters | self._guests)
+        self._send_vote(self._voters | self._non_voters)
 
     # --- partial partitions -----------------------------------------------------------------------
 
@@ -315,9 +315,9 @@ class FastLeaderElection:
     # --- servers with a leader --------------------------------------------------------------------
 
     def _receive_settled(self, vote: Vote, now_ms: int) -> None:
-        if vote.sender in self._voters and self._is_unknown(vote.leader) and len(self._guests) < GUESTS_MAX:
+        if vote.sender in self._voters and self._is_unknown(vote.leader) and len(self._non_voters) < NON_VOTERS_MAX:
             # The leader is not in our configuration, so it does not know yet that this server is looking.
-            self._guests.add(vote.leader)
+            self._non_voters.add(vote.leader)
             self._send_vote([vote.leader])
         known = self._settled.get(vote.sender)
         if known is None or not (_is_same_choice(known, vote) and known.adopted_epoch > vote.adopted_epoch):
@@ -367,13 +367,13 @@ class FastLeaderElection:
             self.state = FOLLOWING if self._is_voter else OBSERVING
         self._settled.clear()
         self._finalize_due_ms = self._resend_due_ms = None
-        self._send_vote(self._voters | self._guests)
+        self._send_vote(self._voters | self._non_voters)
 
     def _reply_once(self, vote: Vote) -> None:
         """Send our vote once to a server that is behind. Its repeats are covered by our periodic resend."""
         reply = (vote, self._own_vote())
-        if self._answers.get(vote.sender) != reply:
-            self._answers[vote.sender] = reply
+        if self._last_replies.get(vote.sender) != reply:
+            self._last_replies[vote.sender] = reply
             self._send_vote([vote.sender])
 
     def _send_vote(self, server_ids: Iterable[int]) -> None:
@@ -399,7 +399,7 @@ class FastLeaderElection:
         return Candidate(vote.adopted_epoch, vote.last_zxid, vote.leader)
 
     def _is_unknown(self, server_id: int) -> bool:
-        return server_id not in self._voters and server_id not in self._guests and server_id != self.server_id
+        return server_id not in self._voters and server_id not in self._non_voters and server_id != self.server_id
 
     def _may_lead(self, server_id: int) -> bool:
         return server_id in self._voters and self._quorums.weight(server_id) > 0

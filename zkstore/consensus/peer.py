@@ -48,8 +48,8 @@ _RETRY_MS: Final = 50
 class LearnerStatus(NamedTuple):
     """A leader's view of one learner.
 
-    A learner that is not enrolled may have lost its promises and does not count (see `enrolment`). `local_members_crc` comes from
-    its Join, and `acks_ms` holds its acknowledgement latencies.
+    A learner that is not enrolled may have lost its promises and does not count (see `enrolment`). `local_members_crc`
+    comes from its Join, and `acks_ms` holds its acknowledgement latencies.
     """
 
     server_id: int
@@ -429,8 +429,8 @@ class Peer:
     def on_disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
         """Report that a disk effect has failed. Neither it nor any later one has reached the disk, or ever will.
 
-        The role ends, and the server does not lead, follow or vote until `on_disk_ok`. The exception is a sole voter whose
-        disk is merely full: it keeps leading, and once its epoch is on disk, each proposal tries the disk again.
+        The role ends, and the server does not lead, follow or vote until `on_disk_ok`. The exception is a sole voter
+        whose disk is merely full: it keeps leading, and once its epoch is on disk, each proposal tries the disk again.
         """
         core = self._core
         if core.is_stopped:

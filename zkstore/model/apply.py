@@ -132,7 +132,7 @@ def delete(tree: Tree, zxid: int, path: bytes) -> None:
 def set_data(tree: Tree, zxid: int, txn: SetDataFields) -> bytes:
     """Set a znode's data and version, and return the new Stat in wire format."""
     _, _, _, time_ms, path, data, version = txn
-    if path in tree.late_counts.owed:
+    if path in tree.deferred_counts.owed:
         tree.flush_counts()
     before = tree.records[path]
     is_special = path in tree.special
@@ -212,7 +212,7 @@ def apply(tree: Tree, zxid: int, txn: Txn) -> None:
 def apply_segment(tree: Tree, first_zxid: int, txns: Sequence[Txn]) -> None:
     """Apply a whole segment and seal the tree. Zxids are not consecutive across epochs."""
     assert first_zxid > tree.zxid, f"segment at {first_zxid:#x} does not follow {tree.zxid:#x}"
-    tree.late_counts.begin()
+    tree.deferred_counts.begin()
     siblings: CreateBatch | None = None  # the current batch of creates, not yet counted by their parent
     for zxid, txn in enumerate(txns, first_zxid):
         if type(txn) is CreateTxn and txn[0] == CREATE and txn[6] is None and not txn[7]:
@@ -247,8 +247,8 @@ def _count_children(tree: Tree, parent: bytes, zxid: int, changes: int, differen
     """Update a parent's cversion, numChildren and pzxid after children were created or deleted."""
     before = tree.records[parent]
     end = len(before)
-    if end > LONG_BYTES and tree.late_counts.is_active:
-        tree.late_counts.add(parent, changes, difference, zxid)
+    if end > LONG_BYTES and tree.deferred_counts.is_active:
+        tree.deferred_counts.add(parent, changes, difference, zxid)
         return
     if parent in tree.special:
         end = records_.image_end(before)

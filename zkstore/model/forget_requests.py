@@ -78,7 +78,7 @@ def decode_report(data: bytes | None) -> ForgetReport:
 
 def find_requests(tree: Tree, after_zxid: int = 0) -> list[ForgetRequest]:
     """Return the requests created after `after_zxid`, oldest first."""
-    orders = []
+    requests = []
     for path in tree.children.get(FORGOTTEN, ()):
         record = tree.records[path]
         stat = records_.stat_of(record)
@@ -87,12 +87,12 @@ def find_requests(tree: Tree, after_zxid: int = 0) -> list[ForgetRequest]:
         try:
             value = _object(records_.data_of(record))
             wanted = ForgetTarget(str(value["path"]).encode(), bool(value["with_subtree"]))
-            orders.append(
+            requests.append(
                 ForgetRequest(wanted, str(value["who"]), stat.ctime_ms, stat.czxid, path.rpartition(b"/")[2].decode())
             )
         except (ValueError, LookupError, RecursionError):
             continue  # written by hand or by a later version
-    return sorted(orders, key=lambda order: order.zxid)
+    return sorted(requests, key=lambda request: request.zxid)
 
 
 def _object(data: bytes | None) -> dict[str, Any]:

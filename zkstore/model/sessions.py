@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 from zkstore.common.checksum import crc32
 from zkstore.model.integers import signed64
 
-LOOKS_PER_EXPIRY: Final = 16
+CHECKS_PER_EXPIRY: Final = 16
 """The sessions examined in one call per allowed expiry. Moving a session is much cheaper than closing one."""
 
 _SPREAD: Final = 40503
@@ -125,11 +125,11 @@ class SessionTracker:
         """
         clock_ms = now_ms - self._stalled_ms
         expired: list[int] = []
-        looks = at_most * LOOKS_PER_EXPIRY
+        checks = at_most * CHECKS_PER_EXPIRY
         while self._bucket_times and self._bucket_times[0] <= clock_ms:
             bucket = self._buckets[self._bucket_times[0]]
-            while bucket and looks and len(expired) < at_most:
-                looks -= 1
+            while bucket and checks and len(expired) < at_most:
+                checks -= 1
                 session_id, session = bucket.popitem()
                 if self._deadline_ms(session) <= clock_ms:
                     del self._sessions[session_id]

@@ -90,7 +90,7 @@ class Tree:
         digest: The 64-bit digest of all znodes and sessions at the last `seal`.
         data_bytes: The total length of all paths and data, which is ZooKeeper's approximate_data_size.
         touched: The previous record of each path changed since the last `seal`, or None if the znode is new.
-        late_counts: The deferred Stat updates of large parents. `flush_counts` and `seal` write them.
+        deferred_counts: The deferred Stat updates of large parents. `flush_counts` and `seal` write them.
     """
 
     __slots__ = (
@@ -98,9 +98,9 @@ class Tree:
         "_dirty",
         "children",
         "data_bytes",
+        "deferred_counts",
         "digest",
         "ephemerals",
-        "late_counts",
         "overflowed",
         "overflowed_zxid",
         "quotas",
@@ -126,7 +126,7 @@ class Tree:
         self.digest = 0
         self.data_bytes = 0
         self.touched: dict[bytes, bytes | None] = {}
-        self.late_counts = DeferredCounts()
+        self.deferred_counts = DeferredCounts()
         self._dirty: dict[bytes, bytes | None] = {}  # the records that the next checkpoint must write
         self._capture: Capture | None = None
 
@@ -289,8 +289,8 @@ class Tree:
     def remove(self, path: bytes, parent: bytes) -> None:
         """Remove a childless znode."""
         record = self.records.pop(path)
-        if self.late_counts.owed:
-            self.late_counts.owed.pop(path, None)
+        if self.deferred_counts.owed:
+            self.deferred_counts.owed.pop(path, None)
         if path not in self.touched:
             self.touched[path] = record
         siblings = self.children[parent]
@@ -327,13 +327,13 @@ class Tree:
 
     def flush_counts(self) -> None:
         """Write the deferred Stat updates, so that all records are current in the middle of a segment."""
-        if self.late_counts.owed:
-            self.late_counts.flush(self.records, self.touched)
+        if self.deferred_counts.owed:
+            self.deferred_counts.flush(self.records, self.touched)
 
     def seal(self, sum_up: SumUp = sum_up) -> None:
         """Finish a segment: update the digest, and mark the changed znodes for the next checkpoint."""
         touched = self.touched
-        counted, difference = self.late_counts.end(self.records, touched)
+        counted, difference = self.deferred_counts.end(self.records, touched)
         if not touched and not counted:
             return
         self.digest = self.digest + difference + sum_up(touched, self.records, self._dirty) & DIGEST_MASK
@@ -361,7 +361,7 @@ class Tree:
 
     def begin_capture(self) -> Capture:
         """Capture the current records of all znodes changed since the last capture. Only one may be active."""
-        assert self._capture is None, "a capture is under way already"
+        assert self._capture is None, "a capture is already in progress"
         assert not self.touched, "a capture begins between segments"
         self._capture = Capture(
             self._dirty,

@@ -56,7 +56,7 @@ static PyObject *apply_set(PyObject *replica, PyObject *commits, PyObject *txn, 
     PyObject *sets = GET(GET(replica, Replica, outstanding), Outstanding, sets);
     if (find(sets, path) == txn) PyDict_DelItem(sets, path);
     else retire(replica, path, zxid);
-    if (may_be_watched(replica, path)) CALL_METHOD(_tell_changed, commits, path, zxid);
+    if (may_be_watched(replica, path)) CALL_METHOD(_notify_changed, commits, path, zxid);
     return after;
 }
 
@@ -92,7 +92,7 @@ static PyObject *apply_create(PyObject *replica, PyObject *commits, PyObject *tx
     retire(replica, path, zxid);
     retire(replica, parent, zxid);
     if (may_be_watched(replica, path) || find(GET(GET(replica, Replica, watches), Watches, children_watched), parent))
-        CALL_METHOD(_tell_created, commits, path, parent, zxid);
+        CALL_METHOD(_notify_created, commits, path, parent, zxid);
     return ref(record);
 }
 
@@ -117,12 +117,12 @@ static void count_run(PyObject *replica, Run *run) {
 }
 
 /* Serve the getData requests queued behind a write. Python takes over at the first one that is not plain. */
-static void answer_reads(PyObject *replica, PyObject *connection, PyObject *waiting, int64_t zxid) {
-    enum { XID, OPCODE, BODY, ANSWER_BYTES = 4 }; /* fields of a Deferred */
+static void reply_to_reads(PyObject *replica, PyObject *connection, PyObject *waiting, int64_t zxid) {
+    enum { XID, OPCODE, BODY, RESERVED_BYTES = 4 }; /* fields of a Deferred */
     for (PyObject *next; !PyErr_Occurred() && (next = end_of(waiting, 0)) && !IS(next, Proposal);) {
         PyObject *tree = GET(replica, Replica, tree), *record = NULL;
         bool is_get = IS(next, Deferred) && number(field(next, OPCODE)) == OP_GET_DATA;
-        if (is_get && !size_of(GET(GET(tree, Tree, late_counts), DeferredCounts, owed))) {
+        if (is_get && !size_of(GET(GET(tree, Tree, deferred_counts), DeferredCounts, owed))) {
             Span body = span(field(next, BODY));
             if (body.size > 5 && read32(body.at) == body.size - 5 && !body.at[body.size - 1])
                 record = plain_record(tree, (Span){body.at + 4, body.size - 5});
@@ -132,14 +132,14 @@ static void answer_reads(PyObject *replica, PyObject *connection, PyObject *wait
             CALL(py.serve_deferred, replica, connection);
             return;
         }
-        ADD(connection, ClientConnection, deferred_bytes, -number(field(next, ANSWER_BYTES)));
-        answer(connection, number(field(next, XID)), zxid, span(record), NOTHING);
+        ADD(connection, ClientConnection, deferred_bytes, -number(field(next, RESERVED_BYTES)));
+        queue_reply(connection, number(field(next, XID)), zxid, span(record), NOTHING);
         CALL_METHOD(popleft, waiting);
     }
 }
 
 /* Reply to an applied write, as `replies.reply_to_write` does. */
-static void answer_write(PyObject *replica, PyObject *proposal, PyObject *record, PyObject *zxid, Run *run) {
+static void reply_to_write(PyObject *replica, PyObject *proposal, PyObject *record, PyObject *zxid, Run *run) {
     OWNED PyObject *connection = ref(GET(proposal, Proposal, connection));
     if (!IS(connection, ClientConnection) || GET(connection, ClientConnection, state) == py.ENDED) return;
     OWNED PyObject *waiting = ref(GET(connection, ClientConnection, waiting)), *first = ASK_METHOD(popleft, waiting);
@@ -162,7 +162,7 @@ static void answer_write(PyObject *replica, PyObject *proposal, PyObject *record
     int64_t xid = NUMBER(proposal, Proposal, xid);
     Span stat = {span(record).at + stat_at(span(record)), STAT_BYTES};
     if (number(field(txn, KIND)) == TXN_SET_DATA) {
-        answer(connection, xid, number(zxid), stat, NOTHING);
+        queue_reply(connection, xid, number(zxid), stat, NOTHING);
     } else {
         Span path = span(field(txn, PATH));
         OWNED PyObject *buffer = bytes_of(NULL, 4 + path.size);
@@ -170,9 +170,9 @@ static void answer_write(PyObject *replica, PyObject *proposal, PyObject *record
         write32(PyBytes_AS_STRING(buffer), path.size);
         memcpy(PyBytes_AS_STRING(buffer) + 4, path.at, path.size);
         if (NUMBER(proposal, Proposal, opcode) == OP_CREATE) stat = NOTHING;
-        answer(connection, xid, number(zxid), span(buffer), stat);
+        queue_reply(connection, xid, number(zxid), span(buffer), stat);
     }
-    answer_reads(replica, connection, waiting, number(zxid));
+    reply_to_reads(replica, connection, waiting, number(zxid));
 }
 
 /* commit_all(replica, commits, proposals, first_zxid): txns without a fast path go to `commits.commit`. */
@@ -187,7 +187,7 @@ PASS(commit_all) {
         OWNED PyObject *zxid = integer(first_zxid + index);
         SET(GET(replica, Replica, tree), Tree, zxid, ref(zxid));
         OWNED PyObject *txn = ref(GET(proposal, Proposal, txn)), *record = apply(replica, commits, txn, zxid);
-        if (record) answer_write(replica, proposal, record, zxid, &run);
+        if (record) reply_to_write(replica, proposal, record, zxid, &run);
         else CALL_METHOD(commit, commits, proposal, zxid);
     }
     count_run(replica, &run);

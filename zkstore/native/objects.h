@@ -45,11 +45,11 @@
     X(Replica, outstanding_bytes) X(Replica, ready) X(Replica, refuses_growth) X(Replica, role) X(Replica, settings) \
     X(Replica, time_ms) X(Replica, tracker) X(Replica, tree) X(Replica, watches) X(ReplicaSettings, enforce_quota) \
     X(Session, touched_ms) X(SessionTracker, _sessions) X(SessionTracker, _stalled_ms) \
-    X(Tree, children) X(Tree, data_bytes) X(Tree, late_counts) X(Tree, quotas) X(Tree, records) X(Tree, special) \
+    X(Tree, children) X(Tree, data_bytes) X(Tree, deferred_counts) X(Tree, quotas) X(Tree, records) X(Tree, special) \
     X(Tree, touched) X(Tree, zxid) X(Watches, children_watched) X(Watches, watched) X(Watches, watched_below)
 
 #define METHODS(X) \
-    X(_tell_changed) X(_tell_created) X(append) X(commit) X(fileno) X(get) X(note_updates) X(popleft) X(send)
+    X(_notify_changed) X(_notify_created) X(append) X(commit) X(fileno) X(get) X(note_updates) X(popleft) X(send)
 
 #define AS_OBJECT(name) PyObject *name;
 #define AS_OFFSET(class, slot) Py_ssize_t class##_##slot;
@@ -218,7 +218,7 @@ PASS(commit_all); PASS(sum_up);                             /* commit.c */
 PASS(pack_txns);                                            /* segment.c */
 
 /* Queue a successful reply whose body consists of two parts. */
-static inline void answer(PyObject *connection, int64_t xid, int64_t zxid, Span first, Span second) {
+static inline void queue_reply(PyObject *connection, int64_t xid, int64_t zxid, Span first, Span second) {
     Py_ssize_t size = REPLY_BYTES + first.size + second.size;
     OWNED PyObject *frame = bytes_of(NULL, size);
     if (!frame) return;

@@ -4,7 +4,7 @@
 #include "objects.h"
 
 typedef struct {
-    PyObject *asker, *session_id; /* the requester is a ClientConnection or a RemoteRequester */
+    PyObject *requester, *session_id; /* `requester` is a ClientConnection or a RemoteRequester */
     int32_t xid, opcode;
     Span body;
 } Request;
@@ -21,7 +21,7 @@ static Span take_buffer(Span *rest) {
 static PyObject *new_proposal(PyObject *replica, const Request *request, PyObject *made) {
     PyObject *proposal = instance(py.Proposal);
     SET(proposal, Proposal, txn, made);
-    SET(proposal, Proposal, connection, ref(request->asker));
+    SET(proposal, Proposal, connection, ref(request->requester));
     SET(proposal, Proposal, xid, integer(request->xid));
     SET(proposal, Proposal, opcode, integer(request->opcode));
     SET(proposal, Proposal, started_ms, ref(GET(replica, Replica, now_ms)));
@@ -52,8 +52,8 @@ static PyObject *prepare_set(PyObject *replica, const Request *request, Write wr
     PyObject *tree = GET(replica, Replica, tree), *outstanding = GET(replica, Replica, outstanding);
     OWNED PyObject *path = bytes_of(name.at, name.size);
     if (rest.size != 4) return NULL;
-    PyObject *sets = GET(outstanding, Outstanding, sets), *under_way = find(sets, path);
-    int64_t version = under_way ? number(field(under_way, NEW_VERSION)) : plain_version(tree, outstanding, path);
+    PyObject *sets = GET(outstanding, Outstanding, sets), *last_set = find(sets, path);
+    int64_t version = last_set ? number(field(last_set, NEW_VERSION)) : plain_version(tree, outstanding, path);
     int32_t expected = read32(rest.at);
     if ((expected != -1 && expected != version) || version < 0 || version >= INT32_MAX) return NULL;
     PyObject *txn = TUPLE(
@@ -185,8 +185,8 @@ static PyObject *forward(PyObject *replica, PyObject *learning, const Request *r
     OWNED PyObject *ticket = integer(NUMBER(learning, LearnerRole, _ticket) + 1);
     OWNED PyObject *message = named(py.Forward, TUPLE(
         ref(py.FORWARD), ref(ticket), ref(request->session_id), integer(request->xid), integer(request->opcode),
-        bytes_of(request->body.at, request->body.size), ref(GET(request->asker, ClientConnection, identities)),
-        ref(field(GET(request->asker, ClientConnection, peer), 1))));
+        bytes_of(request->body.at, request->body.size), ref(GET(request->requester, ClientConnection, identities)),
+        ref(field(GET(request->requester, ClientConnection, peer), 1))));
     PyObject *proposal = new_proposal(replica, request, ref(py.UNKNOWN_TXN));
     SET(learning, LearnerRole, _ticket, ref(ticket));
     store(GET(learning, LearnerRole, _forwarded), ticket, proposal);
@@ -200,12 +200,12 @@ static PyObject *forward(PyObject *replica, PyObject *learning, const Request *r
 
 /* Serve a getData without a watch, or queue it behind the client's writes. */
 static bool serve_get(PyObject *replica, const Request *request, PyObject *waiting) {
-    PyObject *tree = GET(replica, Replica, tree), *connection = request->asker;
+    PyObject *tree = GET(replica, Replica, tree), *connection = request->requester;
     Span rest = request->body, path = take_buffer(&rest);
     PyObject *record = path.at && rest.size == 1 && !rest.at[0] ? plain_record(tree, path) : NULL;
     if (!record) return false;
     if (!size_of(waiting)) {
-        answer(connection, request->xid, NUMBER(tree, Tree, zxid), span(record), NOTHING);
+        queue_reply(connection, request->xid, NUMBER(tree, Tree, zxid), span(record), NOTHING);
         return true;
     }
     if (NUMBER(replica, Replica, outstanding_bytes) > number(py.HEAVY_WRITES_BYTES)) return false;

@@ -22,8 +22,8 @@ A link proceeds as follows. The learner is on the left, and the names from the Z
     Ack*                                     ->
                                              <-  Propose*, Commit*
 
-Ping and Pong may be sent at any time. So may the messages of `replica`, which `consensus` relays without interpreting them:
-Forward, Forwards, Revalidate and SyncRequest to the leader, and Revalidated and Synced back.
+Ping and Pong may be sent at any time. So may the messages of `replica`, which `consensus` relays without interpreting
+them: Forward, Forwards, Revalidate and SyncRequest to the leader, and Revalidated and Synced back.
 """
 
 # `from __future__ import annotations` is omitted: every NamedTuple would compile its annotations at each start.
@@ -75,8 +75,8 @@ class Vote(NamedTuple):
 class Join(NamedTuple):
     """A learner's first message. `ensemble_id` is b"" if it has none yet, and `enrolment` is a state from above.
 
-    `version` is the highest version that both sides speak. `local_members_crc` is the CRC-32 of the learner's locally configured
-    members, or 0 if its local configuration does not apply.
+    `version` is the highest version that both sides speak. `local_members_crc` is the CRC-32 of the learner's locally
+    configured members, or 0 if its local configuration does not apply.
     """
 
     kind: int
@@ -214,8 +214,8 @@ class Ping(NamedTuple):
 class Pong(NamedTuple):
     """The learner's heartbeat reply.
 
-    `touched` lists the sessions that were active since the last Pong. `is_at_memory_limit` means that the learner is at its
-    memory limit.
+    `touched` lists the sessions that were active since the last Pong. `is_at_memory_limit` means that the learner is at
+    its memory limit.
     """
 
     kind: int

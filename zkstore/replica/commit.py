@@ -67,11 +67,11 @@ class Committer:
         applied and replied to inline, which saves many function calls per txn.
         """
         tree, replica, outstanding = self._tree, self._replica, self._outstanding
-        tree.late_counts.begin()
+        tree.deferred_counts.begin()
         if replica.extension is not None and not tree.quotas:
             replica.extension.commit_all(replica, self, proposals, first_zxid)
             return
-        sets, prospects = outstanding.sets, outstanding.changes
+        sets, change_records = outstanding.sets, outstanding.changes
         watches, set_data, pack = self._watches, apply.set_data, REPLY.pack
         watched, children_watched, watched_below = watches.watched, watches.children_watched, watches.watched_below
         now_ms = replica.now_ms
@@ -90,10 +90,10 @@ class Committer:
                 body = set_data(tree, zxid, txn)
                 if sets.get(path) is txn:
                     del sets[path]
-                elif prospects:
+                elif change_records:
                     outstanding.retire(path, zxid)
                 if path in watched or watched_below:
-                    self._tell_changed(path, zxid)
+                    self._notify_changed(path, zxid)
             elif kind == CREATE and txn[6] is None and not txn[7]:  # It has the open ACL and no owner.
                 path = txn[4]
                 parent = path.rpartition(b"/")[0] or ROOT
@@ -104,13 +104,13 @@ class Committer:
                         self.commit(proposal, zxid)
                         continue
                 record = siblings.create(zxid, txn)
-                if prospects.get(path) is NEW_ZNODE:
-                    del prospects[path]
-                elif prospects:
+                if change_records.get(path) is NEW_ZNODE:
+                    del change_records[path]
+                elif change_records:
                     outstanding.retire(path, zxid)
                 if path in watched or siblings.parent in children_watched or watched_below:
                     siblings = self._finish_siblings(siblings)
-                    self._tell_created(path, parent, zxid)
+                    self._notify_created(path, parent, zxid)
                 body = pack_int32(len(path)) + path
                 if proposal.opcode != _CREATE:
                     body += stat_bytes_of(record)
@@ -225,7 +225,7 @@ class Committer:
         stat = apply.set_data(self._tree, zxid, txn)
         self._outstanding.retire_set(txn, zxid)
         if path in self._watches.watched or self._watches.watched_below:
-            self._tell_changed(path, zxid)
+            self._notify_changed(path, zxid)
         return stat
 
     def _create(self, txn: CreateFields, zxid: int) -> bytes:
@@ -239,7 +239,7 @@ class Committer:
             self._replica.stats.ttl_created += ttl_ms_of(owner) is not None
         watches = self._watches
         if path in watches.watched or parent in watches.children_watched or watches.watched_below:
-            self._tell_created(path, parent, zxid)
+            self._notify_created(path, parent, zxid)
         return record
 
     def _delete(self, path: bytes, zxid: int) -> None:
@@ -256,13 +256,13 @@ class Committer:
         if events:
             self._send_events(events, acl, path, zxid)
 
-    def _tell_changed(self, path: bytes, zxid: int) -> None:
+    def _notify_changed(self, path: bytes, zxid: int) -> None:
         acl = self._tree.acl(path)
         if acl is not OPEN_ACL:
             withhold(self._replica, EventType.NODE_DATA_CHANGED, path, acl)
         self._send_events(self._watches.changed(path), acl, path, zxid)
 
-    def _tell_created(self, path: bytes, parent: bytes, zxid: int) -> None:
+    def _notify_created(self, path: bytes, parent: bytes, zxid: int) -> None:
         acl = self._tree.acl(path)
         if acl is not OPEN_ACL:
             withhold(self._replica, EventType.NODE_CREATED, path, acl)
@@ -293,7 +293,7 @@ class Committer:
         record = apply.reconfig(self._tree, zxid, txn)
         self._outstanding.retire(CONFIG, zxid)
         self._replica.role.on_config_applied()
-        self._tell_changed(CONFIG, zxid)
+        self._notify_changed(CONFIG, zxid)
         return record[: image_end(record)]
 
     def _multi(self, operations: tuple[int, ...], txn: MultiTxn, zxid: int) -> bytes:

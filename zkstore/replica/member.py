@@ -1,9 +1,9 @@
 """One ensemble member as a pure state machine: its consensus peer and its replica.
 
 The `Peer` decides which txns are committed, and the `Replica` applies them and serves clients. Neither knows the other;
-this module connects them. Events come in as method calls. Effects (`consensus.effects`) that concern the replica are executed
-here, and those for the network, the disk and the operator are left to the host. A standalone server is a member too;
-see `standalone`.
+this module connects them. Events come in as method calls. Effects (`consensus.effects`) that concern the replica are
+executed here, and those for the network, the disk and the operator are left to the host. A standalone server is a
+member too; see `standalone`.
 
     network and disk   call the `on_*` methods and `tick`, which pass the event to the `Peer`
     clients            `replica.open_connection` returns a connection; feed it bytes, and then call `flush`
@@ -66,7 +66,7 @@ _STALLS_PER_TICK: Final = 4
 """A longer gap between calls of `tick` means that the server itself was paused, not that its clients were silent."""
 
 
-_TRY_AGAIN_MS: Final = 5_000  # The pause between attempts to withdraw a downgrade request.
+_RETRY_MS: Final = 5_000  # The pause between attempts to withdraw a downgrade request.
 
 
 class StateMachine:
@@ -182,7 +182,7 @@ class StateMachine:
         others = self.members.by_id.keys() - {replica.settings.server_id}
         before, abilities = versions.SUPPORTED_BY_0_1.most, self.peer.abilities
         if others and all(each in abilities and abilities[each].versions.most <= before for each in others):
-            self._end_downgrade_ms = replica.now_ms + _TRY_AGAIN_MS
+            self._end_downgrade_ms = replica.now_ms + _RETRY_MS
             server_writes.write(replica, Opcode.MULTI, WITHDRAW_DOWNGRADE)
 
     def on_vote(self, vote: Vote) -> None:
@@ -328,7 +328,7 @@ class StateMachine:
         if version != self.members.ensemble_version:
             self.members = replace(self.members, ensemble_version=version)
             self._note_version()
-            self.replica.notice(f"this server goes over to version {version} of what servers write")
+            self.replica.notice(f"this server switches to ensemble version {version}")
         return True
 
     def configured_members(self) -> Membership | None:
@@ -409,7 +409,7 @@ class StateMachine:
         for learner in self.peer.learners():
             ability = self.peer.abilities.get(learner.server_id)
             if ability is not None and ability.versions.most < version:
-                why = f"it speaks {ability.versions}, and the ensemble goes over to version {version}"
+                why = f"it speaks {ability.versions}, and the ensemble switches to version {version}"
                 self.effects.append(CloseLink(learner.link, f"server {learner.server_id}: {why}"))
                 self.peer.on_link_broken(learner.link)
 

@@ -156,10 +156,10 @@ class Outstanding:
 
     def ephemerals(self, session_id: int) -> list[bytes]:
         """Return the ephemeral znodes that a session will own after all outstanding txns."""
-        held, prospects = self._tree.ephemerals.get(session_id, {}), self.changes
+        held, change_records = self._tree.ephemerals.get(session_id, {}), self.changes
         owned = []
         for path in held | dict.fromkeys(self._new_ephemerals.get(session_id, ())):
-            change = prospects.get(path)
+            change = change_records.get(path)
             # Avoid `get`: most have no change record, and a session can own tens of thousands.
             will_own = path in held if change is None else change[1] and change[6] == session_id
             if will_own:

@@ -25,7 +25,7 @@ from zkstore.replica.proposal import Proposal
 from zkstore.replica.waiting import PendingSync
 
 Claim = tuple[int, int, int, bytes]
-"""Links a txn to a forwarded request (`protocol.messages.Propose`): index in the segment, ticket, error code and body."""
+"""Links a txn to a forwarded request (see `messages.Propose`): index in the segment, ticket, error code and body."""
 
 UNKNOWN_TXN: Final = ErrorTxn(ERROR, 0, 0, 0, 0)
 """A placeholder for a txn that the leader has not built yet."""
@@ -38,7 +38,7 @@ class OtherServers(Protocol):
         """Send a message on a link."""
 
     def confirm_leadership(self) -> int:
-        """Ask a quorum to confirm this leader, and return a ticket. `LeaderRole.on_confirmed` receives tickets in order.
+        """Ask a quorum to confirm this leader, and return a ticket. `LeaderRole.on_confirmed` gets tickets in order.
 
         Return 0 if no other server could be the leader, so that no check is needed.
         """

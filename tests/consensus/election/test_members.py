@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.consensus.election.voting import SETTINGS, deliver, looking, members, told, vote
-from zkstore.consensus.election import GUESTS_MAX, ROUND_MAX, FastLeaderElection
+from tests.consensus.election.voting import SETTINGS, deliver, looking, members, sent_votes, vote
+from zkstore.consensus.election import NON_VOTERS_MAX, ROUND_MAX, FastLeaderElection
 from zkstore.consensus.membership import parse
 from zkstore.protocol import message_codec
 from zkstore.protocol.messages import FOLLOWING, LEADING, OBSERVING
@@ -12,14 +12,14 @@ from zkstore.protocol.messages import FOLLOWING, LEADING, OBSERVING
 def test_an_observer_learns_the_result_and_its_votes_count_for_nothing() -> None:
     config = members(3, 1)
     observer = looking(4, config, 9, 99)
-    assert set(told(observer)) == {1, 2, 3}
+    assert set(sent_votes(observer)) == {1, 2, 3}
     voter = looking(1, config)
-    told(voter)
+    sent_votes(voter)
     voter.receive_vote(vote(4, 4, round=8, epoch=9), 0)
     assert voter.round == 1
-    assert told(voter) == {4: vote(1, 1)}
+    assert sent_votes(voter) == {4: vote(1, 1)}
     voter.receive_vote(vote(3, 3, round=1), 0)
-    assert told(voter)[2].leader == 3
+    assert sent_votes(voter)[2].leader == 3
     observer.receive_vote(vote(1, 1, round=3), 0)
     observer.receive_vote(vote(3, 3, state=LEADING, round=3, epoch=2), 0)
     observer.receive_vote(vote(2, 3, state=FOLLOWING, round=3, epoch=2), 0)
@@ -32,7 +32,7 @@ def test_observers_are_told_as_soon_as_a_leader_is_established() -> None:
     elections = {n: looking(n, config) for n in (1, 2, 3)}
     deliver(elections, 0)
     elections[4] = looking(4, config)
-    told(elections[4])  # all of it is lost
+    sent_votes(elections[4])  # all of it is lost
     for n in (3, 1):
         elections[n].establish(1)
     deliver(elections, 0)
@@ -43,7 +43,7 @@ def test_a_looking_unknown_peer_is_told_of_the_leader() -> None:
     elections = {n: looking(n, members(3)) for n in (1, 2, 3)}
     deliver(elections, 0)
     elections[3].receive_vote(vote(77, 77, round=50), 0)
-    assert told(elections[3]) == {77: vote(3, 3, state=LEADING)}
+    assert sent_votes(elections[3]) == {77: vote(3, 3, state=LEADING)}
     assert elections[3].failure_reason() is None
 
 
@@ -52,7 +52,7 @@ def test_while_a_change_is_pending_quorums_of_both_configurations_must_agree() -
     election = FastLeaderElection(3, SETTINGS)
     election.configure(old, new)
     election.start(0, 1, 1)
-    assert set(told(election)) == {1, 2, 4, 5}
+    assert set(sent_votes(election)) == {1, 2, 4, 5}
     election.receive_vote(vote(1, 3, epoch=1, zxid=1), 0)
     election.receive_vote(vote(2, 3, epoch=1, zxid=1), 0)
     assert election.next_due_ms == 200 + 3 * 200 // 16
@@ -86,9 +86,9 @@ def test_an_impossible_round_is_not_joined() -> None:
 
 def test_votes_for_nobody_are_no_votes() -> None:
     election = looking(1, members(3))
-    told(election)
+    sent_votes(election)
     election.receive_vote(vote(3, 0, epoch=-1), 0)
-    assert told(election) == {3: vote(1, 1)}
+    assert sent_votes(election) == {3: vote(1, 1)}
     assert election.decision is None
 
 
@@ -107,9 +107,9 @@ def test_a_voter_that_does_not_know_yet_that_it_is_one_gives_the_vote_that_other
 
 def test_an_observer_does_not_stand() -> None:
     observer = looking(4, members(3, 1), 9, 99)
-    assert told(observer)[1].adopted_epoch == -1
+    assert sent_votes(observer)[1].adopted_epoch == -1
     observer.receive_vote(vote(1, 1, epoch=1), 0)
-    assert told(observer)[2].leader == 1
+    assert sent_votes(observer)[2].leader == 1
 
 
 def with_pending() -> dict[int, FastLeaderElection]:
@@ -156,11 +156,11 @@ def test_a_server_joins_a_leader_that_it_knows_only_from_votes() -> None:
 
 def test_a_leader_known_only_through_its_followers_is_sent_one_vote() -> None:
     election = looking(1, members(3))
-    told(election)
+    sent_votes(election)
     election.receive_vote(vote(3, 4, state=FOLLOWING, round=3, epoch=2), 0)
-    assert told(election) == {4: vote(1, 1)}
+    assert sent_votes(election) == {4: vote(1, 1)}
     election.receive_vote(vote(2, 4, state=FOLLOWING, round=3, epoch=2), 0)
-    assert told(election) == {}
+    assert sent_votes(election) == {}
     election.receive_vote(vote(4, 4, state=LEADING, round=3, epoch=2), 0)
     assert election.decision is not None and election.decision.leader == 4
 
@@ -180,12 +180,12 @@ def test_servers_that_cannot_convince_each_other_stop_replying() -> None:
 
 def test_the_number_of_unknown_peers_that_get_replies_is_bounded() -> None:
     election = looking(1, members(3))
-    told(election)
+    sent_votes(election)
     for stranger in range(100, 400):
         election.receive_vote(vote(stranger, stranger), 0)
-    assert len(told(election)) == GUESTS_MAX
+    assert len(sent_votes(election)) == NON_VOTERS_MAX
     election.tick(10_000)
-    assert len(told(election)) == GUESTS_MAX + 2
+    assert len(sent_votes(election)) == NON_VOTERS_MAX + 2
 
 
 def test_every_vote_can_be_encoded() -> None:

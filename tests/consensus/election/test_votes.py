@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from tests.consensus.election.voting import deliver, looking, members, told, vote
+from tests.consensus.election.voting import deliver, looking, members, sent_votes, vote
 from zkstore.consensus.election import NOBODY, Candidate
 from zkstore.protocol.messages import FOLLOWING, LEADING
 
@@ -16,7 +16,7 @@ def test_a_sole_voter_elects_itself_at_once() -> None:
     assert election.state == LEADING
     assert election.decision is not None and election.decision.leader == 1
     assert election.next_due_ms is None
-    assert told(election) == {}
+    assert sent_votes(election) == {}
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def test_a_server_believed_gone_counts_again_once_it_speaks() -> None:
 def test_a_server_that_may_not_stand_votes_for_others_only() -> None:
     elections = {n: looking(n, members(3)) for n in (1, 2, 3)}
     elections[3].start(0, 5, 99, may_stand=False)
-    assert told(elections[3])[1][4:7] == (NOBODY.leader, -1, 0)
+    assert sent_votes(elections[3])[1][4:7] == (NOBODY.leader, -1, 0)
     elections[3].start(0, 5, 99, may_stand=False)
     deliver(elections, 0)
     assert {e.decision.leader for e in elections.values() if e.decision} == {2}
@@ -100,14 +100,14 @@ def test_a_server_of_weight_zero_is_never_elected() -> None:
     elections = {n: looking(n, config, 0, 0 if n < 3 else 99) for n in (1, 2, 3)}
     deliver(elections, 0)
     assert {e.decision.leader for e in elections.values() if e.decision} == {2}
-    assert told(elections[3]) == {} and elections[3].decision is not None, "it votes for others"
+    assert sent_votes(elections[3]) == {} and elections[3].decision is not None, "it votes for others"
 
 
 def test_a_server_of_weight_zero_is_elected_by_those_who_know_a_newer_configuration() -> None:
     """It would not stand under our configuration, so its log must hold a change that gives it a weight."""
     election = looking(1, members(3, 0, "group.1=1:2:3\nweight.3=0"))
     election.receive_vote(vote(2, 3, zxid=9), 0)
-    assert told(election)[2].leader == 3
+    assert sent_votes(election)[2].leader == 3
     election.receive_vote(vote(3, 3, zxid=9), 0)
     assert election.decision is not None and election.decision.leader == 3
 
@@ -130,34 +130,34 @@ def test_the_designated_successor_is_voted_for_first() -> None:
 
 def test_a_designated_successor_that_is_no_voter_is_ignored() -> None:
     election = looking(1, members(3))
-    told(election)
+    sent_votes(election)
     election.start(0, 0, 0, first_choice=8)
-    assert told(election)[2].leader == 1
+    assert sent_votes(election)[2].leader == 1
 
 
 def test_a_later_round_is_joined_and_begun_with_the_first_vote() -> None:
     election = looking(1, members(5), 3, 3)
     election.receive_vote(vote(2, 2, epoch=4), 0)
-    assert told(election)[3].leader == 2
+    assert sent_votes(election)[3].leader == 2
     election.receive_vote(vote(3, 3, round=6, epoch=3, zxid=1), 0)
     assert election.round == 6
-    assert told(election)[2] == vote(1, 1, round=6, epoch=3, zxid=3)
+    assert sent_votes(election)[2] == vote(1, 1, round=6, epoch=3, zxid=3)
 
 
 def test_a_vote_of_an_earlier_round_is_answered_and_not_counted() -> None:
     election = looking(1, members(3))
     election.start(0, 0, 0)
-    told(election)
+    sent_votes(election)
     election.receive_vote(vote(2, 2, round=1, epoch=9), 0)
-    assert told(election) == {2: vote(1, 1, round=2)}
+    assert sent_votes(election) == {2: vote(1, 1, round=2)}
     assert election.next_due_ms == 200 + 200 // 16
 
 
 def test_a_worse_vote_is_answered_with_the_better_one() -> None:
     election = looking(3, members(3))
-    told(election)
+    sent_votes(election)
     election.receive_vote(vote(1, 1), 0)
-    assert told(election) == {1: vote(3, 3)}
+    assert sent_votes(election) == {1: vote(3, 3)}
 
 
 def test_reordered_votes_do_not_replace_better_ones() -> None:
@@ -174,13 +174,13 @@ def test_votes_are_resent_with_a_backoff_that_differs_by_id() -> None:
         election = looking(server_id, members(3))
         times[server_id] = []
         while len(times[server_id]) < 6:
-            told(election)
+            sent_votes(election)
             assert election.next_due_ms is not None
             times[server_id].append(election.next_due_ms)
             election.tick(election.next_due_ms - 1)
-            assert told(election) == {}
+            assert sent_votes(election) == {}
             election.tick(election.next_due_ms)
-            assert set(told(election)) == {1, 2, 3} - {server_id}
+            assert set(sent_votes(election)) == {1, 2, 3} - {server_id}
     gaps = [later - earlier for earlier, later in zip(times[1], times[1][1:], strict=False)]
     assert gaps == [425, 850, 1700, 2125, 2125]
     assert not set(times[1]) & set(times[2])

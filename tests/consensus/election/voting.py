@@ -28,7 +28,7 @@ def vote(sender: int, leader: int, *, state: int = LOOKING, round: int = 1, epoc
     return Vote(VOTE, sender, state, round, leader, epoch, zxid, 0)
 
 
-def told(election: FastLeaderElection) -> dict[int, Vote]:
+def sent_votes(election: FastLeaderElection) -> dict[int, Vote]:
     """Return the newest vote sent to each server since the last call."""
     newest = {gossip.to: gossip.vote for gossip in election.gossip}
     election.gossip.clear()

@@ -22,8 +22,8 @@ def test_the_epoch_is_above_all_promises_of_a_quorum_and_on_disk_before_it_is_to
     script.disk.carry_out(script.asked.popleft())
     script.core.finish(fx.Promise(8))
     script.role.done(fx.Promise(8))
-    told = m.NewEpoch(m.NEW_EPOCH, 8, ENSEMBLE)
-    assert script.take() == [fx.Send(20, told), fx.Send(30, told)]
+    sent_votes = m.NewEpoch(m.NEW_EPOCH, 8, ENSEMBLE)
+    assert script.take() == [fx.Send(20, sent_votes), fx.Send(30, sent_votes)]
 
 
 def test_observers_and_unknown_peers_make_no_quorum() -> None:

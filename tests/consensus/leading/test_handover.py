@@ -61,7 +61,7 @@ def test_handing_over_waits_for_one_that_can_take_over_and_happens_once() -> Non
     script.receive(2, m.NewLeaderAck(m.NEW_LEADER_ACK, script.role.epoch))
     script.pass_ms(10)
     assert script.core.leaving == "leadership was handed over" and script.core.first_choice == 2
-    told = len(script.all(fx.Send))
+    sent_votes = len(script.all(fx.Send))
     script.pass_ms(10)
     script.role.hand_over()
-    assert len(script.all(fx.Send)) == told
+    assert len(script.all(fx.Send)) == sent_votes

@@ -46,7 +46,7 @@ def test_a_connection_attempt_reports_its_next_deadline() -> None:
 def test_another_server_at_the_leaders_address_is_not_followed() -> None:
     script = LearnerScript().begin()
     script.role.dialled(LINK, 2)
-    assert script.hung_up() == script.core.leaving == "server 2 answered where server 3 was dialled"
+    assert script.hung_up() == script.core.leaving == "dialled server 3, but reached server 2"
 
 
 def test_a_dial_that_was_given_up_is_not_used() -> None:

@@ -94,7 +94,7 @@ def test_opcodes_with_the_low_byte_of_a_login_are_not_logins(world: World) -> No
     assert client.session_id in world.tree.sessions
 
 
-def test_a_login_on_a_session_that_is_over_is_dropped_without_an_answer(world: World) -> None:
+def test_a_login_on_a_session_that_is_over_is_dropped_without_a_reply(world: World) -> None:
     client = world.client()
     client.receive(frame(1, Opcode.CLOSE_SESSION))
     other = world.client()
@@ -115,13 +115,13 @@ def test_where_an_identity_is_demanded_a_login_does_not_keep_a_session_either() 
 
 def test_a_declined_sasl_exchange_that_goes_on_ends_the_connection(client: Client) -> None:
     client.receive(frame(1, Opcode.SASL, SASL))
-    assert [reply.code for reply in client.answers()] == [0]
+    assert [reply.code for reply in client.replies()] == [0]
     client.receive(frame(2, Opcode.SASL, SASL))
     assert client.is_ended
     assert not client.frames()
 
 
-# --- what the leader would not take ---------------------------------------------------------------
+# --- limits on identities -------------------------------------------------------------------------
 
 
 def test_an_identity_too_long_for_peer_messages_is_refused(client: Client) -> None:

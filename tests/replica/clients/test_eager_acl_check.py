@@ -44,9 +44,7 @@ def forbidden(client: Client) -> list[int]:
 
 @pytest.mark.parametrize("where", ["leader", "follower"])
 @pytest.mark.parametrize("eager_acl_check", [True, False])
-def test_a_forbidden_write_costs_a_txn_only_without_the_eager_check(
-    where: str, *, eager_acl_check: bool
-) -> None:
+def test_a_forbidden_write_costs_a_txn_only_without_the_eager_check(where: str, *, eager_acl_check: bool) -> None:
     ensemble = made(eager_acl_check=eager_acl_check)
     client = at(ensemble, where).client()
     ensemble.settle()
@@ -67,11 +65,11 @@ def test_allowed_writes_and_other_errors_are_left_to_the_leader(where: str) -> N
     assert client.delete(b"/open/new").code == 0
 
 
-def test_a_write_that_another_one_under_way_allows_is_not_refused() -> None:
+def test_a_write_that_another_one_in_flight_allows_is_not_refused() -> None:
     ensemble = made(eager_acl_check=True)
     client = ensemble.followers()[0].client()
     client.send.set_acl(b"/open", READ_ONLY)
     client.send.set_data(b"/closed", b"x")
     client.send.get_data(b"/open")
     ensemble.settle()
-    assert [(reply.xid, reply.code) for reply in client.answers()] == [(1, 0), (2, NO_AUTH), (3, 0)]
+    assert [(reply.xid, reply.code) for reply in client.replies()] == [(1, 0), (2, NO_AUTH), (3, 0)]

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from puresasl.client import SASLClient
 
-from tests.replica.client import Answer, Client, Ops, Told
+from tests.replica.client import Client, Ops, Reply, WatchEvent
 from tests.replica.world import World
 from zkstore.model.acl import ALL, OPEN_ACL, Acl, digest_id
 from zkstore.model.watches import EventType, WatchKind
@@ -44,21 +44,21 @@ def owner(world: World) -> Client:
 
 @pytest.mark.parametrize("asked", [EVERY_KIND, SetWatches2(*EVERY_KIND, (SECRET,), (b"/",))])
 def test_missed_events_go_to_readers_only(world: World, owner: Client, asked: SetWatches | SetWatches2) -> None:
-    stranger = world.client()
-    assert stranger.set_watches(asked).code == owner.set_watches(asked).code == 0
+    anonymous = world.client()
+    assert anonymous.set_watches(asked).code == owner.set_watches(asked).code == 0
     assert owner.events() == MISSED
     owner.set_data(SECRET, b"new")
     owner.create(SECRET + b"/child", acl=CLOSED)
     owner.delete(b"/born")
-    assert stranger.events() == []
+    assert anonymous.events() == []
 
 
 def test_without_acl_checks_everybody_is_told() -> None:
     world = World(skip_acl=True)
     owner_of(world)
-    stranger = world.client()
-    stranger.set_watches(EVERY_KIND)
-    assert stranger.events() == MISSED
+    anonymous = world.client()
+    anonymous.set_watches(EVERY_KIND)
+    assert anonymous.events() == MISSED
 
 
 def test_a_closed_znode_that_is_gone_is_told_like_one_that_never_was(world: World, owner: Client) -> None:
@@ -68,13 +68,13 @@ def test_a_closed_znode_that_is_gone_is_told_like_one_that_never_was(world: Worl
         assert client.events() == [(DELETED, SECRET), (DELETED, b"/never")]
 
 
-def test_a_late_log_in_brings_the_missed_events_once_and_after_its_answer(world: World, owner: Client) -> None:
+def test_a_late_log_in_brings_the_missed_events_once_and_after_its_reply(world: World, owner: Client) -> None:
     late = world.client()
     late.set_watches(EVERY_KIND)
     late.add_auth("digest", b"somebody:else")
     assert late.events() == []
     late.request(Opcode.AUTH, AuthPacket(0, "digest", CREDENTIAL).encode(), xid=XID_AUTH)
-    assert late.take() == [Answer(XID_AUTH, 0, 0, b""), *(Told(kind, path, -1) for kind, path in MISSED)]
+    assert late.take() == [Reply(XID_AUTH, 0, 0, b""), *(WatchEvent(kind, path, -1) for kind, path in MISSED)]
     late.add_auth("digest", CREDENTIAL)
     owner.set_data(SECRET, b"new")
     assert late.events() == []
@@ -88,7 +88,7 @@ def test_a_late_log_in_by_sasl_brings_them_too() -> None:
     late.set_watches(EVERY_KIND)
     sasl = SASLClient(REALM, "zookeeper", "DIGEST-MD5", username="bob", password="builder")
     late.request(Opcode.SASL, jute.buffer(b""))
-    (challenge,) = late.answers()
+    (challenge,) = late.replies()
     assert late.events() == []
     late.request(Opcode.SASL, jute.buffer(sasl.process(Reader(challenge.body).buffer())))
     assert late.events() == MISSED
@@ -129,11 +129,11 @@ def test_a_watch_that_was_removed_brings_no_event(world: World, owner: Client) -
 
 
 def test_nothing_is_kept_for_persistent_watches(world: World, owner: Client) -> None:
-    stranger = world.client()
-    stranger.set_watches(SetWatches2(0, (), (), (), (SECRET,), (SECRET,)))
+    anonymous = world.client()
+    anonymous.set_watches(SetWatches2(0, (), (), (), (SECRET,), (SECRET,)))
     owner.set_data(SECRET, b"new")
     owner.create(SECRET + b"/child", acl=CLOSED)
-    assert stranger.connection.withheld == {}
+    assert anonymous.connection.withheld == {}
 
 
 def test_a_watch_that_is_set_again_fires_once_the_znode_is_open(world: World, owner: Client) -> None:
@@ -145,8 +145,8 @@ def test_a_watch_that_is_set_again_fires_once_the_znode_is_open(world: World, ow
 
 
 def test_a_count_leaves_out_what_lies_below_a_closed_znode(world: World, owner: Client) -> None:
-    stranger = world.client()
-    before = stranger.get_all_children_number(b"/").number
+    anonymous = world.client()
+    before = anonymous.get_all_children_number(b"/").number
     for path, acl in (
         (b"/a", OPEN_ACL),
         (b"/a/closed", CLOSED),
@@ -154,11 +154,11 @@ def test_a_count_leaves_out_what_lies_below_a_closed_znode(world: World, owner: 
         (b"/a/closed/b/c", OPEN_ACL),
     ):
         owner.create(path, acl=acl)
-    for client, counts in ((stranger, [before + 2, 1, 1]), (owner, [before + 4, 3, 1])):
+    for client, counts in ((anonymous, [before + 2, 1, 1]), (owner, [before + 4, 3, 1])):
         assert [client.get_all_children_number(path).number for path in (b"/", b"/a", b"/a/closed/b")] == counts
 
 
-# --- the law --------------------------------------------------------------------------------------
+# --- non-interference -----------------------------------------------------------------------------
 
 
 def calls(verb: str, *arguments: st.SearchStrategy[Any]) -> st.SearchStrategy[tuple[Any, ...]]:
@@ -194,23 +194,25 @@ questions = st.one_of(
 
 
 @given(st.lists(st.tuples(hidden_changes, hidden_changes, st.lists(questions, max_size=4)), max_size=8))
-def test_servers_that_differ_only_in_a_closed_znode_look_the_same_to_an_unauthenticated_client(rounds: list[Any]) -> None:
+def test_servers_that_differ_only_in_a_closed_znode_look_the_same_to_an_unauthenticated_client(
+    rounds: list[Any],
+) -> None:
     """Each change takes one zxid whether it succeeds or not, so even the zxids of the replies must be equal."""
     heard = []
     for side in range(2):
         world = World()
-        owner, stranger = owner_of(world), world.client()
+        owner, anonymous = owner_of(world), world.client()
         log: list[Any] = []
         for *changes, asked in rounds:
             verb, *arguments = changes[side]
             world.pass_time(1)
             getattr(owner, verb)(*arguments)
-            log.append(stranger.take())
+            log.append(anonymous.take())
             for verb, *arguments in asked:
-                getattr(stranger.send, verb)(*arguments)
+                getattr(anonymous.send, verb)(*arguments)
                 world.run_disk()
-                log.append(stranger.take())
+                log.append(anonymous.take())
                 for kind in (WatchKind.DATA, WatchKind.CHILDREN):
-                    log.append(stranger.check_watches(SECRET, kind))
+                    log.append(anonymous.check_watches(SECRET, kind))
         heard.append(log)
     assert heard[0] == heard[1]

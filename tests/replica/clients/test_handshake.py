@@ -22,24 +22,24 @@ def test_every_session_has_its_own_id_password_and_zxid(world: World) -> None:
     assert world.tree.sessions[first.session_id] == (30_000, first.password)
 
 
-def test_the_answer_waits_for_the_disk(world: World) -> None:
-    stranger = world.stranger()
-    stranger.greet()
-    assert stranger.connection.state == ConnectionState.CONNECTING
+def test_the_reply_waits_for_the_disk(world: World) -> None:
+    anonymous = world.raw_client()
+    anonymous.send_connect()
+    assert anonymous.connection.state == ConnectionState.CONNECTING
     world.seal()
-    assert stranger.frames() == []
+    assert anonymous.frames() == []
     world.finish()
-    assert stranger.greeted().session_id
+    assert anonymous.connect_response().session_id
 
 
 def test_requests_after_the_connect_request_wait_for_the_session_and_run_in_order(world: World) -> None:
-    stranger = world.stranger()
-    stranger.greet()
-    stranger.send.create(b"/a", b"1")
-    stranger.send.get_data(b"/a")
+    anonymous = world.raw_client()
+    anonymous.send_connect()
+    anonymous.send.create(b"/a", b"1")
+    anonymous.send.get_data(b"/a")
     assert world.replica.role.outstanding_count == 1
     world.run_disk()
-    connected, created, read = stranger.frames()
+    connected, created, read = anonymous.frames()
     assert len(connected) == 37
     assert created.endswith(b"/a")
     assert read[16:].startswith(b"\0\0\0\1" + b"1")
@@ -47,20 +47,20 @@ def test_requests_after_the_connect_request_wait_for_the_session_and_run_in_orde
 
 def test_requests_after_a_reconnect_run_at_once(client: Client) -> None:
     client.create(b"/a", b"1")
-    again = client.world.stranger()
+    again = client.world.raw_client()
     again.receive(b"")
-    again.greet(session_id=client.session_id, password=client.password)
-    assert again.greeted().session_id == client.session_id
+    again.send_connect(session_id=client.session_id, password=client.password)
+    assert again.connect_response().session_id == client.session_id
     assert again.get_data(b"/a").data == b"1"
 
 
 def test_a_handshake_and_a_request_in_one_receive_after_a_reconnect(client: Client) -> None:
     """Both frames arrive at once, and nothing has to come after them for the second to be answered."""
-    recorder = client.world.stranger()
+    recorder = client.world.raw_client()
     frames: list[bytes] = []
-    again = client.world.stranger()
+    again = client.world.raw_client()
     again.receive = frames.append
-    again.greet(session_id=client.session_id, password=client.password)
+    again.send_connect(session_id=client.session_id, password=client.password)
     again.send.exists(b"/")
     recorder.receive(b"".join(frames))
     assert [len(frame) for frame in recorder.frames()] == [37, 16 + 68]
@@ -96,50 +96,50 @@ def test_a_reconnect_may_change_the_timeout(client: Client) -> None:
 def test_a_wrong_password_is_refused_and_the_sessions_client_stays_connected(
     client: Client, password: bytes | None
 ) -> None:
-    stranger = client.world.stranger()
-    stranger.greet(session_id=client.session_id, password=password)
-    response = stranger.greeted()
+    anonymous = client.world.raw_client()
+    anonymous.send_connect(session_id=client.session_id, password=password)
+    response = anonymous.connect_response()
     assert (response.timeout_ms, response.session_id, response.password) == (0, 0, bytes(16))
-    assert stranger.is_ended
+    assert anonymous.is_ended
     assert client.exists(b"/").code == 0
     assert not client.reconnect().is_ended
     assert client.is_ended
 
 
 def test_an_unknown_session_is_refused(world: World) -> None:
-    stranger = world.stranger()
-    stranger.greet(session_id=0x1234)
-    assert stranger.greeted().timeout_ms == 0
-    assert stranger.is_ended
+    anonymous = world.raw_client()
+    anonymous.send_connect(session_id=0x1234)
+    assert anonymous.connect_response().timeout_ms == 0
+    assert anonymous.is_ended
 
 
 def test_a_session_that_is_closing_is_refused_once_it_is_closed(client: Client) -> None:
     client.send.close()
-    stranger = client.world.stranger()
-    stranger.greet(session_id=client.session_id, password=client.password)
-    assert stranger.output() == b""
+    anonymous = client.world.raw_client()
+    anonymous.send_connect(session_id=client.session_id, password=client.password)
+    assert anonymous.output() == b""
     client.world.run_disk()
-    assert stranger.greeted().session_id == 0
-    assert stranger.is_ended
+    assert anonymous.connect_response().session_id == 0
+    assert anonymous.is_ended
 
 
 def test_a_session_whose_close_is_lost_is_given_back(client: Client) -> None:
     client.send.close()
-    stranger = client.world.stranger()
-    stranger.greet(session_id=client.session_id, password=client.password)
+    anonymous = client.world.raw_client()
+    anonymous.send_connect(session_id=client.session_id, password=client.password)
     client.world.lose()
-    assert stranger.greeted().session_id == client.session_id
-    assert stranger.exists(b"/").code == 0
+    assert anonymous.connect_response().session_id == client.session_id
+    assert anonymous.exists(b"/").code == 0
 
 
 @pytest.mark.parametrize("is_new", [True, False])
 def test_a_client_that_has_seen_a_later_zxid_is_disconnected_without_a_reply(client: Client, is_new: bool) -> None:
-    stranger = client.world.stranger()
+    anonymous = client.world.raw_client()
     identity = {} if is_new else {"session_id": client.session_id, "password": client.password}
-    stranger.greet(last_zxid_seen=client.world.tree.zxid + 1, **identity)
-    assert stranger.output() == b""
-    assert stranger.is_ended
-    assert "zxid 0x2" in (stranger.connection.end_reason or "")
+    anonymous.send_connect(last_zxid_seen=client.world.tree.zxid + 1, **identity)
+    assert anonymous.output() == b""
+    assert anonymous.is_ended
+    assert "zxid 0x2" in (anonymous.connection.end_reason or "")
     assert not client.is_ended
 
 
@@ -152,9 +152,9 @@ def test_a_null_password_does_for_a_new_session(world: World) -> None:
 
 
 def test_a_client_that_leaves_while_its_session_is_made_leaves_a_session_that_expires(world: World) -> None:
-    stranger = world.stranger()
-    stranger.greet()
-    stranger.vanish()
+    anonymous = world.raw_client()
+    anonymous.send_connect()
+    anonymous.disconnect()
     world.run_disk()
     assert len(world.tree.sessions) == 1
     world.pass_time(40_000)
@@ -165,38 +165,38 @@ def test_a_client_that_leaves_while_its_session_is_made_leaves_a_session_that_ex
 @pytest.mark.parametrize(
     "handshake", [b"\0\0\0\0", b"\0\0\0\x04\0\0\0\0", b"\xff\xff\xff\xff", b"GET / HTTP/1.1\r\n\r\n"]
 )
-def test_what_is_no_connect_request_ends_the_conversation_with_a_reason(world: World, handshake: bytes) -> None:
-    stranger = world.stranger()
-    stranger.receive(handshake)
-    assert stranger.output() == b""
-    assert stranger.is_ended
-    assert stranger.connection.end_reason
+def test_what_is_no_connect_request_ends_the_connection_with_a_reason(world: World, handshake: bytes) -> None:
+    anonymous = world.raw_client()
+    anonymous.receive(handshake)
+    assert anonymous.output() == b""
+    assert anonymous.is_ended
+    assert anonymous.connection.end_reason
     assert not world.replica.connections
 
 
 def test_while_a_session_is_made_a_client_cannot_fill_the_memory(world: World) -> None:
-    stranger = world.stranger()
-    stranger.greet()
-    assert not stranger.is_blocked
+    anonymous = world.raw_client()
+    anonymous.send_connect()
+    assert not anonymous.is_blocked
     for _ in range(10):
-        stranger.receive(bytes(1 << 16))
-    assert stranger.is_blocked
+        anonymous.receive(bytes(1 << 16))
+    assert anonymous.is_blocked
 
 
 def test_four_letter_words_are_answered_in_place_of_a_handshake(world: World) -> None:
     world.replica.words[b"ruok"] = lambda connection, rest: b"imok"
-    stranger = world.stranger()
+    anonymous = world.raw_client()
     for byte in b"ruok\n":
-        stranger.receive(bytes([byte]))
-    assert stranger.output() == b"imok"
-    assert stranger.is_ended
+        anonymous.receive(bytes([byte]))
+    assert anonymous.output() == b"imok"
+    assert anonymous.is_ended
 
 
 def test_a_word_may_wait_for_its_argument(world: World) -> None:
     world.replica.words[b"stmk"] = lambda connection, rest: rest[:8] if len(rest) >= 8 else None
-    stranger = world.stranger()
-    stranger.receive(b"stmk")
-    stranger.receive(b"1234")
-    assert not stranger.is_ended
-    stranger.receive(b"5678")
-    assert stranger.output() == b"12345678"
+    anonymous = world.raw_client()
+    anonymous.receive(b"stmk")
+    anonymous.receive(b"1234")
+    assert not anonymous.is_ended
+    anonymous.receive(b"5678")
+    assert anonymous.output() == b"12345678"

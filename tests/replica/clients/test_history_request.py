@@ -28,7 +28,7 @@ def ask(client: Client) -> int:
 
 
 def outcome(client: Client) -> list[tuple[int, int]]:
-    return [(reply.xid, reply.code) for reply in client.answers()]
+    return [(reply.xid, reply.code) for reply in client.replies()]
 
 
 def test_a_server_that_offers_none_answers_as_to_any_unknown_opcode(world: World) -> None:
@@ -69,7 +69,9 @@ def test_it_begins_after_a_sync(world: World, begun: list[PendingHistoryRead]) -
     assert outcome(client) == [(write, 0), (sync, 0), (asked, 0)]
 
 
-def test_a_waiting_client_gets_ping_replies_and_keeps_its_session(world: World, begun: list[PendingHistoryRead]) -> None:
+def test_a_waiting_client_gets_ping_replies_and_keeps_its_session(
+    world: World, begun: list[PendingHistoryRead]
+) -> None:
     client = world.client()
     asked = ask(client)
     begun[0].keep_alive()
@@ -81,7 +83,7 @@ def test_a_waiting_client_gets_ping_replies_and_keeps_its_session(world: World, 
 def test_the_reply_to_a_disconnected_client_is_dropped(world: World, begun: list[PendingHistoryRead]) -> None:
     client = world.client()
     ask(client)
-    client.vanish()
+    client.disconnect()
     assert not begun[0].is_wanted
     begun[0].reply(0, b"")
     begun[0].keep_alive()

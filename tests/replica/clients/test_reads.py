@@ -108,7 +108,7 @@ def test_identities_add_up_on_a_connection(client: Client) -> None:
 
 
 @pytest.mark.parametrize(("scheme", "credential"), [("digest", None), ("kerberos", b"x"), ("", b""), ("world", b"x")])
-def test_a_failed_authentication_is_answered_and_ends_the_conversation(
+def test_a_failed_authentication_is_answered_and_ends_the_connection(
     client: Client, scheme: str, credential: bytes | None
 ) -> None:
     assert client.add_auth(scheme, credential) == -115
@@ -116,7 +116,7 @@ def test_a_failed_authentication_is_answered_and_ends_the_conversation(
     assert client.session_id in client.world.tree.sessions
 
 
-def test_an_auth_packet_that_does_not_parse_ends_the_conversation_without_an_answer(client: Client) -> None:
+def test_an_auth_packet_that_does_not_parse_ends_the_connection_without_a_reply(client: Client) -> None:
     client.request(Opcode.AUTH, b"\0\0\0\0\0\0\0\x7f", xid=-4)
     assert client.is_ended
     assert client.output() == b""
@@ -129,7 +129,7 @@ def test_a_read_that_waits_is_answered_under_the_identities_it_was_asked_with(cl
     client.add_auth("digest", b"user:secret")
     client.send.get_data(b"/n")
     client.world.run_disk()
-    assert [reply.code for reply in client.answers()] == [0, NO_AUTH, 0]
+    assert [reply.code for reply in client.replies()] == [0, NO_AUTH, 0]
 
 
 # --- ephemerals -----------------------------------------------------------------------------------
@@ -277,6 +277,6 @@ def test_a_client_of_earlier_epochs_comes_in_whatever_it_has_seen() -> None:
     world = World()
     world.leading = world.replica.lead(9)
     assert world.client(last_zxid_seen=8 << 32 | 7).session_id
-    refused = world.stranger()
-    refused.greet(last_zxid_seen=9 << 32 | 7)
+    refused = world.raw_client()
+    refused.send_connect(last_zxid_seen=9 << 32 | 7)
     assert refused.is_ended

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.replica.client import Answer, Client
+from tests.replica.client import Client, Reply
 from tests.replica.world import World
 from zkstore import limits
 from zkstore.protocol import jute
@@ -23,7 +23,7 @@ def world() -> World:
 
 
 def codes(client: Client) -> list[tuple[int, int]]:
-    return [(reply.xid, reply.code) for reply in client.answers()]
+    return [(reply.xid, reply.code) for reply in client.replies()]
 
 
 def test_requests_are_admitted_in_arrival_order() -> None:
@@ -62,7 +62,7 @@ def test_clients_are_let_in_in_the_order_in_which_they_asked(world: World) -> No
     first, second = world.client(), world.client()
     created = [client.send.create(b"/n-", flags=2) for client in (first, second, first, second, second, first)]
     world.run_disk()
-    paths = {1: first.answers(), 2: second.answers()}
+    paths = {1: first.replies(), 2: second.replies()}
     assert [reply.path for reply in paths[1]] == [b"/n-%010d" % number for number in (0, 2, 5)]
     assert [reply.path for reply in paths[2]] == [b"/n-%010d" % number for number in (1, 3, 4)]
     assert len(created) == 6
@@ -80,11 +80,11 @@ def test_reads_wait_too_and_see_the_tree_as_it_is_when_their_turn_comes(world: W
     assert [code for _, code in codes(other)] == [0, -101]
 
 
-def test_where_nothing_is_under_way_nobody_waits(world: World) -> None:
+def test_where_nothing_is_in_flight_nobody_waits(world: World) -> None:
     client = world.client()
     assert client.create(b"/a").code == 0
     client.send.get_data(b"/a")
-    assert [reply.code for reply in client.answers()] == [0]
+    assert [reply.code for reply in client.replies()] == [0]
     assert world.replica.stats.requests_queued == 0
 
 
@@ -127,9 +127,7 @@ def test_a_request_in_pieces_takes_its_turn_when_it_is_whole(world: World) -> No
     assert codes(slow) == [(9, 0)]
 
 
-def test_a_client_with_too_many_queued_requests_is_paused(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_client_with_too_many_queued_requests_is_paused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "WAITING_REQUESTS_MAX", 3)
     client = world.client()
     frames = [
@@ -208,7 +206,7 @@ def test_requests_of_a_disconnected_client_are_dropped(world: World) -> None:
     for number in range(4):
         client.send.create(b"/n%d" % number)
     other.send.create(b"/o")
-    client.vanish()
+    client.disconnect()
     world.run_disk()
     assert set(world.tree.records) & {b"/n2", b"/n3"} == set()
     assert [code for _, code in codes(other)] == [0]
@@ -245,8 +243,8 @@ def test_queued_requests_proceed_after_the_disk_was_full(world: World) -> None:
     assert codes(client) == [(xid, 0) for xid in xids[2:]]
 
 
-def test_answers_are_those_of_a_server_without_limits() -> None:
-    def play(world: World) -> list[list[Answer]]:
+def test_replies_are_those_of_a_server_without_limits() -> None:
+    def play(world: World) -> list[list[Reply]]:
         clients = [world.client() for _ in range(3)]
         for number in range(30):
             client = clients[number % 3]
@@ -255,9 +253,9 @@ def test_answers_are_those_of_a_server_without_limits() -> None:
             client.send.set_data(b"/n%d" % (number % 4), b"x")
             client.send.sync()
         world.run_disk()
-        return [client.answers() for client in clients]
+        return [client.replies() for client in clients]
 
-    def without_zxids(answers: list[list[Answer]]) -> list[list[tuple[int, int, int]]]:
-        return [[(reply.xid, reply.code, len(reply.body)) for reply in each] for each in answers]
+    def without_zxids(replies: list[list[Reply]]) -> list[list[tuple[int, int, int]]]:
+        return [[(reply.xid, reply.code, len(reply.body)) for reply in each] for each in replies]
 
     assert without_zxids(play(World(requests=RequestLimits(1)))) == without_zxids(play(World()))

@@ -91,17 +91,17 @@ def test_a_new_server_with_a_lagging_disk_records_the_latest_version(ensemble: E
     assert versions_of(ensemble) == {5}
     server_writes.write(ensemble.leader().replica, Opcode.MULTI, WITHDRAW_DOWNGRADE)
     ensemble.pass_time(2 * limits.VERSION_SWITCH_DELAY_MS)
-    newcomer = ensemble.followers()[0]
-    ensemble.crash(newcomer.server_id)
-    newcomer.disk = harness.Disk()
-    newcomer.story.clear()
-    newcomer.is_slow = True
-    ensemble.start(newcomer.server_id)
-    while not any(isinstance(effect, Append) for effect in newcomer.pending_disk):
-        newcomer.step_disk(len(newcomer.pending_disk))
+    new_client = ensemble.followers()[0]
+    ensemble.crash(new_client.server_id)
+    new_client.disk = harness.Disk()
+    new_client.story.clear()
+    new_client.is_slow = True
+    ensemble.start(new_client.server_id)
+    while not any(isinstance(effect, Append) for effect in new_client.pending_disk):
+        new_client.step_disk(len(new_client.pending_disk))
         ensemble.turn()
         ensemble.run(50)
-    newcomer.is_slow = False
+    new_client.is_slow = False
     ensemble.pass_time(3_000)
     assert versions_of(ensemble) == {6}
-    assert [effect for effect in newcomer.story if isinstance(effect, SetEnsembleVersion)] == [SetEnsembleVersion(6)]
+    assert [effect for effect in new_client.story if isinstance(effect, SetEnsembleVersion)] == [SetEnsembleVersion(6)]

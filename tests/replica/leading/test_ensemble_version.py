@@ -75,7 +75,7 @@ def test_the_version_rises_a_while_after_the_last_server_was_upgraded(ensemble: 
     ensemble.pass_time(limits.VERSION_SWITCH_DELAY_MS)
     assert versions_of(ensemble) == {6}
     told = [notice for node in ensemble.nodes.values() for notice in node.replica.notices]
-    assert sum("the ensemble goes over to version 6" in notice for notice in told) == 1
+    assert sum("the ensemble switches to version 6" in notice for notice in told) == 1
     ensemble.check()
 
 
@@ -114,7 +114,7 @@ def test_a_change_of_the_members_keeps_the_version(ensemble: Ensemble) -> None:
     lines = "\n".join(before.lines()).replace("server.1=h1:2888:3888:participant", "server.1=h1:2888:3888:observer")
     client.request(Opcode.RECONFIG, ReconfigRequest(None, None, f"{lines}\n# ensembleVersion=9", -1).encode())
     ensemble.settle()
-    assert client.answers()[0].code == 0
+    assert client.replies()[0].code == 0
     ensemble.pass_time(3_000)
     assert ensemble.leader().peer.config.observers == {1}
     assert versions_of(ensemble) == {6}
@@ -141,7 +141,7 @@ def test_a_full_disk_is_logged_occasionally_and_not_at_every_tick() -> None:
         if node.pending_disk:
             node.fail_disk()
         ensemble.pass_time(100)
-    told = [notice for notice in node.replica.notices if "goes over to version 6" in notice]
+    told = [notice for notice in node.replica.notices if "switches to" in notice and "version 6" in notice]
     assert len(told) == 3
     node.step_disk()
     assert versions_of(ensemble) == {6}

@@ -122,7 +122,7 @@ def test_the_counter_of_an_epoch_has_an_end_and_nothing_is_numbered_after_it(
     assert leader.seal() is None
 
 
-# --- requests from elsewhere ----------------------------------------------------------------------
+# --- forwarded requests ---------------------------------------------------------------------------
 
 
 def test_what_a_learner_waits_for_is_claimed_on_the_link_it_came_by(leader: Leader) -> None:
@@ -229,10 +229,10 @@ def test_a_sync_waits_for_what_is_proposed_and_for_a_quorum(leader: Leader) -> N
         steps = [leader.run_disk, lambda ticket=ticket: leader.leading.on_confirmed(ticket)]
         first, second = steps if applies_first else steps[::-1]
         first()
-        assert client.answers() == []
+        assert client.replies() == []
         second()
-        assert [reply.code for reply in client.answers()] == [0, 0]
-        other.answers()
+        assert [reply.code for reply in client.replies()] == [0, 0]
+        other.replies()
 
 
 def test_one_confirmation_answers_every_sync_before_it(leader: Leader) -> None:
@@ -243,19 +243,19 @@ def test_one_confirmation_answers_every_sync_before_it(leader: Leader) -> None:
     for client in clients:
         client.send.sync(b"/")
     leader.leading.on_confirmed(5)
-    assert [len(client.answers()) for client in clients] == [2, 1, 1]
+    assert [len(client.replies()) for client in clients] == [2, 1, 1]
     assert leader.others.said == [(LINK, Synced(24, 44, leader.tree.zxid))]
     leader.leading.on_confirmed(7)
-    assert [len(client.answers()) for client in clients] == [0, 1, 1]
+    assert [len(client.replies()) for client in clients] == [0, 1, 1]
 
 
 def test_a_sync_of_a_client_that_left_holds_nobody_up(leader: Leader) -> None:
     gone, client = leader.client(), leader.client()
     gone.send.sync(b"/")
     client.send.sync(b"/")
-    gone.vanish()
+    gone.disconnect()
     leader.leading.on_confirmed(2)
-    assert [reply.code for reply in client.answers()] == [0]
+    assert [reply.code for reply in client.replies()] == [0]
     assert gone.output() == b""
 
 

@@ -36,7 +36,7 @@ def test_a_follower_at_its_limit_stops_growth_for_all_clients(ensemble: Ensemble
         assert create_at(host, b"/at-%d" % host.server_id) == SYSTEM_ERROR
     assert len(tight.tree.records) == len(ensemble.leader().tree.records)
     [notice] = ensemble.leader().replica.notices
-    assert notice == f"writes that grow the tree are refused: server {tight.server_id} is at the limit of its memory"
+    assert notice == f"writes that grow the tree are refused: server {tight.server_id} is at the memory limit"
 
     client = ensemble.leader().client()
     assert client.delete(b"/none").code != SYSTEM_ERROR, "deletes go on"

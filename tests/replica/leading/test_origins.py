@@ -59,7 +59,7 @@ def test_within_one_group_each_write_has_the_identities_it_was_asked_under() -> 
     client.add_auth("digest", SECRET)
     client.send.create(b"/after")
     world.run_disk()
-    before, after = [reply.zxid for reply in client.answers()][-2:]
+    before, after = [reply.zxid for reply in client.replies()][-2:]
     assert len(world.segments) == 2, "both went in one group"
     origins = followed(world.segments)
     assert [origins.at(client.session_id, zxid).identities for zxid in (before, after)] == [(), (USER,)]  # type: ignore[union-attr]
@@ -130,7 +130,7 @@ def test_origins_lost_to_a_full_disk_are_logged_again() -> None:
     client.send.create(b"/a")
     world.seal()
     world.lose()
-    client.answers()
+    client.replies()
     zxid = client.create(b"/a").zxid
     found = followed(world.segments).at(client.session_id, zxid)
     assert found is not None and found.identities == (USER,)
@@ -172,10 +172,10 @@ def test_a_session_that_moves_between_servers_is_noted_where_it_is() -> None:
     ensemble.settle()
     one, other = ensemble.followers()
     client = one.client()
-    again = other.stranger("10.0.0.8")
-    again.greet(session_id=client.session_id, password=client.password)
+    again = other.raw_client("10.0.0.8")
+    again.send_connect(session_id=client.session_id, password=client.password)
     ensemble.settle()
-    again.greeted()
+    again.connect_response()
     zxid = again.create(b"/a").zxid
     found = followed(other.disk.segments).at(client.session_id, zxid)
     assert found == Origin(f"10.0.0.8:{again.connection.peer[1]}", ())
@@ -216,7 +216,7 @@ def test_a_session_that_has_ended_is_forgotten() -> None:
     assert session not in leader.leading.origins.noted
 
 
-# --- what is noted --------------------------------------------------------------------------------
+# --- the records ----------------------------------------------------------------------------------
 
 
 def test_origin_records_stay_small_however_many_identities_a_client_has() -> None:

@@ -132,14 +132,14 @@ def test_a_failed_create_takes_no_number(client: Client) -> None:
     assert client.create(b"/p/s", flags=SEQUENTIAL).path == b"/p/s0000000001"
 
 
-def test_creates_under_way_are_counted(client: Client) -> None:
+def test_creates_in_flight_are_counted(client: Client) -> None:
     client.create(b"/p")
     for _ in range(3):
         client.send.create(b"/p/s", flags=SEQUENTIAL)
     client.send.delete(b"/p/s0000000000")
     client.send.create(b"/p/s", flags=SEQUENTIAL)
     client.world.run_disk()
-    paths = [reply.path for reply in client.answers() if reply.body]
+    paths = [reply.path for reply in client.replies() if reply.body]
     assert paths == [b"/p/s%010d" % number for number in range(4)]
 
 
@@ -168,16 +168,16 @@ def test_a_version_must_fit_or_be_minus_one(client: Client) -> None:
     assert client.delete(b"/n", version=2).code == 0
 
 
-def test_a_version_under_way_counts(client: Client) -> None:
+def test_a_version_in_flight_counts(client: Client) -> None:
     client.create(b"/n")
     client.send.set_data(b"/n", b"1", version=0)
     client.send.set_data(b"/n", b"2", version=0)
     client.send.set_data(b"/n", b"3", version=1)
     client.world.run_disk()
-    assert [reply.code for reply in client.answers()] == [0, BAD_VERSION, 0]
+    assert [reply.code for reply in client.replies()] == [0, BAD_VERSION, 0]
 
 
-# --- which fault is told --------------------------------------------------------------------------
+# --- error precedence -----------------------------------------------------------------------------
 
 
 @pytest.fixture
@@ -267,11 +267,11 @@ def test_errors_of_a_create_with_ttl(client: Client, ttl_ms: int, flags: int, co
     assert client.create_ttl(b"/t", ttl_ms, flags).code == code
 
 
-def test_nothing_lives_under_an_ephemeral_that_is_under_way(client: Client) -> None:
+def test_nothing_lives_under_an_ephemeral_that_is_in_flight(client: Client) -> None:
     client.send.create(b"/e", flags=EPHEMERAL)
     client.send.create(b"/e/n")
     client.world.run_disk()
-    assert [reply.code for reply in client.answers()] == [0, NO_CHILDREN_FOR_EPHEMERALS]
+    assert [reply.code for reply in client.replies()] == [0, NO_CHILDREN_FOR_EPHEMERALS]
 
 
 def test_containers_and_ttl_znodes_have_children(client: Client) -> None:
@@ -345,17 +345,17 @@ def test_errors_of_a_check(fenced: Client, path: bytes, version: int, code: int)
     assert fenced.multi(fenced.world.ops.check(path, version)).codes == [code]
 
 
-# --- who may --------------------------------------------------------------------------------------
+# --- permissions ----------------------------------------------------------------------------------
 
 
 def test_an_acl_for_auth_is_for_whoever_is_authenticated(client: Client) -> None:
     assert client.add_auth("digest", b"user:secret") == 0
     client.create(b"/mine", b"x", acl=((31, "auth", ""),))
     assert client.get_acl(b"/mine").acl == ((31, "digest", SECRET),)
-    stranger = client.world.client()
-    assert [stranger.get_data(b"/mine").code, stranger.set_data(b"/mine").code] == [NO_AUTH, NO_AUTH]
-    stranger.add_auth("digest", b"user:secret")
-    assert stranger.set_data(b"/mine", b"y").code == 0
+    anonymous = client.world.client()
+    assert [anonymous.get_data(b"/mine").code, anonymous.set_data(b"/mine").code] == [NO_AUTH, NO_AUTH]
+    anonymous.add_auth("digest", b"user:secret")
+    assert anonymous.set_data(b"/mine", b"y").code == 0
 
 
 def test_a_write_is_checked_against_the_outstanding_acl(client: Client) -> None:
@@ -364,7 +364,7 @@ def test_a_write_is_checked_against_the_outstanding_acl(client: Client) -> None:
     client.send.set_data(b"/n", b"x")
     client.send.set_acl(b"/n", OPEN_ACL)
     client.world.run_disk()
-    assert [reply.code for reply in client.answers()] == [0, NO_AUTH, NO_AUTH]
+    assert [reply.code for reply in client.replies()] == [0, NO_AUTH, NO_AUTH]
 
 
 def test_the_super_user_may_do_everything(make_world: type[World]) -> None:

@@ -69,7 +69,7 @@ def test_a_ttl_znode_with_children_stays(keeper: Client) -> None:
     assert keeper.exists(b"/t").code == -101
 
 
-def test_a_child_under_way_saves_its_container(keeper: Client) -> None:
+def test_a_child_in_flight_saves_its_container(keeper: Client) -> None:
     keeper.create_container(b"/c")
     keeper.create(b"/c/n")
     keeper.delete(b"/c/n")
@@ -77,21 +77,21 @@ def test_a_child_under_way_saves_its_container(keeper: Client) -> None:
     keeper.send.create(b"/c/n")
     keeper.world.pass_time(1)
     keeper.world.run_disk()
-    assert [reply.code for reply in keeper.answers()] == [0]
+    assert [reply.code for reply in keeper.replies()] == [0]
     assert keeper.exists(b"/c/n").code == 0
 
 
-def test_new_data_under_way_saves_a_ttl_znode(keeper: Client) -> None:
+def test_new_data_in_flight_saves_a_ttl_znode(keeper: Client) -> None:
     keeper.create_ttl(b"/t", 1_000)
     keeper.world.pass_time(CHECK_MS - 1)
     keeper.send.set_data(b"/t", b"still needed")
     keeper.world.pass_time(1)
     keeper.world.run_disk()
-    assert [reply.code for reply in keeper.answers()] == [0]
+    assert [reply.code for reply in keeper.replies()] == [0]
     assert keeper.exists(b"/t").code == 0
 
 
-def test_an_ordinary_znode_under_way_in_the_place_of_a_container_is_not_reaped(keeper: Client) -> None:
+def test_an_ordinary_znode_in_flight_in_the_place_of_a_container_is_not_reaped(keeper: Client) -> None:
     keeper.create_container(b"/c")
     keeper.create(b"/c/n")
     keeper.delete(b"/c/n")
@@ -100,7 +100,7 @@ def test_an_ordinary_znode_under_way_in_the_place_of_a_container_is_not_reaped(k
     keeper.send.create(b"/c", b"precious")
     keeper.world.pass_time(1)
     keeper.world.run_disk()
-    assert [reply.code for reply in keeper.answers()] == [0, 0]
+    assert [reply.code for reply in keeper.replies()] == [0, 0]
     assert keeper.get_data(b"/c").data == b"precious"
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.consensus import harness
-from tests.replica.client import Answer, Client
+from tests.replica.client import Client, Reply
 from tests.replica.ensemble import Ensemble, Host
 from tests.replica.world import World
 from zkstore.errors import ConfigError
@@ -36,10 +36,10 @@ def request(
     return ReconfigRequest(joining, leaving, members, version).encode()
 
 
-def reconfig(client: Client, *arguments: str | None, **named: object) -> Answer:
+def reconfig(client: Client, *arguments: str | None, **named: object) -> Reply:
     client.request(Opcode.RECONFIG, request(*arguments, **named))  # type: ignore[arg-type]
     client.world.run_disk()
-    (reply,) = client.answers()
+    (reply,) = client.replies()
     return reply
 
 
@@ -190,7 +190,7 @@ def test_a_request_that_cannot_be_read_is_refused(ensemble: Ensemble) -> None:
     client = ensemble.leader().client()
     client.request(Opcode.RECONFIG, b"\0")
     ensemble.settle()
-    assert [reply.code for reply in client.answers()] == [MARSHALLING]
+    assert [reply.code for reply in client.replies()] == [MARSHALLING]
 
 
 def test_a_server_that_missed_the_replacement_of_the_others_forms_a_quorum_with_a_new_one(ensemble: Ensemble) -> None:
@@ -220,19 +220,19 @@ def test_a_change_stands_alone_in_its_segment(ensemble: Ensemble) -> None:
     client.send.create(b"/3")
     client.send.create(b"/4")
     ensemble.settle()
-    assert [reply.code for reply in client.answers()] == [0] * 5
+    assert [reply.code for reply in client.replies()] == [0] * 5
     kinds = [[txn[0] for txn in segment.txns(one)] for one in leader.disk.segments[-3:]]
     assert kinds == [[CREATE, CREATE], [RECONFIG], [CREATE, CREATE]]
     ensemble.check()
 
 
-def test_while_a_change_is_under_way_the_next_one_is_refused(ensemble: Ensemble) -> None:
+def test_while_a_change_is_in_flight_the_next_one_is_refused(ensemble: Ensemble) -> None:
     client = ensemble.leader().client()
     client.request(Opcode.RECONFIG, request(None, "9"))
     client.request(Opcode.RECONFIG, request(None, "9"))
     client.send.get_data(CONFIG)
     ensemble.settle()
-    first, second, read = client.answers()
+    first, second, read = client.replies()
     assert [first.code, second.code, read.code] == [0, IN_PROGRESS, 0]
     assert read.body == first.body
     assert reconfig(client, None, "9").code == 0
@@ -330,11 +330,11 @@ def test_a_leader_that_a_change_in_its_log_removes_hands_over_before_it_serves(e
     ensemble.deliver()
     ensemble.held.clear()
     ensemble.start(2)
-    newcomer = ensemble[3].stranger()
-    newcomer.greet(session_id=77, password=b"p" * 16)  # a session that has ended
+    new_client = ensemble[3].raw_client()
+    new_client.send_connect(session_id=77, password=b"p" * 16)  # a session that has ended
     ensemble.pass_time(3_000)
     assert any("this server was elected leader" in note for note in ensemble[3].notes)
-    assert newcomer.greeted().session_id == 0
+    assert new_client.connect_response().session_id == 0
     assert ensemble.leader().peer.config.voters == {1, 2}
     assert ensemble.leader().client().create(b"/a").code == 0
     ensemble.check()

@@ -125,10 +125,10 @@ def test_sessions_that_are_left_behind_are_bounded_while_the_tree_is_full(world:
     fill(world)
     opened = 0
     while True:
-        (client := world.stranger()).greet()
+        (client := world.raw_client()).send_connect()
         if client.is_ended:
             break
-        client.vanish()
+        client.disconnect()
         opened += 1
     world.run_disk()
     assert (opened, client.connection.end_reason) == (6_144, "the server has no memory for another session")
@@ -196,7 +196,7 @@ def test_a_leader_that_is_swamped_refuses_what_would_expand(wordy: Client) -> No
     other.send.create(b"/large", bytes(10_000))
     wordy.send.create(b"/a", acl=AUTH)
     world.run_disk()
-    assert [reply.code for reply in wordy.answers()] == [SYSTEM_ERROR]
+    assert [reply.code for reply in wordy.replies()] == [SYSTEM_ERROR]
 
 
 def test_the_leader_keeps_no_long_identities_of_a_session(wordy: Client) -> None:

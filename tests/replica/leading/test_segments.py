@@ -50,10 +50,12 @@ def test_the_txns_per_segment_are_bounded(
         pass
     assert [sealed.last_zxid - sealed.first_zxid + 1 for sealed in client.world.sealed] == counts
     client.world.run_disk()
-    assert [reply.code for reply in client.answers()] == [0] * 10
+    assert [reply.code for reply in client.replies()] == [0] * 10
 
 
-def test_the_bytes_per_segment_are_bounded_but_one_txn_always_fits(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_bytes_per_segment_are_bounded_but_one_txn_always_fits(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "SEGMENT_BYTES_MAX", 1_000)
     for size in (400, 400, 400, 5_000, 10, 10):
         client.send.set_data(b"/", bytes(size))

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.replica.client import Answer, Client
+from tests.replica.client import Client, Reply
 from tests.replica.world import World
 from zkstore.errors import NodeExistsError
 from zkstore.model import record as records
@@ -33,7 +33,7 @@ def tree_with(counter: int, acl: tuple[Acl, ...] = records.OPEN_ACL) -> Tree:
     return tree
 
 
-def numbers(replies: list[Answer]) -> list[bytes]:
+def numbers(replies: list[Reply]) -> list[bytes]:
     """Return the sequence suffixes of the created paths."""
     assert all(reply.code == 0 for reply in replies)
     return [(reply.path or b"").removeprefix(QUEUE + b"/n-") for reply in replies]
@@ -48,7 +48,7 @@ def test_one_after_the_other_and_many_at_once_get_the_same_numbers() -> None:
     for _ in expected:
         hasty.send.create(QUEUE + b"/n-", flags=SEQUENTIAL)
     many.run_disk()
-    assert numbers(hasty.answers()) == expected
+    assert numbers(hasty.replies()) == expected
     assert many.tree.records[QUEUE] == one.tree.records[QUEUE]
     assert one.check_chain(tree_with(2147483646)).records == one.tree.records
 
@@ -64,7 +64,7 @@ def test_one_after_the_other_and_many_at_once_get_the_same_numbers() -> None:
     ],
     ids=["ephemeral", "with an ACL", "create2", "with a TTL", "a container"],
 )
-def test_every_kind_of_sequential_znode_counts(create: Callable[[Client, bytes], Answer]) -> None:
+def test_every_kind_of_sequential_znode_counts(create: Callable[[Client, bytes], Reply]) -> None:
     world = World(tree_with(2147483647))
     client = world.client()
     assert numbers([create(client, QUEUE + b"/n-") for _ in range(2)]) == [b"2147483647", b"-2147483648"]
@@ -143,7 +143,7 @@ def test_the_counter_is_the_number_of_creates_in_32_bits(start: int, steps: list
             expected.append(there[-1])
             counter = wrap32(counter + 1)
     world.run_disk()
-    replies = client.answers()
+    replies = client.replies()
     assert all(reply.code == 0 for reply in replies)
     assert set(there) == set(world.tree.children.get(QUEUE, ()))
     created = [path for reply in replies if (path := reply.body[4:]) in expected]

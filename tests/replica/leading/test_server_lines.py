@@ -114,7 +114,7 @@ def test_a_new_disk_is_filled_in_one_go_though_all_members_of_the_past_are_gone(
             assert client.create(b"/before%x-%d" % (ensemble.leader().tree.zxid, number)).code == 0
         client.request(Opcode.RECONFIG, request.encode())
         ensemble.settle()
-        assert [reply.code for reply in client.answers()] == [0]
+        assert [reply.code for reply in client.replies()] == [0]
     for server_id in (1, 2, 3):
         ensemble.crash(server_id)
     ensemble.pass_time(2_000)
@@ -167,7 +167,7 @@ def test_while_servers_that_have_moved_do_not_agree_on_where_to_nobody_changes_t
     client = ensemble.leader().client()
     client.request(Opcode.RECONFIG, ReconfigRequest(None, "2", None, -1).encode())
     ensemble.settle()
-    assert [reply.code for reply in client.answers()] == [ReconfigInProgressError.code]
+    assert [reply.code for reply in client.replies()] == [ReconfigInProgressError.code]
 
 
 def test_lines_without_servers_that_are_lost_for_good_count_when_nobody_has_found_them_for_long() -> None:

@@ -35,13 +35,13 @@ def test_pings_and_requests_keep_a_session_alive(client: Client) -> None:
         client.world.pass_time(20_000)
         client.send.exists(b"/")
     client.world.run_disk()
-    assert len(client.answers()) == 12
+    assert len(client.replies()) == 12
     assert client.session_id in client.world.tree.sessions
 
 
 def test_a_reconnect_keeps_a_session_and_its_ephemerals_alive(client: Client) -> None:
     client.create(b"/e", flags=1)
-    client.vanish()
+    client.disconnect()
     client.world.pass_time(29_000)
     again = client.reconnect()
     client.world.pass_time(29_000)
@@ -50,7 +50,7 @@ def test_a_reconnect_keeps_a_session_and_its_ephemerals_alive(client: Client) ->
 
 def test_a_disconnect_ends_nothing(client: Client) -> None:
     client.create(b"/e", flags=1)
-    client.vanish()
+    client.disconnect()
     client.world.pass_time(10_000)
     assert client.world.seal() is None
     assert b"/e" in client.world.tree.records
@@ -74,23 +74,23 @@ def test_from_its_expiry_on_a_sessions_requests_are_dropped(client: Client) -> N
 
 def test_an_expired_session_cannot_be_taken_up_again(client: Client) -> None:
     client.world.pass_time(40_000)
-    again = client.world.stranger()
-    again.greet(session_id=client.session_id, password=client.password)
+    again = client.world.raw_client()
+    again.send_connect(session_id=client.session_id, password=client.password)
     client.world.run_disk()
-    assert again.greeted().session_id == 0
-    again = client.world.stranger()
-    again.greet(session_id=client.session_id, password=client.password)
-    assert again.greeted().session_id == 0
+    assert again.connect_response().session_id == 0
+    again = client.world.raw_client()
+    again.send_connect(session_id=client.session_id, password=client.password)
+    assert again.connect_response().session_id == 0
 
 
-def test_creates_under_way_when_their_session_ends_are_deleted_too(client: Client) -> None:
+def test_creates_in_flight_when_their_session_ends_are_deleted_too(client: Client) -> None:
     client.create(b"/old", flags=1)
     client.send.create(b"/new", flags=1)
     client.send.create(b"/stays")
     client.send.delete(b"/old")
     client.send.close()
     client.world.run_disk()
-    assert [reply.code for reply in client.answers()] == [0, 0, 0, 0]
+    assert [reply.code for reply in client.replies()] == [0, 0, 0, 0]
     records = client.world.tree.records
     assert [path in records for path in (b"/old", b"/new", b"/stays")] == [False, False, True]
     assert not client.world.tree.ephemerals
@@ -115,7 +115,7 @@ def test_a_lock_goes_over_within_one_segment(client: Client) -> None:
     client.world.seal()
     assert len(client.world.sealed) == 1
     client.world.finish()
-    assert [reply.code for reply in other.answers()] == [-110, 0]
+    assert [reply.code for reply in other.replies()] == [-110, 0]
     stat = client.world.tree.stat(b"/lock")
     assert (stat.ephemeral_owner, stat.czxid) == (other.session_id, client.world.tree.zxid)
 
@@ -145,13 +145,13 @@ def test_ending_a_session_twice_is_harmless(client: Client) -> None:
     client.world.leading.close_session(client.session_id)
     client.world.leading.close_session(0x1234)
     client.world.run_disk()
-    assert len(client.answers()) == 1
+    assert len(client.replies()) == 1
     assert not client.world.tree.sessions
 
 
 def test_many_sessions_expire_over_several_ticks(world: World) -> None:
     for _ in range(600):
-        world.client().vanish()
+        world.client().disconnect()
     world.replica.now_ms += 40_000
     world.replica.tick()
     first = world.replica.role.outstanding_count
@@ -168,7 +168,7 @@ def test_sessions_of_a_recovered_tree_start_with_their_whole_timeout(client: Cli
     assert client.session_id in recovered.replica.tracker
     again = recovered.client(session_id=client.session_id, password=client.password)
     assert again.get_ephemerals().children == [b"/e"]
-    again.vanish()
+    again.disconnect()
     recovered.pass_time(40_000)
     recovered.run_disk()
     assert b"/e" not in recovered.tree.records
@@ -207,7 +207,7 @@ def test_an_expiring_session_with_very_many_long_ephemerals_makes_no_segment_tha
         client.send.create(b"/" + b"%05d" % number + b"x" * 1_500, flags=1)
         if number % 2_000 == 1_999 or number == count - 1:
             world.run_disk()
-            client.answers()
+            client.replies()
     assert len(world.tree.ephemerals[client.session_id]) == count
     logged = len(world.segments)
     world.pass_time(60_000)

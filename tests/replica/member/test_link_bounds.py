@@ -53,7 +53,7 @@ def test_small_writes_with_long_identities_are_forwarded_a_few_at_a_time(ensembl
     assert [size // 10_000 for size in sent_sizes(ensemble, follower)] == [12, 12, 12]
     for _ in range(4):
         ensemble.settle()
-    assert [(reply.xid, reply.stat.version) for reply in client.answers()] == [(n, n) for n in range(1, 13)]
+    assert [(reply.xid, reply.stat.version) for reply in client.replies()] == [(n, n) for n in range(1, 13)]
     ensemble.check()
 
 
@@ -73,19 +73,19 @@ def test_large_writes_of_many_clients_wait_at_the_follower_in_order(ensemble: En
     assert len(sent_sizes(ensemble, follower)) == 3
     for _ in range(4):
         ensemble.settle()
-    assert [client.answers()[0].stat.version for client in clients] == list(range(1, 11))
+    assert [client.replies()[0].stat.version for client in clients] == list(range(1, 11))
     ensemble.check()
 
 
 def test_long_session_passwords_wait_at_the_follower_too(ensemble: Ensemble, follower: Host) -> None:
     session_id = ensemble.leader().client().session_id
-    strangers = [follower.stranger() for _ in range(10)]
-    for stranger in strangers:
-        stranger.greet(session_id=session_id, password=bytes(100_000))
+    anonymous_clients = [follower.raw_client() for _ in range(10)]
+    for anonymous in anonymous_clients:
+        anonymous.send_connect(session_id=session_id, password=bytes(100_000))
     assert len(sent_sizes(ensemble, follower)) == 3
     for _ in range(4):
         ensemble.settle()
-    assert [stranger.greeted().timeout_ms for stranger in strangers] == [0] * 10
+    assert [anonymous.connect_response().timeout_ms for anonymous in anonymous_clients] == [0] * 10
     ensemble.check()
 
 
@@ -124,6 +124,6 @@ def test_no_frame_of_a_client_ends_a_link(settings: dict[str, bool]) -> None:
                 body[at : at + 4] = jute.int32(random.choice(edges))
             client.request(random.choice([*Opcode, *sorted(WRITES) * 3, *edges]), bytes(body), random.choice(edges))
         ensemble.turn()
-        client.vanish()
+        client.disconnect()
     assert bystander.create(b"/last").code == 0
     ensemble.check()

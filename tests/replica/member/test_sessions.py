@@ -19,7 +19,7 @@ def test_a_session_moves_with_its_client(ensemble: Ensemble) -> None:
         client = here.client()
         path = b"/e%x" % client.session_id
         assert client.create(path, flags=1).code == 0
-        again = there.stranger().connect(session_id=client.session_id, password=client.password)
+        again = there.raw_client().connect(session_id=client.session_id, password=client.password)
         assert (again.session_id, again.password) == (client.session_id, client.password)
         assert again.get_ephemerals().children == [path]
         assert again.set_data(path, b"x").code == 0
@@ -28,12 +28,12 @@ def test_a_session_moves_with_its_client(ensemble: Ensemble) -> None:
 def test_a_write_by_the_server_that_a_session_has_left_fails_and_ends_the_connection(ensemble: Ensemble) -> None:
     one, other = ensemble.followers()
     client = one.client()
-    again = other.stranger().connect(session_id=client.session_id, password=client.password)
+    again = other.raw_client().connect(session_id=client.session_id, password=client.password)
     client.send.create(b"/a")
     client.send.exists(b"/")
     ensemble.settle()
     assert client.is_ended
-    assert client.answers() == []
+    assert client.replies() == []
     assert "moved" in (client.connection.end_reason or "")
     txn = segment.txns(ensemble.leader().disk.segments[-1])[-1]
     assert (txn[0], txn[1], txn[-1]) == (ERROR, client.session_id, MOVED)
@@ -44,19 +44,19 @@ def test_a_write_by_the_server_that_a_session_has_left_fails_and_ends_the_connec
 def test_a_client_that_asks_for_its_session_anew_before_it_was_answered_has_one_connection(ensemble: Ensemble) -> None:
     follower = ensemble.followers()[0]
     client = follower.client()
-    client.vanish()
-    first, second = follower.stranger(), follower.stranger()
+    client.disconnect()
+    first, second = follower.raw_client(), follower.raw_client()
     for each in (first, second):
-        each.greet(session_id=client.session_id, password=client.password)
+        each.send_connect(session_id=client.session_id, password=client.password)
     ensemble.settle()
     assert first.is_ended
-    assert second.greeted().session_id == client.session_id
+    assert second.connect_response().session_id == client.session_id
     assert second.exists(b"/").code == 0
 
 
 def test_a_session_that_leaves_the_leader_ends_its_connection_there(ensemble: Ensemble) -> None:
     client = ensemble.leader().client()
-    ensemble.followers()[0].stranger().connect(session_id=client.session_id, password=client.password)
+    ensemble.followers()[0].raw_client().connect(session_id=client.session_id, password=client.password)
     assert client.is_ended
 
 
@@ -65,10 +65,10 @@ def test_a_session_cannot_be_resumed_without_its_password(ensemble: Ensemble, wh
     node = ensemble.leader() if where == "leader" else ensemble.followers()[0]
     client = ensemble.followers()[1].client()
     for changes in ({"password": b"x" * 16}, {"session_id": 0x1234}):
-        thief = node.stranger()
-        thief.greet(**{"session_id": client.session_id, "password": client.password, **changes})
+        thief = node.raw_client()
+        thief.send_connect(**{"session_id": client.session_id, "password": client.password, **changes})
         ensemble.settle()
-        assert thief.greeted().timeout_ms == 0
+        assert thief.connect_response().timeout_ms == 0
         assert thief.is_ended
     assert client.create(b"/a").code == 0
 
@@ -80,8 +80,8 @@ def test_a_session_that_the_leader_has_not_applied_yet_is_not_refused(ensemble: 
     client = follower.client()
     assert client.session_id
     assert client.session_id not in leader.tree.sessions
-    returning = (leader if where == "leader" else other).stranger()
-    returning.greet(session_id=client.session_id, password=client.password)
+    returning = (leader if where == "leader" else other).raw_client()
+    returning.send_connect(session_id=client.session_id, password=client.password)
     ensemble.settle()
     assert returning.output() == b""
     leader.is_slow = False
@@ -89,7 +89,7 @@ def test_a_session_that_the_leader_has_not_applied_yet_is_not_refused(ensemble: 
     while leader.pending_disk:
         leader.step_disk()
     ensemble.settle()
-    assert returning.greeted().session_id == client.session_id
+    assert returning.connect_response().session_id == client.session_id
     assert returning.create(b"/a").code == 0
 
 
@@ -131,28 +131,28 @@ def test_a_session_that_ends_before_the_leader_has_applied_that_it_exists_is_ove
 
 def test_a_deposed_leader_that_does_not_know_it_yet_refuses_no_session(ensemble: Ensemble) -> None:
     deposed = ensemble.leader()
-    stranger, gone = deposed.stranger(), deposed.stranger()
+    anonymous, gone = deposed.raw_client(), deposed.raw_client()
     ensemble.isolate(deposed.server_id)
-    stranger.greet(session_id=0x77, password=b"p" * 16)
-    gone.greet(session_id=0x77, password=b"p" * 16)
-    gone.vanish()
+    anonymous.send_connect(session_id=0x77, password=b"p" * 16)
+    gone.send_connect(session_id=0x77, password=b"p" * 16)
+    gone.disconnect()
     ensemble.settle()
-    assert stranger.output() == b""
+    assert anonymous.output() == b""
     ensemble.pass_time(12_000)
-    assert stranger.is_ended
-    assert stranger.output() == gone.output() == b""
+    assert anonymous.is_ended
+    assert anonymous.output() == gone.output() == b""
 
 
 def test_clients_who_leave_while_they_wait_for_the_leader_are_forgotten(ensemble: Ensemble) -> None:
     follower = ensemble.followers()[0]
     client = follower.client()
-    newcomer, returning = follower.stranger(), follower.stranger()
-    newcomer.greet()
-    returning.greet(session_id=client.session_id, password=client.password)
-    for who in (newcomer, returning):
-        who.vanish()
+    new_client, returning = follower.raw_client(), follower.raw_client()
+    new_client.send_connect()
+    returning.send_connect(session_id=client.session_id, password=client.password)
+    for who in (new_client, returning):
+        who.disconnect()
     ensemble.settle()
-    assert newcomer.output() == returning.output() == b""
+    assert new_client.output() == returning.output() == b""
     assert not follower.replica.by_session
     assert len(follower.tree.sessions) == 2
 
@@ -208,7 +208,7 @@ def test_a_request_of_a_session_that_has_expired_meanwhile_fails(ensemble: Ensem
 
 def test_a_new_leader_gives_every_session_its_whole_timeout(ensemble: Ensemble) -> None:
     client = ensemble.followers()[0].client(timeout_ms=10_000)
-    client.vanish()
+    client.disconnect()
     ensemble.pass_time(8_000)
     ensemble.crash(ensemble.leader().server_id)
     ensemble.pass_time(3_000)

@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from tests.replica.client import Answer, Client, Ops, Told
+from tests.replica.client import Client, Ops, Reply, WatchEvent
 from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
 from zkstore.model.acl import READ_ACL
@@ -38,15 +38,15 @@ def test_a_forwarded_write_is_answered_when_its_own_server_has_applied_it(ensemb
     ensemble.turn()
     assert b"/a" in ensemble.leader().tree.records
     assert b"/a" not in follower.tree.records
-    assert client.answers() == []
+    assert client.replies() == []
     ensemble.held.clear()
     ensemble.settle()
     ensemble.pass_time(1_000)
-    (reply,) = client.answers()
+    (reply,) = client.replies()
     assert (reply.code, reply.path, reply.zxid) == (0, b"/a", follower.tree.zxid)
 
 
-def test_a_follower_sends_a_lone_answer_early_and_a_leader_tells_its_followers_first(ensemble: Ensemble) -> None:
+def test_a_follower_sends_a_lone_reply_early_and_a_leader_tells_its_followers_first(ensemble: Ensemble) -> None:
     leader, follower = ensemble.leader(), ensemble.followers()[0]
     clients, early = [leader.client(), follower.client()], []
     for node in (leader, follower):
@@ -71,12 +71,12 @@ def test_what_is_asked_at_once_is_forwarded_together_and_before_what_follows(ens
     ensemble.settle()
     asked = [type(message) for sender, _, message in ensemble.log if sender == follower.server_id]
     assert [kind for kind in asked if kind in (Forward, Forwards, SyncRequest)] == [Forwards, SyncRequest, Forward]
-    assert [reply.code for reply in client.answers()] == [0] * 5
-    assert [reply.code for reply in other.answers()] == [NODE_EXISTS] * 3
+    assert [reply.code for reply in client.replies()] == [0] * 5
+    assert [reply.code for reply in other.replies()] == [NODE_EXISTS] * 3
     ensemble.check()
 
 
-def test_the_answers_at_a_follower_are_those_of_a_server_alone(ensemble: Ensemble) -> None:
+def test_the_replies_at_a_follower_are_those_of_a_standastandalone_server(ensemble: Ensemble) -> None:
     alone = World(server_id=1)
     clients = [ensemble.followers()[0].client(), ensemble.leader().client(), alone.client()]
     results: list[list[tuple[int, int]]] = []
@@ -90,7 +90,7 @@ def test_the_answers_at_a_follower_are_those_of_a_server_alone(ensemble: Ensembl
     ensemble.check()
 
 
-def script(client: Client, root: bytes) -> list[Answer]:
+def script(client: Client, root: bytes) -> list[Reply]:
     """Writes of every kind, good and bad."""
     ops = Ops
     a, b, e = root + b"/a", root + b"/b", root + b"/e"
@@ -126,10 +126,10 @@ def script(client: Client, root: bytes) -> list[Answer]:
     ]
 
 
-def answered(client: Client, opcode: int, body: bytes) -> Answer:
+def answered(client: Client, opcode: int, body: bytes) -> Reply:
     client.request(opcode, body)
     client.world.run_disk()
-    (reply,) = client.answers()
+    (reply,) = client.replies()
     return reply
 
 
@@ -145,7 +145,7 @@ def test_requests_of_one_connection_are_answered_in_order_and_see_their_own_writ
             sent.append(client.send.set_data(root, b"-", 99))
         sent.append(client.send.get_data(root))
         ensemble.settle()
-        replies = client.answers()
+        replies = client.replies()
         assert [reply.xid for reply in replies] == sent
         reads = [reply.data for reply in replies if len(reply.body) > 72]
         assert reads == [b"%d" % number for number in range(20)]
@@ -161,9 +161,9 @@ def test_watches_at_a_follower_tell_of_writes_elsewhere_before_its_reads_show_th
     one.send.get_data(b"/a")
     ensemble.settle()
     first, second = one.take()
-    assert isinstance(first, Told)
+    assert isinstance(first, WatchEvent)
     assert (first.type, first.path) == (1, b"/a")
-    assert isinstance(second, Answer)
+    assert isinstance(second, Reply)
     assert second.data == b"x"
 
 
@@ -172,9 +172,9 @@ def test_a_client_that_has_seen_more_than_a_server_must_look_for_another(ensembl
     ensemble.held += [Commit, Ping]
     seen = client.create(b"/a").zxid
     assert seen > behind.tree.zxid
-    stranger = behind.stranger()
-    stranger.greet(session_id=client.session_id, password=client.password, last_zxid_seen=seen)
-    assert stranger.is_ended
+    anonymous = behind.raw_client()
+    anonymous.send_connect(session_id=client.session_id, password=client.password, last_zxid_seen=seen)
+    assert anonymous.is_ended
 
 
 @pytest.mark.parametrize("where", ["leader", "follower"])
@@ -188,11 +188,11 @@ def test_a_read_after_a_sync_sees_what_was_written_elsewhere(ensemble: Ensemble,
     reader.send.get_data(b"/a")
     ensemble.turn()
     if where == "follower":
-        assert reader.answers() == []
+        assert reader.replies() == []
     ensemble.held.clear()
     ensemble.settle()
     ensemble.pass_time(1_000)
-    sync, read = reader.answers()
+    sync, read = reader.replies()
     assert (sync.code, sync.path) == (0, b"/a")
     assert read.data == b"x"
 
@@ -204,10 +204,10 @@ def test_a_deposed_leader_that_does_not_know_it_yet_answers_no_sync(ensemble: En
     client.send.sync(b"/")
     client.send.exists(b"/")
     ensemble.turn()
-    assert client.answers() == []
+    assert client.replies() == []
     ensemble.pass_time(12_000)
     assert client.is_ended
-    assert client.answers() == []
+    assert client.replies() == []
 
 
 @pytest.mark.parametrize("where", ["leader", "follower"])
@@ -217,10 +217,10 @@ def test_a_later_write_that_is_committed_confirms_a_sync_before_it(ensemble: Ens
     ensemble.held += [Ping]
     sent = [client.send.create(b"/a"), client.send.sync(b"/"), client.send.exists(b"/b"), client.send.create(b"/b")]
     ensemble.turn()
-    replies = client.answers()
+    replies = client.replies()
     assert [reply.xid for reply in replies] == sent
     assert [reply.code for reply in replies] == [0, 0, -101, 0]
     ensemble.held.clear()
     client.send.sync()
     ensemble.pass_time(2_000)
-    assert [reply.code for reply in client.answers()] == [0]
+    assert [reply.code for reply in client.replies()] == [0]

@@ -32,7 +32,7 @@ class Discovery:
     Attributes:
         epoch: The new epoch, or 0 until it is chosen.
         phase: One of the phases above.
-        kind: The kind of quorum: QUORUM, EVERYBODY or FOUNDING from `consensus.enrolment`. None until the epoch is chosen.
+        kind: The kind of quorum: QUORUM, EVERYBODY or FOUNDING (see `enrolment`). None until the epoch is chosen.
     """
 
     def __init__(self, core: Core, handles: dict[int, LearnerHandler]) -> None:
@@ -127,9 +127,9 @@ class Discovery:
     def refusal_reason(self, join: Join) -> str | None:
         """Return why a server cannot follow this leader in any epoch, or None if it can."""
         core = self._core
-        spoken = core.settings.ability.versions
-        if not spoken.least <= join.version <= spoken.most:
-            return f"server {join.server_id} speaks version {join.version} between servers; this one speaks {spoken}"
+        supported = core.settings.ability.versions
+        if not supported.least <= join.version <= supported.most:
+            return f"server {join.server_id} speaks version {join.version} between servers; this one speaks {supported}"
         if join.server_id == core.server_id:
             return f"another server also has the id {core.server_id}; give it an id of its own"
         if join.config_version > max(core.config.version, core.pending[1].version if core.pending else 0):
@@ -208,8 +208,8 @@ class Discovery:
             core.adopt(self.epoch)
             return
         joined = [handle for handle in self._handles.values() if handle.join is not None]
-        answered = {handle.server_id for handle in joined if handle.stage != ASKED}
-        if len(answered) == len(joined) and self._is_enough({core.server_id} | answered):
+        replied = {handle.server_id for handle in joined if handle.stage != ASKED}
+        if len(replied) == len(joined) and self._is_enough({core.server_id} | replied):
             core.leave(
                 f"epoch {self.epoch} was already promised by too many servers; the next attempt uses a later one"
             )

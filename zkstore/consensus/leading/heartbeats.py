@@ -60,7 +60,7 @@ class Heartbeats:
         for handle in self._handles.values():
             if handle.stage != WAITING:
                 committed = min(core.known_committed, handle.committed_limit)
-                handle.told_committed = max(handle.told_committed, committed)
+                handle.sent_committed = max(handle.sent_committed, committed)
                 core.send(handle.link, Ping(PING, self._probe, committed))
 
     def was_sent(self, probe: int) -> bool:

@@ -330,7 +330,7 @@ class Leader:
             return
         handle.is_up_to_date = True
         committed = min(self.core.known_committed, handle.committed_limit)
-        handle.told_committed = max(handle.told_committed, committed)
+        handle.sent_committed = max(handle.sent_committed, committed)
         self.core.send(handle.link, UpToDate(UP_TO_DATE, self.epoch, committed))
         self.core.log(f"server {handle.server_id} is in sync")
         self._enrol(handle)
@@ -486,7 +486,7 @@ class Leader:
     def _is_disk_stuck(self) -> bool:
         """Return whether the disk has stalled for `sync_ms` while another server could lead."""
         core = self.core
-        waits_ms = 0 if core.is_disk_idle else core.now_ms - core.disk_asked_ms
+        waits_ms = 0 if core.is_disk_idle else core.now_ms - core.disk_requested_ms
         return waits_ms >= core.settings.sync_ms and core.voters != {core.server_id}
 
     def _check_counter(self) -> None:

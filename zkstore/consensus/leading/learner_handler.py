@@ -59,7 +59,7 @@ class LearnerHandler:
         epoch: The epoch sent in NewEpoch, or 0 before that.
         point: The end of its log, as last reported in EpochAck or Position.
         sent: The end of the last segment sent to it.
-        told_committed: The last commit point sent to it.
+        sent_committed: The last commit point sent to it.
         acked_zxid: It has everything up to this zxid on disk.
         new_leader: The position sent in NewLeader, or None before that.
         has_adopted: Whether its NewLeaderAck has arrived.
@@ -83,7 +83,7 @@ class LearnerHandler:
         self.epoch = 0
         self.point: LogPosition = (0, 0)
         self.sent: LogPosition = (0, 0)
-        self.told_committed = 0
+        self.sent_committed = 0
         self.acked_zxid = 0
         self.new_leader: LogPosition | None = None
         self.has_adopted = False

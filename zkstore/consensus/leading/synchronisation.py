@@ -167,15 +167,15 @@ class Synchronisation:
                     break
                 self._send(handle, segment)
         if self._advance_committed(handle):
-            core.send(handle.link, Commit(COMMIT, handle.told_committed))
+            core.send(handle.link, Commit(COMMIT, handle.sent_committed))
         return None
 
     def _advance_committed(self, handle: LearnerHandler) -> bool:
-        """Advance `told_committed` over the committed segments that were sent. Return whether it changed."""
+        """Advance `sent_committed` over the committed segments that were sent. Return whether it changed."""
         committed, sent = self._core.known_committed, handle.sent[0]
-        if handle.told_committed >= committed or handle.told_committed >= sent:
+        if handle.sent_committed >= committed or handle.sent_committed >= sent:
             return False
-        handle.told_committed = committed if committed < sent else sent
+        handle.sent_committed = committed if committed < sent else sent
         return True
 
     def _next_segments(self, zxid: int) -> list[Segment]:
@@ -189,7 +189,7 @@ class Synchronisation:
         self._advance_committed(handle)
         handle.send(segment.last_zxid, len(segment.data), self._core.now_ms)
         claims = handle.claims.pop(segment.last_zxid, ())
-        self._core.send(handle.link, Propose(PROPOSE, segment.data, handle.told_committed, claims))
+        self._core.send(handle.link, Propose(PROPOSE, segment.data, handle.sent_committed, claims))
         if handle.new_leader is None:
             self._send_new_leader(handle)
 

@@ -76,14 +76,14 @@ DIALLING: Final = 0
 JOINING: Final = 1
 PROMISING: Final = 2
 SYNCING: Final = 3
-CUTTING: Final = 4
+TRUNCATING: Final = 4
 RECEIVING: Final = 5
 INSTALLING: Final = 6
 ADOPTING: Final = 7
 ADOPTED: Final = 8
 SERVING: Final = 9
 _FEEDABLE: Final = frozenset({SYNCING, ADOPTING, ADOPTED, SERVING})
-_DIAL_AGAIN_MS: Final = 50
+_REDIAL_MS: Final = 50
 
 
 class Learner:
@@ -131,7 +131,7 @@ class Learner:
         if link != self.link or self.stage != DIALLING:
             return  # This attempt was abandoned in the meantime.
         if server_id != self.leader:
-            self._hang_up(f"server {server_id} answered where server {self.leader} was dialled")
+            self._disconnect(f"dialled server {self.leader}, but reached server {server_id}")
             return
         self.stage = JOINING
         self._heard_ms = core.now_ms
@@ -149,12 +149,12 @@ class Learner:
             return
         self.link = None
         if self.stage == DIALLING:
-            self._dial_at_ms = self.core.now_ms + _DIAL_AGAIN_MS * self._dials
+            self._dial_at_ms = self.core.now_ms + _REDIAL_MS * self._dials
         else:
             reason = f"the link to the leader, server {self.leader}, broke"
             self.core.leave(reason, gone=frozenset({self.leader}))
 
-    def _hang_up(self, reason: str) -> None:
+    def _disconnect(self, reason: str) -> None:
         """End the link and the role."""
         if self.link is not None:
             self.core.close_link(self.link, reason)
@@ -187,11 +187,11 @@ class Learner:
         """Check the timeouts, and dial again if a retry is due."""
         core, settings = self.core, self.core.settings
         if self.stage == DIALLING and core.now_ms - self._began_ms >= self._dial_ms:
-            self._hang_up(f"server {self.leader} could not be reached within {self._dial_ms} ms")
+            self._disconnect(f"server {self.leader} could not be reached within {self._dial_ms} ms")
         elif self.stage < SYNCING and core.now_ms - self._began_ms >= settings.init_ms:
-            self._hang_up(f"server {self.leader} sent no epoch within {settings.init_ms} ms")
+            self._disconnect(f"server {self.leader} sent no epoch within {settings.init_ms} ms")
         elif self.stage > DIALLING and core.now_ms - self._heard_ms >= settings.sync_ms:
-            self._hang_up(f"the leader, server {self.leader}, was silent for {settings.sync_ms} ms")
+            self._disconnect(f"the leader, server {self.leader}, was silent for {settings.sync_ms} ms")
         elif self._dial_at_ms is not None and core.now_ms >= self._dial_at_ms:
             self._dial()
 
@@ -205,7 +205,7 @@ class Learner:
         problem = self._dispatch(message)
         if problem is not None:
             self.core.log(problem)
-            self._hang_up(problem)
+            self._disconnect(problem)
 
     def on_snapshot_rows(self, link: int, slices: RowSlices) -> None:
         """Install the rows of the incoming snapshot from memory, rather than from the link."""
@@ -247,7 +247,7 @@ class Learner:
                 core.leave(reason, first_choice=message.designated, gone=frozenset({self.leader}))
                 return None
             case Refusal():
-                self._hang_up(f"server {self.leader}: {message.reason}")
+                self._disconnect(f"server {self.leader}: {message.reason}")
                 return None
             case _:
                 return self._unexpected(message)
@@ -291,7 +291,7 @@ class Learner:
             return self._unexpected(message)
         point = validation.truncation_point(core, self.leader, self.epoch, message.zxid)
         if point is not None:
-            self.stage = CUTTING
+            self.stage = TRUNCATING
             core.truncate(point)
         return None
 
@@ -393,7 +393,7 @@ class Learner:
                 self._ack_epoch()
             case SetEnsembleId() if self.stage == PROMISING and core.promised_epoch == self.epoch:
                 self._ack_epoch()
-            case TruncateLog() | Install() if self.stage in (CUTTING, INSTALLING):
+            case TruncateLog() | Install() if self.stage in (TRUNCATING, INSTALLING):
                 self.stage = SYNCING
                 self._reply(Position(POSITION, *core.durable))
             case Adopt() if self.stage == ADOPTING:

@@ -33,7 +33,7 @@ class PendingHistoryRead:
 
     def begin(self) -> None:
         """Hand the request to the server. All earlier requests of the connection have been replied to."""
-        assert self.replica.read_history is not None, "this server does not answer requests for history"
+        assert self.replica.read_history is not None, "this server does not serve history requests"
         self.replica.read_history(self)
 
     def keep_alive(self) -> None:

@@ -120,16 +120,16 @@ def reply_to_syncs(replica: ReplicaState, connection: ClientConnection) -> None:
 
 def defer(replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, body: bytes) -> None:
     """Queue a read behind this connection's outstanding writes. `requests.serve` inlines this for getData."""
-    answer_bytes = 0
+    reply_bytes = 0
     if opcode in _LISTINGS:
-        answer_bytes = _listing_bytes(replica, body[4:-1])
+        reply_bytes = _listing_bytes(replica, body[4:-1])
     elif opcode == _MULTI_READ:
-        answer_bytes = _multi_read_bytes(replica, body)
+        reply_bytes = _multi_read_bytes(replica, body)
     elif opcode == _GET_EPHEMERALS and (owned := replica.tree.ephemerals.get(connection.session_id)):
-        answer_bytes = len(owned) * (len(next(iter(owned))) + 4)
-    answer_bytes += len(body)
-    connection.deferred_bytes += answer_bytes
-    connection.waiting.append(Deferred(xid, opcode, body, connection.identities, answer_bytes))
+        reply_bytes = len(owned) * (len(next(iter(owned))) + 4)
+    reply_bytes += len(body)
+    connection.deferred_bytes += reply_bytes
+    connection.waiting.append(Deferred(xid, opcode, body, connection.identities, reply_bytes))
 
 
 def _listing_bytes(replica: ReplicaState, path: bytes) -> int:
@@ -163,8 +163,8 @@ def serve_deferred(replica: ReplicaState, connection: ClientConnection) -> None:
     tree.flush_counts()
     while waiting and type(deferred := waiting[0]) is Deferred:
         waiting.popleft()
-        xid, opcode, body, identities, answer_bytes = deferred
-        connection.deferred_bytes -= answer_bytes
+        xid, opcode, body, identities, reply_bytes = deferred
+        connection.deferred_bytes -= reply_bytes
         path = body[4:-1]
         record = tree.records.get(path) if opcode == _GET_DATA and body[:4] == pack_int32(len(path)) else None
         if record is not None and len(record) <= _COPIED_BYTES_MAX and path not in tree.special and not body[-1]:

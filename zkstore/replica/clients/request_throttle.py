@@ -41,20 +41,20 @@ class ThrottleQueue(Generic[T]):
     def __len__(self) -> int:
         return len(self._waiting)
 
-    def is_open(self, under_way: int) -> bool:
+    def is_open(self, in_flight: int) -> bool:
         """Return whether a new request may proceed without waiting."""
-        return not self._waiting and under_way < self.limits.in_flight_max
+        return not self._waiting and in_flight < self.limits.in_flight_max
 
-    def enqueue(self, who: T, now_ms: int) -> None:
+    def enqueue(self, item: T, now_ms: int) -> None:
         """Append a request to the queue."""
-        self._waiting.append((who, now_ms))
+        self._waiting.append((item, now_ms))
 
-    def pop_next(self, under_way: int, now_ms: int) -> tuple[T, int] | None:
+    def pop_next(self, in_flight: int, now_ms: int) -> tuple[T, int] | None:
         """Pop the oldest entry and return it with its wait in ms, or return None if none may proceed yet."""
-        if not self._waiting or under_way >= self.limits.in_flight_max:
+        if not self._waiting or in_flight >= self.limits.in_flight_max:
             return None
-        who, arrived_ms = self._waiting.popleft()
-        return who, now_ms - arrived_ms
+        item, arrived_ms = self._waiting.popleft()
+        return item, now_ms - arrived_ms
 
 
 class RequestThrottle:

@@ -70,7 +70,7 @@ Serve = Callable[[ReplicaState, ClientConnection, bytes], None]
 def is_blocked(replica: ReplicaState, connection: ClientConnection) -> bool:
     """Return whether to apply backpressure, by leaving the client's bytes in the socket until replies are sent."""
     waiting = connection.waiting
-    connection.account_memory()  # The hot loops queue requests and replies without accounting for them, so catch up here.
+    connection.account_memory()  # The hot loops queue requests and replies without accounting for them.
     return (
         connection.out_bytes > SOFT_UNSENT_BYTES
         or connection in replica.stalled

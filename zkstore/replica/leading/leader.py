@@ -394,19 +394,19 @@ class LeaderRole:
             is_plain = is_sequential is not None and (is_sequential or name) and not name.strip(PLAIN_CHARACTERS)
             # A path without a slash is invalid. So is "//x", although its parent looks like the root.
             if is_plain and slash and head != ROOT:
-                parent_path, prospects = head or ROOT, outstanding.changes
-                parent = prospects.get(parent_path) or outstanding.get(parent_path) or GONE
+                parent_path, change_records = head or ROOT, outstanding.changes
+                parent = change_records.get(parent_path) or outstanding.get(parent_path) or GONE
                 _, exists, version, aversion, created, children, owner, acl = parent
                 if is_sequential:
                     path = SEQUENTIAL % (path, created)
                 created += 1
-                is_new = path not in prospects and path not in replica.tree.records
+                is_new = path not in change_records and path not in replica.tree.records
                 if is_new and exists and not owner and acl is OPEN_ACL and created & COUNTER_MAX:
                     self.proposed_zxid = zxid = self.proposed_zxid + 1
                     if outstanding.sets:
                         outstanding.sets.pop(parent_path, None)
-                    prospects[parent_path] = (zxid, True, version, aversion, created, children + 1, 0, OPEN_ACL)
-                    prospects[path] = NEW_ZNODE
+                    change_records[parent_path] = (zxid, True, version, aversion, created, children + 1, 0, OPEN_ACL)
+                    change_records[path] = NEW_ZNODE
                     txn = (CREATE, requester.session_id, xid, replica.time_ms, path, data[value_at:value_end], None, 0)
                     size = stop - start
                     proposal = Proposal(txn, requester, xid, opcode, replica.now_ms, (), None, size)

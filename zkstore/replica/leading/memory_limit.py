@@ -51,12 +51,13 @@ class MemoryLimit:
         replica = self._replica
         if self._at_limit:
             self._at_limit &= self._ensemble.synced_learners()
-        tight_voters = sorted(self._at_limit & members.voters) if members is not None else []
-        self._set_refuses_growth(replica.is_memory_tight or bool(tight_voters))
-        if tight_voters != self._reported:
-            self._reported = tight_voters
-            if tight_voters:
-                named = " and ".join(f"server {each}" for each in tight_voters)
-                replica.notice(f"writes that grow the tree are refused: {named} is at the limit of its memory")
+        voters_at_limit = sorted(self._at_limit & members.voters) if members is not None else []
+        self._set_refuses_growth(replica.is_memory_tight or bool(voters_at_limit))
+        if voters_at_limit != self._reported:
+            self._reported = voters_at_limit
+            if voters_at_limit:
+                named = " and ".join(f"server {each}" for each in voters_at_limit)
+                verb = "is" if len(voters_at_limit) == 1 else "are"
+                replica.notice(f"writes that grow the tree are refused: {named} {verb} at the memory limit")
             elif not replica.refuses_growth:
-                replica.notice("all writes are served again: no voter is at the limit of its memory any more")
+                replica.notice("all writes are served again: no voter is at the memory limit any more")

@@ -18,7 +18,7 @@ from zkstore.model.origins import AS_BEFORE, OriginNote
 _KEPT_CHARACTERS_MAX: Final = 1_000  # Identities beyond these two limits are remembered only by their hash.
 _KEPT_IDENTITIES_MAX: Final = 8
 
-NotedOrigin = tuple[tuple[Identity, ...], int]
+LoggedOrigin = tuple[tuple[Identity, ...], int]
 """A connection's identities and its source port."""
 
 
@@ -31,28 +31,28 @@ class Origins:
         between two txns gets only one.
     """
 
-    __slots__ = ("_bytes", "_noted_before", "noted", "notes")
+    __slots__ = ("_bytes", "_logged_before", "logged", "notes")
 
     def __init__(self) -> None:
-        self.noted: dict[int, NotedOrigin] = {}
+        self.logged: dict[int, LoggedOrigin] = {}
         self.notes: dict[tuple[int, int], OriginNote] = {}
-        self._noted_before: dict[int, NotedOrigin] = {}
+        self._logged_before: dict[int, LoggedOrigin] = {}
         self._bytes = 0
 
     def record(self, zxid: int, session_id: int, identities: tuple[Identity, ...], port: int) -> None:
         """Record that a session's client has these identities and this port from `zxid` on."""
         origin = _fingerprint(identities), port
-        if self.noted.get(session_id) == origin:
+        if self.logged.get(session_id) == origin:
             return
-        if session_id not in self.noted and self._noted_before.get(session_id) == origin:
+        if session_id not in self.logged and self._logged_before.get(session_id) == origin:
             zxid = AS_BEFORE
-        self.noted[session_id] = origin
+        self.logged[session_id] = origin
         self.notes[session_id, zxid] = OriginNote(zxid, session_id, origins.make(identities, port))
 
     def remove(self, session_id: int) -> None:
         """Drop the origin of a session that has ended."""
-        self.noted.pop(session_id, None)
-        self._noted_before.pop(session_id, None)
+        self.logged.pop(session_id, None)
+        self._logged_before.pop(session_id, None)
 
     def take_records(self) -> list[OriginNote]:
         """Remove and return the records for the next segment."""
@@ -68,7 +68,7 @@ class Origins:
         if self._bytes < limits.ORIGINS_REPEAT_BYTES:
             return False
         self._bytes = 0
-        self._noted_before, self.noted = self.noted, {}
+        self._logged_before, self.logged = self.logged, {}
         return True
 
 

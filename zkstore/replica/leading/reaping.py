@@ -10,7 +10,7 @@ from zkstore.model.record import CONTAINER_OWNER, ttl_ms_of
 from zkstore.replica.state import ReplicaState
 
 _MINUTE_MS: Final = 60_000
-_LOOKS_PER_TICK: Final = 5_000  # Bounds the work per tick, because all clients wait during it.
+_CHECKS_PER_TICK: Final = 5_000  # Bounds the work per tick, because all clients wait during it.
 
 
 class Reaper:
@@ -31,7 +31,7 @@ class Reaper:
     def tick(self) -> None:
         """Continue the sweep, and propose deletions up to the configured rate per minute."""
         replica = self._replica
-        paths = list(islice(self._paths, _LOOKS_PER_TICK))
+        paths = list(islice(self._paths, _CHECKS_PER_TICK))
         if not paths:
             if replica.now_ms < self._next_sweep_ms:
                 return
@@ -39,7 +39,7 @@ class Reaper:
             self._next_sweep_ms = replica.now_ms + interval_ms
             self._left = max(1, replica.settings.container_reaps_per_minute * interval_ms // _MINUTE_MS)
             self._paths = iter(list(replica.tree.reapable))
-            paths = list(islice(self._paths, _LOOKS_PER_TICK))
+            paths = list(islice(self._paths, _CHECKS_PER_TICK))
         for path in paths:
             owner = replica.tree.reapable.get(path)
             if owner is None or path in replica.tree.children or not _is_due(replica, path, owner):

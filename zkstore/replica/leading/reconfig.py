@@ -140,7 +140,7 @@ class Reconfiguration:
             return None
         why = "all members speak it" if version > present else "all members have zkstore.upgradeHold=true"
         why = "as ordered" if is_requested else why
-        self._replica.notice(f"{why}: the ensemble goes over to version {version} of what servers write")
+        self._replica.notice(f"{why}: the ensemble switches to version {version}")
         return self._own_change(replace(self.members, version=zxid, ensemble_version=version), time_ms)
 
     def _own_change(self, members: Membership, time_ms: int) -> ReconfigTxn:
@@ -182,8 +182,8 @@ class Reconfiguration:
         if not reasons and self._has_overflowed():
             reasons = [f"sequence numbers are about to pass {COUNTER_MAX}"]
         if self.members is not None and self.members.ensemble_version > SUPPORTED_BY_0_1.most:
-            away = sorted(self._ensemble.absent_members())
-            reasons += [f"server {server_id} is down, and has to take part: start it as it was" for server_id in away]
+            absent = sorted(self._ensemble.absent_members())
+            reasons += [f"server {server_id} is down, and has to take part: start it as it was" for server_id in absent]
         return tuple(reasons)
 
     def _has_overflowed(self) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.consensus.election.voting import deliver, looking, members, told, vote
+from tests.consensus.election.voting import deliver, looking, members, sent_votes, vote
 from zkstore.protocol.messages import FOLLOWING, LEADING, OBSERVING
 
 
@@ -38,11 +38,11 @@ def test_a_voter_that_began_as_an_observer_vouches_for_its_leader() -> None:
     promoted.receive_vote(vote(1, 2, state=FOLLOWING, epoch=1), 0)
     promoted.establish(1)
     promoted.configure(members(3))
-    told(promoted)
+    sent_votes(promoted)
     election = looking(1, members(4), 1, 9)
-    told(election)
+    sent_votes(election)
     promoted.receive_vote(vote(1, 1, epoch=1, zxid=9), 0)
-    election.receive_vote(told(promoted)[1], 0)
+    election.receive_vote(sent_votes(promoted)[1], 0)
     election.receive_vote(vote(2, 2, state=LEADING, epoch=1), 0)
     assert election.decision is not None and election.decision.leader == 2
 
@@ -93,7 +93,7 @@ def test_what_leaders_followers_say_is_not_a_vote_of_this_round() -> None:
 def test_servers_that_decided_in_this_round_count_in_it() -> None:
     election = looking(1, members(3))
     election.receive_vote(vote(2, 3, state=FOLLOWING), 0)
-    assert told(election)[3].leader == 3
+    assert sent_votes(election)[3].leader == 3
     election.receive_vote(vote(3, 3, state=LEADING), 0)
     assert election.decision is not None and election.decision.leader == 3
 
@@ -111,10 +111,10 @@ def test_a_server_with_a_leader_replies_to_looking_servers() -> None:
     deliver(elections, 0)
     leader = elections[3]
     leader.receive_vote(vote(2, 2, round=9, epoch=9), 0)
-    assert told(leader) == {2: vote(3, 3, state=LEADING)}
+    assert sent_votes(leader) == {2: vote(3, 3, state=LEADING)}
     leader.establish(4)
-    told(leader)
+    sent_votes(leader)
     leader.receive_vote(vote(2, 2, round=9, epoch=9), 0)
     leader.receive_vote(vote(1, 3, state=FOLLOWING, epoch=4), 0)
-    assert told(leader) == {2: vote(3, 3, state=LEADING, epoch=4)}
+    assert sent_votes(leader) == {2: vote(3, 3, state=LEADING, epoch=4)}
     assert leader.next_due_ms is None

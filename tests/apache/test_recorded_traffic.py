@@ -35,7 +35,7 @@ def received(exchange: dict[str, Any]) -> Iterator[tuple[str, Packet, bytes]]:
         yield sender, packet, stream.rest()
 
 
-class Past:
+class RecordedHistory:
     """The initial tree and all txns of the recorded exchanges."""
 
     def __init__(self) -> None:
@@ -70,9 +70,11 @@ def test_packets_are_written_as_apache_writes_them(exchange: dict[str, Any]) -> 
     "exchange", [each for each in EXCHANGES if "after" in each], ids=lambda exchange: exchange["name"]
 )
 def test_a_learner_has_the_tree_that_the_leader_has(exchange: dict[str, Any]) -> None:
-    past, after = Past(), exchange["after"]
-    bodies = [packet.data or b"" for _, packet, _ in received(exchange) if packet.zxid in past.bodies and packet.data]
-    tree = past.ours(translate(bodies[0]).zxid - 1 if bodies else past.zxid)
+    recorded, after = RecordedHistory(), exchange["after"]
+    bodies = [
+        packet.data or b"" for _, packet, _ in received(exchange) if packet.zxid in recorded.bodies and packet.data
+    ]
+    tree = recorded.ours(translate(bodies[0]).zxid - 1 if bodies else recorded.zxid)
     digest = ApacheDigest(tree)
     for body in bodies:
         zxid, _, _, txn, named, _ = translate(body)
@@ -80,7 +82,7 @@ def test_a_learner_has_the_tree_that_the_leader_has(exchange: dict[str, Any]) ->
         apply.apply(tree, zxid, txn)
         assert digest.after(txn) == named or named is None
     assert (tree.zxid, digest.value, len(tree.records)) == (after["zxid"], after["digest"], after["znodes"])
-    theirs = past.theirs(after["zxid"])
+    theirs = recorded.theirs(after["zxid"])
     assert theirs.wrapped_digest == after["digest"]
-    assert tree.records == past.ours(after["zxid"]).records
+    assert tree.records == recorded.ours(after["zxid"]).records
     assert tree.sessions == conversion.sessions(theirs)

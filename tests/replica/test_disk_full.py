@@ -20,7 +20,7 @@ def test_every_outstanding_write_fails_and_none_is_applied(client: Client) -> No
     other.send.delete(b"/none")
     client.world.lose()
     for who, count in ((client, 3), (other, 2)):
-        replies = who.answers()
+        replies = who.replies()
         assert [(reply.code, reply.zxid, reply.body) for reply in replies] == [(SYSTEM_ERROR, zxid, b"")] * count
         assert [reply.xid for reply in replies] == sorted(reply.xid for reply in replies)
         assert not who.is_ended
@@ -42,7 +42,7 @@ def test_reads_that_waited_are_answered_in_their_turn_from_what_is_committed(cli
     ]
     client.world.seal()
     client.world.lose()
-    replies = client.answers()
+    replies = client.replies()
     assert [reply.xid for reply in replies] == sent
     assert [reply.code for reply in replies] == [SYSTEM_ERROR, 0, 0, SYSTEM_ERROR, 0, 0, 0]
     assert replies[1].data == replies[4].data == b"old"
@@ -54,8 +54,8 @@ def test_syncs_of_others_are_answered(client: Client) -> None:
     other.send.sync(b"/")
     other.send.exists(b"/a")
     client.world.lose()
-    assert [reply.code for reply in other.answers()] == [0, -101]
-    client.answers()
+    assert [reply.code for reply in other.replies()] == [0, -101]
+    client.replies()
 
 
 def test_afterwards_zxids_and_the_chain_go_on_from_the_last_durable_segment(client: Client) -> None:
@@ -66,13 +66,13 @@ def test_afterwards_zxids_and_the_chain_go_on_from_the_last_durable_segment(clie
     client.send.create(b"/lost/too")
     client.world.seal()
     client.world.lose()
-    client.answers()
+    client.replies()
     client.send.create(b"/b")
     sealed = client.world.seal()
     assert sealed is not None
     assert (sealed.prev_crc, sealed.prev_zxid, sealed.first_zxid) == (last.crc, last.last_zxid, last.last_zxid + 1)
     client.world.run_disk()
-    (reply,) = client.answers()
+    (reply,) = client.replies()
     assert (reply.code, reply.zxid) == (0, last.last_zxid + 1)
     assert client.create(b"/lost").code == 0
 
@@ -84,7 +84,7 @@ def test_what_the_disk_had_finished_before_stays(client: Client) -> None:
     client.world.seal()
     client.world.finish()
     client.world.lose()
-    assert [reply.code for reply in client.answers()] == [0, SYSTEM_ERROR]
+    assert [reply.code for reply in client.replies()] == [0, SYSTEM_ERROR]
     assert b"/a" in client.world.tree.records
     assert client.create(b"/b").code == 0
 
@@ -94,20 +94,20 @@ def test_change_records_of_aborted_writes_are_discarded(client: Client) -> None:
     client.send.create(b"/p/s", flags=3)
     client.send.set_data(b"/p", b"x")
     client.world.lose()
-    client.answers()
+    client.replies()
     assert client.create(b"/p/s", flags=2).path == b"/p/s0000000000"
     assert client.set_data(b"/p", b"x", version=0).code == 0
     assert client.close().code == 0
 
 
-def test_a_client_that_was_joining_is_sent_away_and_may_try_again(client: Client) -> None:
-    stranger = client.world.stranger()
-    stranger.greet()
+def test_a_client_that_was_joining_is_disconnected_and_may_try_again(client: Client) -> None:
+    anonymous = client.world.raw_client()
+    anonymous.send_connect()
     client.world.seal()
     client.world.lose()
-    assert stranger.is_ended
-    assert stranger.output() == b""
-    assert "disk is full" in (stranger.connection.end_reason or "")
+    assert anonymous.is_ended
+    assert anonymous.output() == b""
+    assert "disk is full" in (anonymous.connection.end_reason or "")
     assert client.world.client().session_id
 
 
@@ -124,7 +124,7 @@ def test_a_session_whose_close_was_lost_lives_on_and_expires_later(client: Clien
 
 
 def test_a_session_whose_expiry_was_lost_expires_again(client: Client) -> None:
-    client.vanish()
+    client.disconnect()
     client.world.pass_time(40_000)
     client.world.lose()
     assert client.session_id in client.world.tree.sessions
@@ -136,7 +136,7 @@ def test_a_session_whose_expiry_was_lost_expires_again(client: Client) -> None:
 def test_a_client_that_left_is_told_nothing(client: Client) -> None:
     client.send.create(b"/a")
     client.send.sync(b"/")
-    client.vanish()
+    client.disconnect()
     client.world.lose()
     assert client.output() == b""
 
@@ -146,7 +146,7 @@ def test_no_watch_fires_for_what_was_lost(client: Client) -> None:
     client.send.create(b"/a")
     client.world.lose()
     assert client.events() == []
-    client.answers()
+    client.replies()
     client.create(b"/a")
     assert client.events() == [(1, b"/a")]
 

@@ -10,7 +10,7 @@ from functools import cache, partial
 from types import BuiltinMethodType, FunctionType, MethodType
 from typing import Any
 
-Excuses = Mapping[str, Callable[[Any], object]]
+Normalisers = Mapping[str, Callable[[Any], object]]
 """Maps "Class.slot" to what is compared instead of its value."""
 
 _ATOMS = frozenset({int, bool, float, bytes, str, type(None), bytearray})
@@ -18,37 +18,37 @@ _CONTAINERS = frozenset({tuple, list, dict})
 _UNSET = object()
 
 
-class UnlikeError(AssertionError):
+class DifferenceError(AssertionError):
     """The graphs differ. The exception's notes give the path to the difference, innermost first."""
 
 
-def assert_alike(one: object, other: object, excuses: Excuses) -> None:
+def assert_deep_equal(one: object, other: object, normalisers: Normalisers) -> None:
     """Assert equal types, values and orders, and the same sharing of mutable objects."""
     partners: dict[int, tuple[object, object]] = {}
 
     def walk(one: Any, other: Any) -> None:
         kind = type(one)
         if kind is not type(other) or (kind in _ATOMS and one != other):
-            raise UnlikeError(f"{one!r:.300} is not {other!r:.300}")
+            raise DifferenceError(f"{one!r:.300} is not {other!r:.300}")
         if kind in _ATOMS or (kind in _CONTAINERS and _are_equal_data(one, other)):
             return
         if not isinstance(one, tuple):
             if id(one) in partners:
                 if partners[id(one)][1] is not other:
-                    raise UnlikeError(f"{one!r:.300} is shared on one side only")
+                    raise DifferenceError(f"{one!r:.300} is shared on one side only")
                 return
             partners[id(one)] = one, other
         (names, ours), (_, theirs) = _parts(one), _parts(other)
         if len(ours) != len(theirs):
-            raise UnlikeError(f"{one!r:.300} is not as long as {other!r:.300}")
+            raise DifferenceError(f"{one!r:.300} is not as long as {other!r:.300}")
         if _are_equal_data(ours, theirs):
             return
-        for name, part, twin in zip(names, ours, theirs, strict=True):
-            if part is not twin:
+        for name, part, counterpart in zip(names, ours, theirs, strict=True):
+            if part is not counterpart:
                 try:
-                    excuse = excuses.get(name) if type(name) is str else None
-                    walk(*((part, twin) if excuse is None else (excuse(part), excuse(twin))))
-                except UnlikeError as error:
+                    normalise = normalisers.get(name) if type(name) is str else None
+                    walk(*((part, counterpart) if normalise is None else (normalise(part), normalise(counterpart))))
+                except DifferenceError as error:
                     error.add_note(f"in {kind.__name__}: {name!r}")
                     raise
 

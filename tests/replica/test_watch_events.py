@@ -8,7 +8,7 @@ from zkstore.model.acl import OPEN_ACL, digest_id
 CREATED, DELETED, DATA_CHANGED, CHILDREN_CHANGED = 1, 2, 3, 4
 
 
-def test_an_event_comes_before_the_answer_to_the_writers_own_write(client: Client) -> None:
+def test_an_event_comes_before_the_reply_to_the_writers_own_write(client: Client) -> None:
     client.create(b"/a")
     client.get_data(b"/a", watch=True)
     client.send.set_data(b"/a", b"x")
@@ -17,7 +17,7 @@ def test_an_event_comes_before_the_answer_to_the_writers_own_write(client: Clien
     assert event == (DATA_CHANGED, b"/a", reply.zxid)
 
 
-def test_an_event_comes_before_any_answer_that_shows_the_change(client: Client) -> None:
+def test_an_event_comes_before_any_reply_that_shows_the_change(client: Client) -> None:
     other = client.world.client()
     client.create(b"/a", b"old")
     other.get_data(b"/a", watch=True)
@@ -59,7 +59,7 @@ def test_a_watch_may_be_set_again_by_the_read_after_the_write(client: Client) ->
     client.send.get_data(b"/a", watch=True)
     client.send.set_data(b"/a", b"2")
     client.world.run_disk()
-    assert [type(item).__name__ for item in client.take()] == ["Told", "Answer", "Answer", "Told", "Answer"]
+    assert [type(item).__name__ for item in client.take()] == ["WatchEvent", "Reply", "Reply", "WatchEvent", "Reply"]
 
 
 def test_exists_watches_for_what_is_not_there_yet(client: Client) -> None:
@@ -118,48 +118,48 @@ def test_a_session_that_ends_fires_for_each_ephemeral_under_one_zxid(client: Cli
 def test_a_lost_connection_is_told_nothing_more(client: Client) -> None:
     other = client.world.client()
     other.add_watch(b"/", 1)
-    other.vanish()
+    other.disconnect()
     client.create(b"/a")
     assert other.output() == b""
     assert client.world.replica.watches.watch_count == 0
 
 
-# --- who may hear of it ---------------------------------------------------------------------------
+# --- ACL checks -----------------------------------------------------------------------------------
 
 CLOSED = ((31, "digest", digest_id(b"user:secret")),)
 
 
 def test_events_go_to_those_who_may_read_the_znode(client: Client) -> None:
     client.add_auth("digest", b"user:secret")
-    stranger = client.world.client()
-    for watcher in (client, stranger):
+    anonymous = client.world.client()
+    for watcher in (client, anonymous):
         watcher.add_watch(b"/n", 1)
     client.create(b"/n", acl=CLOSED)
     client.set_data(b"/n", b"x")
     client.delete(b"/n")
     assert client.events() == [(CREATED, b"/n"), (DATA_CHANGED, b"/n"), (DELETED, b"/n")]
-    assert stranger.events() == []
+    assert anonymous.events() == []
 
 
 def test_changed_children_are_for_those_who_may_read_the_parent(client: Client) -> None:
     client.create(b"/open")
     client.create(b"/closed")
-    stranger = client.world.client()
+    anonymous = client.world.client()
     for path in (b"/open", b"/closed"):
-        stranger.get_children(path, watch=True)
+        anonymous.get_children(path, watch=True)
     client.add_auth("digest", b"user:secret")
     client.set_acl(b"/closed", CLOSED)
     client.create(b"/open/n", acl=CLOSED)
     client.create(b"/closed/n")
-    assert stranger.events() == [(CHILDREN_CHANGED, b"/open")]
+    assert anonymous.events() == [(CHILDREN_CHANGED, b"/open")]
 
 
 def test_a_watch_whose_event_is_withheld_is_still_consumed(client: Client) -> None:
-    stranger = client.world.client()
-    stranger.exists(b"/n", watch=True)
+    anonymous = client.world.client()
+    anonymous.exists(b"/n", watch=True)
     client.add_auth("digest", b"user:secret")
     client.create(b"/n", acl=CLOSED)
-    assert stranger.events() == []
+    assert anonymous.events() == []
     client.set_acl(b"/n", OPEN_ACL)
     client.set_data(b"/n", b"open")
-    assert stranger.events() == []
+    assert anonymous.events() == []

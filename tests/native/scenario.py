@@ -91,7 +91,7 @@ class Audit:
 
 
 @dataclass
-class Guest:
+class FakeClient:
     """A client, and the bytes that it has sent and the server has not yet received."""
 
     replica: Replica
@@ -100,7 +100,7 @@ class Guest:
     frames: Frames = field(default_factory=Frames)
 
 
-class Play:
+class Scenario:
     """One scenario. `oddness` is the share of unusual requests, and `settings` go to the replicas."""
 
     def __init__(
@@ -108,7 +108,7 @@ class Play:
     ) -> None:
         self._random = Random(seed)
         self._oddness = oddness
-        self.guests: list[Guest] = []
+        self.clients: list[FakeClient] = []
         self.sealed: deque[Segment] = deque()
         self.lookups: deque[HistoryRead] = deque()
         self.up, self.down = Link(), Link()
@@ -128,7 +128,7 @@ class Play:
 
     def state(self) -> list[object]:
         """Return all state and output of the replicas."""
-        connections = [guest.connection for guest in self.guests]
+        connections = [client.connection for client in self.clients]
         return [*self.replicas, connections, self.sealed, self.up, self.down]
 
     def steps(self, count: int) -> Iterator[str]:
@@ -149,19 +149,19 @@ class Play:
         self.finish()
         yield "the end"
 
-    # --- what happens -----------------------------------------------------------------------------
+    # --- steps ------------------------------------------------------------------------------------
 
     def _connect(self, replica: Replica | None = None) -> None:
         random = self._random
-        self.guests = [guest for guest in self.guests if guest.connection.state is not ConnectionState.ENDED][-5:]
-        session_id = random.choice(self.guests).connection.session_id if self.guests and self._is_odd() else 0
+        self.clients = [client for client in self.clients if client.connection.state is not ConnectionState.ENDED][-5:]
+        session_id = random.choice(self.clients).connection.session_id if self.clients and self._is_odd() else 0
         replica = replica or random.choice(self.replicas)
         connection = replica.open_connection((f"10.0.0.{random.randint(1, 2)}", random.randrange(1 << 16)))
         if self._is_odd():
             connection.unsent_bytes_max = 400
-        guest = Guest(replica, connection)
-        guest.frames.xid = _TOP - 5 if self._is_odd() else 0
-        self.guests.append(guest)
+        client = FakeClient(replica, connection)
+        client.frames.xid = _TOP - 5 if self._is_odd() else 0
+        self.clients.append(client)
         request = ConnectRequest(0, 0, random.choice((4_000, 30_000, 30_000)), session_id, bytes(16), False)
         replica.receive(connection, jute.buffer(request.encode()))
 
@@ -169,15 +169,15 @@ class Play:
         random = self._random
         replica = random.choice(self.replicas)
         arrivals = []
-        for guest in self.guests:
-            if guest.replica is replica and random.random() < 0.6:
-                requests = [self._request(guest) for _ in range(random.choice((1, 1, 1, 2, 3, 5, 11)))]
+        for client in self.clients:
+            if client.replica is replica and random.random() < 0.6:
+                requests = [self._request(client) for _ in range(random.choice((1, 1, 1, 2, 3, 5, 11)))]
                 # Python handles all that follows an unusual request. If requests arrive singly, the C code sees each.
                 for piece in requests if random.random() < 0.5 else [b"".join(requests)]:
-                    guest.unsent += piece
-                    cut = random.randint(1, len(guest.unsent)) if random.random() < 0.1 else len(guest.unsent)
-                    arrivals.append((guest.connection, guest.unsent[:cut]))
-                    guest.unsent = guest.unsent[cut:]
+                    client.unsent += piece
+                    cut = random.randint(1, len(client.unsent)) if random.random() < 0.1 else len(client.unsent)
+                    arrivals.append((client.connection, client.unsent[:cut]))
+                    client.unsent = client.unsent[cut:]
         if len(arrivals) == 1:
             replica.receive(*arrivals[0])
         else:
@@ -187,14 +187,14 @@ class Play:
         """Do what the client port does once all output is sent."""
         while self.lookups:
             self.lookups.popleft().reply(0, b"the past")
-        for guest in self.guests:
-            connection = guest.connection
+        for client in self.clients:
+            connection = client.connection
             if self._random.random() < 0.8:
                 connection.out.clear()
                 connection.out_bytes = 0
-                guest.replica.ready.pop(connection, None)
-                if connection.paused and not guest.replica.is_blocked(connection):
-                    guest.replica.receive(connection, b"")
+                client.replica.ready.pop(connection, None)
+                if connection.paused and not client.replica.is_blocked(connection):
+                    client.replica.receive(connection, b"")
 
     def _seal(self) -> None:
         if (sealed := self.leading.next_segment()) is not None:
@@ -248,7 +248,7 @@ class Play:
     def _upset(self) -> None:
         kind = self._random.randrange(5)
         if kind == 0:
-            self._random.choice(self.guests).connection.on_socket_closed()
+            self._random.choice(self.clients).connection.on_socket_closed()
         elif kind == 1:
             self.leader.extend_sessions(500)
         elif kind == 2:
@@ -260,7 +260,7 @@ class Play:
         else:
             self._connect()
 
-    # --- what clients say -------------------------------------------------------------------------
+    # --- requests ---------------------------------------------------------------------------------
 
     def _is_odd(self) -> bool:
         return self._random.random() < self._oddness
@@ -278,8 +278,8 @@ class Play:
         size = self._random.choice((-1, -1, 300, 4_024, 4_025, 8_120, 8_200) if self._is_odd() else (0, 1, 20))
         return None if size < 0 else self._random.randbytes(size)
 
-    def _request(self, guest: Guest) -> bytes:
-        random, say, path = self._random, guest.frames, self._path()
+    def _request(self, client: FakeClient) -> bytes:
+        random, say, path = self._random, client.frames, self._path()
         if self._is_odd():
             return self._odd_request(say, path)
         kind = random.random()
@@ -287,8 +287,8 @@ class Play:
             return say.get_data(path)
         if kind < 0.7:
             path = random.choice((path, b"/leaf", b"/leaf/x"))  # Where nothing is being created.
-            knows_version = path in guest.replica.tree.records and random.random() < 0.2
-            return say.set_data(path, self._data(), guest.replica.tree.stat(path).version if knows_version else -1)
+            knows_version = path in client.replica.tree.records and random.random() < 0.2
+            return say.set_data(path, self._data(), client.replica.tree.stat(path).version if knows_version else -1)
         return random.choice((say.create, say.create2))(self._new_path(), self._data(), random.choice((0, 2, 2)))
 
     def _odd_request(self, say: Frames, path: bytes) -> bytes:

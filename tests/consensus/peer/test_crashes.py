@@ -127,7 +127,7 @@ def test_observers_learn_what_is_committed_and_never_decide() -> None:
     assert world[4].disk.end[0] == EPOCH + 1, "an observer is not sent what is not committed"
 
 
-def test_a_standalone_server_leads_at_once_without_epochs() -> None:
+def test_a_standastandalone_server_leads_at_once_without_epochs() -> None:
     world = World(members(1), is_standalone=True)
     world.start()
     alone = world[1]
@@ -138,7 +138,7 @@ def test_a_standalone_server_leads_at_once_without_epochs() -> None:
     assert alone.disk.promised == 0 and alone.disk.ensemble_id is None
 
 
-def test_a_lone_server_that_was_in_an_ensemble_leads_an_epoch() -> None:
+def test_a_standalone_server_that_was_in_an_ensemble_leads_an_epoch() -> None:
     world = World(members(1))
     world[1].disk.promised = world[1].disk.adopted = 4
     world.start()

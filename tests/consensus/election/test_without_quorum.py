@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.consensus.election.voting import looking, members, told, vote
+from tests.consensus.election.voting import looking, members, sent_votes, vote
 from zkstore.consensus.election import FastLeaderElection
 from zkstore.protocol.messages import FOLLOWING, LEADING, LOOKING
 
@@ -19,7 +19,7 @@ def test_a_server_without_a_quorum_withdraws_its_candidacy_in_a_new_round() -> N
     election = looking(5, FIVE)
     election.receive_vote(vote(1, 5), 10)
     tick_for(election, 3_000)
-    said = told(election)[1]
+    said = sent_votes(election)[1]
     assert (said.adopted_epoch, said.round, election.state) == (-1, 2, LOOKING)
 
 
@@ -28,7 +28,7 @@ def test_it_stands_again_once_it_hears_a_quorum() -> None:
     election.receive_vote(vote(1, 5), 10)
     tick_for(election, 3_000)
     election.receive_vote(vote(2, 4, round=2), 3_000)
-    said = told(election)[2]
+    said = sent_votes(election)[2]
     assert (said.leader, said.adopted_epoch, said.round) == (5, 0, 2)
 
 
@@ -36,7 +36,7 @@ def test_a_server_without_a_quorum_joins_a_round_without_standing() -> None:
     election = looking(5, FIVE)
     tick_for(election, 3_000)
     election.receive_vote(vote(1, 3, round=7), 3_000)
-    assert told(election)[1].leader == 3
+    assert sent_votes(election)[1].leader == 3
 
 
 def test_a_leader_whose_followers_are_unreachable_is_followed_after_a_delay() -> None:

@@ -75,9 +75,8 @@ def ask(verbs: Verbs[Any], ops: Any, request: tuple[Any, ...]) -> Any:
     return getattr(verbs, name)(*arguments)
 
 
-class Play:
-    """Three clients and a disk that follow generated steps. `after` is called whenever segments may have been applied.
-    """
+class Scenario:
+    """Three clients and a disk that follow generated steps. `after` runs whenever segments may have been applied."""
 
     def __init__(self, world: World, after: Callable[[], None] = lambda: None) -> None:
         self.world = world
@@ -101,15 +100,15 @@ class Play:
         elif name == "expire":
             world.pass_time(50_000, step_ms=10_000)
         elif name == "leave":
-            client.vanish()
+            client.disconnect()
         elif name == "close":
             client.send.close()
         else:
             ask(client.send, world.ops, step)
         self.check_order(client)
         if client.is_ended:
-            self.clients[number] = world.stranger()
-            self.clients[number].greet()
+            self.clients[number] = world.raw_client()
+            self.clients[number].send_connect()
         self.after()
 
     def check_order(self, client: Client) -> None:
@@ -118,7 +117,7 @@ class Play:
             client.output()  # Discard the reply to its ConnectRequest, if any.
             client.session_id = client.connection.session_id
             return
-        replies = client.answers()
+        replies = client.replies()
         assert [reply.xid for reply in replies] == sorted(reply.xid for reply in replies)
         zxids = [reply.zxid for reply in replies]
         assert zxids == sorted(zxids)
@@ -168,7 +167,7 @@ def check_recovery(world: World) -> None:
 def test_the_log_alone_and_the_records_alone_give_the_same_tree(
     make_world: type[World], drawn: list[tuple[int, tuple[Any, ...]]]
 ) -> None:
-    check_recovery(Play(make_world()).run(drawn))
+    check_recovery(Scenario(make_world()).run(drawn))
 
 
 @moderate
@@ -181,7 +180,7 @@ def test_the_digest_is_that_of_all_znodes_and_sessions_at_any_time(
     def check() -> None:
         assert world.tree.digest == digest_from_scratch(world.tree)
 
-    Play(world, check).run(drawn)
+    Scenario(world, check).run(drawn)
 
 
 class Checkpoints:
@@ -237,7 +236,7 @@ def test_a_capture_is_the_tree_at_its_zxid_however_slowly_it_is_taken(
 ) -> None:
     world = make_world()
     checkpoints = Checkpoints(world.tree, slices)
-    Play(world, checkpoints.step).run(drawn)
+    Scenario(world, checkpoints.step).run(drawn)
     while checkpoints.finished < 2 or world.tree.dirty_count:
         checkpoints.take(2)
 
@@ -266,7 +265,7 @@ def test_requests_that_are_pipelined_get_the_same_bytes_as_one_after_the_other(
 
 @moderate
 @given(drawn=st.lists(st.tuples(st.integers(0, 2), st.one_of(WRITES)), min_size=20, max_size=60))
-def test_writes_of_several_clients_get_the_same_answers_whether_or_not_they_share_a_segment(
+def test_writes_of_several_clients_get_the_same_replies_whether_or_not_they_share_a_segment(
     make_world: type[World], drawn: list[tuple[int, tuple[Any, ...]]]
 ) -> None:
     outputs = []
@@ -296,4 +295,4 @@ def test_all_properties_for_longer(
         assert world.tree.digest == digest_from_scratch(world.tree)
         checkpoints.step()
 
-    check_recovery(Play(world, check).run(drawn))
+    check_recovery(Scenario(world, check).run(drawn))

@@ -18,7 +18,7 @@ def test_a_change_of_leader_ends_all_connections_but_no_session(ensemble: Ensemb
     for client in clients:
         if client.world is not old:
             assert client.is_ended
-        again = new.stranger().connect(session_id=client.session_id, password=client.password)
+        again = new.raw_client().connect(session_id=client.session_id, password=client.password)
         assert again.get_ephemerals().children == [b"/e%x" % client.session_id]
     assert new.client().create(b"/a").code == 0
     ensemble.start(old.server_id)
@@ -40,7 +40,7 @@ def test_what_a_leader_proposed_and_a_quorum_has_is_committed_by_the_next_one(en
     ensemble.pass_time(1_000)
     for node in ensemble.followers():
         assert b"/a" in node.tree.records
-    assert client.answers() == []
+    assert client.replies() == []
 
 
 def test_what_only_a_lost_leader_had_never_happened(ensemble: Ensemble) -> None:
@@ -52,7 +52,7 @@ def test_what_only_a_lost_leader_had_never_happened(ensemble: Ensemble) -> None:
     ensemble.flush()
     ensemble.pass_time(12_000)
     assert client.is_ended
-    assert client.answers() == []
+    assert client.replies() == []
     assert ensemble.leader().client().create(b"/kept").code == 0
     ensemble.heal()
     ensemble.pass_time(5_000)
@@ -76,11 +76,11 @@ def test_a_server_without_a_quorum_serves_only_four_letter_words(ensemble: Ensem
     ensemble.isolate(node.server_id)
     ensemble.pass_time(12_000)
     node.replica.words[b"ruok"] = lambda connection, rest: b"imok"
-    stranger, asking, returning = node.stranger(), node.stranger(), node.stranger()
-    stranger.greet()
-    returning.greet(session_id=1)
+    anonymous, asking, returning = node.raw_client(), node.raw_client(), node.raw_client()
+    anonymous.send_connect()
+    returning.send_connect(session_id=1)
     asking.receive(b"ruok")
-    for refused in (stranger, returning):
+    for refused in (anonymous, returning):
         assert refused.is_ended
         assert "no sessions are served" in (refused.connection.end_reason or "")
         assert refused.output() == b""
@@ -95,7 +95,7 @@ def test_a_leader_whose_disk_fails_tells_no_client_what_it_cannot_know(ensemble:
     leader.call("flush")
     leader.fail_disk()
     assert client.is_ended
-    assert client.answers() == []
+    assert client.replies() == []
     ensemble.pass_time(3_000)
     assert ensemble.leader() is not leader
     leader.is_slow = False
@@ -172,17 +172,19 @@ def test_a_client_that_connects_during_an_election_waits_for_the_leader(ensemble
     ensemble.deliver()
     for node in followers:
         assert not node.replica.role.is_serving
-    new = [node.stranger() for node in followers]
-    again = [node.stranger() for node in followers]
+    new = [node.raw_client() for node in followers]
+    again = [node.raw_client() for node in followers]
     for client in new:
-        client.greet()
-    for stranger, client in zip(again, reversed(clients), strict=True):
-        stranger.greet(session_id=client.session_id, password=client.password)
+        client.send_connect()
+    for anonymous, client in zip(again, reversed(clients), strict=True):
+        anonymous.send_connect(session_id=client.session_id, password=client.password)
     assert not any(client.is_ended for client in new + again)
     ensemble.heal()
     ensemble.pass_time(1_000)
-    assert [client.greeted().session_id != 0 for client in new] == [True, True]
-    assert [client.greeted().session_id for client in again] == [client.session_id for client in reversed(clients)]
+    assert [client.connect_response().session_id != 0 for client in new] == [True, True]
+    assert [client.connect_response().session_id for client in again] == [
+        client.session_id for client in reversed(clients)
+    ]
 
 
 def test_a_client_that_connected_before_the_leaders_silence_was_noticed_stays(ensemble: Ensemble) -> None:
@@ -190,12 +192,12 @@ def test_a_client_that_connected_before_the_leaders_silence_was_noticed_stays(en
     client = followers[0].client()
     ensemble.isolate(old.server_id)
     ensemble.pass_time(2_000)
-    new, again = (followers[1].stranger() for _ in range(2))
-    new.greet()
-    again.greet(session_id=client.session_id, password=client.password)
+    new, again = (followers[1].raw_client() for _ in range(2))
+    new.send_connect()
+    again.send_connect(session_id=client.session_id, password=client.password)
     ensemble.pass_time(12_000)
-    assert new.greeted().session_id
-    assert again.greeted().session_id == client.session_id
+    assert new.connect_response().session_id
+    assert again.connect_response().session_id == client.session_id
     ensemble.heal()
     ensemble.pass_time(5_000)
     ensemble.check()
@@ -207,8 +209,8 @@ def test_without_a_quorum_nobody_is_kept_for_longer_than_a_tick(ensemble: Ensemb
         if other is not node:
             ensemble.crash(other.server_id)
     ensemble.deliver()
-    waiting = node.stranger()
-    waiting.greet()
+    waiting = node.raw_client()
+    waiting.send_connect()
     ensemble.pass_time(1_500)
     assert not waiting.is_ended
     ensemble.pass_time(700)
@@ -221,6 +223,6 @@ def test_a_server_that_is_about_to_stop_keeps_nobody_waiting(ensemble: Ensemble)
     leader.member.hand_over(retires=True)
     ensemble.take(leader)
     ensemble.pass_time(300)
-    stranger = leader.stranger()
-    stranger.greet()
-    assert stranger.is_ended
+    anonymous = leader.raw_client()
+    anonymous.send_connect()
+    assert anonymous.is_ended

@@ -46,7 +46,7 @@ def test_a_list_of_children_too_long_for_any_client_is_an_error_that_the_log_exp
     assert "GET_CHILDREN" in notice
 
 
-def test_the_connection_goes_on_after_an_answer_that_was_too_large(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_connection_goes_on_after_a_reply_that_was_too_large(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "REPLY_BYTES_MAX", 1000)
     world = World(frame_bytes_max=1000)
     client = world.client()

@@ -26,16 +26,16 @@ def test_a_server_whose_tree_differs_stops_and_says_where(ensemble: Ensemble) ->
     assert stop.zxid > good
     assert follower.member.is_stopped
     assert there.is_ended
-    assert "no sessions are served: this server stops" in refusal(follower.stranger())
+    assert "no sessions are served: this server stops" in refusal(follower.raw_client())
     client.create(b"/e")
     assert b"/e" not in follower.tree.records
     assert ensemble.followers()[1].tree.digest == ensemble.leader().tree.digest
 
 
-def refusal(stranger: Client) -> str:
-    stranger.greet()
-    assert stranger.is_ended
-    return stranger.connection.end_reason or ""
+def refusal(anonymous: Client) -> str:
+    anonymous.send_connect()
+    assert anonymous.is_ended
+    return anonymous.connection.end_reason or ""
 
 
 def test_a_learner_that_sends_an_invalid_message_is_disconnected(ensemble: Ensemble) -> None:
