@@ -317,7 +317,7 @@ def test_only_one_capture_at_a_time_and_only_between_segments(tree: Tree) -> Non
         tree.begin_capture()
     tree.seal()
     tree.begin_capture()
-    with pytest.raises(AssertionError, match="under way"):
+    with pytest.raises(AssertionError, match="in progress"):
         tree.begin_capture()
     tree.end_capture()
     with pytest.raises(AssertionError, match="no capture"):

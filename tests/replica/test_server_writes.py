@@ -15,7 +15,7 @@ def write(replica: Replica, path: bytes) -> None:
     server_writes.write(replica, Opcode.CREATE, CreateRequest(path, b"mine", SUPER_ACL, 0).encode())
 
 
-def test_a_standastandalone_server_writes_as_super_and_ignores_failures() -> None:
+def test_a_standalone_server_writes_as_super_and_ignores_failures() -> None:
     world = World()
     for _ in range(2):
         write(world.replica, b"/own")

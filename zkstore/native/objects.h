@@ -36,7 +36,7 @@
     X(Stats, operations) X(Stats, received) X(DeferredCounts, owed) \
     X(LeaderRole, _has_remote) X(LeaderRole, _open) X(LeaderRole, origins) X(LeaderRole, owners) X(LeaderRole, proposed_zxid) \
     X(LearnerRole, _forwarded) X(LearnerRole, _ticket) X(LearnerRole, _touched) X(LearnerRole, _unsent) \
-    X(LearnerRole, _unsent_bytes) X(Origins, noted) X(Outstanding, changes) X(Outstanding, sets) \
+    X(LearnerRole, _unsent_bytes) X(Origins, logged) X(Outstanding, changes) X(Outstanding, sets) \
     X(Proposal, connection) X(Proposal, failure) X(Proposal, opcode) X(Proposal, operations) X(Proposal, request) \
     X(Proposal, size) X(Proposal, started_ms) X(Proposal, txn) X(Proposal, xid) \
     X(RemoteRequester, identities) X(RemoteRequester, is_local) X(RemoteRequester, link) X(RemoteRequester, server_id) X(RemoteRequester, session_id) \

@@ -146,7 +146,7 @@ static bool equal(PyObject *a, PyObject *b) { return a && b && PyObject_RichComp
 static bool take_forward(PyObject *replica, PyObject *leading, PyObject *link, PyObject *server_id, PyObject *forward) {
     enum { KIND, TICKET, SESSION_ID, XID, OPCODE, BODY, IDENTITIES, PORT }; /* fields of a `messages.Forward` */
     PyObject *session_id = field(forward, SESSION_ID);
-    PyObject *origin = find(GET(GET(leading, LeaderRole, origins), Origins, noted), session_id);
+    PyObject *origin = find(GET(GET(leading, LeaderRole, origins), Origins, logged), session_id);
     int64_t xid = number(field(forward, XID)), opcode = number(field(forward, OPCODE));
     if (PyErr_Occurred() && PyErr_ExceptionMatches(PyExc_OverflowError)) return PyErr_Clear(), false;
     if (!origin || !is_write(opcode) || xid != (int32_t)xid || !equal(field(forward, KIND), py.FORWARD)) return false;

@@ -399,10 +399,10 @@ class StateMachine:
         """
         proposed = [changed for _, changed in self._changes]
         version = max(members.ensemble_version for members in (self.members, *proposed))
-        noted = SetEnsembleVersion(version, self.replica.tree.overflowed_zxid)
-        if noted != self._recorded_version:
-            self._recorded_version = noted
-            self.effects.append(noted)
+        effect = SetEnsembleVersion(version, self.replica.tree.overflowed_zxid)
+        if effect != self._recorded_version:
+            self._recorded_version = effect
+            self.effects.append(effect)
 
     def _drop_incompatible_learners(self, version: int) -> None:
         """Disconnect the learners that do not support `version`. These can only be servers that are about to join."""

@@ -78,7 +78,7 @@ def test_before_a_reconfiguration_the_old_quorum_decides_and_from_it_on_both() -
     assert broadcast.agreed_zxid() == 3
 
 
-def test_a_standastandalone_server_is_its_own_quorum() -> None:
+def test_a_standalone_server_is_its_own_quorum() -> None:
     script = Script(config=members(1))
     broadcast = in_flight(script)
     broadcast.acked[1] = 2

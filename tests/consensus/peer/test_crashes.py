@@ -127,7 +127,7 @@ def test_observers_learn_what_is_committed_and_never_decide() -> None:
     assert world[4].disk.end[0] == EPOCH + 1, "an observer is not sent what is not committed"
 
 
-def test_a_standastandalone_server_leads_at_once_without_epochs() -> None:
+def test_a_standalone_server_leads_at_once_without_epochs() -> None:
     world = World(members(1), is_standalone=True)
     world.start()
     alone = world[1]

@@ -154,7 +154,7 @@ def test_notes_that_are_too_many_for_one_segment_wait_for_the_next(monkeypatch: 
 # --- learners' clients ----------------------------------------------------------------------------
 
 
-def test_a_learners_client_is_noted_by_its_own_address() -> None:
+def test_a_learners_client_is_logged_by_its_own_address() -> None:
     ensemble = Ensemble(1, 2, 3)
     ensemble.settle()
     client = ensemble.followers()[0].client("10.0.0.9")
@@ -167,7 +167,7 @@ def test_a_learners_client_is_noted_by_its_own_address() -> None:
         assert origins.at(client.session_id, zxid - 1) == Origin(f"10.0.0.9:{port}", ())
 
 
-def test_a_session_that_moves_between_servers_is_noted_where_it_is() -> None:
+def test_a_session_that_moves_between_servers_is_logged_where_it_is() -> None:
     ensemble = Ensemble(1, 2, 3)
     ensemble.settle()
     one, other = ensemble.followers()
@@ -210,10 +210,10 @@ def test_a_reconnect_at_a_learner_is_logged() -> None:
 def test_a_session_that_has_ended_is_forgotten() -> None:
     leader = Leader()
     session = leader.session()
-    assert session in leader.leading.origins.noted
+    assert session in leader.leading.origins.logged
     leader.forward(2, session, Opcode.CLOSE_SESSION, b"")
     leader.run_disk()
-    assert session not in leader.leading.origins.noted
+    assert session not in leader.leading.origins.logged
 
 
 # --- the records ----------------------------------------------------------------------------------

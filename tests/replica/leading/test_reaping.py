@@ -137,7 +137,7 @@ def test_what_is_to_be_reaped_is_known_after_a_recovery(keeper: Client, make_wor
 def test_of_many_ttl_znodes_some_are_looked_at_in_each_tick_and_none_is_left_out(
     keeper: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reaping, "_LOOKS_PER_TICK", 3)
+    monkeypatch.setattr(reaping, "_CHECKS_PER_TICK", 3)
     for number in range(8):
         keeper.create_ttl(b"/t%d" % number, 1 if number % 2 else 1 << 32)
     left = []

@@ -47,7 +47,7 @@ class Standalone:
         return Client(self, "127.0.0.1", 1).connect()  # type: ignore[arg-type]
 
 
-def test_a_standastandalone_server_is_a_member_without_a_network() -> None:
+def test_a_standalone_server_is_a_member_without_a_network() -> None:
     standalone = Standalone()
     assert [type(effect) for effect in standalone.take()] == [Look, LogLine, Lead]
     client = standalone.client()
@@ -60,7 +60,7 @@ def test_a_standastandalone_server_is_a_member_without_a_network() -> None:
     assert standalone.take() == []
 
 
-def test_a_standastandalone_server_whose_disk_is_full_tells_its_clients_and_goes_on() -> None:
+def test_a_standalone_server_whose_disk_is_full_tells_its_clients_and_goes_on() -> None:
     standalone = Standalone()
     client = standalone.client()
     client.send.create(b"/a")
@@ -77,7 +77,7 @@ def test_a_standastandalone_server_whose_disk_is_full_tells_its_clients_and_goes
     assert not client.is_ended
 
 
-def test_nobody_learns_from_a_standastandalone_server() -> None:
+def test_nobody_learns_from_a_standalone_server() -> None:
     standalone = Standalone()
     standalone.client()
     unread = StandaloneHistory(standalone.replica)
@@ -92,7 +92,7 @@ def test_nobody_learns_from_a_standastandalone_server() -> None:
     assert NO_PEERS.synced_learners() == set()
 
 
-def test_a_standastandalone_server_whose_data_knows_epochs_begins_a_new_one() -> None:
+def test_a_standalone_server_whose_data_knows_epochs_begins_a_new_one() -> None:
     tree = Tree.new()
     tree.zxid = zxids.make(5, 9)
     standalone = Standalone(tree)
@@ -104,7 +104,7 @@ def test_a_standastandalone_server_whose_data_knows_epochs_begins_a_new_one() ->
     assert members_in(standalone.replica.tree) is None
 
 
-def test_a_standastandalone_server_whose_data_knows_epochs_serves_through_a_full_disk_from_its_start() -> None:
+def test_a_standalone_server_whose_data_knows_epochs_serves_through_a_full_disk_from_its_start() -> None:
     tree = Tree.new()
     tree.zxid = zxids.make(5, 9)
     standalone = Standalone(tree)
@@ -126,7 +126,7 @@ def test_a_standastandalone_server_whose_data_knows_epochs_serves_through_a_full
     assert client.create(b"/b").zxid == zxids.make(6, 2)
 
 
-def test_a_standastandalone_server_counts_only_itself_though_its_data_names_an_ensemble() -> None:
+def test_a_standalone_server_counts_only_itself_though_its_data_names_an_ensemble() -> None:
     tree = Tree.new()
     lines = "\n".join(f"server.{n}=10.0.0.{n}:2888:3888:participant" for n in (4, 5, 6)) + "\nversion=100000000"
     apply.apply_segment(tree, zxids.make(1, 1), [ReconfigTxn(RECONFIG, 0, 0, 1_000, lines.encode())])

@@ -76,7 +76,7 @@ def test_what_is_asked_at_once_is_forwarded_together_and_before_what_follows(ens
     ensemble.check()
 
 
-def test_the_replies_at_a_follower_are_those_of_a_standastandalone_server(ensemble: Ensemble) -> None:
+def test_the_replies_at_a_follower_are_those_of_a_standalone_server(ensemble: Ensemble) -> None:
     alone = World(server_id=1)
     clients = [ensemble.followers()[0].client(), ensemble.leader().client(), alone.client()]
     results: list[list[tuple[int, int]]] = []

@@ -671,7 +671,7 @@ class LeaderRole:
 
     def _take_forward(self, link: int, server_id: int, forward: Forward) -> None:
         kind, ticket, session_id, xid, opcode, body, identities, port = forward
-        origin = self.origins.noted.get(session_id)
+        origin = self.origins.logged.get(session_id)
         if origin is None or origin != (identities, port):
             origin = tuple(Identity(*identity) for identity in identities), port
             self.origins.record(self.proposed_zxid + 1, session_id, *origin)

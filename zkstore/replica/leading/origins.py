@@ -26,7 +26,7 @@ class Origins:
     """Tracks which origins are in the log, and which are still to be written.
 
     Attributes:
-        noted: each session's origin as logged since the records were last repeated.
+        logged: each session's origin as logged since the records were last repeated.
         notes: the records for the next segment. They are keyed by session and zxid, so a client that keeps reconnecting
         between two txns gets only one.
     """
