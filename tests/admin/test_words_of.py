@@ -26,9 +26,7 @@ class Broken(RecordedServer):
 
 
 @pytest.mark.parametrize("word", [b"dirs", b"conf", b"cons", b"stat", b"dump"])
-def test_a_word_that_fails_closes_only_its_own_connection(
-    word: bytes, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_word_that_fails_closes_only_its_own_connection(word: bytes, caplog: pytest.LogCaptureFixture) -> None:
     world = World()
     client = world.client()
     client.create(b"/a", b"here")

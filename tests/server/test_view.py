@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from tests.model.test_quotas import Workshop
+from tests.model.test_quotas import TreeBuilder
 from tests.replica.ensemble import Ensemble
 from tools.harness.raw_client import RawClient, create, get_data, greeting
 from zkstore import limits
@@ -285,13 +285,13 @@ def test_the_newest_digest_is_the_current_one(world: World, client: RawClient) -
 
 
 def test_quotas_are_reported_by_the_first_part_of_their_paths_and_hard_limits_count() -> None:
-    workshop = Workshop()
+    builder = TreeBuilder()
     for path, data in ((b"/app", b""), (b"/app/one", b"123"), (b"/app/two", b"4"), (b"/free", b"56")):
-        workshop.create(path, data)
-    workshop.set_quota(b"/app/one", b"count=10,bytes=-1=;byteHardLimit=-1;countHardLimit=3")
-    workshop.set_quota(b"/app/two", b"count=5,bytes=20=;byteHardLimit=100;countHardLimit=-1")
-    workshop.set_quota(b"/free", b"count=-1,bytes=-1")
-    assert quotas_in_use(workshop.tree) == {
+        builder.create(path, data)
+    builder.set_quota(b"/app/one", b"count=10,bytes=-1=;byteHardLimit=-1;countHardLimit=3")
+    builder.set_quota(b"/app/two", b"count=5,bytes=20=;byteHardLimit=100;countHardLimit=-1")
+    builder.set_quota(b"/free", b"count=-1,bytes=-1")
+    assert quotas_in_use(builder.tree) == {
         "app": QuotaStats(znodes=2, znodes_max=3 + 5, bytes=4, bytes_max=100),
         "free": QuotaStats(znodes=1, znodes_max=-1, bytes=2, bytes_max=-1),
     }

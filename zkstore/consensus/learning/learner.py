@@ -4,7 +4,7 @@
     JOINING      Join was sent
     PROMISING    writing the promise of the leader's epoch to disk; EpochAck follows
     SYNCING      EpochAck was sent; the leader is synchronising the log
-    CUTTING      truncating the log; Position follows
+    TRUNCATING   truncating the log; Position follows
     RECEIVING    receiving a snapshot
     INSTALLING   replacing the local state with the snapshot; Position follows
     ADOPTING     NewLeader has arrived after the whole history; writing the adopted epoch to disk
