@@ -34,7 +34,7 @@ from tools.harness.servers import apache_ensemble, under_test
 from tools.harness.servers.under_test import ContestantError, scratch
 
 
-def names_from(measures: Sequence[str]) -> Callable[[str], tuple[str, ...]]:
+def subset_parser(measures: Sequence[str]) -> Callable[[str], tuple[str, ...]]:
     """Return an argparse type that parses a comma-separated subset of `measures`."""
 
     def names(given: str) -> tuple[str, ...]:
@@ -63,7 +63,9 @@ def parser(servers: int) -> argparse.ArgumentParser:
     )
     arguments.add_argument("--servers", type=int, choices=(1, 3), default=1, help="servers per ensemble (default 1)")
     arguments.add_argument("--quick", action="store_true", help="run one short round of everything, on smaller trees")
-    arguments.add_argument("--only", type=names_from(measures), default=measures, help=f"any of {','.join(measures)}")
+    arguments.add_argument(
+        "--only", type=subset_parser(measures), default=measures, help=f"any of {','.join(measures)}"
+    )
     arguments.add_argument("--seconds", type=float, help="duration of each load (default 5, quick 2)")
     arguments.add_argument(
         "--rounds",
@@ -108,7 +110,7 @@ def make_plan(options: argparse.Namespace) -> MeasurePlan:
     )
 
 
-def beside_release(plan: MeasurePlan, release: under_test.Contestant) -> MeasurePlan:
+def with_release_baseline(plan: MeasurePlan, release: under_test.Contestant) -> MeasurePlan:
     """Return the plan with the release as the baseline. HTTP is off in both, because only one could bind the port."""
     ours, theirs = (replace(each, settings={"admin.enableServer": "false"}) for each in (plan.ours, release))
     return replace(plan, ours=ours, theirs=theirs, theirs_is_release=True)
@@ -147,13 +149,13 @@ def main(arguments: Sequence[str]) -> int:
     try:
         with scratch(options.work_dir) as work:
             if options.release is not None:
-                plan = beside_release(plan, under_test.release(options.release, work))
+                plan = with_release_baseline(plan, under_test.release(options.release, work))
             rows = measure(plan, work)
     except (ContestantError, old_releases.NoHistoryError, load.LoadError, OSError) as error:
         print(f"benchmark: {error}", file=sys.stderr)
         return 1
     if plan.theirs_is_release:
-        report.judge_beside_release(rows)
+        report.set_release_goals(rows)
     theirs = options.release or "Apache"
     measured = "Three servers on one machine; " * (options.servers > 1) + conditions(plan.rounds, plan.seconds)
     if options.instructions:

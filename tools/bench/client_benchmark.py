@@ -94,12 +94,12 @@ def _in_threads(step: Callable[[], object], count: int, seconds: float) -> float
 
 def _pipelined(client: KazooClient, count: int, seconds: float) -> float:
     done, began = 0, time.perf_counter()
-    under_way = deque(client.get_async(PATH) for _ in range(count))
-    while under_way:
-        under_way.popleft().get()
+    in_flight = deque(client.get_async(PATH) for _ in range(count))
+    while in_flight:
+        in_flight.popleft().get()
         done += 1
         if time.perf_counter() - began < seconds:
-            under_way.append(client.get_async(PATH))
+            in_flight.append(client.get_async(PATH))
     return done / (time.perf_counter() - began)
 
 
@@ -134,9 +134,9 @@ def measure(name: str, servers: str, load: ClientTrial, seconds: float) -> float
         return _in_threads(lock if load.kind == "lock" else lambda: client.get(PATH), load.at_once, seconds)
 
 
-def table(loads: Sequence[ClientTrial], figures: dict[tuple[str, ClientTrial], list[float]]) -> str:
+def table(loads: Sequence[ClientTrial], results: dict[tuple[str, ClientTrial], list[float]]) -> str:
     """Format the medians as a Markdown table. The last column is the ratio to kazoo on the second load."""
-    medians = {cell: statistics.median(taken) for cell, taken in figures.items()}
+    medians = {cell: statistics.median(taken) for cell, taken in results.items()}
     kazoos = max(medians[name, loads[1]] for name in CLIENTS if name.startswith("kazoo"))
     rows = [["client", *(load.title for load in loads), f"times kazoo's, {loads[1].at_once} in flight"]]
     rows.append(["---", *["---:"] * (len(loads) + 1)])
@@ -170,7 +170,7 @@ def main(arguments: Sequence[str]) -> int:
         for name in CLIENTS
         if (load.kind == "read" or not name.endswith("get_async")) and (load.kind != "memory" or number == 0)
     ]
-    figures: dict[tuple[str, ClientTrial], list[float]] = {}
+    results: dict[tuple[str, ClientTrial], list[float]] = {}
     try:
         with under_test.scratch(None) as home, RunningServer(under_test.zkstore(), home) as server:
             server.wait_until_answers()
@@ -178,14 +178,14 @@ def main(arguments: Sequence[str]) -> int:
             for name, load in cells:
                 # Fork from a process that never had a client, so that no measurement inherits another's heap.
                 with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as process:
-                    if not figures:
+                    if not results:
                         process.submit(_prepare, servers).result()
-                    figure = process.submit(measure, name, servers, load, options.seconds).result()
-                figures.setdefault((name, load), []).append(figure)
+                    result = process.submit(measure, name, servers, load, options.seconds).result()
+                results.setdefault((name, load), []).append(result)
     except ContestantError as error:
         print(f"client_benchmark: {error}", file=sys.stderr)
         return 2
-    print(table(loads, figures))
+    print(table(loads, results))
     return 0
 
 

@@ -20,15 +20,15 @@ from statistics import median
 from time import perf_counter
 
 from tools.harness.load import (
-    EVENTS_PER_TURN,
+    EVENTS_PER_POLL,
     NODE_EXISTS,
     PATIENCE_S,
     LoadError,
     UnmeasuredSession,
-    allow_descriptors,
     caller,
     parse_address,
     positive,
+    raise_open_files_limit,
     receive_exactly,
     sessions,
 )
@@ -98,7 +98,7 @@ def one_round(writer: UnmeasuredSession, socks: Sequence[socket.socket], epoll: 
     began = perf_counter()
     writer.sock.sendall(set_request(1, PATH, _DATA))
     while left:
-        ready = epoll.poll(PATIENCE_S, EVENTS_PER_TURN)
+        ready = epoll.poll(PATIENCE_S, EVENTS_PER_POLL)
         if not ready:
             raise LoadError(f"{len(left)} connections were not notified")
         for descriptor, _ in ready:
@@ -118,7 +118,7 @@ def one_round(writer: UnmeasuredSession, socks: Sequence[socket.socket], epoll: 
 
 def run(address: tuple[str, int], conns: int, rounds: int) -> FanoutResult:
     """Connect, warm up and measure."""
-    allow_descriptors(conns)
+    raise_open_files_limit(conns)
     with caller(address) as writer, sessions([address], conns) as socks, select.epoll() as epoll:
         error, _ = writer.call(create_request(1, PATH, _DATA))
         if error not in (0, NODE_EXISTS):

@@ -34,11 +34,11 @@ from tools.harness.load import (
 )
 from tools.harness.load_requests import EXISTS, STAT_BYTES, Nodes, read_request, set_request
 
-PACE_S = 0.001
+POLL_INTERVAL_S = 0.001
 """How often the writer sends the writes that are due, and the reader polls."""
 
 NODES = Nodes(1000)
-WARM_UP_PART = 10
+WARM_UP_DIVISOR = 10
 IN_FLIGHT_MAX = 1000
 """If the servers cannot keep up, this limit lowers the write rate. The lag of each write is still measured."""
 
@@ -61,7 +61,7 @@ class LagResult:
         return " ".join(f"{name}={value:.10g}" for name, value in asdict(self).items())
 
 
-class AnsweredZxids:
+class ReplyZxidReader:
     """Reads the zxids from a connection whose replies all have the same size."""
 
     def __init__(self, sock: socket.socket) -> None:
@@ -84,7 +84,7 @@ class AnsweredZxids:
         return found
 
 
-class LagTally:
+class LagTracker:
     """Matches the time of each write's reply with the time when the reader first saw it.
 
     Attributes:
@@ -122,24 +122,24 @@ class LagTally:
 class LagReader:
     """Polls a server for its last applied zxid, at most once per millisecond."""
 
-    def __init__(self, sock: socket.socket, path: bytes, tally: LagTally) -> None:
+    def __init__(self, sock: socket.socket, path: bytes, tally: LagTracker) -> None:
         """`path` must name an existing znode."""
-        self._answers = AnsweredZxids(sock)
+        self._replies = ReplyZxidReader(sock)
         self._tally = tally
-        self._question = read_request(1, EXISTS, path)
-        self._is_asking = False
-        self._asked_s = 0.0
+        self._request = read_request(1, EXISTS, path)
+        self._is_in_flight = False
+        self._sent_s = 0.0
 
     def ask(self, now_s: float) -> None:
         """Send a read, unless one is in flight or the last was too recent."""
-        if not self._is_asking and now_s - self._asked_s >= PACE_S:
-            self._answers.sock.sendall(self._question)
-            self._is_asking, self._asked_s = True, now_s
+        if not self._is_in_flight and now_s - self._sent_s >= POLL_INTERVAL_S:
+            self._replies.sock.sendall(self._request)
+            self._is_in_flight, self._sent_s = True, now_s
 
     def hear(self, now_s: float) -> None:
         """Receive the reply. Call this when the socket is readable."""
-        if zxids := self._answers.zxids():
-            self._is_asking = False
+        if zxids := self._replies.zxids():
+            self._is_in_flight = False
             self._tally.seen(zxids[-1], now_s)
 
 
@@ -148,12 +148,12 @@ def run(written: Address, read: Address, per_second: int, seconds: float, size: 
     fill(written, NODES, size)
     frames = cycle([set_request(1, NODES.path(number), b"y" * size) for number in range(NODES.count)])
     with sessions([written], 1) as [writing], sessions([read], 1) as [reading], select.epoll() as epoll:
-        writer = AnsweredZxids(writing)
+        writer = ReplyZxidReader(writing)
         epoll.register(writing, select.EPOLLIN)
         epoll.register(reading, select.EPOLLIN)
         gc.disable()  # a collection would count as lag
         try:
-            _follow(writer, reading, epoll, frames, per_second, seconds / WARM_UP_PART)
+            _follow(writer, reading, epoll, frames, per_second, seconds / WARM_UP_DIVISOR)
             began_s = perf_counter()
             tally = _follow(writer, reading, epoll, frames, per_second, seconds)
             took_s = perf_counter() - began_s
@@ -165,15 +165,15 @@ def run(written: Address, read: Address, per_second: int, seconds: float, size: 
 
 
 def _follow(
-    writer: AnsweredZxids,
+    writer: ReplyZxidReader,
     reading: socket.socket,
     epoll: select.epoll,
     frames: cycle[bytes],
     per_second: int,
     seconds: float,
-) -> LagTally:
+) -> LagTracker:
     """Write for `seconds`, and then wait until every write is acknowledged and visible to the reader."""
-    tally = LagTally()
+    tally = LagTracker()
     reader = LagReader(reading, NODES.path(0), tally)
     began_s = now_s = perf_counter()
     sent = answered = 0
@@ -185,7 +185,7 @@ def _follow(
             writer.sock.sendall(b"".join([next(frames) for _ in range(due)]))
             sent += due
         reader.ask(now_s)
-        for descriptor, _ in epoll.poll(PACE_S):
+        for descriptor, _ in epoll.poll(POLL_INTERVAL_S):
             now_s = perf_counter()
             if descriptor == writer.sock.fileno():
                 zxids = writer.zxids()

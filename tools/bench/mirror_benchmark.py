@@ -34,7 +34,7 @@ import anyio
 from kazoo.client import KazooClient
 from kazoo.recipe.cache import TreeCache, TreeEvent
 
-from tools.bench.benchmark import names_from
+from tools.bench.benchmark import subset_parser
 from tools.harness.servers import under_test
 from tools.harness.servers.under_test import ContestantError, RunningServer
 from zkstore.client import Client, connect, connect_blocking
@@ -43,7 +43,7 @@ TOP: Final = "/copied"
 VALUE_BYTES: Final = 100
 
 _TIMEOUT_MS: Final = 600_000  # A process that is busy with its copies sends its pings late.
-_A_MULTI: Final = 500
+_CREATES_PER_MULTI: Final = 500
 _FULL: Final = b"full"
 _JARS: Final = (
     "curator-recipes",
@@ -57,7 +57,7 @@ _JARS: Final = (
 )
 
 
-class CopyFigures(NamedTuple):
+class CopyResult(NamedTuple):
     """One table row. `copied_s` has each client's time to a full copy, and `spread_s` each write's propagation time."""
 
     copied_s: list[float]
@@ -66,7 +66,7 @@ class CopyFigures(NamedTuple):
     grown_mib: float
 
 
-class _Tally:
+class _ProgressReporter:
     """Reports to the parent when all copies in a process have reached the same point. `pid` is the measured process."""
 
     def __init__(self, pipe: Connection, count: int, znodes: int) -> None:
@@ -99,7 +99,7 @@ class _Tally:
         self._pipe.send((times_s, under_test.processor_s(self.pid), resident_mib))
 
 
-def _mirrors(servers: str, count: int, tally: _Tally) -> None:
+def _mirrors(servers: str, count: int, tally: _ProgressReporter) -> None:
     async def follow(client: Client, all_full: anyio.Event, full: list[object]) -> None:
         async with client.mirror(TOP) as mirror:
             tally.has_copied(len(mirror))
@@ -124,11 +124,11 @@ def _mirrors(servers: str, count: int, tally: _Tally) -> None:
     anyio.run(follow_all)
 
 
-def _tree_caches(servers: str, count: int, tally: _Tally) -> None:
+def _tree_caches(servers: str, count: int, tally: _ProgressReporter) -> None:
     all_full = threading.Barrier(count)
 
     def follow(cache: TreeCache) -> None:
-        def hear(event: Any) -> None:
+        def on_event(event: Any) -> None:
             if event.event_type == TreeEvent.INITIALIZED:
                 tally.has_copied(len(cache.get_children(TOP)) + 1)
                 all_full.wait()
@@ -136,7 +136,7 @@ def _tree_caches(servers: str, count: int, tally: _Tally) -> None:
             elif event.event_type == TreeEvent.NODE_UPDATED:
                 tally.has_seen(event.event_data.data)
 
-        cache.listen(hear)
+        cache.listen(on_event)
         cache.start()
 
     clients = [KazooClient(servers, timeout=_TIMEOUT_MS / 1000) for _ in range(count)]
@@ -149,7 +149,7 @@ def _tree_caches(servers: str, count: int, tally: _Tally) -> None:
     threading.Event().wait()
 
 
-def _curator_caches(servers: str, count: int, tally: _Tally) -> None:
+def _curator_caches(servers: str, count: int, tally: _ProgressReporter) -> None:
     """Run the Java program, which prints a line for each step of each copy, and exits when its input closes."""
     classpath = ":".join(f"/usr/share/java/{name}.jar" for name in _JARS)
     command = ["java", "-cp", classpath, str(Path(__file__).with_name("CuratorCopies.java")), servers, TOP, str(count)]
@@ -170,7 +170,7 @@ def _curator_caches(servers: str, count: int, tally: _Tally) -> None:
                 tally.has_seen(values[0])
 
 
-COPIERS: Final[dict[str, Callable[[str, int, _Tally], None]]] = {
+COPIERS: Final[dict[str, Callable[[str, int, _ProgressReporter], None]]] = {
     "mirror": _mirrors,
     "kazoo": _tree_caches,
     "Curator": _curator_caches,
@@ -184,18 +184,18 @@ def _path(number: int) -> str:
 def _fill(servers: str, znodes: int) -> None:
     with connect_blocking(servers, timeout_ms=_TIMEOUT_MS) as client:
         client.create(TOP)
-        for first in range(0, znodes, _A_MULTI):
+        for first in range(0, znodes, _CREATES_PER_MULTI):
             multi = client.transaction()
-            for number in range(first, min(znodes, first + _A_MULTI)):
+            for number in range(first, min(znodes, first + _CREATES_PER_MULTI)):
                 multi.create(_path(number), bytes(VALUE_BYTES))
             multi.commit()
 
 
-def _measure(name: str, servers: str, options: argparse.Namespace) -> CopyFigures:
+def _measure(name: str, servers: str, options: argparse.Namespace) -> CopyResult:
     pipes: list[Connection] = []
     give_up_s = time.monotonic() + 60 * options.minutes
 
-    def hear_all() -> tuple[list[float], float, float]:
+    def receive_all() -> tuple[list[float], float, float]:
         if not all(pipe.poll(max(0, give_up_s - time.monotonic())) for pipe in pipes):
             raise ContestantError(f"{name} is not done after {options.minutes} minutes; raise --minutes")
         try:
@@ -208,33 +208,33 @@ def _measure(name: str, servers: str, options: argparse.Namespace) -> CopyFigure
         for number in range(min(options.processes, options.clients)):
             ours, theirs = multiprocessing.Pipe()
             count = len(range(number, options.clients, options.processes))
-            tally = _Tally(theirs, count, options.znodes)
+            tally = _ProgressReporter(theirs, count, options.znodes)
             process = multiprocessing.get_context("fork").Process(target=COPIERS[name], args=(servers, count, tally))
             process.start()
             theirs.close()
             stack.callback(process.join)
             stack.callback(process.kill)
             pipes.append(stack.enter_context(ours))
-        _, cpu_before_s, before_mib = hear_all()
+        _, cpu_before_s, before_mib = receive_all()
         began_s = time.monotonic()
         for pipe in pipes:
             pipe.send(None)
-        full_s, cpu_s, resident_mib = hear_all()
-        hear_all()  # All are listening.
+        full_s, cpu_s, resident_mib = receive_all()
+        receive_all()  # All are listening.
         spread_s = []
         writer = stack.enter_context(connect_blocking(servers, timeout_ms=_TIMEOUT_MS))
         for number in range(options.writes):
             written_s = time.monotonic()
             writer.set(_path(number % options.znodes), f"{name} {number}".encode().ljust(VALUE_BYTES))
-            spread_s.append(max(hear_all()[0]) - written_s)
-    return CopyFigures([each - began_s for each in full_s], spread_s, cpu_s - cpu_before_s, resident_mib - before_mib)
+            spread_s.append(max(receive_all()[0]) - written_s)
+    return CopyResult([each - began_s for each in full_s], spread_s, cpu_s - cpu_before_s, resident_mib - before_mib)
 
 
-def table(figures: dict[str, CopyFigures]) -> str:
+def table(results: dict[str, CopyResult]) -> str:
     """Format the results as a Markdown table."""
     titles = ["first copy full, s", "all copies full, s", "write to last copy, median ms", "worst ms"]
     rows = [["copy", *titles, "CPU-s a copy", "MiB a copy"], ["---", *["---:"] * 6]]
-    for name, (copied_s, spread_s, cpu_s, grown_mib) in figures.items():
+    for name, (copied_s, spread_s, cpu_s, grown_mib) in results.items():
         spread_ms = 1000 * statistics.median(spread_s), 1000 * max(spread_s)
         cells = min(copied_s), max(copied_s), *spread_ms, cpu_s / len(copied_s), grown_mib / len(copied_s)
         rows.append([name, *(f"{cell:,.{digits}f}" for cell, digits in zip(cells, (2, 2, 1, 1, 3, 1), strict=True))])
@@ -249,14 +249,16 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument("--processes", type=int, default=4, help="client processes (default: 4)")
     parser.add_argument("--writes", type=int, default=50, help="writes whose propagation is timed (default: 50)")
     parser.add_argument("--minutes", type=float, default=30, help="timeout for each kind of copy (default: 30)")
-    parser.add_argument("--only", type=names_from(list(COPIERS)), default=COPIERS, help=f"any of {','.join(COPIERS)}")
+    parser.add_argument(
+        "--only", type=subset_parser(list(COPIERS)), default=COPIERS, help=f"any of {','.join(COPIERS)}"
+    )
     options = parser.parse_args(arguments)
     if min(options.znodes, options.clients, options.processes, options.writes, options.minutes) <= 0:
         parser.error("--znodes, --clients, --processes, --writes and --minutes must be above 0")
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     settings = {"maxSessionTimeout": str(_TIMEOUT_MS)}
-    figures: dict[str, CopyFigures] = {}
+    results: dict[str, CopyResult] = {}
     try:
         for name in options.only:
             with (
@@ -266,11 +268,11 @@ def main(arguments: Sequence[str]) -> int:
                 server.wait_until_answers()
                 servers = "{}:{}".format(*server.address)
                 _fill(servers, options.znodes)
-                figures[name] = _measure(name, servers, options)
+                results[name] = _measure(name, servers, options)
     except ContestantError as error:
         print(f"mirror_benchmark: {error}", file=sys.stderr)
         return 2
     finally:
-        if figures:
-            print(table(figures))
+        if results:
+            print(table(results))
     return 0

@@ -30,8 +30,8 @@ from tools.harness.servers.ensemble_under_test import SERVERS, ContestingEnsembl
 from tools.harness.servers.under_test import Contestant, ContestantError, RunningServer, scratch
 
 _HEAP_MIB_MIN = 256
-_HEAP_BYTES_A_ZNODE = 1_000
-_PATIENT = {"tickTime": "2000", "syncLimit": "10"}
+_HEAP_BYTES_PER_ZNODE = 1_000
+_LONG_TIMEOUTS = {"tickTime": "2000", "syncLimit": "10"}
 """Generous timeouts. No faults are injected here, so a timeout could only come from a busy machine."""
 
 _POLL_S = 0.05
@@ -45,10 +45,12 @@ def main(arguments: Sequence[str]) -> int:
     if options.zkstore_command:
         observers.append(Contestant("other", options.zkstore_command))
     nodes = Nodes(options.znodes, PARENTS)
-    heap_mib = _HEAP_MIB_MIN + (nodes.count * _HEAP_BYTES_A_ZNODE >> 20)
+    heap_mib = _HEAP_MIB_MIN + (nodes.count * _HEAP_BYTES_PER_ZNODE >> 20)
     try:
         with scratch(options.work_dir) as work, ExitStack() as stack:
-            ensemble = apache_ensemble.ensemble(work / "apache", options.version_command, _PATIENT, heap_mib=heap_mib)
+            ensemble = apache_ensemble.ensemble(
+                work / "apache", options.version_command, _LONG_TIMEOUTS, heap_mib=heap_mib
+            )
             progress(f"three servers with {nodes.count:,} znodes")
             apache_data.write([ensemble.data_dir(number) for number in range(SERVERS)], nodes, SIZE)
             stack.enter_context(ensemble)
@@ -70,7 +72,7 @@ def measure(
     servers = ",".join(f"{host}:{port}" for host, port in ensemble.quorum_addresses)
     with RunningServer(observer, home, settings={"zkstore.observe": servers}) as running:
         seconds = running.wait_until_answers(nodes.path(nodes.count - 1), _POLL_S)
-        figures = (
+        text = (
             f"{observer.name}: in sync after {seconds:.1f} s and {running.processor_s():.1f} s of CPU time, "
             f"peak memory {running.peak_mib():.0f} MiB"
         )
@@ -79,8 +81,8 @@ def measure(
             readers = {observer.name: running.address, "follower": ensemble.addresses[(leader + 1) % SERVERS]}
             for name, address in readers.items():
                 found = lag.run(ensemble.addresses[leader], address, options.per_second, options.lag_seconds)
-                figures += f"\n  lag at {name}: {found.line()}"
-        return figures
+                text += f"\n  lag at {name}: {found.line()}"
+        return text
 
 
 def parser() -> argparse.ArgumentParser:

@@ -36,7 +36,7 @@ _DATA: Final = b"x" * 100
 _PING_EVERY_S: Final = 1.0
 
 
-class Line:
+class LeaderLink:
     """The fake leader's end of the connection to the observer."""
 
     def __init__(self, ensemble: Ensemble, observer: socket.socket) -> None:
@@ -60,7 +60,7 @@ class Line:
 
         def attend() -> None:
             while not is_over.is_set():
-                self.turn(lag.PACE_S)
+                self.turn(lag.POLL_INTERVAL_S)
 
         thread = threading.Thread(target=attend)
         thread.start()
@@ -83,22 +83,24 @@ def script(tree: ApacheTree, first_zxid: int, count: int) -> list[bytes]:
     return found
 
 
-def follow(line: Line, reading: socket.socket, said: Sequence[bytes], first_zxid: int, per_second: int) -> lag.LagTally:
+def follow(
+    link: LeaderLink, reading: socket.socket, prebuilt: Sequence[bytes], first_zxid: int, per_second: int
+) -> lag.LagTracker:
     """Send the packets at the given rate, and poll the observer until it has applied the last one."""
-    tally = lag.LagTally()
+    tally = lag.LagTracker()
     reader = lag.LagReader(reading, b"/n0", tally)
     began_s, sent = perf_counter(), 0
-    while sent < len(said) or tally.waits:
+    while sent < len(prebuilt) or tally.waits:
         now_s = perf_counter()
-        due = min(int((now_s - began_s) * per_second), len(said))
+        due = min(int((now_s - began_s) * per_second), len(prebuilt))
         if due > sent:
-            line.observer.sendall(b"".join(said[sent:due]))
+            link.observer.sendall(b"".join(prebuilt[sent:due]))
             tally.answered(list(range(first_zxid + sent, first_zxid + due)), now_s)
             sent = due
         reader.ask(now_s)
-        if select.select([reading], [], [], lag.PACE_S)[0]:
+        if select.select([reading], [], [], lag.POLL_INTERVAL_S)[0]:
             reader.hear(perf_counter())
-        line.turn()
+        link.turn()
     return tally
 
 
@@ -109,22 +111,22 @@ def measure(observer: RunningServer, listener: socket.socket, per_second: int, s
         ensemble.trees[-1].load(b"/n%d" % number, written.buffer(b"") + written.i64(-1) + written.stat())
     with listener.accept()[0] as accepted:
         accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        line = Line(ensemble, accepted)
-        with line.attended():
+        link = LeaderLink(ensemble, accepted)
+        with link.attended():
             observer.wait_until_answers()
             reading = socket.create_connection(observer.address)
             load.open_sessions([reading])
             first_zxid = ensemble.zxid + 1
-            said = script(ensemble.trees[-1], first_zxid, per_second * seconds)
+            prebuilt = script(ensemble.trees[-1], first_zxid, per_second * seconds)
         gc.disable()
         with reading:
             busy_s, began_s = observer.processor_s(), perf_counter()
-            counts = follow(line, reading, said, first_zxid, per_second).counts
+            counts = follow(link, reading, prebuilt, first_zxid, per_second).counts
             took_s = perf_counter() - began_s
             busy_s = observer.processor_s() - busy_s
     p50, p99 = (load.percentile(counts, fraction) / 1000 for fraction in (0.5, 0.99))
     return (
-        f"{len(said) / took_s:,.0f} sets/s followed, lag {p50:.1f} ms in the median, {p99:.1f} ms at p99, "
+        f"{len(prebuilt) / took_s:,.0f} sets/s followed, lag {p50:.1f} ms in the median, {p99:.1f} ms at p99, "
         f"{max(counts) / 1000:.1f} ms at the most; {busy_s / took_s:.0%} of a processor"
     )
 

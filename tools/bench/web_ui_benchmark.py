@@ -32,7 +32,7 @@ _VALUE_BYTES: Final = 100
 _SLIDES: Final = 20
 _WAIT_MS: Final = 60_000
 
-_NOTES_WHEN_PAINTED: Final = """
+_RECORD_PAINT_TIME: Final = """
 window.painted = new Promise((done) => {
   const look = () => {
     if (!document.querySelector("WANTED")) return void requestAnimationFrame(look);
@@ -45,7 +45,7 @@ window.painted = new Promise((done) => {
 """
 """The message is delivered after the frame in which the rows are painted."""
 
-_FIRST_WORDS: Final = """
+_FIRST_PAINT: Final = """
 new Promise((done) => new PerformanceObserver((entries) => {
   const [painted] = entries.getEntriesByName("first-contentful-paint");
   if (painted) done(painted.startTime);
@@ -77,7 +77,7 @@ class TimedView(NamedTuple):
     sent_bytes: int
 
 
-class _Still(BaseHTTPRequestHandler):
+class _BaselineHandler(BaseHTTPRequestHandler):
     """Serves a one-line page as the baseline."""
 
     protocol_version = "HTTP/1.1"
@@ -96,9 +96,9 @@ class _Still(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def still_pages() -> Iterator[str]:
+def baseline_server() -> Iterator[str]:
     """Run the baseline server, and yield its URL."""
-    with ThreadingHTTPServer(("127.0.0.1", 0), _Still) as server:
+    with ThreadingHTTPServer(("127.0.0.1", 0), _BaselineHandler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield f"http://127.0.0.1:{server.server_port}"
         server.shutdown()
@@ -108,10 +108,10 @@ def look(browser: Browser, address: str, wanted: str) -> TimedView:
     """Open `address` in a fresh browser context, and wait until the selector `wanted` is painted."""
     context = browser.new_context(viewport={"width": 1280, "height": 800})
     page = context.new_page()
-    page.add_init_script(_NOTES_WHEN_PAINTED.replace("WANTED", wanted))
+    page.add_init_script(_RECORD_PAINT_TIME.replace("WANTED", wanted))
     page.goto(address, wait_until="commit")
     whole = page.evaluate("window.painted")
-    first = page.evaluate(_FIRST_WORDS)
+    first = page.evaluate(_FIRST_PAINT)
     sent = page.evaluate("performance.getEntries().reduce((sum, entry) => sum + (entry.transferSize ?? 0), 0)")
     context.close()
     return TimedView(first, whole, sent)
@@ -125,7 +125,7 @@ def slide(page: Page) -> list[float]:
 
 def measure(browser: Browser, address: str, link: str, rounds: int) -> None:
     """Measure and print a table. `link` is the owner's login link, which is needed to see history."""
-    with still_pages() as still:
+    with baseline_server() as still:
         pages = {
             "a line of text": (still, "p"),
             "the tree": (address, ".tree-row .count"),

@@ -15,12 +15,12 @@ from typing import Protocol, TypeVar
 Tell = Callable[[str], None]
 
 
-class _Judged(Protocol):
+class _HasProblems(Protocol):
     @property
     def problems(self) -> Sequence[str]: ...
 
 
-_Outcome = TypeVar("_Outcome", bound=_Judged)
+_Outcome = TypeVar("_Outcome", bound=_HasProblems)
 
 
 def seeds(first: int, until_s: float, stride: int = 1) -> Iterator[int]:

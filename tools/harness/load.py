@@ -65,7 +65,7 @@ FILL_CHUNK = 500
 """The number of creates sent at once while filling. Two chunks are in flight."""
 
 RECEIVE_BYTES = 1 << 18
-EVENTS_PER_TURN = 256
+EVENTS_PER_POLL = 256
 PATIENCE_S = 30.0
 """How long to wait for a single reply."""
 
@@ -295,7 +295,7 @@ def check_reply(frame: bytes, reply: tuple[int, int, bytes], expected_bytes: int
 # --- the measured loop ----------------------------------------------------------------------------
 
 
-class Walker:
+class RingCursor:
     """One connection's position in the ring.
 
     `position` is the oldest request in flight, and the next one to send is always `depth` further on.
@@ -322,7 +322,9 @@ class Walker:
         self.send(ring.requests[first:last])
 
 
-def drive(walkers: dict[int, Walker], epoll: select.epoll, ring: Ring, depth: int, deadline: float) -> dict[int, int]:
+def drive(
+    cursors: dict[int, RingCursor], epoll: select.epoll, ring: Ring, depth: int, deadline: float
+) -> dict[int, int]:
     """Keep `depth` requests in flight on each connection until `deadline`. Return a latency histogram in µs.
 
     A reply counts as received when the poll that reported it returns. The time that the generator spends on the other
@@ -334,15 +336,15 @@ def drive(walkers: dict[int, Walker], epoll: select.epoll, ring: Ring, depth: in
     buffer = bytearray(RECEIVE_BYTES)
     header, clock, search = _SIZE_AND_ERROR.unpack_from, perf_counter, bisect_right
     while True:
-        ready = epoll.poll(1.0, EVENTS_PER_TURN)
+        ready = epoll.poll(1.0, EVENTS_PER_POLL)
         now = clock()
         if now >= deadline:
             return counts
         for descriptor, _ in ready:
-            walker = walkers[descriptor]
-            start = walker.position
-            before = walker.received
-            received = walker.received = before + walker.receive(buffer)
+            cursor = cursors[descriptor]
+            start = cursor.position
+            before = cursor.received
+            received = cursor.received = before + cursor.receive(buffer)
             if before == reply_offsets[start] and header(buffer) != ring.headers[start]:
                 check_header(buffer, received - before, ring.headers[start])
             end = search(reply_offsets, received, start, start + depth + 1) - 1
@@ -352,13 +354,13 @@ def drive(walkers: dict[int, Walker], epoll: select.epoll, ring: Ring, depth: in
                     raise LoadError("the server closed the connection")
                 continue
             sent = (clock(), done)
-            walker.send(requests[request_offsets[start + depth] : request_offsets[end + depth]])
+            cursor.send(requests[request_offsets[start + depth] : request_offsets[end + depth]])
             if end >= length:
                 end -= length
-                walker.received -= lap
-            walker.position = end
+                cursor.received -= lap
+            cursor.position = end
             # The server works on the new requests while the finished ones are counted.
-            batches = walker.batches
+            batches = cursor.batches
             batches.append(sent)
             while done:
                 began, taken = batches[0]
@@ -378,18 +380,18 @@ def check_header(buffer: bytearray, received: int, expected: tuple[int, int]) ->
         raise LoadError(f"a reply of {size} bytes with error {error} where {expected[0]} bytes were due")
 
 
-def drain(walkers: Sequence[Walker], ring: Ring, depth: int) -> int:
+def drain(cursors: Sequence[RingCursor], ring: Ring, depth: int) -> int:
     """Receive exactly the bytes still in flight, and return the longest wait in µs. Raise LoadError if any are lost."""
     longest_us = 0
-    for walker in walkers:
-        due = ring.reply_offsets[walker.position + depth] - walker.received
-        walker.sock.settimeout(PATIENCE_S)
-        receive_exactly(walker.sock, due)
-        longest_us = max(longest_us, int((perf_counter() - walker.batches[0][0]) * 1e6))
+    for cursor in cursors:
+        due = ring.reply_offsets[cursor.position + depth] - cursor.received
+        cursor.sock.settimeout(PATIENCE_S)
+        receive_exactly(cursor.sock, due)
+        longest_us = max(longest_us, int((perf_counter() - cursor.batches[0][0]) * 1e6))
     return longest_us
 
 
-def allow_descriptors(count: int) -> None:
+def raise_open_files_limit(count: int) -> None:
     """Raise the soft limit of open files as far as needed and allowed."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = count + 64
@@ -401,7 +403,7 @@ def run(
     addresses: Sequence[Address], mode: str, conns: int, depth: int, seconds: float, *, size: int = 100, nodes: Nodes
 ) -> LoadResult:
     """Run one load: fill, verify, warm up for a tenth of the time, and measure for `seconds`."""
-    allow_descriptors(conns)
+    raise_open_files_limit(conns)
     fill(addresses[0], nodes, size)
     rng = random.Random(1)
     # For a large tree, make the ring long enough to touch a good part of it.
@@ -409,9 +411,9 @@ def run(
     for address in addresses:
         verify(address, ring, 100)
     with sessions(addresses, conns) as socks:
-        walkers = [Walker(sock, ring, rng.randrange(ring.length)) for sock in socks]
-        counts, elapsed_s, cpu_s = measure(walkers, ring, depth, seconds)
-        longest_us = drain(walkers, ring, depth)
+        cursors = [RingCursor(sock, ring, rng.randrange(ring.length)) for sock in socks]
+        counts, elapsed_s, cpu_s = measure(cursors, ring, depth, seconds)
+        longest_us = drain(cursors, ring, depth)
     count = sum(counts.values())
     return LoadResult(
         mode=mode,
@@ -427,16 +429,18 @@ def run(
     )
 
 
-def measure(walkers: Sequence[Walker], ring: Ring, depth: int, seconds: float) -> tuple[dict[int, int], float, float]:
+def measure(
+    cursors: Sequence[RingCursor], ring: Ring, depth: int, seconds: float
+) -> tuple[dict[int, int], float, float]:
     """Warm up and measure. Return a latency histogram in µs, the elapsed seconds and the CPU seconds used."""
-    by_descriptor = {walker.sock.fileno(): walker for walker in walkers}
+    by_descriptor = {cursor.sock.fileno(): cursor for cursor in cursors}
     gc.disable()  # nothing in the loop makes cycles, and a collection would count as the server's latency
     try:
         with select.epoll() as epoll:
             for descriptor in by_descriptor:
                 epoll.register(descriptor, select.EPOLLIN)
-            for walker in walkers:
-                walker.start(ring, depth)
+            for cursor in cursors:
+                cursor.start(ring, depth)
             drive(by_descriptor, epoll, ring, depth, perf_counter() + seconds / 10)
             began_s, began_cpu_s = perf_counter(), process_cpu_s()
             counts = drive(by_descriptor, epoll, ring, depth, began_s + seconds)

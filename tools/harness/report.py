@@ -11,7 +11,7 @@ from statistics import median
 from tools.harness.load import LoadResult
 
 
-class Sense(Enum):
+class BoundKind(Enum):
     """Which number a goal bounds, and from which side."""
 
     RATIO_AT_LEAST = "≥ {:g} ×"
@@ -23,21 +23,21 @@ class Sense(Enum):
 class Goal:
     """A target for zkstore: a bound on its ratio to the baseline, or on its own value."""
 
-    sense: Sense
+    sense: BoundKind
     bound: float
 
     def text(self, unit: str = "") -> str:
         """Format the bound. `unit` is shown only for a bound on the value."""
         shown = self.sense.value.format(self.bound)
-        return f"{shown} {unit}" if self.sense is Sense.VALUE_AT_MOST else shown
+        return f"{shown} {unit}" if self.sense is BoundKind.VALUE_AT_MOST else shown
 
     def reached(self, value: float, ratio: float | None) -> bool | None:
         """Return whether the goal is met, or None if it needs a ratio and there is none."""
-        if self.sense is Sense.VALUE_AT_MOST:
+        if self.sense is BoundKind.VALUE_AT_MOST:
             return value <= self.bound
         if ratio is None:
             return None
-        return ratio >= self.bound if self.sense is Sense.RATIO_AT_LEAST else ratio <= self.bound
+        return ratio >= self.bound if self.sense is BoundKind.RATIO_AT_LEAST else ratio <= self.bound
 
 
 @dataclass(slots=True)
@@ -55,7 +55,7 @@ class LoadRow:
 
     def reached(self) -> bool | None:
         """Return whether the goal is met."""
-        return self.goal.reached(middle_value([r.requests_per_s for r in self.ours]), self.ratio())
+        return self.goal.reached(median_or_zero([r.requests_per_s for r in self.ours]), self.ratio())
 
     def figures(self) -> dict[str, object]:
         """Return the results of all rounds as a JSON object."""
@@ -80,7 +80,7 @@ class ValueRow:
 
     def reached(self) -> bool | None:
         """Return whether the goal is met, or None if there is no goal."""
-        return self.goal.reached(middle_value(self.ours), self.ratio()) if self.goal else None
+        return self.goal.reached(median_or_zero(self.ours), self.ratio()) if self.goal else None
 
     def figures(self) -> dict[str, object]:
         """Return the values of all rounds as a JSON object."""
@@ -89,13 +89,13 @@ class ValueRow:
         return {"measure": self.name.strip(), "unit": self.unit, "ours": self.ours, "theirs": self.theirs, **judged}
 
 
-NOT_SLOWER = Goal(Sense.RATIO_AT_LEAST, 0.95)
-NOT_LONGER = Goal(Sense.RATIO_AT_MOST, 1.05)
-NOT_HEAVIER = Goal(Sense.RATIO_AT_MOST, 1.02)
+NOT_SLOWER = Goal(BoundKind.RATIO_AT_LEAST, 0.95)
+NOT_LONGER = Goal(BoundKind.RATIO_AT_MOST, 1.05)
+NOT_HEAVIER = Goal(BoundKind.RATIO_AT_MOST, 1.02)
 """The goals against an earlier release. The margins allow for the noise between two runs on a quiet machine."""
 
 
-def judge_beside_release(rows: Sequence[LoadRow | ValueRow]) -> None:
+def set_release_goals(rows: Sequence[LoadRow | ValueRow]) -> None:
     """Set each row's goal to "no worse than the release". Indented rows only add detail, and get no goal."""
     for row in rows:
         if isinstance(row, LoadRow):
@@ -112,12 +112,12 @@ def median_ratio(ours: Sequence[float], theirs: Sequence[float]) -> float | None
     return median(ratios) if ratios else None
 
 
-def middle_value(values: Sequence[float]) -> float:
+def median_or_zero(values: Sequence[float]) -> float:
     """Return the median, or 0 if there are no values."""
     return median(values) if values else 0.0
 
 
-def middle_result(results: Sequence[LoadResult]) -> LoadResult | None:
+def median_result(results: Sequence[LoadResult]) -> LoadResult | None:
     """Return the result with the median throughput, or the lower of the two middle ones."""
     return sorted(results, key=lambda r: r.requests_per_s)[(len(results) - 1) // 2] if results else None
 
@@ -153,8 +153,8 @@ def load_table(rows: Sequence[LoadRow], theirs: str = "Apache") -> str:
     cells = [
         [
             row.name,
-            *load_cells(middle_result(row.ours)),
-            *load_cells(middle_result(row.theirs)),
+            *load_cells(median_result(row.ours)),
+            *load_cells(median_result(row.theirs)),
             ratio_text(row.ratio()),
             row.goal.text(),
             verdict(row.reached()),
@@ -248,7 +248,7 @@ def bar(row: LoadRow | ValueRow, ratio: float, top: float, unit: float) -> str:
     if row.goal:
         goal = row.goal.text(row.unit if isinstance(row, ValueRow) else "")
         parts.append(f'<text x="{goal_x}" y="{middle}" text-anchor="end" fill="{GREY}">{goal}</text>')
-    if row.goal and row.goal.sense is not Sense.VALUE_AT_MOST:
+    if row.goal and row.goal.sense is not BoundKind.VALUE_AT_MOST:
         x = LABEL_WIDTH + row.goal.bound * unit
         parts.append(f'<rect x="{x - 1:.1f}" y="{top - 3}" width="2" height="{BAR_HEIGHT + 6}" fill="{INK}"/>')
     return "<g>" + "".join(parts) + "</g>"

@@ -49,11 +49,11 @@ _FOR_SCRIPTS: Final = {
 }
 """Variables that the image sets only for scripts that read them. These values are ignored; they match the defaults."""
 
-_OTHERS_VOLUMES: Final = (Path("/bitnami/zookeeper"), Path("/var/lib/zookeeper"))
+_OTHER_IMAGES_VOLUMES: Final = (Path("/bitnami/zookeeper"), Path("/var/lib/zookeeper"))
 """The volume paths of Bitnami's and Confluent's images. They exist in this image only if a volume is mounted there."""
 
 _CONF: Final = Path("/conf")
-_BITNAMIS_CONF: Final = Path("/opt/bitnami/zookeeper/conf")
+_BITNAMI_CONF: Final = Path("/opt/bitnami/zookeeper/conf")
 """Where deployments for Bitnami's image mount their zoo.cfg."""
 
 _OLD_LOGS: Final = (Path("/datalog"), Path("/var/lib/zookeeper/log"))
@@ -79,8 +79,10 @@ def main(arguments: Sequence[str], environ: MutableMapping[str, str] = os.enviro
         return 0
     if command not in ("start-foreground", "status") or len(rest) > 1:
         if command in ("start", "stop", "restart"):
-            _complain(f"{command}: not available in a container. Use start-foreground, and stop the container itself")
-        _complain(_USAGE)
+            _print_error(
+                f"{command}: not available in a container. Use start-foreground, and stop the container itself"
+            )
+        _print_error(_USAGE)
         return 2
     path = Path(environ.get("ZOO_CONF_DIR", ""), rest[0]) if rest else None
     flags = environ.get("SERVER_JVMFLAGS", "")
@@ -93,40 +95,40 @@ def main(arguments: Sequence[str], environ: MutableMapping[str, str] = os.enviro
     is_to_import = environ.pop(_IMPORT, "").strip().lower() in _YES
     try:
         config, _ = configuration.load(path, {}, environ)
-        _stay_where_the_data_is(config, environ)
+        _use_imported_data(config, environ)
         if command == "status":
-            return _tell_status(config)
+            return _print_status(config)
     except ConfigError as error:
-        _complain(f"zkServer.sh: {error}")
+        _print_error(f"zkServer.sh: {error}")
         return 2
     if _holds_old_files(config):
         if not is_to_import:
-            _complain(
+            _print_error(
                 f"{config.data_dir}: this volume holds ZooKeeper's data. Start the container with {_IMPORT}=true to"
                 f" copy it to {config.data_dir / _TAKEN_OVER} and serve it; the old files stay as they are."
                 " Or mount an empty volume"
             )
             return 1
-        if code := _take_over(config):
+        if code := _import_old_data(config):
             return code
-        _stay_where_the_data_is(config, environ)
+        _use_imported_data(config, environ)
     return zkstore(["serve", *([] if path is None else [str(path)])])
 
 
 def _find_mounted_configuration(environ: MutableMapping[str, str]) -> None:
     is_unset = environ.get("ZOO_CONF_DIR") == str(_CONF) and not (_CONF / "zoo.cfg").exists()
-    if is_unset and (_BITNAMIS_CONF / "zoo.cfg").exists():
-        environ["ZOO_CONF_DIR"] = str(_BITNAMIS_CONF)
+    if is_unset and (_BITNAMI_CONF / "zoo.cfg").exists():
+        environ["ZOO_CONF_DIR"] = str(_BITNAMI_CONF)
 
 
 def _keep_data_on_the_volume(environ: MutableMapping[str, str]) -> None:
     """Use another image's volume path if one is mounted, because data outside a volume is lost with the container."""
     if environ.get("ZOO_DATA_DIR") == _DATA:
-        for volume in filter(Path.is_dir, _OTHERS_VOLUMES):
+        for volume in filter(Path.is_dir, _OTHER_IMAGES_VOLUMES):
             environ["ZOO_DATA_DIR"] = str(volume / "data")
 
 
-def _stay_where_the_data_is(config: Config, environ: MutableMapping[str, str]) -> None:
+def _use_imported_data(config: Config, environ: MutableMapping[str, str]) -> None:
     """Point the server's data and log directories at the imported data, if there is any."""
     taken_over = config.data_dir / _TAKEN_OVER
     if (taken_over / "format").exists():
@@ -141,14 +143,14 @@ def _holds_old_files(config: Config) -> bool:
     return has_apache_data(config.data_dir) and not any((place / "format").exists() for place in places)
 
 
-def _take_over(config: Config) -> int:
+def _import_old_data(config: Config) -> int:
     """Import the ZooKeeper data, and return the exit code."""
     source, target = config.data_dir, config.data_dir / _TAKEN_OVER
     logs = config.data_log_dir or next((place for place in _OLD_LOGS if has_apache_data(place)), source)
     return zkstore(["import", str(source), str(target), "--log-directory", str(logs)])
 
 
-def _tell_status(config: Config) -> int:
+def _print_status(config: Config) -> int:
     """Print the status in the format of ZooKeeper's script, which probes parse. May raise ConfigError."""
     # These imports are local, so that they do not slow down the server's start.
     import trio
@@ -195,7 +197,7 @@ def _tls_context(config: Config) -> SSLContext | None:
     return context
 
 
-def _complain(line: str) -> None:
+def _print_error(line: str) -> None:
     print(line, file=sys.stderr)
 
 

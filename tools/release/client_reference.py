@@ -56,7 +56,9 @@ def _class(kind: type, public: list[type]) -> Iterator[str]:
         yield "You can read it as a dict."
         members = {name: member for name, member in members.items() if not hasattr(Mapping, name)}
     shared = [
-        name for name in sorted(members) if issubclass(kind, BlockingWrapper) and _is_told_elsewhere(members[name])
+        name
+        for name in sorted(members)
+        if issubclass(kind, BlockingWrapper) and _is_documented_elsewhere(members[name])
     ]
     if shared:
         yield f"As in `{kind.__name__.removeprefix('Blocking')}`, without `await`: {_listed(shared)}."
@@ -78,7 +80,7 @@ def _members(kind: type, base: type | None) -> dict[str, Any]:
     return {name: each.__func__ if isinstance(each, staticmethod) else each for name, each in members.items()}
 
 
-def _is_told_elsewhere(member: object) -> bool:
+def _is_documented_elsewhere(member: object) -> bool:
     """Return whether a blocking wrapper's member merely forwards to the async class, which documents it."""
     if inspect.isfunction(member):
         return "." in getattr(member, "__wrapped__", print).__qualname__

@@ -39,21 +39,21 @@ def main(arguments: Sequence[str]) -> int:
     kept.mkdir(parents=True)
     with tempfile.TemporaryDirectory() as scratch:
         home = Path(scratch)
-        alone(home, kept)
+        write_standalone_samples(home, kept)
         members(home, kept)
     (kept / "surface.json").write_text(json.dumps(surface(kept / "stopped.tar.gz"), indent=1) + "\n")
     return 0
 
 
-def alone(home: Path, kept: Path) -> None:
+def write_standalone_samples(home: Path, kept: Path) -> None:
     """Write a standalone server's directory after a crash and after a clean stop, and its backups and export."""
     data = home / "data"
     server = Server(data, super_digest=SUPER_DIGEST)
     server.start()
-    fill_and_see([server], kept / "crashed.json", server.crash)
+    fill_and_record([server], kept / "crashed.json", server.crash)
     keep(data, kept / "crashed.tar.gz")
     server.start()
-    see([server], kept / "stopped.json")
+    record_tree([server], kept / "stopped.json")
     server.stop()
     keep(data, kept / "stopped.tar.gz")
     zkstore(["backup", str(data), str(kept / "plain.zkb")])
@@ -66,26 +66,26 @@ def members(home: Path, kept: Path) -> None:
     data = home / "ensemble"
     with closing(Ensemble(3, data, super_digest=SUPER_DIGEST)) as ensemble:
         ensemble.start()
-        fill_and_see(list(ensemble.servers.values()), kept / "ensemble.json", ensemble.close)
+        fill_and_record(list(ensemble.servers.values()), kept / "ensemble.json", ensemble.close)
     for settings in data.glob("*.cfg"):
         settings.unlink()
     keep(data, kept / "ensemble.tar.gz")
 
 
-def fill_and_see(servers: Sequence[Server], seen: Path, crash: Callable[[], None]) -> None:
+def fill_and_record(servers: Sequence[Server], seen: Path, crash: Callable[[], None]) -> None:
     """Fill the tree, save what clients see, and crash the servers while sessions with ephemerals are open."""
     client = KazooClient(servers[0].address, timeout=20)
     client.start()
     with RawClient(servers[-1].port) as raw:
         raw.hello(40_000)
         fill(client, raw)
-        see(servers, seen)
+        record_tree(servers, seen)
         crash()
     client.stop()
     client.close()
 
 
-def see(servers: Sequence[Server], seen: Path) -> None:
+def record_tree(servers: Sequence[Server], seen: Path) -> None:
     """Save the znodes and sessions that clients see as a JSON file."""
     znodes = {path: as_json(znode) for path, znode in sorted(everything(servers[0].address).items())}
     text = ",\n".join(f"{json.dumps(path)}: {json.dumps(znode)}" for path, znode in znodes.items())

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from tools.bench.benchmark import conditions, main, make_plan, names_from, read_options, svg_file
+from tools.bench.benchmark import conditions, main, make_plan, read_options, subset_parser, svg_file
 from tools.bench.measures import instructions, one_server, three_servers
 from tools.bench.measures.one_server import LOADS, MEASURES
-from tools.bench.measures.plan import in_turns
+from tools.bench.measures.plan import alternating
 from tools.harness import old_releases
 from tools.harness.load_requests import MODES
 from tools.harness.report import ValueRow
@@ -27,9 +27,9 @@ def test_every_load_has_a_generator_mode_and_can_be_selected() -> None:
 
 
 def test_a_choice_of_measures_is_checked() -> None:
-    assert names_from(MEASURES)("get, set") == ("get", "set")
+    assert subset_parser(MEASURES)("get, set") == ("get", "set")
     with pytest.raises(ArgumentTypeError, match="put: choose from get,set"):
-        names_from(MEASURES)("get,put")
+        subset_parser(MEASURES)("get,put")
 
 
 def test_the_picture_must_be_svg() -> None:
@@ -94,7 +94,7 @@ def test_a_run_that_measures_nothing_still_writes_its_files(
 
 
 def test_the_servers_take_turns_to_go_first() -> None:
-    assert list(in_turns("ab", 3)) == [(0, "a"), (1, "b"), (1, "b"), (0, "a"), (0, "a"), (1, "b")]
+    assert list(alternating("ab", 3)) == [(0, "a"), (1, "b"), (1, "b"), (0, "a"), (0, "a"), (1, "b")]
 
 
 def test_pure_disables_the_c_extension_in_this_checkout() -> None:

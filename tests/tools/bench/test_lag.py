@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tools.bench import lag
-from tools.bench.lag import LagTally
+from tools.bench.lag import LagTracker
 from tools.harness.load_requests import Nodes
 from tools.harness.servers import apache_data, under_test
 from tools.harness.servers.under_test import RunningServer
@@ -16,7 +16,7 @@ from zkstore.storage.backup.apache import layout, snapshot_reader
 
 
 def test_lag_runs_from_a_writes_reply_until_a_reader_sees_its_zxid() -> None:
-    tally = LagTally()
+    tally = LagTracker()
     tally.answered([5, 6], 1.0)
     tally.seen(5, 1.002)
     assert tally.waits

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 from tools.bench import mirror_benchmark
-from tools.bench.mirror_benchmark import CopyFigures
+from tools.bench.mirror_benchmark import CopyResult
 from tools.harness.servers.under_test import CHECKOUT
 
 
@@ -26,5 +26,5 @@ def test_a_short_run_measures_both_kinds_of_copy() -> None:
 
 
 def test_the_table_has_the_first_and_the_last_copy_and_the_cost_of_one() -> None:
-    table = mirror_benchmark.table({"mirror": CopyFigures([2.0, 0.5], [0.001, 0.009, 0.002], 1.0, 8.0)})
+    table = mirror_benchmark.table({"mirror": CopyResult([2.0, 0.5], [0.001, 0.009, 0.002], 1.0, 8.0)})
     assert table.endswith("| mirror | 0.50 | 2.00 | 2.0 | 9.0 | 0.500 | 4.0 |")

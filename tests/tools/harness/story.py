@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tools.harness.checkers.check import Allowances, check
-from tools.harness.checkers.expected_replies import answer_read, plan
+from tools.harness.checkers.expected_replies import expected_read_reply, plan
 from tools.harness.checkers.history import Call, Channel, RequestRecord, RunHistory
 from tools.harness.checkers.verdict import Verdict
 from tools.sim.world.history_reads import Recollection
@@ -186,7 +186,7 @@ class Teller:
 
     def read(self, opcode: int, path: bytes, watch: bool = False) -> Call:
         call = self.ask(opcode, PathWatchRequest(path, watch))
-        return self.answer(call, self.story.tree.zxid, *answer_read(self.story.tree, call))
+        return self.answer(call, self.story.tree.zxid, *expected_read_reply(self.story.tree, call))
 
     def look_back(self, kind: Kind, zxid: int, path: bytes) -> Call:
         """Record a history request, with the reply that a server would send."""

@@ -7,9 +7,19 @@ from xml.etree import ElementTree
 import pytest
 
 from tools.harness.load import LoadResult
-from tools.harness.report import Goal, LoadRow, Sense, ValueRow, load_table, median_ratio, picture, table, value_table
+from tools.harness.report import (
+    BoundKind,
+    Goal,
+    LoadRow,
+    ValueRow,
+    load_table,
+    median_ratio,
+    picture,
+    table,
+    value_table,
+)
 
-AT_LEAST = Goal(Sense.RATIO_AT_LEAST, 1.5)
+AT_LEAST = Goal(BoundKind.RATIO_AT_LEAST, 1.5)
 
 
 def result(requests_per_s: float) -> LoadResult:
@@ -33,10 +43,10 @@ def test_the_ratio_is_the_median_of_the_rounds_ratios() -> None:
         (AT_LEAST, 0, 1.5, True),
         (AT_LEAST, 0, 1.49, False),
         (AT_LEAST, 0, None, None),
-        (Goal(Sense.RATIO_AT_MOST, 0.5), 900, 0.5, True),
-        (Goal(Sense.RATIO_AT_MOST, 0.5), 900, 0.51, False),
-        (Goal(Sense.VALUE_AT_MOST, 0.6), 0.6, None, True),
-        (Goal(Sense.VALUE_AT_MOST, 0.6), 0.7, 0.1, False),
+        (Goal(BoundKind.RATIO_AT_MOST, 0.5), 900, 0.5, True),
+        (Goal(BoundKind.RATIO_AT_MOST, 0.5), 900, 0.51, False),
+        (Goal(BoundKind.VALUE_AT_MOST, 0.6), 0.6, None, True),
+        (Goal(BoundKind.VALUE_AT_MOST, 0.6), 0.7, 0.1, False),
     ],
 )
 def test_a_goal_bounds_a_ratio_or_a_value(goal: Goal, value: float, ratio: float | None, reached: bool | None) -> None:
@@ -45,7 +55,7 @@ def test_a_goal_bounds_a_ratio_or_a_value(goal: Goal, value: float, ratio: float
 
 def test_a_goal_shows_its_bound() -> None:
     assert AT_LEAST.text() == "≥ 1.5 ×"
-    assert Goal(Sense.VALUE_AT_MOST, 0.6).text("s") == "≤ 0.6 s"
+    assert Goal(BoundKind.VALUE_AT_MOST, 0.6).text("s") == "≤ 0.6 s"
 
 
 def test_tables_are_aligned_markdown() -> None:
@@ -67,7 +77,7 @@ def test_without_apache_there_is_a_result_but_no_verdict() -> None:
 
 def test_values_show_their_unit_and_a_missed_goal() -> None:
     rows = [
-        ValueRow("memory", "MiB", Goal(Sense.RATIO_AT_MOST, 0.5), [1234.5], [2000.0]),
+        ValueRow("memory", "MiB", Goal(BoundKind.RATIO_AT_MOST, 0.5), [1234.5], [2000.0]),
         ValueRow("fill", "s", None, [1.234]),
     ]
     memory, fill = value_table(rows).splitlines()[-2:]
@@ -87,7 +97,7 @@ def test_the_json_output_keeps_every_round() -> None:
 def test_the_picture_has_a_bar_for_every_row_with_ratio_and_goal() -> None:
     rows: list[LoadRow | ValueRow] = [
         load_row((30, 10)),
-        ValueRow("memory < all", "MiB", Goal(Sense.RATIO_AT_MOST, 0.5), [10], [10]),
+        ValueRow("memory < all", "MiB", Goal(BoundKind.RATIO_AT_MOST, 0.5), [10], [10]),
         ValueRow("no goal", "s", None, [1], [1]),
         ValueRow("no ratio", "s", AT_LEAST, [1]),
     ]

@@ -42,27 +42,27 @@ def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
     if not loads:
         raise ContestantError("--instructions counts loads; give --only some of get,set,mix,create")
     rows = [ValueRow(load_name(*entry[:3]), "instructions") for entry in loads]
-    for index, contestant in enumerate(plan.zkstores()):
-        home = work / f"counted-{contestant.name}"
-        with RunningServer(under_callgrind(contestant, home), home) as server:
-            progress(f"{contestant.name}: start under callgrind")
+    for index, program in enumerate(plan.zkstores()):
+        home = work / f"counted-{program.name}"
+        with RunningServer(under_callgrind(program, home), home) as server:
+            progress(f"{program.name}: start under callgrind")
             server.wait_until_answers(poll_s=0.5)
             load.fill(server.address, NODES, SIZE)
             server.wait_until_idle()
             control(server, "--instr=on")
             idle, idle_s = counted(server, home, lambda: time.sleep(IDLE_S))
             for row, (mode, conns, depth, _) in zip(rows, loads, strict=True):
-                progress(f"{contestant.name}: {row.name}")
+                progress(f"{program.name}: {row.name}")
                 values_of(row, index).append(count(server, home, mode, conns, depth, idle / idle_s))
             server.kill()
     return [*rows]
 
 
-def under_callgrind(contestant: Contestant, home: Path) -> Contestant:
+def under_callgrind(program: Contestant, home: Path) -> Contestant:
     """Wrap the server in callgrind, with counting off. A fixed hash seed makes dict collisions repeatable."""
     callgrind = ["valgrind", "-q", "--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file={home}/counts"]
-    environment = {**contestant.environment, "PYTHONHASHSEED": "1"}
-    return replace(contestant, command=[*callgrind, *contestant.command], environment=environment)
+    environment = {**program.environment, "PYTHONHASHSEED": "1"}
+    return replace(program, command=[*callgrind, *program.command], environment=environment)
 
 
 def control(server: RunningServer, option: str) -> None:
@@ -87,7 +87,7 @@ def count(server: RunningServer, home: Path, mode: str, conns: int, depth: int, 
     """Return the instructions per request of this load. An idle server executes `idle_per_s` per second."""
     steps = min(max(REQUESTS // (conns * depth), STEPS_MIN), STEPS_MAX)
     ring = build_ring(mode, NODES, SIZE, depth, random.Random(1))
-    load.allow_descriptors(conns)
+    load.raise_open_files_limit(conns)
     load.verify(server.address, ring, 10)
     with load.sessions([server.address], conns) as socks:
 

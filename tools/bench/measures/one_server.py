@@ -16,7 +16,7 @@ from tools.bench.measures.plan import (
     SIZE,
     Loads,
     MeasurePlan,
-    in_turns,
+    alternating,
     measure_loads,
     progress,
     run_load,
@@ -25,7 +25,7 @@ from tools.bench.measures.plan import (
 )
 from tools.harness import load
 from tools.harness.load_requests import Nodes
-from tools.harness.report import Goal, LoadRow, Sense, ValueRow
+from tools.harness.report import BoundKind, Goal, LoadRow, ValueRow
 from tools.harness.servers.under_test import RunningServer
 
 SNAP_COUNT_OFTEN = 20_000
@@ -53,13 +53,13 @@ LOADS: Loads = (
     ("mix90", 100, 4, 2.5),
     ("create", 100, 4, 2.0),  # last, because it grows the tree
 )
-EMPTY_START = Goal(Sense.VALUE_AT_MOST, 0.35)
-ONE_COMMAND = Goal(Sense.VALUE_AT_MOST, 0.2)
-MEMORY = Goal(Sense.RATIO_AT_MOST, 0.5)
-BIG_START = Goal(Sense.RATIO_AT_MOST, 0.4)
-RECOVERY = Goal(Sense.RATIO_AT_MOST, 0.5)
-FANOUT = Goal(Sense.RATIO_AT_MOST, 0.7)
-WATCH_BYTES = Goal(Sense.VALUE_AT_MOST, 250)
+EMPTY_START = Goal(BoundKind.VALUE_AT_MOST, 0.35)
+ONE_COMMAND = Goal(BoundKind.VALUE_AT_MOST, 0.2)
+MEMORY = Goal(BoundKind.RATIO_AT_MOST, 0.5)
+BIG_START = Goal(BoundKind.RATIO_AT_MOST, 0.4)
+RECOVERY = Goal(BoundKind.RATIO_AT_MOST, 0.5)
+FANOUT = Goal(BoundKind.RATIO_AT_MOST, 0.7)
+WATCH_BYTES = Goal(BoundKind.VALUE_AT_MOST, 250)
 
 
 def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
@@ -99,7 +99,7 @@ def measure_fanout(plan: MeasurePlan, work: Path) -> list[ValueRow]:
         for conns in FANOUTS:
             row = ValueRow(f"last of {conns:,} watchers is told", "ms", FANOUT)
             progress(row.name)
-            for index, server in in_turns(servers, plan.rounds):
+            for index, server in alternating(servers, plan.rounds):
                 values_of(row, index).append(run_program(server, "fanout.py", str(conns))["last_ms"])
             rows.append(row)
     return rows
@@ -112,12 +112,12 @@ def measure_watches(plan: MeasurePlan, work: Path) -> list[ValueRow]:
     nodes = Nodes(WATCHED_NODES, PARENTS)
     row = ValueRow(f"memory of each of {nodes.count:,} watches", "bytes", WATCH_BYTES)
     progress(row.name)
-    for contestant in plan.zkstores():
-        with RunningServer(contestant, work / f"watches-{contestant.name}") as server:
+    for program in plan.zkstores():
+        with RunningServer(program, work / f"watches-{program.name}") as server:
             server.wait_until_answers()
             load.fill(server.address, nodes, SIZE)
-    for index, contestant in in_turns(plan.zkstores(), plan.rounds):
-        with RunningServer(contestant, work / f"watches-{contestant.name}") as server:
+    for index, program in alternating(plan.zkstores(), plan.rounds):
+        with RunningServer(program, work / f"watches-{program.name}") as server:
             server.wait_until_answers(nodes.path(nodes.count - 1))
             server.wait_until_idle()
             with load.sessions([server.address], WATCHERS) as socks:
@@ -136,13 +136,13 @@ def measure_empty_start(plan: MeasurePlan, work: Path) -> list[ValueRow]:
     progress("start with an empty directory")
     row, command = ValueRow("start, empty", "s", EMPTY_START), ValueRow("zkstore shell get /", "s", ONE_COMMAND)
     processor, memory = ValueRow("processor time until it is idle", "s"), ValueRow("memory, empty", "MiB")
-    for number, (index, contestant) in enumerate(in_turns(plan.contenders(), plan.rounds)):
-        with RunningServer(contestant, work / f"empty-{number}-{contestant.name}") as server:
+    for number, (index, program) in enumerate(alternating(plan.contenders(), plan.rounds)):
+        with RunningServer(program, work / f"empty-{number}-{program.name}") as server:
             values_of(row, index).append(server.wait_until_answers())
             server.wait_until_idle()
             values_of(processor, index).append(server.processor_s())
             values_of(memory, index).append(server.memory().resident_mib)
-            if contestant in plan.zkstores():
+            if program in plan.zkstores():
                 values_of(command, index).append(time_command(server))
     return [row, processor, memory, command]
 
@@ -153,7 +153,7 @@ def time_command(server: RunningServer) -> float:
     began_s = time.perf_counter()
     subprocess.run(
         [sys.executable, "-m", "zkstore", "shell", "-server", address, "get", "/"],
-        cwd=server.contestant.code,
+        cwd=server.program.code,
         stdout=subprocess.DEVNULL,
         check=True,
     )
@@ -165,7 +165,7 @@ def measure_big_tree(plan: MeasurePlan, work: Path) -> list[ValueRow]:
     if not {"big", "recovery", "stall"} & set(plan.only):
         return []
     nodes = Nodes(plan.big_nodes, PARENTS)
-    homes = [work / f"big-{contestant.name}" for contestant in plan.contenders()]
+    homes = [work / f"big-{program.name}" for program in plan.contenders()]
     rows = fill_big_tree(plan, homes, nodes)
     if "big" in plan.only:
         rows += measure_big_start(plan, homes, nodes)
@@ -184,10 +184,10 @@ def fill_big_tree(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> lis
     resident = ValueRow(f"memory, {nodes.count:,} znodes", "MiB", MEMORY)
     anonymous = ValueRow("  of it anonymous", "MiB")
     is_compared = plan.theirs_is_release and "big" in plan.only  # Filling Apache even once takes minutes.
-    for index, contestant in in_turns(plan.contenders(), plan.rounds if is_compared else 1):
-        progress(f"{contestant.name}: create {nodes.count:,} znodes")
+    for index, program in alternating(plan.contenders(), plan.rounds if is_compared else 1):
+        progress(f"{program.name}: create {nodes.count:,} znodes")
         shutil.rmtree(homes[index], ignore_errors=True)
-        with RunningServer(contestant, homes[index]) as server:
+        with RunningServer(program, homes[index]) as server:
             server.wait_until_answers()
             began = time.perf_counter()
             load.fill(server.address, nodes, SIZE)
@@ -204,8 +204,8 @@ def measure_big_start(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) ->
     start = ValueRow(f"start, {nodes.count:,} znodes", "s", BIG_START)
     resident = ValueRow("memory after that start", "MiB", MEMORY)
     anonymous = ValueRow("  of it anonymous", "MiB")
-    for index, contestant in in_turns(plan.contenders(), plan.rounds):
-        with RunningServer(contestant, homes[index]) as server:
+    for index, program in alternating(plan.contenders(), plan.rounds):
+        with RunningServer(program, homes[index]) as server:
             values_of(start, index).append(server.wait_until_answers(nodes.path(nodes.count - 1)))
             server.wait_until_idle()
             memory = server.memory()
@@ -218,14 +218,14 @@ def measure_recovery(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> 
     """Time startup after kill -9 with the longest possible log to replay, until the last znode can be read."""
     row = ValueRow(f"recovery, {nodes.count:,} znodes and {RECOVERY_TXNS:,} txns", "s", RECOVERY)
     written = [nodes.path(number * 7919 % nodes.count) for number in range(RECOVERY_TXNS)]
-    for index, contestant in in_turns(plan.contenders(), plan.rounds):
-        progress(f"{contestant.name}: recovery after kill -9")
-        with RunningServer(contestant, homes[index], snap_count=SNAP_COUNT_NEVER) as server:
+    for index, program in alternating(plan.contenders(), plan.rounds):
+        progress(f"{program.name}: recovery after kill -9")
+        with RunningServer(program, homes[index], snap_count=SNAP_COUNT_NEVER) as server:
             server.wait_until_answers()
             with load.caller(server.address) as client:
                 client.set_all(iter(written), b"z" * SIZE)
             server.kill()
-        with RunningServer(contestant, homes[index], snap_count=SNAP_COUNT_OFTEN) as server:
+        with RunningServer(program, homes[index], snap_count=SNAP_COUNT_OFTEN) as server:
             values_of(row, index).append(server.wait_until_answers(nodes.path(nodes.count - 1)))
             # The server now writes a checkpoint. Stopping would abort it, and leave these txns to the next round.
             time.sleep(CHECKPOINT_BEGINS_S)
@@ -240,11 +240,11 @@ def measure_stalls(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> li
     factor = ValueRow("  p99 with ÷ without", "×")
     longest = ValueRow("  longest stall with checkpoints", "ms")
     longest_without = ValueRow("  longest stall without", "ms")
-    for index, (contestant, home) in enumerate(zip(plan.contenders(), homes, strict=True)):
+    for index, (program, home) in enumerate(zip(plan.contenders(), homes, strict=True)):
         results = []
         for snap_count in (SNAP_COUNT_OFTEN, SNAP_COUNT_NEVER):
-            progress(f"{contestant.name}: set on the filled tree, snapCount={snap_count}")
-            with RunningServer(contestant, home, snap_count=snap_count) as server:
+            progress(f"{program.name}: set on the filled tree, snapCount={snap_count}")
+            with RunningServer(program, home, snap_count=snap_count) as server:
                 server.wait_until_answers()
                 run_load(server, "set", 100, 4, 3.0, nodes)
                 results.append(run_load(server, "set", 100, 4, plan.stall_seconds, nodes))

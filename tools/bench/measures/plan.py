@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from tools.harness import load
 from tools.harness.load_requests import Nodes
-from tools.harness.report import Goal, LoadRow, Sense, ValueRow
+from tools.harness.report import BoundKind, Goal, LoadRow, ValueRow
 from tools.harness.servers.ensemble_under_test import ContestingEnsemble
 from tools.harness.servers.under_test import CHECKOUT, Contestant, ContestantError, Match, RunningServer
 
@@ -45,7 +45,7 @@ class MeasurePlan(Match):
         return self.contenders() if self.theirs_is_release else [self.ours]
 
 
-def in_turns(subjects: Sequence[T], rounds: int) -> Iterator[tuple[int, T]]:
+def alternating(subjects: Sequence[T], rounds: int) -> Iterator[tuple[int, T]]:
     """Yield (index, subject) once per round. The order alternates, because going first biases a result."""
     numbered = list(enumerate(subjects))
     for number in range(rounds):
@@ -91,7 +91,7 @@ def run_program(subject: RunningServer | ContestingEnsemble, program: str, *argu
     command = [sys.executable, str(CHECKOUT / "tools" / program), addresses, *arguments, "--json"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise ContestantError(f"{subject.contestant.name}: {' '.join(arguments)} failed: {done.stderr.strip()}")
+        raise ContestantError(f"{subject.program.name}: {' '.join(arguments)} failed: {done.stderr.strip()}")
     figures: dict[str, Any] = json.loads(done.stdout)
     return figures
 
@@ -102,11 +102,11 @@ def measure_loads(
     """Run every load on each server, after a short run that warms up connections, caches and the JVM's compiler."""
     rows = []
     for mode, conns, depth, bound in loads:
-        row = LoadRow(load_name(mode, conns, depth), Goal(Sense.RATIO_AT_LEAST, bound))
+        row = LoadRow(load_name(mode, conns, depth), Goal(BoundKind.RATIO_AT_LEAST, bound))
         progress(row.name)
         for subject in subjects:
             run_round(subject, mode, conns, depth, min(2.0, plan.seconds))
-        for index, subject in in_turns(subjects, plan.rounds):
+        for index, subject in alternating(subjects, plan.rounds):
             (row.theirs if index else row.ours).append(run_round(subject, mode, conns, depth, plan.seconds))
         rows.append(row)
     return rows

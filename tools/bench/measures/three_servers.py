@@ -15,16 +15,16 @@ from tools.bench.measures.plan import (
     SIZE,
     Loads,
     MeasurePlan,
-    in_turns,
+    alternating,
     measure_loads,
     progress,
     values_of,
 )
 from tools.harness import load, report
 from tools.harness.load_requests import Nodes, set_request
-from tools.harness.report import Goal, LoadRow, Sense, ValueRow
+from tools.harness.report import BoundKind, Goal, LoadRow, ValueRow
 from tools.harness.servers.ensemble_under_test import ASK_AGAIN_S, ContestingEnsemble
-from tools.harness.servers.under_test import ANSWER_S, ContestantError
+from tools.harness.servers.under_test import RESPONSE_TIMEOUT_S, ContestantError
 
 LOADS: Loads = (
     ("set", 1, 1, 1.0),
@@ -36,19 +36,19 @@ LOADS: Loads = (
     ("mix90", 99, 4, 2.0),
 )
 MEASURES = ("loads", "failover", "catchup", "big")
-SETTLED_S = 1.0
+SETTLE_S = 1.0
 """How long to wait between two failovers, once all three servers are serving."""
 
-BEFORE_S = 3.0
+BASELINE_S = 3.0
 """How long a client writes undisturbed, as a baseline, before a follower starts to catch up."""
 
-MEMORY = Goal(Sense.RATIO_AT_MOST, 0.6)
-KILLED = Goal(Sense.RATIO_AT_MOST, 0.5)
-KILLED_S = Goal(Sense.VALUE_AT_MOST, 0.3)
-STOPPED_S = Goal(Sense.VALUE_AT_MOST, 0.15)
-CATCH_UP = Goal(Sense.RATIO_AT_MOST, 0.5)
-SLOWED = Goal(Sense.VALUE_AT_MOST, 1.1)
-BIG_FACTOR = Goal(Sense.VALUE_AT_MOST, 1.2)
+MEMORY = Goal(BoundKind.RATIO_AT_MOST, 0.6)
+KILLED = Goal(BoundKind.RATIO_AT_MOST, 0.5)
+KILLED_S = Goal(BoundKind.VALUE_AT_MOST, 0.3)
+STOPPED_S = Goal(BoundKind.VALUE_AT_MOST, 0.15)
+CATCH_UP = Goal(BoundKind.RATIO_AT_MOST, 0.5)
+SLOWED = Goal(BoundKind.VALUE_AT_MOST, 1.1)
+BIG_FACTOR = Goal(BoundKind.VALUE_AT_MOST, 1.2)
 
 
 def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
@@ -80,12 +80,12 @@ def measure_failover(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
     killed = ValueRow("leader killed: until a new connection's first write", "s", KILLED)
     in_seconds = ValueRow("  the same, in seconds", "s", KILLED_S)
     stopped = ValueRow("leader stopped in order: longest time without a write", "s", STOPPED_S)
-    for index, contestant in enumerate(plan.contenders()):
-        progress(f"{contestant.name}: lose the leader {2 * plan.losses} times")
-        with ContestingEnsemble(contestant, work / f"failover-{contestant.name}") as ensemble:
+    for index, program in enumerate(plan.contenders()):
+        progress(f"{program.name}: lose the leader {2 * plan.losses} times")
+        with ContestingEnsemble(program, work / f"failover-{program.name}") as ensemble:
             for _ in range(plan.losses):
                 values_of(killed, index).append(time_to_write_after_kill(ensemble))
-                values_of(stopped, index).append(gap_of_an_orderly_stop(ensemble))
+                values_of(stopped, index).append(gap_of_a_clean_shutdown(ensemble))
     in_seconds.ours, in_seconds.theirs = killed.ours, killed.theirs
     return [killed, in_seconds, stopped]
 
@@ -93,7 +93,7 @@ def measure_failover(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
 def time_to_write_after_kill(ensemble: ContestingEnsemble) -> float:
     """Return the seconds from kill -9 of the leader until another server acknowledges a write on a new connection."""
     leader = ensemble.wait_until_serving()
-    time.sleep(SETTLED_S)
+    time.sleep(SETTLE_S)
     began = time.perf_counter()
     ensemble.kill(leader, signal.SIGKILL)
     ensemble.wait_for_a_write(but=leader)
@@ -103,25 +103,25 @@ def time_to_write_after_kill(ensemble: ContestingEnsemble) -> float:
     return seconds
 
 
-def gap_of_an_orderly_stop(ensemble: ContestingEnsemble) -> float:
+def gap_of_a_clean_shutdown(ensemble: ContestingEnsemble) -> float:
     """Send the leader SIGTERM while a client writes to each follower. Return the longest gap between replies."""
     leader = ensemble.wait_until_serving()
-    time.sleep(SETTLED_S)
+    time.sleep(SETTLE_S)
     answered: list[float] = []
     is_over = threading.Event()
     writers = [
-        threading.Thread(target=write_on, args=(address, answered, is_over))
+        threading.Thread(target=write_in_loop, args=(address, answered, is_over))
         for number, address in enumerate(ensemble.addresses)
         if number != leader
     ]
     for writer in writers:
         writer.start()
-    time.sleep(SETTLED_S)
+    time.sleep(SETTLE_S)
     began = time.perf_counter()
     ensemble.kill(leader, signal.SIGTERM)
     ensemble.wait_for_end(leader)
     ensemble.wait_for_a_write(but=leader)
-    time.sleep(SETTLED_S)
+    time.sleep(SETTLE_S)
     is_over.set()
     for writer in writers:
         writer.join()
@@ -130,7 +130,7 @@ def gap_of_an_orderly_stop(ensemble: ContestingEnsemble) -> float:
     return max(after - before for before, after in zip([began, *times], times, strict=False))
 
 
-def write_on(address: load.Address, answered: list[float], is_over: threading.Event) -> None:
+def write_in_loop(address: load.Address, answered: list[float], is_over: threading.Event) -> None:
     """Set a znode in a loop, reconnecting as needed, and append the time of each reply to `answered`."""
     while not is_over.is_set():
         try:
@@ -152,10 +152,10 @@ def measure_catch_up(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
     """
     row = ValueRow(f"a follower {plan.behind_txns:,} txns behind, until in step", "s", CATCH_UP)
     slowed = ValueRow("  a write at the leader meanwhile ÷ before, median", "×", SLOWED)
-    turns = in_turns(plan.contenders(), plan.rounds if plan.theirs_is_release else 1)
-    for number, (index, contestant) in enumerate(turns):
-        progress(f"{contestant.name}: leave a follower {plan.behind_txns:,} txns behind, twice")
-        with ContestingEnsemble(contestant, work / f"catchup-{number}-{contestant.name}") as ensemble:
+    turns = alternating(plan.contenders(), plan.rounds if plan.theirs_is_release else 1)
+    for number, (index, program) in enumerate(turns):
+        progress(f"{program.name}: leave a follower {plan.behind_txns:,} txns behind, twice")
+        with ContestingEnsemble(program, work / f"catchup-{number}-{program.name}") as ensemble:
             leader, follower = leave_behind(ensemble, plan.behind_txns)
             values_of(row, index).append(catch_up(ensemble, leader, follower))
             leader, follower = leave_behind(ensemble, plan.behind_txns // 4)
@@ -187,9 +187,9 @@ def slowdown(ensemble: ContestingEnsemble, leader: int, follower: int) -> float:
     """Return a client's median write latency while the follower catches up, divided by the median before."""
     answered: list[float] = []
     is_over = threading.Event()
-    writer = threading.Thread(target=write_on, args=(ensemble.addresses[leader], answered, is_over))
+    writer = threading.Thread(target=write_in_loop, args=(ensemble.addresses[leader], answered, is_over))
     writer.start()
-    time.sleep(BEFORE_S)
+    time.sleep(BASELINE_S)
     began = time.perf_counter()
     seconds = catch_up(ensemble, leader, follower)
     is_over.set()
@@ -197,7 +197,7 @@ def slowdown(ensemble: ContestingEnsemble, leader: int, follower: int) -> float:
     steps = [(at, at - before) for before, at in itertools.pairwise(answered)]
     calm = [step for at, step in steps if at < began]
     busy = [step for at, step in steps if began <= at < began + seconds]
-    return report.middle_value(busy) / report.middle_value(calm)
+    return report.median_or_zero(busy) / report.median_or_zero(calm)
 
 
 def write_many(address: load.Address, count: int) -> int:
@@ -221,19 +221,19 @@ def write_many(address: load.Address, count: int) -> int:
 
 def zxid_of(ensemble: ContestingEnsemble, number: int) -> int:
     """Return the last zxid that a server has applied, or -1 if it is not serving."""
-    return int(ensemble.ask(number, "Zxid", ANSWER_S) or "-1", 16)
+    return int(ensemble.ask(number, "Zxid", RESPONSE_TIMEOUT_S) or "-1", 16)
 
 
 def measure_big(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
     """Compare failover with a large tree and with a small one. This is measured for zkstore only."""
     row = ValueRow(f"failover with {plan.big_nodes:,} znodes ÷ with 1,000", "×", BIG_FACTOR)
-    for index, contestant in enumerate(plan.zkstores()):
+    for index, program in enumerate(plan.zkstores()):
         medians = []
         for count in (NODES.count, plan.big_nodes):
-            progress(f"{contestant.name}: lose the leader {plan.losses} times with {count:,} znodes")
-            with ContestingEnsemble(contestant, work / f"big-{count}-{contestant.name}") as ensemble:
+            progress(f"{program.name}: lose the leader {plan.losses} times with {count:,} znodes")
+            with ContestingEnsemble(program, work / f"big-{count}-{program.name}") as ensemble:
                 leader = ensemble.wait_until_serving()
                 load.fill(ensemble.addresses[leader], Nodes(count, PARENTS if count > NODES.count else 0), SIZE)
-                medians.append(report.middle_value([time_to_write_after_kill(ensemble) for _ in range(plan.losses)]))
+                medians.append(report.median_or_zero([time_to_write_after_kill(ensemble) for _ in range(plan.losses)]))
         values_of(row, index).append(medians[1] / medians[0])
     return [row]

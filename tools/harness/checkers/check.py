@@ -40,7 +40,7 @@ class Allowances:
     answer_us: int = 5_000_000
 
 
-def check(history: RunHistory, allowances: Allowances) -> Verdict:
+def check(history: RunHistory, tolerances: Allowances) -> Verdict:
     """Check a finished run, and return the verdict."""
     verdict = Verdict()
     for complaint in history.complaints:
@@ -49,14 +49,14 @@ def check(history: RunHistory, allowances: Allowances) -> Verdict:
         verdict.counts[rule] += count
     replay = Replay(history, verdict)
     replay.run()
-    for life in history.lives.values():
-        _check_order(life, replay.applied, verdict)
-        _check_monotony(life, verdict)
+    for session in history.lives.values():
+        _check_order(session, replay.applied, verdict)
+        _check_monotonic_reads(session, verdict)
     _check_syncs(history, verdict)
-    _check_expiry(history, allowances, verdict)
-    _check_timeliness(history, allowances, verdict)
-    _check_service(history, allowances, verdict)
-    _check_answers(history, allowances, verdict)
+    _check_expiry(history, tolerances, verdict)
+    _check_timeliness(history, tolerances, verdict)
+    _check_service(history, tolerances, verdict)
+    _check_outstanding_requests(history, tolerances, verdict)
     verdict.counts["sessions"] += 1
     # Count per epoch: if a leader is lost before it replies, the client's server repeats the request to the next one.
     for epoch, created in history.sessions_created.items():
@@ -69,15 +69,15 @@ def check(history: RunHistory, allowances: Allowances) -> Verdict:
 # --- one session's order --------------------------------------------------------------------------
 
 
-def _check_order(life: ClientSession, applied: dict[tuple[int, int], tuple[int, int]], verdict: Verdict) -> None:
+def _check_order(session: ClientSession, applied: dict[tuple[int, int], tuple[int, int]], verdict: Verdict) -> None:
     """Check that a session's writes are applied in request order, with no gaps within a connection."""
     last: tuple[int, Call] | None = None
-    for channel in life.channels:
+    for channel in session.channels:
         left_out: Call | None = None
         for call in channel.calls:
             if call.opcode not in WRITES:
                 continue
-            zxid, code = applied.get((life.session_id, call.xid), (0, 0))
+            zxid, code = applied.get((session.session_id, call.xid), (0, 0))
             if not zxid:
                 if call.code != SYSTEM_FAILURE:
                     left_out = left_out or call
@@ -92,11 +92,11 @@ def _check_order(life: ClientSession, applied: dict[tuple[int, int], tuple[int, 
             last = zxid, call
 
 
-def _check_monotony(life: ClientSession, verdict: Verdict) -> None:
+def _check_monotonic_reads(session: ClientSession, verdict: Verdict) -> None:
     """Check that a session's zxids never decrease. Across connections, only replies count, not events or pings."""
     answered_zxid = 0
     previous: Channel | None = None
-    for channel in life.channels:
+    for channel in session.channels:
         seen_zxid, rule = answered_zxid, "monotonic reads"
         if previous is not None and previous.server_id != channel.server_id and channel.received:
             rule = "monotonic over servers"
@@ -125,26 +125,26 @@ def _check_syncs(history: RunHistory, verdict: Verdict) -> None:
 # --- session expiry -------------------------------------------------------------------------------
 
 
-def _check_expiry(history: RunHistory, allowances: Allowances, verdict: Verdict) -> None:
+def _check_expiry(history: RunHistory, tolerances: Allowances, verdict: Verdict) -> None:
     over: dict[int, Closing] = {}
     for closing in history.closings:
         if closing.session_id in over:
             continue
         over[closing.session_id] = closing
         if closing.cxid == 0:
-            _check_not_early(history, history.lives[closing.session_id], closing, allowances, verdict)
-    for life in history.lives.values():
-        if life.is_local or life.refused_us < life.created_us:
-            check_local_refusal(history, life, allowances.clock_error, verdict)
-        elif life.refused_us >= 0:
-            _check_refusal(life, over.get(life.session_id), allowances, verdict)
-        if not life.is_local:
-            _check_at_last(history, life, over.get(life.session_id), allowances, verdict)
-    check_local_sessions(history, allowances.clock_error, 2 * allowances.tick_us + history.report_us, verdict)
+            _check_not_early(history, history.lives[closing.session_id], closing, tolerances, verdict)
+    for session in history.lives.values():
+        if session.is_local or session.refused_us < session.created_us:
+            check_local_refusal(history, session, tolerances.clock_error, verdict)
+        elif session.refused_us >= 0:
+            _check_refusal(session, over.get(session.session_id), tolerances, verdict)
+        if not session.is_local:
+            _check_eventual_expiry(history, session, over.get(session.session_id), tolerances, verdict)
+    check_local_sessions(history, tolerances.clock_error, 2 * tolerances.tick_us + history.report_us, verdict)
 
 
 def _check_not_early(
-    history: RunHistory, life: ClientSession, closing: Closing, allowances: Allowances, verdict: Verdict
+    history: RunHistory, session: ClientSession, closing: Closing, tolerances: Allowances, verdict: Verdict
 ) -> None:
     """Check that the leader heard nothing from an expired session for its whole timeout.
 
@@ -152,58 +152,58 @@ def _check_not_early(
     other servers report to it.
     """
     verdict.counts["expiry not early"] += 1
-    timeout_us = int(life.timeout_us * (1 - allowances.clock_error))
+    timeout_us = int(session.timeout_us * (1 - tolerances.clock_error))
     heard_us = closing.leader_us
-    if closing.heard_us - allowances.quiet_us > history.calm_us:
+    if closing.heard_us - tolerances.quiet_us > history.calm_us:
         heard_us = max(heard_us, closing.heard_us)
     if closing.applied_us < heard_us + timeout_us:
         verdict.violate(
             "expiry not early",
             closing.zxid,
-            f"session {life.session_id:#x} ended at {closing.applied_us} us; it was heard of at {heard_us} us"
-            f" and has {life.timeout_us} us",
+            f"session {session.session_id:#x} ended at {closing.applied_us} us; it was heard of at {heard_us} us"
+            f" and has {session.timeout_us} us",
         )
 
 
-def _check_refusal(life: ClientSession, closing: Closing | None, allowances: Allowances, verdict: Verdict) -> None:
+def _check_refusal(session: ClientSession, closing: Closing | None, tolerances: Allowances, verdict: Verdict) -> None:
     """Check that a reconnect was refused only after the session had closed or its timeout had passed."""
-    if any(call.opcode == Opcode.CLOSE_SESSION for channel in life.channels for call in channel.calls):
+    if any(call.opcode == Opcode.CLOSE_SESSION for channel in session.channels for call in channel.calls):
         return  # The client closed the session, and may have missed the reply.
     verdict.counts["expiry not early"] += 1
-    timeout_us = int(life.timeout_us * (1 - allowances.clock_error))
-    closed = closing is not None and closing.applied_us <= life.refused_us
-    if not closed and life.refused_us < life.leader_us + timeout_us:
+    timeout_us = int(session.timeout_us * (1 - tolerances.clock_error))
+    closed = closing is not None and closing.applied_us <= session.refused_us
+    if not closed and session.refused_us < session.leader_us + timeout_us:
         verdict.violate(
             "expiry not early",
             0,
-            f"session {life.session_id:#x} was refused at {life.refused_us} us; the leader heard of it at"
-            f" {life.leader_us} us and it has {life.timeout_us} us",
+            f"session {session.session_id:#x} was refused at {session.refused_us} us; the leader heard of it at"
+            f" {session.leader_us} us and it has {session.timeout_us} us",
         )
 
 
-def _check_at_last(
-    history: RunHistory, life: ClientSession, closing: Closing | None, allowances: Allowances, verdict: Verdict
+def _check_eventual_expiry(
+    history: RunHistory, session: ClientSession, closing: Closing | None, tolerances: Allowances, verdict: Verdict
 ) -> None:
     """Check that an abandoned session expires in time, counting from the last fault at the earliest."""
-    if life.silent_us < 0:
+    if session.silent_us < 0:
         return
     verdict.counts["expiry at last"] += 1
     end_us = history.ended_us if closing is None else closing.applied_us
-    since_us = max(life.silent_us, life.created_us, history.calm_us + allowances.settle_us)
-    latest_us = since_us + int(life.timeout_us * (1 + allowances.clock_error)) + 2 * allowances.tick_us
+    since_us = max(session.silent_us, session.created_us, history.calm_us + tolerances.settle_us)
+    latest_us = since_us + int(session.timeout_us * (1 + tolerances.clock_error)) + 2 * tolerances.tick_us
     if end_us > latest_us + history.report_us:
         verdict.violate(
             "expiry at last",
             0,
-            f"session {life.session_id:#x} is still there at {end_us} us;"
-            f" its client was last heard of at {life.silent_us} us",
+            f"session {session.session_id:#x} is still there at {end_us} us;"
+            f" its client was last heard of at {session.silent_us} us",
         )
 
 
 # --- staleness and liveness -----------------------------------------------------------------------
 
 
-def _check_timeliness(history: RunHistory, allowances: Allowances, verdict: Verdict) -> None:
+def _check_timeliness(history: RunHistory, tolerances: Allowances, verdict: Verdict) -> None:
     """Check that no read is staler than `Tolerances.behind_us`."""
     ends = history.segment_ends
     first_zxids = [history.txns[start][0] for start in [0, *ends][:-1]] if ends else []
@@ -217,11 +217,11 @@ def _check_timeliness(history: RunHistory, allowances: Allowances, verdict: Verd
                 continue
             behind_us = item.called_us - history.segment_ends_us[following]
             verdict.behind_us = max(verdict.behind_us, behind_us)
-            if behind_us > allowances.behind_us:
+            if behind_us > tolerances.behind_us:
                 verdict.violate("timeliness", item.zxid, f"{item!r}: it is {behind_us} us stale")
 
 
-def _check_service(history: RunHistory, allowances: Allowances, verdict: Verdict) -> None:
+def _check_service(history: RunHistory, tolerances: Allowances, verdict: Verdict) -> None:
     """Check that some write gets a reply soon after the last fault."""
     asked_until_us = history.ended_us if history.rested_us < 0 else history.rested_us
     since_us = history.healed_us
@@ -234,20 +234,20 @@ def _check_service(history: RunHistory, allowances: Allowances, verdict: Verdict
     verdict.counts["service at last"] += 1
     if answered:
         verdict.served_us = min(answered) - since_us
-    late = verdict.served_us > allowances.serve_us
-    if late or (not answered and asked_until_us > since_us + allowances.serve_us):
+    late = verdict.served_us > tolerances.serve_us
+    if late or (not answered and asked_until_us > since_us + tolerances.serve_us):
         verdict.violate(
             "service at last", 0, f"the last fault was at {since_us} us, the first reply {verdict.served_us} us later"
         )
 
 
-def _check_answers(history: RunHistory, allowances: Allowances, verdict: Verdict) -> None:
+def _check_outstanding_requests(history: RunHistory, tolerances: Allowances, verdict: Verdict) -> None:
     """Check that no connection that is open at the end still waits for an old request's reply."""
     for channel in history.channels:
         if channel.closed_us >= 0:
             continue
         verdict.counts["answers at last"] += 1
         for call in channel.calls:
-            if call.returned_us < 0 and call.called_us < history.ended_us - allowances.answer_us:
+            if call.returned_us < 0 and call.called_us < history.ended_us - tolerances.answer_us:
                 verdict.violate("answers at last", 0, f"{call!r} at {history.ended_us} us")
                 break

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from tools.harness.checkers.expected_replies import answer_read, sort_names
+from tools.harness.checkers.expected_replies import expected_read_reply, sort_names
 from tools.harness.checkers.history import WRITES, Call, Channel, RunHistory, SeenNotification, name_of
-from tools.harness.checkers.history_reads import PastJudge
+from tools.harness.checkers.history_reads import HistoryReadChecker
 from tools.harness.checkers.verdict import Verdict
-from tools.harness.checkers.watches import Watcher
+from tools.harness.checkers.watches import WatchModel
 from zkstore.model.acl import Acl
 from zkstore.model.tree import Tree
 from zkstore.protocol.history import HISTORY
@@ -32,7 +32,7 @@ class _Reader:
     def __init__(self, channel: Channel) -> None:
         self.channel = channel
         self.next = 0
-        self.watcher = Watcher(channel.identities)
+        self.watcher = WatchModel(channel.identities)
         self.restored: list[tuple[int, bytes]] = []
 
 
@@ -55,13 +55,13 @@ class Comparison:
         self.ended: set[int] = set()
         self._due: dict[int, list[_Reader]] = {}
         self._watching: dict[_Reader, None] = {}
-        asks_past = any(call.opcode == HISTORY for channel in history.channels for call in channel.calls)
-        self._past = PastJudge(history) if asks_past else None
+        reads_history = any(call.opcode == HISTORY for channel in history.channels for call in channel.calls)
+        self._past = HistoryReadChecker(history) if reads_history else None
         known = {zxid for zxid, _ in history.txns} | {self._tree.zxid}
         for channel in history.channels:
-            self._note_due(channel, known)
+            self._schedule(channel, known)
 
-    def _note_due(self, channel: Channel, known: set[int]) -> None:
+    def _schedule(self, channel: Channel, known: set[int]) -> None:
         reader = _Reader(channel)
         last_zxid = None
         for item in channel.received:
@@ -100,29 +100,29 @@ class Comparison:
                 if isinstance(item, SeenNotification):
                     self._compare_event(reader, item)
                 else:
-                    self._compare_answer(reader, item)
+                    self._compare_reply(reader, item)
             if reader.next == len(received) or not reader.watcher.watches:
                 self._watching.pop(reader, None)
             else:
                 self._watching[reader] = None
 
-    def _compare_event(self, reader: _Reader, told: SeenNotification) -> None:
+    def _compare_event(self, reader: _Reader, event: SeenNotification) -> None:
         verdict, expected = self._verdict, reader.watcher.expected
-        verdict.seen[f"event {told.event_type}"] += 1
-        if told.zxid == -1:
-            reader.restored.append((told.event_type, told.path))
+        verdict.seen[f"event {event.event_type}"] += 1
+        if event.zxid == -1:
+            reader.restored.append((event.event_type, event.path))
             return
         verdict.counts["watch events"] += 1
-        if expected and expected[0] == told[:3]:
+        if expected and expected[0] == event[:3]:
             expected.popleft()
             return
         due = f"expected {expected[0]!r}" if expected else "none was expected"
-        verdict.violate("watch events", told.zxid, f"{reader.channel!r} received {told!r}; {due}")
-        if told[:3] in expected:
-            while expected.popleft() != told[:3]:
+        verdict.violate("watch events", event.zxid, f"{reader.channel!r} received {event!r}; {due}")
+        if event[:3] in expected:
+            while expected.popleft() != event[:3]:
                 pass
 
-    def _compare_answer(self, reader: _Reader, call: Call) -> None:
+    def _compare_reply(self, reader: _Reader, call: Call) -> None:
         verdict, watcher = self._verdict, reader.watcher
         verdict.seen[f"{name_of(call.opcode)} {call.code}"] += 1
         if watcher.expected:
@@ -140,7 +140,7 @@ class Comparison:
         if call.channel.session.session_id in self.ended:
             verdict.violate("sessions", call.zxid, f"{call!r} was answered after the end of its session")
         if call.opcode == HISTORY:
-            self._compare_past(call)
+            self._compare_history_read(call)
             return
         code, body = self._expected_read(reader, call)
         if (call.code, sort_names(call.opcode, call.body) if not call.code else b"") != (code, body):
@@ -148,7 +148,7 @@ class Comparison:
                 "reads", call.zxid, f"{call!r} with {call.body[:200]!r}; expected code {code} with {body[:200]!r}"
             )
 
-    def _compare_past(self, call: Call) -> None:
+    def _compare_history_read(self, call: Call) -> None:
         assert self._past is not None, "the run has history requests"
         self._verdict.counts["past"] += 1
         problem = self._past.problem(call, self._tree)
@@ -194,7 +194,7 @@ class Comparison:
             if call.opcode == Opcode.REMOVE_WATCHES:
                 watcher.remove(path, request.type)
             return 0, b""
-        code, body = answer_read(self._tree, call)
+        code, body = expected_read_reply(self._tree, call)
         if isinstance(request, PathWatchRequest) and request.watch and request.path is not None:
             if not code:
                 of_children = call.opcode in (Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2)

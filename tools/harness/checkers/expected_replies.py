@@ -88,7 +88,7 @@ class ExpectedError(Exception):
 
 
 class ExpectedOutcome(NamedTuple):
-    """A write's expected effect: `changes` if `code` is 0, else none. `failed_at` is the index of a multi's failed op."""
+    """A write's expected effect: `changes` if `code` is 0, else none. `failed_at` indexes a multi's failed op."""
 
     code: int
     changes: tuple[Change, ...]
@@ -119,9 +119,9 @@ class _View:
         if isinstance(request, SetAclRequest):
             return self._set_acl(request)
         assert isinstance(request, CheckVersionRequest), f"{request!r} is no operation"
-        znode = self._look(_given(request.path))
-        self._demand(acls.READ, znode)
-        _demand_version(request.version, znode.version)
+        znode = self._get(_given(request.path))
+        self._require(acls.READ, znode)
+        _require_version(request.version, znode.version)
         return None
 
     def _find(self, path: bytes) -> _ExpectedZnode | None:
@@ -136,13 +136,13 @@ class _View:
             stat.version, stat.aversion, created, stat.num_children, tree.stored_owner(path), tree.acl(path)
         )
 
-    def _look(self, path: bytes) -> _ExpectedZnode:
+    def _get(self, path: bytes) -> _ExpectedZnode:
         znode = self._find(path)
         if znode is None:
             raise ExpectedError(NO_NODE)
         return znode
 
-    def _demand(self, permission: int, znode: _ExpectedZnode) -> None:
+    def _require(self, permission: int, znode: _ExpectedZnode) -> None:
         if not acls.allows(znode.acl, permission, self._identities):
             raise ExpectedError(NO_AUTH)
 
@@ -151,8 +151,8 @@ class _View:
             raise ExpectedError(ON_LOCAL_SESSION)
         path = _given(request.path)
         parent_path = parent_of(path)
-        parent = self._look(parent_path)
-        self._demand(acls.CREATE, parent)
+        parent = self._get(parent_path)
+        self._require(acls.CREATE, parent)
         if request.flags in _SEQUENTIAL:
             path += b"%010d" % parent.created
         if self._find(path) is not None:
@@ -182,10 +182,10 @@ class _View:
         if path in PROTECTED:
             raise ExpectedError(BAD_ARGUMENTS)
         parent_path = parent_of(path)
-        parent = self._look(parent_path)
-        self._demand(acls.DELETE, parent)
-        znode = self._look(path)
-        _demand_version(request.version, znode.version)
+        parent = self._get(parent_path)
+        self._require(acls.DELETE, parent)
+        znode = self._get(path)
+        _require_version(request.version, znode.version)
         if znode.num_children:
             raise ExpectedError(NOT_EMPTY)
         self._changed[path] = None
@@ -194,18 +194,18 @@ class _View:
 
     def _set_data(self, request: SetDataRequest) -> SetDataTxn:
         path = _given(request.path)
-        znode = self._look(path)
-        self._demand(acls.WRITE, znode)
-        _demand_version(request.version, znode.version)
+        znode = self._get(path)
+        self._require(acls.WRITE, znode)
+        _require_version(request.version, znode.version)
         version = znode.version + 1
         self._changed[path] = znode._replace(version=version)
         return SetDataTxn(SET_DATA, self._session_id, self._xid, self._time_ms, path, request.data, version)
 
     def _set_acl(self, request: SetAclRequest) -> SetAclTxn:
         path = _given(request.path)
-        znode = self._look(path)
-        self._demand(acls.ADMIN, znode)
-        _demand_version(request.version, znode.aversion)
+        znode = self._get(path)
+        self._require(acls.ADMIN, znode)
+        _require_version(request.version, znode.aversion)
         acl = tuple(Acl(perms, scheme or "", acl_id or "") for perms, scheme, acl_id in request.acl or ())
         aversion = znode.aversion + 1
         self._changed[path] = znode._replace(aversion=aversion, acl=acl)
@@ -232,7 +232,7 @@ def plan(tree: Tree, call: Call, time_ms: int, *, overflows: bool = False) -> Ex
     return ExpectedOutcome(0, tuple(changes))
 
 
-def answer_write(call: Call, planned: ExpectedOutcome, made: Iterable[bytes | None]) -> tuple[int, bytes]:
+def expected_write_reply(call: Call, planned: ExpectedOutcome, made: Iterable[bytes | None]) -> tuple[int, bytes]:
     """Return the code and body of a write's reply. `made` has each change's new record, or None for a delete."""
     request = call.request
     changes = zip(planned.changes, made, strict=True)
@@ -266,13 +266,15 @@ def _changed_body(opcode: int, change: Change, record: bytes | None) -> bytes:
 # --- reads ----------------------------------------------------------------------------------------
 
 
-def answer_read(tree: Tree, call: Call) -> tuple[int, bytes]:
+def expected_read_reply(tree: Tree, call: Call) -> tuple[int, bytes]:
     """Return the code and body of a read's reply, with children sorted by name. Watches are ignored."""
     request, opcode = call.request, call.opcode
     if opcode == Opcode.PING:
         return 0, b""
     if isinstance(request, MultiRequest):
-        return 0, b"".join([_one_of_many(tree, call, op.opcode, op.request.path) for op in request.ops]) + TERMINATOR
+        return 0, b"".join(
+            [_multi_read_result(tree, call, op.opcode, op.request.path) for op in request.ops]
+        ) + TERMINATOR
     assert isinstance(request, PathRequest | PathWatchRequest), f"the model has no reply for {call!r}"
     path = request.path
     if opcode == Opcode.SYNC:
@@ -284,7 +286,7 @@ def answer_read(tree: Tree, call: Call) -> tuple[int, bytes]:
     return read_path(tree, opcode, path or b"/", call.channel.identities)
 
 
-def _one_of_many(tree: Tree, call: Call, opcode: int, path: bytes | None) -> bytes:
+def _multi_read_result(tree: Tree, call: Call, opcode: int, path: bytes | None) -> bytes:
     code, body = read_path(tree, opcode, path or b"/", call.channel.identities)
     return encode_error(code) if code else encode_result(opcode, body)
 
@@ -336,6 +338,6 @@ def _given(path: bytes | None) -> bytes:
     return path
 
 
-def _demand_version(expected: int, actual: int) -> None:
+def _require_version(expected: int, actual: int) -> None:
     if expected not in (-1, actual):
         raise ExpectedError(BAD_VERSION)

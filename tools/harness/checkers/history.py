@@ -33,7 +33,7 @@ WRITES: Final = frozenset(
     }
 )
 _CONTACTS_KEPT: Final = 64
-_COMPLAINTS_MAX: Final = 50
+_VIOLATIONS_MAX: Final = 50
 
 
 def name_of(opcode: int) -> str:
@@ -176,7 +176,7 @@ class Closing(NamedTuple):
     heard_us: int
 
 
-class Complaint(NamedTuple):
+class RecordedViolation(NamedTuple):
     """A violation that was detected while the run was being recorded."""
 
     rule: str
@@ -234,14 +234,14 @@ class RunHistory:
         self.digests: dict[int, int] = {}
         self.finals: dict[int, tuple[int, int]] = {}
         self.longest: dict[str, tuple[int, int]] = {}
-        self.complaints: list[Complaint] = []
+        self.complaints: list[RecordedViolation] = []
         self.counts: dict[str, int] = dict.fromkeys(("agreement", "digests", "bounds", "answer order"), 0)
         self._crcs: dict[int, int] = {}
 
     def complain(self, rule: str, zxid: int, text: str) -> None:
         """Record a violation. Their number is capped, because one bug may break a rule a million times."""
-        if len(self.complaints) < _COMPLAINTS_MAX:
-            self.complaints.append(Complaint(rule, zxid, text))
+        if len(self.complaints) < _VIOLATIONS_MAX:
+            self.complaints.append(RecordedViolation(rule, zxid, text))
 
     # --- recorded by clients --------------------------------------------------------------------------
 
@@ -256,33 +256,33 @@ class RunHistory:
 
         `now_us` is for subclasses that check only after the run whether the session was allowed to move.
         """
-        life = self.lives.get(session_id)
-        if life is None:
-            life = ClientSession(session_id, timeout_us, password, asked_us, is_local=self.local_sessions)
-            self.lives[session_id] = life
-        elif life.is_local and life.channels[0].server_id != server_id:
+        session = self.lives.get(session_id)
+        if session is None:
+            session = ClientSession(session_id, timeout_us, password, asked_us, is_local=self.local_sessions)
+            self.lives[session_id] = session
+        elif session.is_local and session.channels[0].server_id != server_id:
             self.complain("sessions", 0, f"server {server_id} resumed another server's local session {session_id:#x}")
-        if life.password != password:
+        if session.password != password:
             self.complain("sessions", 0, f"two clients were given session {session_id:#x}, or its password changed")
-        life.timeout_us = timeout_us
+        session.timeout_us = timeout_us
         # This does not update `leader_us`: a deposed leader that has not noticed yet may still accept a reconnect.
-        life.heard_us.append(asked_us)
-        channel = Channel(len(self.channels), life, server_id, (), asked_us)
+        session.heard_us.append(asked_us)
+        channel = Channel(len(self.channels), session, server_id, (), asked_us)
         self.channels.append(channel)
-        life.channels.append(channel)
+        session.channels.append(channel)
         return channel
 
     def refused(self, session_id: int, now_us: int, server_id: int = 0) -> None:
         """Record that a reconnect was refused because the session had expired."""
-        life = self.lives[session_id]
-        life.refused_us, life.refused_by = now_us, server_id
+        session = self.lives[session_id]
+        session.refused_us, session.refused_by = now_us, server_id
         self.silenced(session_id, now_us)
 
     def silenced(self, session_id: int, now_us: int) -> None:
         """Record that the session's client has stopped for good."""
-        life = self.lives[session_id]
-        if life.silent_us < 0:
-            life.silent_us = now_us
+        session = self.lives[session_id]
+        if session.silent_us < 0:
+            session.silent_us = now_us
 
     def called(self, channel: Channel, xid: int, opcode: int, request: RequestRecord | None, now_us: int) -> Call:
         """Record that a client sends a request."""
@@ -299,10 +299,10 @@ class RunHistory:
         call.body = body
         channel = call.channel
         channel.received.append(call)
-        life = channel.session
-        life.heard_us.append(call.called_us)
+        session = channel.session
+        session.heard_us.append(call.called_us)
         if call.opcode in WRITES:
-            life.leader_us = max(life.leader_us, call.called_us)
+            session.leader_us = max(session.leader_us, call.called_us)
         if zxid > self.shown_zxid:
             self.shown_zxid = zxid
 
@@ -342,18 +342,18 @@ class RunHistory:
         self.txns.append((zxid, txn))
         self.last_zxid = zxid
         if isinstance(txn, CloseSessionTxn):
-            life = self.lives.get(txn.session_id)
-            if life is None:
+            session = self.lives.get(txn.session_id)
+            if session is None:
                 return  # Its client never received the session.
-            heard = [heard_us for heard_us in life.heard_us if heard_us <= now_us - self.report_us]
+            heard = [heard_us for heard_us in session.heard_us if heard_us <= now_us - self.report_us]
             self.closings.append(
-                Closing(txn.session_id, zxid, now_us, txn.cxid, life.leader_us, max(heard, default=-1))
+                Closing(txn.session_id, zxid, now_us, txn.cxid, session.leader_us, max(heard, default=-1))
             )
         elif isinstance(txn, CreateSessionTxn):
             self.sessions_created[zxid >> 32] += 1
-            life = self.lives.get(txn.session_id)
-            if life is not None:
-                life.is_local, life.created_us = False, now_us
+            session = self.lives.get(txn.session_id)
+            if session is not None:
+                session.is_local, session.created_us = False, now_us
 
     def forgot(self, server_id: int, now_us: int) -> None:
         """Record that a server was stopped, which ends its local sessions."""

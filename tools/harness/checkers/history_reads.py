@@ -24,10 +24,10 @@ from zkstore.model.tree import Tree
 from zkstore.model.watches import EventType
 from zkstore.protocol.history import HistoryRequest, Kind
 
-_NOBODY_ASKS: Final = (Kind.FACTS, Kind.RESOLVE)
+_UNUSED_KINDS: Final = (Kind.FACTS, Kind.RESOLVE)
 
 
-class PastJudge:
+class HistoryReadChecker:
     """Checks the replies to history requests, in zxid order."""
 
     def __init__(self, history: RunHistory) -> None:
@@ -39,11 +39,11 @@ class PastJudge:
     def problem(self, call: Call, today: Tree) -> str | None:
         """Describe what is wrong with a reply that was sent when the tree was `today`, or return None."""
         request = call.request
-        assert isinstance(request, HistoryRequest) and request.kind not in _NOBODY_ASKS, f"no workload sends {call!r}"
-        return _Judgement(self._states, self._txns, request, call.channel.identities, today).problem(call)
+        assert isinstance(request, HistoryRequest) and request.kind not in _UNUSED_KINDS, f"no workload sends {call!r}"
+        return _RequestCheck(self._states, self._txns, request, call.channel.identities, today).problem(call)
 
 
-class _Judgement:
+class _RequestCheck:
     """The check of one request."""
 
     def __init__(
@@ -87,7 +87,7 @@ class _Judgement:
             record = self._today.records.get(self._path)
             return 0 if self._is_super or record is None or self._may(acls.READ, record) else NO_AUTH
         if kind == Kind.SLICE:
-            return 0 if all(self._is_free(path, record) for path, record in self._then().znodes()) else NO_AUTH
+            return 0 if all(self._may_copy(path, record) for path, record in self._then().znodes()) else NO_AUTH
         return self._code_of(self._path, self._request.zxid)
 
     def _then(self) -> TreeState:
@@ -103,11 +103,11 @@ class _Judgement:
             return NO_NODE if then is None else 0
         if now is not None and not self._may(acls.READ, now):
             return NO_AUTH
-        if now is None or then is None or _life(then) != _life(now):
+        if now is None or then is None or _czxid(then) != _czxid(now):
             return NO_NODE
         return 0 if self._may(acls.READ, then) else NO_AUTH
 
-    def _is_free(self, path: bytes, then: bytes) -> bool:
+    def _may_copy(self, path: bytes, then: bytes) -> bool:
         """Return whether the client's copy of the tree may include this znode and its ACL."""
         if self._is_super:
             return True
@@ -125,7 +125,7 @@ class _Judgement:
         expected = []
         for name, record in self._then().children(self._path, self._request.after):
             now = self._today.records.get(join(self._path, name))
-            if self._is_super or (now is not None and _life(now) == _life(record)):
+            if self._is_super or (now is not None and _czxid(now) == _czxid(record)):
                 expected.append(name)
         if image != self._image():
             return "the image is not what was there"
@@ -152,7 +152,7 @@ class _Judgement:
                 for index, (event_type, path) in enumerate(told):
                     is_over = (EventType.NODE_CREATED, path) in told[index + 1 :]
                     if is_at_or_below(path, self._path) and (
-                        self._is_super or (not is_over and self._hears(zxid, path))
+                        self._is_super or (not is_over and self._may_see_event(zxid, path))
                     ):
                         expected.append((zxid, txn.time_ms, int(event_type), path))
         if list(events) == expected:
@@ -160,7 +160,7 @@ class _Judgement:
         odd = sorted(set(events) ^ set(expected))
         return f"unexpected or missing events: {odd[:5]} of {len(odd)}"
 
-    def _hears(self, zxid: int, path: bytes) -> bool:
+    def _may_see_event(self, zxid: int, path: bytes) -> bool:
         while self._code_of(path, zxid) == 0:
             if path in (self._path, ROOT):
                 return True
@@ -173,5 +173,5 @@ def _acl_of(record: bytes) -> tuple[Acl, ...]:
     return OPEN_ACL if extras is None else extras.acl
 
 
-def _life(record: bytes) -> int:
+def _czxid(record: bytes) -> int:
     return records.stat_of(record).czxid

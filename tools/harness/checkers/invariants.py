@@ -53,7 +53,7 @@ class Violation(NamedTuple):
         return f"{self.invariant}{where}: {self.text} [{meaning}]"
 
 
-class Facts(Protocol):
+class DiskState(Protocol):
     """What the checker reads from a server's disk."""
 
     promised_epoch: int
@@ -79,7 +79,7 @@ class Observer:
         self.counts: dict[str, int] = dict.fromkeys(INVARIANTS, 0)
         self.committed: list[LogPosition] = [BEGINNING]
         self.config = config
-        self.disks: dict[int, Facts] = {}
+        self.disks: dict[int, DiskState] = {}
         self.leaders: dict[int, int] = {}
         self._index: dict[int, int] = {0: 0}
         self._position: dict[int, int] = {}
@@ -88,11 +88,11 @@ class Observer:
         self._configs: dict[LogPosition, Membership] = {}
         self._epochs: dict[int, tuple[int, int]] = {}
         self._floor: dict[int, int] = {}
-        self._answered: dict[int, int] = {}
+        self._acked_epochs: dict[int, int] = {}
         self._digests: dict[int, int] = {}
-        self._forgetful: set[int] = set()
+        self._wiped: set[int] = set()
         self._acknowledged = 0
-        self._asked: dict[tuple[int, int, int], int] = {}
+        self._pending_confirms: dict[tuple[int, int, int], int] = {}
 
     def violate(self, invariant: str, server_id: int, zxid: int, text: str) -> None:
         """Record a violation."""
@@ -106,7 +106,7 @@ class Observer:
 
     # --- disks ------------------------------------------------------------------------------------
 
-    def watch(self, server_id: int, disk: Facts) -> None:
+    def watch(self, server_id: int, disk: DiskState) -> None:
         """Start checking this server's disk."""
         self.disks[server_id] = disk
         self._epochs[server_id] = (disk.promised_epoch, disk.adopted_epoch)
@@ -136,12 +136,12 @@ class Observer:
     def wiped(self, server_id: int) -> None:
         """Record that a server's disk was wiped. It takes part in no decision until it may vote again."""
         self._epochs[server_id] = (0, 0)
-        self._floor[server_id] = self._answered[server_id] = self._position[server_id] = 0
-        self._forgetful.add(server_id)
+        self._floor[server_id] = self._acked_epochs[server_id] = self._position[server_id] = 0
+        self._wiped.add(server_id)
 
     def enrolled(self, server_id: int) -> None:
         """Record that a server may vote, for the first time or after a wipe."""
-        self._forgetful.discard(server_id)
+        self._wiped.discard(server_id)
 
     def appended(self, server_id: int, segment: Segment) -> None:
         """Check a segment that a server has written to disk."""
@@ -182,10 +182,10 @@ class Observer:
             text = f"epoch {message.epoch} is acknowledged, {disk.promised_epoch} is promised"
             self._check("R2", disk.promised_epoch == message.epoch, server_id, 0, text)
             if message.adopted_epoch >= 0:
-                last = self._answered.get(server_id, 0)
+                last = self._acked_epochs.get(server_id, 0)
                 text = f"epoch {message.epoch} is acknowledged in full, after epoch {last} was"
                 self._check("I1", message.epoch > last, server_id, 0, text)
-                self._answered[server_id] = message.epoch
+                self._acked_epochs[server_id] = message.epoch
             holds = (message.last_zxid, message.last_crc) == disk.log.end
             holds = holds and message.adopted_epoch in (-1, disk.adopted_epoch)
             self._check("I11", holds, server_id, message.last_zxid, f"{message} is not what is on disk")
@@ -198,7 +198,7 @@ class Observer:
         elif isinstance(message, Vote) and message.state == LOOKING and message.leader == server_id:
             epoch, zxid = message.adopted_epoch, message.last_zxid
             # A wiped server may learn its former position from others. It may not vote, and discovery detects this.
-            holds = (epoch, zxid) <= (disk.adopted_epoch, disk.log.end[0]) or server_id in self._forgetful
+            holds = (epoch, zxid) <= (disk.adopted_epoch, disk.log.end[0]) or server_id in self._wiped
             self._check("R6", holds, server_id, zxid, f"{message} promises more than is on disk")
             self._check("R3", epoch >= epoch_of(zxid), server_id, zxid, f"{message} is of a later epoch than it says")
 
@@ -214,7 +214,7 @@ class Observer:
         known = self.leaders.setdefault(epoch, server_id)
         self._check("I1", known == server_id and epoch not in self._last_proposed, server_id, 0, f"epoch {epoch} again")
         self._last_proposed[epoch] = 0
-        adopted = {other for other, disk in self.disks.items() if disk.adopted_epoch >= epoch} | self._forgetful
+        adopted = {other for other, disk in self.disks.items() if disk.adopted_epoch >= epoch} | self._wiped
         text = f"epoch {epoch} is adopted by {sorted(adopted)} only"
         self._check("I1", self.config.has_quorum(adopted), server_id, 0, text)
         zxid, crc = self.committed[-1]
@@ -283,7 +283,7 @@ class Observer:
         # A server that has the segment but has not adopted the committing epoch may still lose it to an older leader.
         epoch = self.disks[server_id].adopted_epoch
         # A wiped server counts as a holder, because it cannot vote for a leader that lacks the segment.
-        holders = self._forgetful | {
+        holders = self._wiped | {
             other for other, disk in self.disks.items() if disk.adopted_epoch >= epoch and _holds(disk.log, point)
         }
         new_config = self._configs.get(point)
@@ -315,20 +315,20 @@ class Observer:
 
     def confirm_asked(self, server_id: int, life: int, ticket: int) -> None:
         """Record that a leader asks a quorum to confirm its leadership."""
-        self._asked[server_id, life, ticket] = self._acknowledged
+        self._pending_confirms[server_id, life, ticket] = self._acknowledged
 
     def confirmed(self, server_id: int, life: int, ticket: int, learned_zxid: int = 0) -> None:
         """Check a leader that a quorum has confirmed. Syncs then wait until it has applied up to `learned_zxid`."""
-        for key in [key for key in self._asked if key[:2] == (server_id, life) and key[2] <= ticket]:
-            floor = self._asked.pop(key)
+        for key in [key for key in self._pending_confirms if key[:2] == (server_id, life) and key[2] <= ticket]:
+            floor = self._pending_confirms.pop(key)
             text = f"confirmed, and lacks {self.committed[floor][0]:#x}, which a client had seen"
             holds = self._position[server_id] >= floor or self.committed[floor][0] <= learned_zxid
             self._check("R17", holds, server_id, self.committed[floor][0], text)
 
     def forget_asked(self, server_id: int) -> None:
         """Discard a server's pending confirmations when its role ends."""
-        for key in [key for key in self._asked if key[0] == server_id]:
-            del self._asked[key]
+        for key in [key for key in self._pending_confirms if key[0] == server_id]:
+            del self._pending_confirms[key]
 
 
 def _holds(log: SegmentChain, point: LogPosition) -> bool:

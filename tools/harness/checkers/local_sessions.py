@@ -13,34 +13,34 @@ from zkstore.protocol.opcodes import EPHEMERAL_MODES, Opcode
 from zkstore.protocol.records import CreateRequest
 
 
-def check_local_refusal(history: RunHistory, life: ClientSession, clock_error: float, verdict: Verdict) -> None:
+def check_local_refusal(history: RunHistory, session: ClientSession, clock_error: float, verdict: Verdict) -> None:
     """Check that a local session's own server refused it only after its timeout or a restart.
 
     Other servers always refuse it. A session that was being upgraded may also be lost on the way to the leader.
     """
-    if life.refused_us < 0:
+    if session.refused_us < 0:
         return
     verdict.counts["expiry not early"] += 1
-    home = life.channels[0].server_id
-    if life.refused_by != home or _wanted_more(life, history.upgrades):
+    home = session.channels[0].server_id
+    if session.refused_by != home or _closed_or_upgraded(session, history.upgrades):
         return
     # Count from the connect request, because a server may stop while its response is in flight.
-    asked_us = life.channels[0].asked_us
-    if any(asked_us <= forgotten_us <= life.refused_us for forgotten_us in history.forgotten_us.get(home, ())):
+    asked_us = session.channels[0].asked_us
+    if any(asked_us <= forgotten_us <= session.refused_us for forgotten_us in history.forgotten_us.get(home, ())):
         return
-    heard_us = max(life.heard_us)
-    if life.refused_us < heard_us + int(life.timeout_us * (1 - clock_error)):
+    heard_us = max(session.heard_us)
+    if session.refused_us < heard_us + int(session.timeout_us * (1 - clock_error)):
         verdict.violate(
             "expiry not early",
             0,
-            f"session {life.session_id:#x} was refused by its own server at {life.refused_us} us; that heard of it at"
-            f" {heard_us} us, and it has {life.timeout_us} us",
+            f"session {session.session_id:#x} was refused by its own server at {session.refused_us} us; that heard of it at"
+            f" {heard_us} us, and it has {session.timeout_us} us",
         )
 
 
-def _wanted_more(life: ClientSession, upgrades: bool) -> bool:
+def _closed_or_upgraded(session: ClientSession, upgrades: bool) -> bool:
     """Return whether the client tried to close the session, or sent a request that upgrades it."""
-    calls = [call for channel in life.channels for call in channel.calls]
+    calls = [call for channel in session.channels for call in channel.calls]
     return any(call.opcode == Opcode.CLOSE_SESSION or (upgrades and _needs_owner(call.request)) for call in calls)
 
 
@@ -57,15 +57,15 @@ def check_local_sessions(history: RunHistory, clock_error: float, late_us: int, 
     for server_id, session_ids in history.left_local.items():
         since_us = max(history.calm_us, history.serving_us[server_id])
         for session_id in session_ids:
-            life = history.lives.get(session_id)
-            if life is None or life.silent_us < 0:
+            session = history.lives.get(session_id)
+            if session is None or session.silent_us < 0:
                 continue
             verdict.counts["expiry at last"] += 1
-            latest_us = max(life.silent_us, since_us) + int(life.timeout_us * (1 + clock_error)) + late_us
+            latest_us = max(session.silent_us, since_us) + int(session.timeout_us * (1 + clock_error)) + late_us
             if history.ended_us > latest_us:
                 verdict.violate(
                     "expiry at last",
                     0,
                     f"server {server_id} still knows session {session_id:#x} at {history.ended_us} us; its client was"
-                    f" last heard of at {life.silent_us} us",
+                    f" last heard of at {session.silent_us} us",
                 )

@@ -12,7 +12,7 @@ from typing import Final
 
 from tools.harness.checkers import reconfig as members_
 from tools.harness.checkers.comparison import SYSTEM_FAILURE, Comparison
-from tools.harness.checkers.expected_replies import NO_AUTH, ON_LOCAL_SESSION, answer_write, plan
+from tools.harness.checkers.expected_replies import NO_AUTH, ON_LOCAL_SESSION, expected_write_reply, plan
 from tools.harness.checkers.history import WRITES, Call, RunHistory
 from tools.harness.checkers.verdict import Verdict
 from zkstore.consensus import membership as memberships
@@ -38,12 +38,12 @@ from zkstore.protocol.records import CreateRequest, CreateTtlRequest
 
 SESSION_EXPIRED: Final = -112
 SESSION_MOVED: Final = -118
-_OF_THE_SESSION: Final = (SYSTEM_FAILURE, SESSION_EXPIRED, SESSION_MOVED)
+_SESSION_ERRORS: Final = (SYSTEM_FAILURE, SESSION_EXPIRED, SESSION_MOVED)
 _CONFIG: Final = b"/zookeeper/config"
 _NUMBER: Final = re.compile(rb"\d{10}|-\d{9,10}")
 _NUMBERS: Final = 1 << 32
 _LAST_NUMBER: Final = (1 << 31) - 1
-_FEW: Final = 1 << 20
+_WRAP_MARGIN: Final = 1 << 20
 """Within this distance of the last sequence number, numbers may restart at 0, as they do before protocol version 6."""
 
 
@@ -60,14 +60,14 @@ class Replay:
         self._tree = history.base
         self._comparison = Comparison(history, verdict)
         self.applied = self._comparison.applied
-        self._asked: dict[tuple[int, int], Call] = {}
+        self._requests: dict[tuple[int, int], Call] = {}
         self._owned: dict[int, set[bytes]] = {}
         self._owners: dict[bytes, int] = {}
         self._sequences: dict[tuple[bytes, int], int] = {}
         for channel in history.channels:
             for call in channel.calls:
                 if call.opcode in WRITES:
-                    self._asked[channel.session.session_id, call.xid] = call
+                    self._requests[channel.session.session_id, call.xid] = call
 
     def run(self) -> None:
         """Replay and check the whole history."""
@@ -128,11 +128,11 @@ class Replay:
         changes = self._changes_of(zxid, txn)
         if call is None:
             if txn.session_id == 0 and isinstance(txn, DeleteTxn):
-                self._judge_reaping(zxid, txn)
+                self._check_reaping(zxid, txn)
             for change in changes:
                 self._change(zxid, change)
         else:
-            self._judge(zxid, txn, call, changes)
+            self._check_txn(zxid, txn, call, changes)
         self._tree.zxid = zxid
 
     def _changes_of(self, zxid: int, txn: Txn) -> tuple[Change, ...]:
@@ -155,7 +155,7 @@ class Replay:
         if key in self.applied:
             verdict.violate("at most once", zxid, f"{txn!r} was applied at {self.applied[key][0]:#x} already")
         self.applied[key] = zxid, code
-        call = self._asked.get(key)
+        call = self._requests.get(key)
         if call is None:
             verdict.violate("at most once", zxid, f"no client requested {txn!r}")
             return None
@@ -169,19 +169,19 @@ class Replay:
                 verdict.violate("sessions", zxid, f"{call!r} was applied after the end of its session")
         return call
 
-    def _judge(self, zxid: int, txn: Txn, call: Call, changes: tuple[Change, ...]) -> None:
+    def _check_txn(self, zxid: int, txn: Txn, call: Call, changes: tuple[Change, ...]) -> None:
         """Compare a txn with the expected outcome of its request, and then apply it."""
         verdict = self._verdict
         rule = "multi" if call.opcode == Opcode.MULTI else "writes"
         verdict.counts["writes"] += 1
-        if isinstance(txn, ErrorTxn) and txn.code in _OF_THE_SESSION:
+        if isinstance(txn, ErrorTxn) and txn.code in _SESSION_ERRORS:
             verdict.seen[f"refused with {txn.code}"] += 1
             if txn.code == SESSION_EXPIRED and txn.session_id in self._tree.sessions:
                 verdict.violate("sessions", zxid, f"{call!r} was refused as expired while its session was alive")
             self._comparison.answers[call] = txn.code, b""
             return
         if call.opcode == Opcode.RECONFIG:
-            self._judge_reconfig(zxid, txn, call)
+            self._check_reconfig(zxid, txn, call)
             image = self._tree.records[_CONFIG]
             self._comparison.answers[call] = (
                 (txn.code, b"") if isinstance(txn, ErrorTxn) else (0, image[: records.image_end(image)])
@@ -201,9 +201,9 @@ class Replay:
         made = [self._change(zxid, change) for change in changes]
         self._count_sequences(zxid, call, changes)
         if planned.changes == changes:
-            self._comparison.answers[call] = answer_write(call, planned, made)
+            self._comparison.answers[call] = expected_write_reply(call, planned, made)
 
-    def _judge_reconfig(self, zxid: int, txn: Txn, call: Call) -> None:
+    def _check_reconfig(self, zxid: int, txn: Txn, call: Call) -> None:
         """Check that a reconfig, which is already applied, was authorized and produced the requested members."""
         verdict = self._verdict
         is_super = members_.IDENTITY in call.channel.identities
@@ -235,12 +235,12 @@ class Replay:
             family = parent, self._tree.stat(parent).czxid
             number = int(change.path.removeprefix(prefix)) % _NUMBERS
             before = self._sequences.get(family, -1)
-            begins_again = number < _FEW and _LAST_NUMBER - _FEW < before <= _LAST_NUMBER
+            begins_again = number < _WRAP_MARGIN and _LAST_NUMBER - _WRAP_MARGIN < before <= _LAST_NUMBER
             if number <= before and not begins_again:
                 self._verdict.violate("sequences", zxid, f"{call!r}: number {number} under {parent!r} is not new")
             self._sequences[family] = number
 
-    def _judge_reaping(self, zxid: int, txn: DeleteTxn) -> None:
+    def _check_reaping(self, zxid: int, txn: DeleteTxn) -> None:
         self._verdict.counts["writes"] += 1
         owner = self._tree.stored_owner(txn.path) if txn.path in self._tree.records else 0
         if owner != records.CONTAINER_OWNER and records.ttl_ms_of(owner) is None:

@@ -16,7 +16,7 @@ from zkstore.model.watches import EventType, WatchKind
 from zkstore.protocol.records import SetWatches2
 
 
-class Watcher:
+class WatchModel:
     """One connection's watches, and the events that it must receive next, as (zxid, type, path).
 
     If an ACL hides a one-shot watch's event, the watch fires no more, but checkWatches must still find it.

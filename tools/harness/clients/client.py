@@ -114,9 +114,9 @@ _LENGTH: Final = Struct(">i")
 _REPLY: Final = Struct(">iqi")
 _REQUEST: Final = Struct(">iii")
 _CONNECT_TIMEOUT_US: Final = 1_500_000
-_AWAY_US_MAX: Final = 400_000
-_HURRY_US_MAX: Final = 2_000
-_LOYALTY: Final = 0.7
+_RECONNECT_US_MAX: Final = 400_000
+_FAST_RECONNECT_US_MAX: Final = 2_000
+_SAME_SERVER_PROBABILITY: Final = 0.7
 _ROUNDS_PER_TIMEOUT: Final = 6  # timer checks per session timeout
 
 
@@ -147,7 +147,7 @@ class ClientWorld(Protocol):
     def now_us(self) -> int:
         """The true time."""
 
-    def connect(self, server_id: int, ear: Ear) -> Transport:
+    def connect(self, server_id: int, handler: Ear) -> Transport:
         """Start connecting to a server's client port."""
 
     def call_at(self, time_us: int, action: Callable[[], None]) -> None:
@@ -240,7 +240,7 @@ class CheckedClient:
         self._is_loyal = is_loyal
         self._servers = list(servers)
         random.shuffle(self._servers)
-        self._user = user
+        self._listener = user
         self._timeout_ms = timeout_ms
         self._credential = credential
         self._identities = () if credential is None else (Identity("digest", acls.digest_id(credential)),)
@@ -254,7 +254,7 @@ class CheckedClient:
         self._channel: Channel | None = None
         self._pending: deque[Call] = deque()
         self._pings: deque[Call] = deque()
-        self._greeted_us = self._sent_us = self._received_us = 0
+        self._connect_sent_us = self._sent_us = self._received_us = 0
         self._watches = ClientWatches()
         self._restoring: Call | None = None
 
@@ -272,7 +272,7 @@ class CheckedClient:
 
     def start(self) -> None:
         """Start connecting."""
-        self._greet()
+        self._connect()
         self._arm()
 
     def request(self, opcode: int, record: RequestRecord | None) -> Call:
@@ -300,16 +300,16 @@ class CheckedClient:
 
     # --- connections ------------------------------------------------------------------------------
 
-    def _greet(self) -> None:
+    def _connect(self) -> None:
         """Connect to the next server."""
         if self.state != ClientState.AWAY:
             return
-        if self._is_loyal and self.session_id and self._random.random() < _LOYALTY:
+        if self._is_loyal and self.session_id and self._random.random() < _SAME_SERVER_PROBABILITY:
             self._servers.insert(0, self._servers.pop())
         server_id = self._servers.pop(0)
         self._servers.append(server_id)
         self.state = ClientState.GREETING
-        self._greeted_us = self._received_us = self._sent_us = self._world.now_us
+        self._connect_sent_us = self._received_us = self._sent_us = self._world.now_us
         if not self.session_id:
             self._history.session_asked()
         link = self._link = FrameLink(self)
@@ -319,14 +319,14 @@ class CheckedClient:
 
     def leave(self) -> None:
         """Drop the connection, and reconnect after a random delay."""
-        was_at_work = self.state == ClientState.AT_WORK
+        was_connected = self.state == ClientState.AT_WORK
         self._drop()
         self.state = ClientState.AWAY
         # A short delay makes it likely to reach a server that lags behind the previous one.
-        away_us = self._random.choice((_HURRY_US_MAX, _AWAY_US_MAX))
-        self._world.call_at(self._world.now_us + self._random.randrange(100, away_us), self._greet)
-        if was_at_work:
-            self._user.lost()
+        away_us = self._random.choice((_FAST_RECONNECT_US_MAX, _RECONNECT_US_MAX))
+        self._world.call_at(self._world.now_us + self._random.randrange(100, away_us), self._connect)
+        if was_connected:
+            self._listener.lost()
 
     def _drop(self) -> None:
         link, self._link = self._link, None
@@ -341,14 +341,14 @@ class CheckedClient:
         self._pings.clear()
 
     def _arm(self) -> None:
-        self._world.call_at(self._world.now_us + self._timeout_us // _ROUNDS_PER_TIMEOUT, self._look_at_clock)
+        self._world.call_at(self._world.now_us + self._timeout_us // _ROUNDS_PER_TIMEOUT, self._check_timers)
 
-    def _look_at_clock(self) -> None:
+    def _check_timers(self) -> None:
         """Ping after a third of the timeout without a request, and reconnect after two thirds without a reply."""
         if self.state == ClientState.GONE:
             return
         now_us = self._world.now_us
-        if self.state == ClientState.GREETING and now_us - self._greeted_us > _CONNECT_TIMEOUT_US:
+        if self.state == ClientState.GREETING and now_us - self._connect_sent_us > _CONNECT_TIMEOUT_US:
             self.leave()
         elif self.state == ClientState.AT_WORK:
             if now_us - self._received_us > self._timeout_us * 2 // 3:
@@ -375,26 +375,26 @@ class CheckedClient:
         self._received_us = self._world.now_us
         try:
             if self.state == ClientState.GREETING:
-                self._take_welcome(ConnectResponse.decode(Reader(frame)))
+                self._handle_connect_response(ConnectResponse.decode(Reader(frame)))
                 return
             reader = Reader(frame)
             xid, zxid, code = _REPLY.unpack(reader.fixed(_REPLY.size))
             if xid == XID_NOTIFICATION:
-                self._take_event(zxid, WatcherEvent.decode(reader))
+                self._handle_event(zxid, WatcherEvent.decode(reader))
             elif xid == XID_PING:
-                self._take_answer(self._pings, xid, zxid, code, b"")
+                self._handle_reply(self._pings, xid, zxid, code, b"")
             elif xid != XID_AUTH:
-                self._take_answer(self._pending, xid, zxid, code, frame[16:])
+                self._handle_reply(self._pending, xid, zxid, code, frame[16:])
             elif code:
-                self._complain(f"an auth packet was answered with {code}")
+                self._violate(f"an auth packet was answered with {code}")
         except ProtocolError as error:
-            self._complain(f"{frame[:64]!r}: {error}")
+            self._violate(f"{frame[:64]!r}: {error}")
 
-    def _complain(self, text: str) -> None:
+    def _violate(self, text: str) -> None:
         self._history.complain("answer order", self.last_zxid, f"{self._channel!r}: {text}")
         self.leave()
 
-    def _take_welcome(self, response: ConnectResponse) -> None:
+    def _handle_connect_response(self, response: ConnectResponse) -> None:
         now_us = self._world.now_us
         if response.timeout_ms == 0:
             self._history.refused(self.session_id, now_us, self._servers[-1])
@@ -405,7 +405,7 @@ class CheckedClient:
         self.session_id, self._password = response.session_id, password
         self._timeout_us = response.timeout_ms * 1000
         self._channel = self._history.welcomed(
-            self.session_id, self._timeout_us, self._password, self._servers[-1], self._greeted_us, now_us
+            self.session_id, self._timeout_us, self._password, self._servers[-1], self._connect_sent_us, now_us
         )
         self.state = ClientState.AT_WORK
         if self._credential is not None:
@@ -413,17 +413,17 @@ class CheckedClient:
             self._send(XID_AUTH, Opcode.AUTH, AuthPacket(0, "digest", self._credential).encode())
         if self._watches:
             self._restoring = self.request(Opcode.SET_WATCHES2, self._watches.restoring(self.last_zxid))
-        self._user.connected()
+        self._listener.connected()
 
     def _end(self) -> None:
         self._drop()
         self.state = ClientState.GONE
-        self._user.expired()
+        self._listener.expired()
 
-    def _take_answer(self, queue: deque[Call], xid: int, zxid: int, code: int, body: bytes) -> None:
+    def _handle_reply(self, queue: deque[Call], xid: int, zxid: int, code: int, body: bytes) -> None:
         self._history.counts["answer order"] += 1
         if not queue or queue[0].xid != xid:
-            self._complain(f"an answer to {xid}, expected was one to {queue[0] if queue else 'nothing'}")
+            self._violate(f"an answer to {xid}, expected was one to {queue[0] if queue else 'nothing'}")
             return
         call = queue.popleft()
         self._history.answered(call, zxid, code, body, self._world.now_us)
@@ -435,11 +435,11 @@ class CheckedClient:
             self._history.silenced(self.session_id, self._world.now_us)
             self._end()
         elif call is not self._restoring:
-            self._user.answered(call)
+            self._listener.answered(call)
 
-    def _take_event(self, zxid: int, event: WatcherEvent) -> None:
+    def _handle_event(self, zxid: int, event: WatcherEvent) -> None:
         if self._channel is None or event.path is None:
             return
         self._history.told(self._channel, zxid, event.type, event.path, self._world.now_us)
         self._watches.fired(event.type, event.path)
-        self._user.told(event.type, event.path)
+        self._listener.told(event.type, event.path)

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Final
 
-from tools.harness.clients.recipes import Ask, Recipe, ask_path, create, delete, multi, set_data
+from tools.harness.clients.recipes import Recipe, Request, create, delete, multi, path_request, set_data
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.protocol.history import HISTORY, HistoryRequest, Kind
@@ -39,15 +39,15 @@ def _path(random: Random) -> bytes:
     return _ROOT + b"".join([b"/%c" % random.choice(b"ab") for _ in range(depth)])
 
 
-def _change(random: Random) -> Ask:
+def _change(random: Random) -> Request:
     path, acl = _path(random), random.choice(_ACLS)
     return random.choice(
         (
             create(path, random.randbytes(6), acl=acl),
             create(path, random.randbytes(6), random.choice((0, CreateMode.EPHEMERAL)), acl=acl),
             set_data(path, random.randbytes(6)),
-            Ask(Opcode.SET_ACL, SetAclRequest(path, acl, -1)),
-            Ask(Opcode.SET_ACL, SetAclRequest(random.choice((path, _ROOT)), acl, -1)),
+            Request(Opcode.SET_ACL, SetAclRequest(path, acl, -1)),
+            Request(Opcode.SET_ACL, SetAclRequest(random.choice((path, _ROOT)), acl, -1)),
             delete(path),
             delete(path),
             multi(delete(path), create(path, random.randbytes(6), acl=acl)),
@@ -55,7 +55,7 @@ def _change(random: Random) -> Ask:
     )
 
 
-def _question(random: Random, moments: Sequence[int]) -> Ask:
+def _history_request(random: Random, moments: Sequence[int]) -> Request:
     zxid = random.choice(moments)
     zxid -= min(random.randrange(_BACK_MAX), max((zxid & _COUNTER) - 1, 0))
     kind, path = random.choice(_KINDS), random.choice((_path(random), _path(random), _ROOT, b"/"))
@@ -64,20 +64,20 @@ def _question(random: Random, moments: Sequence[int]) -> Ask:
         after = random.choice((None, None, b"a"))
     elif kind == Kind.SLICE:
         after = random.choice((None, _path(random), _ROOT, b"/q"))
-    return Ask(HISTORY, HistoryRequest(kind, zxid, path, after))
+    return Request(HISTORY, HistoryRequest(kind, zxid, path, after))
 
 
-def look_back(random: Random, moments: Sequence[int], *, only_looks: bool) -> Recipe:
+def read_history(random: Random, moments: Sequence[int], *, only_looks: bool) -> Recipe:
     """Pipeline changes and history reads, so that a znode may become unreadable before the reply.
 
     `moments` are zxids that the client has seen, oldest first.
     """
     if not moments:
-        yield (ask_path(Opcode.SYNC, b"/"),)
+        yield (path_request(Opcode.SYNC, b"/"),)
         return
     if not only_looks:
         yield (create(_ROOT), *(_change(random) for _ in range(random.randrange(1, 5))))
     yield tuple(
-        _change(random) if not only_looks and random.random() < 0.3 else _question(random, moments)
+        _change(random) if not only_looks and random.random() < 0.3 else _history_request(random, moments)
         for _ in range(random.randrange(1, 6))
     )

@@ -34,7 +34,7 @@ from zkstore.protocol.records import (
 )
 
 
-class Ask(NamedTuple):
+class Request(NamedTuple):
     """A request for the client to send."""
 
     opcode: int
@@ -47,13 +47,13 @@ class Wait(NamedTuple):
     us: int
 
 
-class Await(NamedTuple):
+class WaitForEvent(NamedTuple):
     """A step that waits for a watch event, for at most `us` microseconds."""
 
     us: int
 
 
-Step = tuple[Ask, ...] | Wait | Await
+Step = tuple[Request, ...] | Wait | WaitForEvent
 Recipe = Generator[Step, list[Call], None]
 """A recipe yields a batch of requests and receives all their replies, or yields a wait and receives an empty list."""
 
@@ -69,39 +69,41 @@ _SECOND_US: Final = 1_000_000
 # --- requests -------------------------------------------------------------------------------------
 
 
-def create(path: bytes, data: bytes = b"", flags: int = 0, acl: AclList = OPEN_ACL, opcode: int = Opcode.CREATE) -> Ask:
+def create(
+    path: bytes, data: bytes = b"", flags: int = 0, acl: AclList = OPEN_ACL, opcode: int = Opcode.CREATE
+) -> Request:
     """Build a create, create2 or createContainer."""
-    return Ask(opcode, CreateRequest(path, data, acl, flags))
+    return Request(opcode, CreateRequest(path, data, acl, flags))
 
 
-def delete(path: bytes, version: int = -1) -> Ask:
+def delete(path: bytes, version: int = -1) -> Request:
     """Build a delete."""
-    return Ask(Opcode.DELETE, DeleteRequest(path, version))
+    return Request(Opcode.DELETE, DeleteRequest(path, version))
 
 
-def set_data(path: bytes, data: bytes, version: int = -1) -> Ask:
+def set_data(path: bytes, data: bytes, version: int = -1) -> Request:
     """Build a setData."""
-    return Ask(Opcode.SET_DATA, SetDataRequest(path, data, version))
+    return Request(Opcode.SET_DATA, SetDataRequest(path, data, version))
 
 
-def get(opcode: int, path: bytes, watch: bool = False) -> Ask:
+def get(opcode: int, path: bytes, watch: bool = False) -> Request:
     """Build an exists, getData, getChildren or getChildren2."""
-    return Ask(opcode, PathWatchRequest(path, watch))
+    return Request(opcode, PathWatchRequest(path, watch))
 
 
-def ask_path(opcode: int, path: bytes) -> Ask:
+def path_request(opcode: int, path: bytes) -> Request:
     """Build a sync, getACL, getEphemerals or getAllChildrenNumber."""
-    return Ask(opcode, PathRequest(path))
+    return Request(opcode, PathRequest(path))
 
 
-def multi(*asks: Ask) -> Ask:
+def multi(*requests: Request) -> Request:
     """Build a multi from these operations."""
-    return Ask(Opcode.MULTI, MultiRequest(tuple([Op(opcode, record) for opcode, record in asks])))  # type: ignore[arg-type]
+    return Request(Opcode.MULTI, MultiRequest(tuple([Op(opcode, record) for opcode, record in requests])))  # type: ignore[arg-type]
 
 
-def check(path: bytes, version: int) -> Ask:
+def check(path: bytes, version: int) -> Request:
     """Build a check, for use in a multi."""
-    return Ask(Opcode.CHECK, CheckVersionRequest(path, version))
+    return Request(Opcode.CHECK, CheckVersionRequest(path, version))
 
 
 # --- replies --------------------------------------------------------------------------------------
@@ -173,7 +175,7 @@ def lock(random: Random) -> Recipe:
             break
         (before,) = yield (get(Opcode.EXISTS, names[place - 1], True),)
         if not before.code:
-            yield Await(_SECOND_US // 2)
+            yield WaitForEvent(_SECOND_US // 2)
     yield (delete(path),)
 
 
@@ -198,7 +200,7 @@ def membership(random: Random) -> Recipe:
     path = b"/members/%d" % random.randrange(3 * _KEYS)
     yield (
         create(path, b"here", CreateMode.EPHEMERAL, opcode=Opcode.CREATE2),
-        ask_path(Opcode.GET_EPHEMERALS, b"/members"),
+        path_request(Opcode.GET_EPHEMERALS, b"/members"),
         get(Opcode.GET_CHILDREN, b"/members", True),
     )
     yield Wait(random.randrange(_SECOND_US // 5))
@@ -212,30 +214,30 @@ def churn(random: Random) -> Recipe:
     yield tuple(
         create(b"/members/s%d" % random.randrange(100), b"", CreateMode.EPHEMERAL) for _ in range(random.randrange(4))
     )
-    yield (Ask(Opcode.CLOSE_SESSION, None),)
+    yield (Request(Opcode.CLOSE_SESSION, None),)
 
 
 def watching(random: Random) -> Recipe:
     """Set, check and remove watches of all kinds, and wait for an event."""
-    asks = []
+    requests = []
     for _ in range(random.randrange(1, 5)):
         path = _tree_path(random)
-        asks.append(
+        requests.append(
             random.choice(
                 (
                     get(Opcode.EXISTS, path, True),
                     get(Opcode.GET_DATA, path, True),
                     get(Opcode.GET_CHILDREN, path, True),
                     get(Opcode.GET_CHILDREN2, path, True),
-                    Ask(Opcode.ADD_WATCH, AddWatchRequest(path, AddWatchMode.PERSISTENT)),
-                    Ask(Opcode.ADD_WATCH, AddWatchRequest(path, AddWatchMode.PERSISTENT_RECURSIVE)),
-                    Ask(Opcode.CHECK_WATCHES, RemoveWatchesRequest(path, random.choice(list(WatchKind)))),
-                    Ask(Opcode.REMOVE_WATCHES, RemoveWatchesRequest(path, random.choice(list(WatchKind)))),
+                    Request(Opcode.ADD_WATCH, AddWatchRequest(path, AddWatchMode.PERSISTENT)),
+                    Request(Opcode.ADD_WATCH, AddWatchRequest(path, AddWatchMode.PERSISTENT_RECURSIVE)),
+                    Request(Opcode.CHECK_WATCHES, RemoveWatchesRequest(path, random.choice(list(WatchKind)))),
+                    Request(Opcode.REMOVE_WATCHES, RemoveWatchesRequest(path, random.choice(list(WatchKind)))),
                 )
             )
         )
-    yield tuple(asks)
-    yield Await(_SECOND_US // 5)
+    yield tuple(requests)
+    yield WaitForEvent(_SECOND_US // 5)
 
 
 def _tree_path(random: Random) -> bytes:
@@ -243,7 +245,7 @@ def _tree_path(random: Random) -> bytes:
     return b"/tree" + b"".join([b"/%c" % random.choice(b"ab") for _ in range(depth)])
 
 
-def _change(random: Random) -> Ask:
+def _change(random: Random) -> Request:
     path = _tree_path(random)
     flags = random.choice((0, 0, 0, CreateMode.EPHEMERAL, CreateMode.PERSISTENT_SEQUENTIAL))
     return random.choice(
@@ -256,7 +258,7 @@ def _change(random: Random) -> Ask:
     )
 
 
-def _harmless_change(random: Random) -> Ask:
+def _harmless_change(random: Random) -> Request:
     return random.choice(
         (
             create(b"/members/m-", b"", CreateMode.EPHEMERAL_SEQUENTIAL, opcode=Opcode.CREATE2),
@@ -266,7 +268,7 @@ def _harmless_change(random: Random) -> Ask:
     )
 
 
-def _look(random: Random) -> Ask:
+def _random_read(random: Random) -> Request:
     path = _tree_path(random)
     return random.choice(
         (
@@ -274,23 +276,23 @@ def _look(random: Random) -> Ask:
             get(Opcode.GET_DATA, path),
             get(Opcode.GET_CHILDREN, path),
             get(Opcode.GET_CHILDREN2, path),
-            ask_path(Opcode.GET_ACL, path),
-            ask_path(Opcode.GET_ALL_CHILDREN_NUMBER, path),
-            Ask(Opcode.MULTI_READ, MultiRequest((Op(Opcode.GET_DATA, PathWatchRequest(path, False)),) * 2)),
+            path_request(Opcode.GET_ACL, path),
+            path_request(Opcode.GET_ALL_CHILDREN_NUMBER, path),
+            Request(Opcode.MULTI_READ, MultiRequest((Op(Opcode.GET_DATA, PathWatchRequest(path, False)),) * 2)),
         )
     )
 
 
-def several(random: Random) -> Recipe:
+def random_multi(random: Random) -> Recipe:
     """Send a multi of random changes to a small tree. Many of them fail."""
     change = random.choice((_change, _harmless_change))
     changes = [change(random) for _ in range(random.randrange(1, 6))]
     if random.random() < 0.3:
         changes.insert(random.randrange(len(changes) + 1), check(_tree_path(random), random.choice((-1, 0))))
-    yield (multi(*changes), _look(random))
+    yield (multi(*changes), _random_read(random))
 
 
-def clear_away(random: Random) -> Recipe:
+def delete_subtree(random: Random) -> Recipe:
     """Delete a znode's children, and then the znode."""
     path = random.choice((b"/tree", b"/tree/a", b"/tree/b", b"/tree/a/a", b"/tree/b/b"))
     (listed,) = yield (get(Opcode.GET_CHILDREN2, path),)
@@ -300,13 +302,15 @@ def clear_away(random: Random) -> Recipe:
 
 def pipelined(random: Random) -> Recipe:
     """Pipeline a burst of random reads and writes."""
-    yield tuple(_change(random) if random.random() < 0.5 else _look(random) for _ in range(random.randrange(2, 15)))
+    yield tuple(
+        _change(random) if random.random() < 0.5 else _random_read(random) for _ in range(random.randrange(2, 15))
+    )
 
 
 def sync_then_read(random: Random) -> Recipe:
     """Sync and read. The read must reflect every write that any client has seen."""
     path = _key(random, b"/config")
-    yield (ask_path(Opcode.SYNC, path), get(Opcode.GET_DATA, path))
+    yield (path_request(Opcode.SYNC, path), get(Opcode.GET_DATA, path))
 
 
 def big_values(random: Random) -> Recipe:
@@ -320,7 +324,7 @@ def big_values(random: Random) -> Recipe:
     yield (get(Opcode.GET_DATA, path),)
 
 
-def guarded(random: Random) -> Recipe:
+def restricted_acls(random: Random) -> Recipe:
     """Work on znodes with restrictive ACLs."""
     path = _key(random, b"/vault")
     acl = random.choice(
@@ -333,8 +337,8 @@ def guarded(random: Random) -> Recipe:
     )
     yield (
         create(path, b"secret", acl=acl),
-        Ask(Opcode.SET_ACL, SetAclRequest(path, acl, random.choice((-1, -1, 0, 1)))),
-        ask_path(Opcode.GET_ACL, path),
+        Request(Opcode.SET_ACL, SetAclRequest(path, acl, random.choice((-1, -1, 0, 1)))),
+        path_request(Opcode.GET_ACL, path),
         get(Opcode.GET_DATA, path, True),
         set_data(path, random.randbytes(4)),
         create(path + b"/below"),
@@ -344,26 +348,26 @@ def guarded(random: Random) -> Recipe:
         yield (delete(path),)
 
 
-def prying(random: Random, moments: Sequence[int]) -> Recipe:
+def probe_unreadable_znode(random: Random, moments: Sequence[int]) -> Recipe:
     """Try to learn about an unreadable znode through setWatches, checkWatches and child counts."""
     path = _key(random, b"/vault")
     acl = (Acl(acls.ALL & ~acls.READ, "world", "anyone"), Acl(acls.READ, "digest", acls.digest_id(b"bob:b")))
-    yield (create(path, b"secret", acl=acl), Ask(Opcode.SET_ACL, SetAclRequest(path, acl, -1)))
+    yield (create(path, b"secret", acl=acl), Request(Opcode.SET_ACL, SetAclRequest(path, acl, -1)))
     lists = [(path,) if random.random() < chance else () for chance in (0.7, 0.3, 0.7, 0.1, 0.1)]
-    look = Ask(Opcode.CHECK_WATCHES, RemoveWatchesRequest(path, random.choice(list(WatchKind))))
-    yield (Ask(Opcode.SET_WATCHES2, SetWatches2(random.choice((0, *moments[-3:])), *lists)), look)
+    look = Request(Opcode.CHECK_WATCHES, RemoveWatchesRequest(path, random.choice(list(WatchKind))))
+    yield (Request(Opcode.SET_WATCHES2, SetWatches2(random.choice((0, *moments[-3:])), *lists)), look)
     yield (set_data(path, random.randbytes(4)), create(path + b"/below"), look)
-    yield (ask_path(Opcode.GET_ALL_CHILDREN_NUMBER, random.choice((b"/", b"/vault"))), delete(path + b"/below"))
-    yield (Ask(Opcode.REMOVE_WATCHES, RemoveWatchesRequest(path, WatchKind.ANY)),)
+    yield (path_request(Opcode.GET_ALL_CHILDREN_NUMBER, random.choice((b"/", b"/vault"))), delete(path + b"/below"))
+    yield (Request(Opcode.REMOVE_WATCHES, RemoveWatchesRequest(path, WatchKind.ANY)),)
 
 
-def short_lived(random: Random) -> Recipe:
+def containers_and_ttls(random: Random) -> Recipe:
     """Create container and TTL znodes, which the leader later deletes."""
     container = b"/tree/box%d" % random.randrange(3)
     yield (
         create(container, b"", CreateMode.CONTAINER, opcode=Opcode.CREATE_CONTAINER),
         create(container + b"/c-", b"", CreateMode.PERSISTENT_SEQUENTIAL),
-        Ask(Opcode.CREATE_TTL, CreateTtlRequest(b"/tree/ttl-", b"", OPEN_ACL, CreateMode.TTL_SEQUENTIAL, 3_000)),
+        Request(Opcode.CREATE_TTL, CreateTtlRequest(b"/tree/ttl-", b"", OPEN_ACL, CreateMode.TTL_SEQUENTIAL, 3_000)),
         get(Opcode.GET_CHILDREN, container),
     )
     (listed,) = yield (get(Opcode.GET_CHILDREN, container),)
@@ -371,11 +375,11 @@ def short_lived(random: Random) -> Recipe:
         yield tuple(delete(container + b"/" + name) for name in _names(listed)[:4])
 
 
-def membership_of_servers(random: Random) -> Recipe:
+def unauthorized_reconfig(random: Random) -> Recipe:
     """Read the membership, and request a reconfig that this client is not authorized for."""
     yield (
         get(Opcode.GET_DATA, b"/zookeeper/config", random.random() < 0.5),
-        Ask(Opcode.RECONFIG, ReconfigRequest(None, "1", None, random.choice((-1, 1)))),
+        Request(Opcode.RECONFIG, ReconfigRequest(None, "1", None, random.choice((-1, 1)))),
     )
 
 
@@ -387,13 +391,13 @@ RECIPES: Final[tuple[tuple[Callable[[Random], Recipe], int], ...]] = (
     (membership, 6),
     (churn, 3),
     (watching, 14),
-    (several, 12),
-    (clear_away, 5),
+    (random_multi, 12),
+    (delete_subtree, 5),
     (pipelined, 8),
     (sync_then_read, 14),
     (big_values, 3),
-    (guarded, 6),
-    (short_lived, 3),
-    (membership_of_servers, 1),
+    (restricted_acls, 6),
+    (containers_and_ttls, 3),
+    (unauthorized_reconfig, 1),
 )
 """Each recipe with its relative weight."""

@@ -12,7 +12,7 @@ from random import Random
 from typing import Final
 
 from tools.harness.checkers import reconfig as members_
-from tools.harness.clients.recipes import Ask, Recipe, Wait, get
+from tools.harness.clients.recipes import Recipe, Request, Wait, get
 from zkstore.consensus import membership as memberships
 from zkstore.consensus.membership import Membership
 from zkstore.protocol.jute import Reader
@@ -51,15 +51,15 @@ def operate(servers: Sequence[int], random: Random) -> Recipe:
     if text:
         members = memberships.parse(text)
         version = random.choice((-1, -1, members.version, 1))
-        yield (Ask(Opcode.RECONFIG, _change(members, servers, version, random)),)
+        yield (Request(Opcode.RECONFIG, _change(members, servers, version, random)),)
 
 
 def _change(members: Membership, servers: Sequence[int], version: int, random: Random) -> ReconfigRequest:
     if members.groups or random.random() < 0.1:
         return ReconfigRequest(None, None, regrouped(members, random), version)
-    strangers = [server_id for server_id in servers if server_id not in members.by_id]
-    if strangers and random.random() < 0.6:
-        return _joining(random.choice(strangers), random.random() < 0.4, version)
+    non_members = [server_id for server_id in servers if server_id not in members.by_id]
+    if non_members and random.random() < 0.6:
+        return _joining(random.choice(non_members), random.random() < 0.4, version)
     if members.observers and random.random() < 0.6:
         return _joining(random.choice(sorted(members.observers)), True, version)
     chosen = random.choice(sorted(members.by_id))

@@ -19,14 +19,14 @@ from tools.harness.clients.recipes import (
     CREDENTIALS,
     RECIPES,
     ROOTS,
-    Await,
     Recipe,
     Step,
     Wait,
-    ask_path,
+    WaitForEvent,
     big_values,
     create,
-    prying,
+    path_request,
+    probe_unreadable_znode,
     sync_then_read,
 )
 from zkstore.protocol.opcodes import Opcode
@@ -38,8 +38,8 @@ _NEW_SESSION_US_MAX: Final = 2_000_000
 _CHOICES: Final = [recipe for recipe, _ in RECIPES]
 _IDLE: Final = 15
 _IDLE_ACTORS: Final = (1, 2)
-_MOMENTS_KEPT: Final = 200
-_PRYING: Final = 0.3
+_ZXIDS_KEPT: Final = 200
+_PROBE_PROBABILITY: Final = 0.3
 _EMPHASIS: Final = (0, 1, 1, 5)
 
 
@@ -72,7 +72,7 @@ class Actor:
         self._weights = weights
         self._is_loyal = is_loyal
         self._recipe: Recipe | None = None
-        self._answers: list[Call] = []
+        self._replies: list[Call] = []
         self._due = 0
         self._awaits = False
         self._turn = 0
@@ -104,11 +104,11 @@ class Actor:
         if not self.client.is_at_work:
             return False
         self._abandon()
-        self._go(self._farewell())
+        self._go(self._final_read())
         return True
 
-    def _farewell(self) -> Recipe:
-        yield (ask_path(Opcode.SYNC, b"/"), ask_path(Opcode.GET_ALL_CHILDREN_NUMBER, b"/"))
+    def _final_read(self) -> Recipe:
+        yield (path_request(Opcode.SYNC, b"/"), path_request(Opcode.GET_ALL_CHILDREN_NUMBER, b"/"))
 
     # --- client callbacks -----------------------------------------------------------------------------
 
@@ -121,9 +121,9 @@ class Actor:
         """Resume the recipe once all its replies have arrived."""
         if self._recipe is None:
             return
-        self._answers.append(call)
-        if len(self._answers) == self._due:
-            replies, self._answers = self._answers, []
+        self._replies.append(call)
+        if len(self._replies) == self._due:
+            replies, self._replies = self._replies, []
             self._advance(replies)
 
     def told(self, event_type: int, path: bytes) -> None:
@@ -152,7 +152,7 @@ class Actor:
     def _abandon(self) -> None:
         self._turn += 1
         self._awaits = False
-        self._answers = []
+        self._replies = []
         recipe, self._recipe = self._recipe, None
         if recipe is not None:
             recipe.close()
@@ -207,7 +207,7 @@ class Actor:
     def _take(self, step: Step) -> None:
         if isinstance(step, Wait):
             self._later(step.us)
-        elif isinstance(step, Await):
+        elif isinstance(step, WaitForEvent):
             self._later(step.us)
             self._awaits = True
         elif not step:
@@ -218,21 +218,21 @@ class Actor:
                 self.client.request(opcode, record)
 
 
-class Founder(Actor):
+class RootCreator(Actor):
     """An actor that first creates the recipes' root znodes, retrying until they exist."""
 
-    _has_founded = False
+    _has_created_roots = False
 
     def connected(self) -> None:
         """Create the roots before running any recipe."""
         super().connected()
-        if not self._has_founded:
+        if not self._has_created_roots:
             self._abandon()
-            self._go(self._found())
+            self._go(self._create_roots())
 
-    def _found(self) -> Recipe:
+    def _create_roots(self) -> Recipe:
         done = yield tuple(create(root) for root in ROOTS)
-        self._has_founded = {call.code for call in done} <= {0, NODE_EXISTS}
+        self._has_created_roots = {call.code for call in done} <= {0, NODE_EXISTS}
 
 
 class Operator(Actor):
@@ -242,25 +242,25 @@ class Operator(Actor):
         return reconfig.operate(self._servers, self._random)
 
 
-class Historian(Actor):
+class HistoryProber(Actor):
     """An actor that tries to read what ACLs hide from it: past versions of znodes, and the changes since."""
 
     def __init__(self, *arguments: Any, **settings: Any) -> None:
-        self._moments: list[int] = []
+        self._zxids: list[int] = []
         self._is_super = settings["credential"] == reconfig.CREDENTIAL
         super().__init__(*arguments, **settings)
 
     def answered(self, call: Call) -> None:
         """Remember the reply's zxid as a target for history reads."""
         if call.zxid > 0:
-            self._moments.append(call.zxid)
-            del self._moments[:-_MOMENTS_KEPT]
+            self._zxids.append(call.zxid)
+            del self._zxids[:-_ZXIDS_KEPT]
         super().answered(call)
 
     def _choose(self) -> Recipe:
-        if not self._is_super and self._random.random() < _PRYING:
-            return prying(self._random, self._moments)
-        return history_reads.look_back(self._random, self._moments, only_looks=self._is_super)
+        if not self._is_super and self._random.random() < _PROBE_PROBABILITY:
+            return probe_unreadable_znode(self._random, self._zxids)
+        return history_reads.read_history(self._random, self._zxids, only_looks=self._is_super)
 
 
 class Workload:
@@ -298,7 +298,7 @@ class Workload:
         idle = [weight * (recipe is sync_then_read) for recipe, weight in RECIPES]
         rarely = list(accumulate(idle))
         self.actors = [
-            (Founder if number == 0 else Actor)(
+            (RootCreator if number == 0 else Actor)(
                 world,
                 history,
                 Random(random.getrandbits(64)),
@@ -328,7 +328,7 @@ class Workload:
 
         for _ in range(historians):
             self.actors.append(
-                Historian(
+                HistoryProber(
                     world,
                     history,
                     Random(random.getrandbits(64)),

@@ -54,7 +54,7 @@ _RECORDS: Final[dict[int, Callable[[Reader], Request]]] = {
 _SEQUENTIAL: Final = (CreateMode.PERSISTENT_SEQUENTIAL, CreateMode.EPHEMERAL_SEQUENTIAL, CreateMode.TTL_SEQUENTIAL)
 
 
-class Asking(NamedTuple):
+class Requester(NamedTuple):
     """A request's session, and the identities that its client has authenticated as."""
 
     session_id: int
@@ -115,15 +115,15 @@ class Ensemble(Server):
                 elif identities is None:
                     raise MarshallingError
                 else:
-                    asking = Asking(session_id, tuple(Identity(*each) for each in identities))
-                    kind, record = self._write(asking, opcode, Reader(body))
+                    requester = Requester(session_id, tuple(Identity(*each) for each in identities))
+                    kind, record = self._write(requester, opcode, Reader(body))
         except RequestError as error:
             kind, record = written.ERROR, written.i32(error.code)
         self.append(kind, record, session_id, cxid)
 
-    def _write(self, asking: Asking, opcode: int, reader: Reader) -> tuple[int, bytes]:
+    def _write(self, requester: Requester, opcode: int, reader: Reader) -> tuple[int, bytes]:
         if opcode != Opcode.MULTI:
-            return self._part(asking, opcode, _RECORDS[opcode](reader))
+            return self._part(requester, opcode, _RECORDS[opcode](reader))
         parts: list[tuple[int, bytes]] = []
         has_failed = False
         self.trees.append(copied(self.trees[-1]))  # each operation sees the effects of the earlier ones
@@ -132,21 +132,21 @@ class Ensemble(Server):
                 parts.append((written.ERROR, written.i32(-2)))
                 continue
             try:
-                part = self._part(asking, op.opcode, op.request)
+                part = self._part(requester, op.opcode, op.request)
             except RequestError as error:
                 part, has_failed = (written.ERROR, written.i32(error.code)), True
             else:
-                bare = written.body(self.zxid + 1, *part, session_id=asking.session_id)
+                bare = written.body(self.zxid + 1, *part, session_id=requester.session_id)
                 txns.apply(self.trees[-1], txns.header_of(bare), bare)
             parts.append(part)
         self.trees.pop()
         return written.MULTI, written.multi(*parts)
 
-    def _part(self, asking: Asking, opcode: int, request: Request) -> tuple[int, bytes]:
+    def _part(self, requester: Requester, opcode: int, request: Request) -> tuple[int, bytes]:
         """Return the type and record of one operation's txn. Raise RequestError if it fails."""
         path = (request.path or b"").decode()
         if isinstance(request, CreateRequest | CreateTtlRequest):
-            return self._created(asking, opcode, request, path)
+            return self._created(requester, opcode, request, path)
         stat = self._stat_of(path)
         if isinstance(request, CheckVersionRequest):
             _demand(request.version, stat.version)
@@ -154,33 +154,33 @@ class Ensemble(Server):
         if isinstance(request, DeleteRequest):
             if path == "/":
                 raise BadArgumentsError
-            self._allow(acls.DELETE, asking, path.rpartition("/")[0])
+            self._allow(acls.DELETE, requester, path.rpartition("/")[0])
             _demand(request.version, stat.version)
             if any(other.startswith(path.encode() + b"/") for other in self.trees[-1].nodes):
                 raise NotEmptyError
             return written.DELETE, written.delete(path)
         if isinstance(request, SetDataRequest):
-            self._allow(acls.WRITE, asking, path)
+            self._allow(acls.WRITE, requester, path)
             _demand(request.version, stat.version)
             return written.SET_DATA, written.set_data(path, request.data, stat.version + 1)
         assert isinstance(request, SetAclRequest)
-        self._allow(acls.ADMIN, asking, path)
+        self._allow(acls.ADMIN, requester, path)
         _demand(request.version, stat.aversion)
-        return written.SET_ACL, written.set_acl(path, acls.fix_up(request.acl, asking.identities), stat.aversion + 1)
+        return written.SET_ACL, written.set_acl(path, acls.fix_up(request.acl, requester.identities), stat.aversion + 1)
 
     def _created(
-        self, asking: Asking, opcode: int, request: CreateRequest | CreateTtlRequest, path: str
+        self, requester: Requester, opcode: int, request: CreateRequest | CreateTtlRequest, path: str
     ) -> tuple[int, bytes]:
         parent = path.rpartition("/")[0]
         above = self._stat_of(parent)
-        self._allow(acls.CREATE, asking, parent)
+        self._allow(acls.CREATE, requester, parent)
         if request.flags in _SEQUENTIAL:
             path += f"{above.created:010d}"
         if path.encode() in self.trees[-1].nodes:
             raise NodeExistsError
         if above.owner in self.trees[-1].sessions:
             raise NoChildrenForEphemeralsError
-        common = path, request.data, acls.fix_up(request.acl, asking.identities), above.created + 1
+        common = path, request.data, acls.fix_up(request.acl, requester.identities), above.created + 1
         if isinstance(request, CreateTtlRequest):
             return written.CREATE_TTL, written.create_ttl(*common, request.ttl_ms)
         if request.flags == CreateMode.CONTAINER:
@@ -193,8 +193,8 @@ class Ensemble(Server):
             raise NoNodeError
         return split(raw)[1]
 
-    def _allow(self, perm: int, asking: Asking, path: str) -> None:
-        if not acls.allows(self.trees[-1].acls[self._stat_of(path).acl_key], perm, asking.identities):
+    def _allow(self, perm: int, requester: Requester, path: str) -> None:
+        if not acls.allows(self.trees[-1].acls[self._stat_of(path).acl_key], perm, requester.identities):
             raise NoAuthError
 
 

@@ -54,8 +54,8 @@ class Leader:
         self._meanwhile = meanwhile
         self._received = PacketStream(1 << 20)
         self._outgoing: list[bytes] = []
-        self._told = 0  # the number of txns sent, counted from the start of the history
-        self._hear = self._begin
+        self._sent_count = 0  # the number of txns sent, counted from the start of the history
+        self._handle = self._begin
         self._has_acknowledged = self._is_up_to_date = False
         self._pings: list[int] = []
         self._follower = False
@@ -66,7 +66,7 @@ class Leader:
         """Process bytes from the learner."""
         self._received.feed(data)
         while (packet := self._received.take()) is not None:
-            self._hear(packet)
+            self._handle(packet)
 
     def say(self) -> bytes:
         """Return the pending bytes for the learner. Once another server leads, always return b""."""
@@ -74,37 +74,37 @@ class Leader:
             return b""
         if self._has_acknowledged and self.serves and not self._is_up_to_date:
             self._is_up_to_date = True
-            self._say(packets.UP_TO_DATE, -1)
+            self._send(packets.UP_TO_DATE, -1)
         if self.answer:
             self._inform()
             if not self.is_stopped:
                 self.commit()
-        said, self._outgoing = b"".join(self._outgoing), []
-        return said
+        output, self._outgoing = b"".join(self._outgoing), []
+        return output
 
     def ping(self) -> None:
         """Queue a ping, as Apache does every half tick."""
         if self.answer:
-            self._say(packets.PING, self._ensemble.zxid)
+            self._send(packets.PING, self._ensemble.zxid)
             if self._is_up_to_date or self.answer != packets.SNAP:  # a learner that awaits a snapshot does not reply
                 self._pings.append(self._ensemble.zxid)
 
-    def _say(self, kind: int, zxid: int, data: bytes | None = None) -> None:
+    def _send(self, kind: int, zxid: int, data: bytes | None = None) -> None:
         self._outgoing.append(Packet(kind, zxid, data).encode())
 
     def _inform(self) -> None:
-        for body in self._ensemble.bodies[self._told :]:
+        for body in self._ensemble.bodies[self._sent_count :]:
             zxid = txns.header_of(body).zxid
-            self._say(packets.PROPOSAL if self._follower else packets.INFORM, zxid, body)
+            self._send(packets.PROPOSAL if self._follower else packets.INFORM, zxid, body)
             if self._follower:
                 self._unconfirmed.append(zxid)
                 self._uncommitted.append(zxid)
-        self._told = len(self._ensemble.bodies)
+        self._sent_count = len(self._ensemble.bodies)
 
     def commit(self) -> None:
         """Commit all proposals that were sent to a follower."""
         for zxid in self._uncommitted:
-            self._say(packets.COMMIT, zxid)
+            self._send(packets.COMMIT, zxid)
         self._uncommitted.clear()
 
     # --- joining ----------------------------------------------------------------------------------
@@ -114,30 +114,30 @@ class Leader:
         assert packet.data is not None and len(packet.data) == 20
         self._ensemble.learners.append(int.from_bytes(packet.data[:8]))
         self._follower = packet.kind == packets.FOLLOWER_INFO
-        self._say(packets.LEADER_INFO, self._epoch << 32, written.i32(packets.PROTOCOL_VERSION))
-        self._hear = self._synchronise
+        self._send(packets.LEADER_INFO, self._epoch << 32, written.i32(packets.PROTOCOL_VERSION))
+        self._handle = self._synchronise
 
     def _synchronise(self, packet: Packet) -> None:
         assert packet.kind == packets.ACK_EPOCH and packet.data == written.i32(packets.NO_EPOCH)
         began, last = len(self._ensemble.bodies), self._ensemble.zxid
-        self.answer, zxid, self._told = self._choose(packet.zxid)
-        self._say(self.answer, zxid)
+        self.answer, zxid, self._sent_count = self._choose(packet.zxid)
+        self._send(self.answer, zxid)
         self._meanwhile()
         if self.answer == packets.SNAP:
             snapshot = self._ensemble.snapshot(began, len(self._ensemble.bodies), digest=False)
             self._outgoing.append(written.stream(snapshot))
-            self._told = max(began - 1, 0)  # the last txn before the snapshot may be sent again
+            self._sent_count = max(began - 1, 0)  # the last txn before the snapshot may be sent again
         assert self.answer != packets.SNAP or zxid == last
-        for body in self._ensemble.bodies[self._told :]:
+        for body in self._ensemble.bodies[self._sent_count :]:
             txn_zxid = txns.header_of(body).zxid
-            self._say(packets.PROPOSAL, txn_zxid, body)
-            self._say(packets.COMMIT, txn_zxid)
-        self._told = len(self._ensemble.bodies)
-        self._say(packets.NEW_LEADER, self._epoch << 32, self._ensemble.members)
-        self._hear = self._acknowledged
+            self._send(packets.PROPOSAL, txn_zxid, body)
+            self._send(packets.COMMIT, txn_zxid)
+        self._sent_count = len(self._ensemble.bodies)
+        self._send(packets.NEW_LEADER, self._epoch << 32, self._ensemble.members)
+        self._handle = self._acknowledged
 
     def _choose(self, position: int) -> tuple[int, int, int]:
-        """Choose how to sync a learner at `position`. Return the packet's type and zxid, and the learner's txn count."""
+        """Choose how to sync a learner at `position`. Return (packet type, zxid, the learner's txn count)."""
         zxids = [txns.header_of(body).zxid for body in self._ensemble.bodies]
         last, count = self._ensemble.zxid, len(zxids)
         kept = zxids[-self._kept :] or [last]
@@ -163,11 +163,11 @@ class Leader:
         """Expect the ACK of NEWLEADER. Nothing may precede it, not even the reply to a ping."""
         assert packet == Packet(packets.ACK, self._epoch << 32)
         self._has_acknowledged = True
-        self._hear = self._in_step
+        self._handle = self._in_sync
 
     # --- in sync --------------------------------------------------------------------------------------
 
-    def _in_step(self, packet: Packet) -> None:
+    def _in_sync(self, packet: Packet) -> None:
         if packet.kind == packets.ACK and packet.zxid != self._epoch << 32:
             assert packet.zxid == self._unconfirmed.pop(0), "each txn is confirmed once, in order"
         elif packet.kind == packets.ACK:
@@ -182,7 +182,7 @@ class Leader:
             session_id, cxid, opcode = _REQUEST.unpack_from(packet.data)
             if opcode == Opcode.SYNC:
                 self._inform()
-                self._say(packets.SYNC, 0)
+                self._send(packets.SYNC, 0)
             else:
                 body = packet.data[_REQUEST.size :]
                 self._ensemble.ask(self, session_id, cxid, opcode, body, packet.identities)
@@ -193,4 +193,4 @@ class Leader:
         if is_valid:
             self._ensemble.owners[session_id] = self
         self._inform()
-        self._say(packets.REVALIDATE, -1, written.i64(session_id) + bytes([is_valid]))
+        self._send(packets.REVALIDATE, -1, written.i64(session_id) + bytes([is_valid]))

@@ -46,7 +46,7 @@ def ordered(case: Case, random: Random) -> tuple[Case, list[Fault]]:
     return case, planned
 
 
-IN_PEACE: Final = "replaced in peace"
+ROLLING_ONLY: Final = "replaced in peace"
 """The name of the plan that has only rolling restarts. It checks how long they make clients wait."""
 
 
@@ -78,14 +78,14 @@ def in_peace(case: Case, random: Random) -> Case:
         older=(1, 2, 3),
         children_created=0,
         calm_ms=12_000,
-        plan=IN_PEACE,
+        plan=ROLLING_ONLY,
         faults=(Roll(1_500, down_ms, True, crashes), Roll(6_500, down_ms, False, crashes)),
     )
 
 
 def is_peaceful(case: Case) -> bool:
     """Return whether the case has rolling restarts and no other faults."""
-    return case.plan == IN_PEACE and all(isinstance(fault, Roll) for fault in case.faults)
+    return case.plan == ROLLING_ONLY and all(isinstance(fault, Roll) for fault in case.faults)
 
 
 def _in_rounds(case: Case, random: Random) -> list[Fault]:

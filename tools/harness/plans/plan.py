@@ -60,12 +60,14 @@ def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Cas
         case = replace(case, weights=tuple((voter, weight) for voter, weight in weights if weight != 1))
     name = random.choice((*SCHEDULES, *["shifting majorities"] * 3, *["random"] * len(SCHEDULES)))
     planned = (
-        _random_faults(case, random) if name == "random" else SCHEDULES[name](case, random) + _seasoning(case, random)
+        _random_faults(case, random)
+        if name == "random"
+        else SCHEDULES[name](case, random) + _extra_faults(case, random)
     )
     if (case.observers or case.spares) and not case.is_grouped:
         random = Random(f"members of case {seed}")
         if random.random() < 0.1:
-            name, planned = "members replaced", members_replaced(case, random) + _seasoning(case, random)
+            name, planned = "members replaced", members_replaced(case, random) + _extra_faults(case, random)
     if not is_bare:
         random = Random(f"clients of case {seed}")
         clients, think_us = random.choice((3, 6, 6, 12)), random.choice((30_000, 100_000, 100_000, 300_000))
@@ -212,7 +214,7 @@ def _random_faults(case: Case, random: Random) -> list[Fault]:
     return _any(_Dice(case, random), random.choice((2, 5, 10, 20)))
 
 
-def _seasoning(case: Case, random: Random) -> list[Fault]:
+def _extra_faults(case: Case, random: Random) -> list[Fault]:
     """Return a few random faults to add to a schedule."""
     return _any(_Dice(case, random), random.choice((0, 0, 1, 3)))
 

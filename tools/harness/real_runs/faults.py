@@ -336,7 +336,7 @@ def plan(seed: int, servers: int, for_ms: int, kinds: Sequence[str], pace: Fault
     return planned
 
 
-class Victim(Protocol):
+class FaultTarget(Protocol):
     """What `inject` needs from a zkstore or Apache server."""
 
     def send(self, number: Signals) -> None:
@@ -349,15 +349,15 @@ class Victim(Protocol):
         """Restart the server."""
 
 
-async def strike(victim: Victim, kind: str, for_s: float) -> None:
+async def strike(target: FaultTarget, kind: str, for_s: float) -> None:
     """Inject a fault that a signal can cause, and resume or restart the server after `for_s`."""
     number = KINDS[kind].by_signal
     assert number is not None, f"no signal does {kind}"
-    victim.send(number)
+    target.send(number)
     if number == SIGSTOP:
         await trio.sleep(for_s)
-        victim.send(SIGCONT)
+        target.send(SIGCONT)
     else:
-        await trio.to_thread.run_sync(victim.wait)
+        await trio.to_thread.run_sync(target.wait)
         await trio.sleep(for_s)
-        victim.start()
+        target.start()

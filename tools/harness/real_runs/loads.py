@@ -37,13 +37,13 @@ _SESSION_MS: Final = 15_000
 
 _START_MS_MAX: Final = 60_000
 _PAUSE_S: Final = 0.01
-_NEXT_IN_LINE_S: Final = 0.5
+_LOCK_WAIT_S: Final = 0.5
 """How long a client waits for the lock before it checks again whether to stop."""
 
 _SHOWN_MAX: Final = 5
 _SHORT_SESSION_MS: Final = 4_000
-_VANISHING_MS: Final = 1_000
-_PATIENCE_S: Final = 10.0
+_ABANDONED_SESSION_MS: Final = 1_000
+_REQUEST_TIMEOUT_S: Final = 10.0
 _SESSION_REQUESTS_MAX: Final = 400
 _PLACES: Final = 8
 _CONNECTED: Final = struct.Struct(">i4xi")
@@ -245,7 +245,7 @@ class LockingClient(LoadClient):
         self._record.answered()
 
     async def _wait_for(self, client: Client, before: str) -> None:
-        with Watch() as watch, trio.move_on_after(_NEXT_IN_LINE_S):
+        with Watch() as watch, trio.move_on_after(_LOCK_WAIT_S):
             if await client.exists(f"{_QUEUE}/{before}", watch=watch) is not None:
                 await watch.receive()
 
@@ -298,7 +298,7 @@ class MixedWriter(LoadClient):
             await self._load.goes_on.wait()
             write: Callable[[Client], Awaitable[Any]] = self._random.choice(writes)
             try:
-                with trio.fail_after(_PATIENCE_S):
+                with trio.fail_after(_REQUEST_TIMEOUT_S):
                     await write(client)
                 self._load.outcomes["done"] += 1
             except RequestError as error:
@@ -309,9 +309,9 @@ class MixedWriter(LoadClient):
 
     async def _vanish(self, server: Address) -> None:
         """Create an ephemeral znode, and abandon its session without closing it."""
-        with trio.move_on_after(_PATIENCE_S), suppress(OSError, trio.BrokenResourceError):
+        with trio.move_on_after(_REQUEST_TIMEOUT_S), suppress(OSError, trio.BrokenResourceError):
             async with await trio.open_tcp_stream(*server) as stream:
-                await stream.send_all(connect_request(_VANISHING_MS))
+                await stream.send_all(connect_request(_ABANDONED_SESSION_MS))
                 reply = await stream.receive_some()
                 if len(reply) >= _CONNECTED.size and _CONNECTED.unpack_from(reply)[1] > 0:
                     path = f"{self._place()}/left-{self._random.randrange(1000)}"

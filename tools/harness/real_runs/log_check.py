@@ -34,7 +34,7 @@ class SessionMove(NamedTuple):
     at_us: int
 
 
-class LateHistory(RunHistory):
+class DeferredHistory(RunHistory):
     """A history that learns only after the run which local sessions were upgraded."""
 
     def __init__(self, *, report_us: int, local_sessions: bool = False, upgrades: bool = False) -> None:
@@ -45,30 +45,30 @@ class LateHistory(RunHistory):
         self, session_id: int, timeout_us: int, password: bytes, server_id: int, asked_us: int, now_us: int
     ) -> Channel:
         """Record a handshake as `RunHistory` does, but defer the check of a moved session to `check_moves`."""
-        life = self.lives.get(session_id)
-        has_moved = life is not None and life.is_local and life.channels[0].server_id != server_id
-        if life is not None and has_moved:
+        session = self.lives.get(session_id)
+        has_moved = session is not None and session.is_local and session.channels[0].server_id != server_id
+        if session is not None and has_moved:
             self._moves.append(SessionMove(session_id, server_id, now_us))
-            life.is_local = False
+            session.is_local = False
         channel = super().welcomed(session_id, timeout_us, password, server_id, asked_us, now_us)
-        if life is not None and has_moved:
-            life.is_local = True
+        if session is not None and has_moved:
+            session.is_local = True
         return channel
 
     def judge_moves(self, margin_us: int) -> None:
-        """Check that each moved session had been upgraded by then, within a margin. Call this after reading all logs."""
+        """Check that each moved session had been upgraded by then, within a margin. All logs must be read first."""
         for move in self._moves:
-            life = self.lives[move.session_id]
-            if life.created_us < 0 or life.created_us > move.at_us + margin_us:
+            session = self.lives[move.session_id]
+            if session.created_us < 0 or session.created_us > move.at_us + margin_us:
                 text = f"server {move.server_id} resumed the local session {move.session_id:#x} at {move.at_us} us"
                 self.complain("sessions", 0, text)
 
 
 _SHOWN_MARGIN_US: Final = 50_000
-_SOUND: Final = (ClockOffset(0, 0),)
+_UNSTEPPED: Final = (ClockOffset(0, 0),)
 
 
-class Shelf:
+class CollectedLogs:
     """The servers' transaction logs, as far as they have been read from disk.
 
     Attributes:
@@ -174,12 +174,12 @@ class _Times:
         self._ended_us = history.ended_us
 
     def of(self, segment: Segment) -> int:
-        """Return the segment's timestamp in true time, or when a client first saw it if no timestamp fits before that."""
+        """Return the segment's timestamp in true time or, if that is implausible, when a client first saw it."""
         index = bisect_left(self._zxids, segment.first_zxid)
         shown_us = self._times_us[index] if index < len(self._zxids) else self._ended_us
         clocks = self._clocks
         said_us = int((max(txn.time_ms for txn in segments.txns(segment)) - clocks.began_ms) * 1000)
-        steps = clocks.steps.get(clocks.leaders.get(epoch_of(segment.first_zxid), 1), _SOUND)
+        steps = clocks.steps.get(clocks.leaders.get(epoch_of(segment.first_zxid), 1), _UNSTEPPED)
         ends_us = [step.time_us for step in steps[1:]] + [self._ended_us]
         possible = [
             said_us - step.offset_us
@@ -190,7 +190,7 @@ class _Times:
 
 
 def judge(
-    history: RunHistory, shelf: Shelf, directories: Mapping[int, Path], clocks: Clocks, allowances: Allowances
+    history: RunHistory, shelf: CollectedLogs, directories: Mapping[int, Path], clocks: Clocks, tolerances: Allowances
 ) -> tuple[Verdict, list[str]]:
     """Return the checkers' verdict, and the problems in the data directories. All servers must be stopped.
 
@@ -210,8 +210,8 @@ def judge(
     logs, times = shelf.logs, _Times(history, clocks)
     # Start with a server that has the whole history. Others may have received a snapshot instead of its beginning.
     for server_id in sorted(logs, key=lambda each: logs[each][0].prev_zxid if logs[each] else 1 << 63):
-        _tell(history, server_id, logs[server_id], times)
-    if isinstance(history, LateHistory):
+        _record_log(history, server_id, logs[server_id], times)
+    if isinstance(history, DeferredHistory):
         history.judge_moves(_SHOWN_MARGIN_US)
     history.closings[:] = [_as_known_then(closing, history) for closing in history.closings]
     for server_id, directory in directories.items():
@@ -219,10 +219,10 @@ def judge(
             history.final(server_id, *_final(directory))
         except StorageError as error:
             findings.append(f"server {server_id} does not start again: {error}")
-    return check(history, allowances), findings
+    return check(history, tolerances), findings
 
 
-def _tell(history: RunHistory, server_id: int, log: list[Segment], times: _Times) -> None:
+def _record_log(history: RunHistory, server_id: int, log: list[Segment], times: _Times) -> None:
     for segment in log:
         history.applied(server_id, segment, times.of(segment))
         if segment.digest_zxid:
@@ -244,10 +244,10 @@ def _as_known_then(closing: Closing, history: RunHistory) -> Closing:
 
     A reply with a later zxid came later, whatever the clocks say.
     """
-    life: ClientSession = history.lives[closing.session_id]
+    session: ClientSession = history.lives[closing.session_id]
     until_us = closing.applied_us - _SHOWN_MARGIN_US
     leader_us, heard_us = -1, -1
-    for channel in life.channels:
+    for channel in session.channels:
         for call in channel.calls:
             if 0 <= call.returned_us <= until_us and call.zxid < closing.zxid:
                 if call.opcode in WRITES:

@@ -8,12 +8,12 @@ from typing import Final
 from tools.harness.checkers.check import Allowances
 from tools.harness.checkers.verdict import Verdict
 from tools.harness.clients.workloads import Workload
-from tools.harness.real_runs.log_check import Clocks, LateHistory, Shelf, judge
+from tools.harness.real_runs.log_check import Clocks, CollectedLogs, DeferredHistory, judge
 from tools.harness.real_runs.sockets import Sockets
 from tools.harness.servers.ensemble import EnsembleServer, RealEnsemble
 
 _STEP_US: Final = 50_000
-_FAREWELL_US: Final = 2_000_000
+_FINAL_READ_US: Final = 2_000_000
 
 
 class RecordedRun:
@@ -26,8 +26,8 @@ class RecordedRun:
         self._ensemble = ensemble
         self._tick_us = ensemble.tick_ms * 1000
         self._sockets = Sockets({server_id: server.address for server_id, server in self.servers.items()})
-        self._history = LateHistory(report_us=self._tick_us, local_sessions=local_sessions, upgrades=upgrades)
-        self._shelf = Shelf()
+        self._history = DeferredHistory(report_us=self._tick_us, local_sessions=local_sessions, upgrades=upgrades)
+        self._shelf = CollectedLogs()
 
     def _disturbed(self) -> None:
         self._history.disturbed(self._sockets.now_us)
@@ -60,7 +60,7 @@ class RecordedRun:
         self._go_on(2 * timeout_ms * 1000 + 4 * self._tick_us + 2 * self._sockets.late_us)
         self._go_on_until(served_us_max, self._workload.is_everybody_served)
         self._workload.look_once_more()
-        self._go_on(_FAREWELL_US)
+        self._go_on(_FINAL_READ_US)
         self._history.ended(self._sockets.now_us)
 
     def _close(self) -> None:
@@ -75,9 +75,9 @@ class RecordedRun:
         for server in self._ensemble.visitors():
             self._shelf.trim(server.server_id)
 
-    def _verdict(self, allowances: Allowances) -> tuple[Verdict, list[str]]:
+    def _verdict(self, tolerances: Allowances) -> tuple[Verdict, list[str]]:
         """Return the checkers' verdict, and the problems in the voters' directories. Call `_read_disks` first."""
         directories = {voter: self.servers[voter].directory for voter in self._ensemble.voters}
         steps = {server_id: server.clock for server_id, server in self.servers.items()}
         clocks = Clocks(self._sockets.began_ms, self._ensemble.leaders(), steps)
-        return judge(self._history, self._shelf, directories, clocks, allowances)
+        return judge(self._history, self._shelf, directories, clocks, tolerances)

@@ -17,8 +17,8 @@ USER: Final = ("digest", b"writer:secret")
 """The user that may read everything that the loads write."""
 
 _SESSION_MS: Final = 30_000
-_ASK_AGAIN_S: Final = 0.2
-_EACH_SERVERS_OWN: Final = "/zookeeper/config"
+_RETRY_S: Final = 0.2
+_CONFIG_PATH: Final = "/zookeeper/config"
 """This znode is skipped, because each Apache server rewrites it from its own files at startup."""
 
 
@@ -42,9 +42,9 @@ async def seen_at_rest(servers: Sequence[Address]) -> list[dict[str, SeenZnode]]
                         found = [tree for client in clients if (tree := await _read(client))]
                         if len(found) == len(servers) and await zxids(servers) == before:
                             return found
-                    await trio.sleep(_ASK_AGAIN_S)
+                    await trio.sleep(_RETRY_S)
         except (ConnectionLossError, SessionLostError):
-            await trio.sleep(_ASK_AGAIN_S)
+            await trio.sleep(_RETRY_S)
 
 
 async def zxids(servers: Sequence[Address]) -> list[str | None]:
@@ -71,7 +71,7 @@ async def _read(client: Client) -> dict[str, SeenZnode] | None:
             found = None
             nursery.cancel_scope.cancel()
             return
-        if found is not None and path != _EACH_SERVERS_OWN:
+        if found is not None and path != _CONFIG_PATH:
             found[path] = SeenZnode(data, acl, stat)
         for name in names:
             nursery.start_soon(visit, f"{path.rstrip('/')}/{name}")

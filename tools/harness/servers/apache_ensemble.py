@@ -48,7 +48,7 @@ _SETTINGS: Final = {
 
 
 def contestant(command: str | None = None, heap_mib: int = _HEAP_MIB) -> Contestant | None:
-    """Return Debian's server, or the one that `command` starts with a zoo.cfg appended. Return None if neither exists."""
+    """Return Debian's server, or the one that `command` starts with a zoo.cfg appended. None if there is neither."""
     if command is None:
         installed = under_test.apache()
         if installed is None:

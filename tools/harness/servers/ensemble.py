@@ -22,11 +22,11 @@ maxClientCnxns=0
 4lw.commands.whitelist=*
 """
 _LEADS: Final = "this server leads epoch "
-_ALONE: Final = ("running standalone", "this server is alone, and leads")  # older releases log the second
+_STANDALONE: Final = ("running standalone", "this server is alone, and leads")  # older releases log the second
 _FOLLOWS: Final = ("this server follows ", "this server observes ")
-_LOOKS: Final = "no clients are served until there is a leader"
+_LOOKING: Final = "no clients are served until there is a leader"
 _SET_ASIDE: Final = "It was set aside, nothing is deleted"
-_HEARS_US: Final = 200_000
+_HANDLES_SIGTERM_US: Final = 200_000
 """How long after it first logs a role a server is certain to handle SIGTERM."""
 
 
@@ -130,7 +130,7 @@ class EnsembleServer(ServerProcess):
     def terminate(self, now_us: int) -> None:
         """Send SIGTERM without waiting. This exit is expected."""
         self.is_wanted = False
-        self.may_break_off = self._first_role_us < 0 or now_us < self._first_role_us + _HEARS_US
+        self.may_break_off = self._first_role_us < 0 or now_us < self._first_role_us + _HANDLES_SIGTERM_US
         self.send(signal.SIGTERM)
 
     def step_clock(self, by_ms: int, now_us: int) -> None:
@@ -147,13 +147,13 @@ class EnsembleServer(ServerProcess):
             message = str(record.get("message", ""))
             if message.startswith(_LEADS):
                 epoch = int(message.removeprefix(_LEADS).partition(";")[0])
-            elif message.startswith((*_ALONE, _LOOKS, *_FOLLOWS)):
-                epoch = int(message.startswith(_ALONE))
+            elif message.startswith((*_STANDALONE, _LOOKING, *_FOLLOWS)):
+                epoch = int(message.startswith(_STANDALONE))
             else:
                 self.began_anew += _SET_ASIDE in message
                 continue
             self.roles.append(RoleChange(now_us, epoch))
-            self._has_leader = not message.startswith(_LOOKS)
+            self._has_leader = not message.startswith(_LOOKING)
             if self._first_role_us < 0:
                 self._first_role_us = now_us
 

@@ -12,8 +12,8 @@ from typing import NamedTuple
 from tools.harness import load
 from tools.harness.load_requests import create_request
 from tools.harness.servers.under_test import (
-    ANSWER_S,
     PROBE_S,
+    RESPONSE_TIMEOUT_S,
     Contestant,
     ContestantError,
     Memory,
@@ -34,8 +34,8 @@ TRY_AGAIN_S = 0.005
 class ContestingEnsemble:
     """Three servers, numbered from 0. As a context manager, it starts them and kills them at the end."""
 
-    def __init__(self, contestant: Contestant, home: Path, settings: dict[str, str] | None = None) -> None:
-        self.contestant = contestant
+    def __init__(self, program: Contestant, home: Path, settings: dict[str, str] | None = None) -> None:
+        self.program = program
         self._home = home
         ports = free_ports(3 * SERVERS)
         self._ports, self._peers, elections = (ports[kind::3] for kind in range(3))
@@ -43,7 +43,7 @@ class ContestingEnsemble:
             f"server.{number}": f"127.0.0.1:{peer}:{election}"
             for number, peer, election in zip(range(1, SERVERS + 1), self._peers, elections, strict=True)
         }
-        self._settings = {"initLimit": "10", "syncLimit": "5", **contestant.settings, **members, **(settings or {})}
+        self._settings = {"initLimit": "10", "syncLimit": "5", **program.settings, **members, **(settings or {})}
         self._servers: dict[int, RunningServer] = {}
 
     def __enter__(self) -> ContestingEnsemble:
@@ -77,7 +77,7 @@ class ContestingEnsemble:
         data_dir.mkdir(parents=True, exist_ok=True)
         (data_dir / "myid").write_text(f"{number + 1}\n")
         port = self._ports[number]
-        self._servers[number] = RunningServer(self.contestant, data_dir.parent, port=port, settings=self._settings)
+        self._servers[number] = RunningServer(self.program, data_dir.parent, port=port, settings=self._settings)
 
     def kill(self, number: int, signal_number: signal.Signals) -> None:
         """Send a signal to one server. Call `wait_for_exit` before restarting it."""
@@ -108,16 +108,16 @@ class ContestingEnsemble:
             if modes.count("leader") == 1 and modes.count("follower") == SERVERS - 1:
                 return modes.index("leader")
             time.sleep(ASK_AGAIN_S)
-        raise ContestantError(f"three servers of {self.contestant.name} are {modes} after {SERVING_S_MAX:.0f} s")
+        raise ContestantError(f"three servers of {self.program.name} are {modes} after {SERVING_S_MAX:.0f} s")
 
     def wait_until_idle(self) -> None:
         """Wait until all servers have finished their background work."""
         for server in self._servers.values():
             server.wait_until_idle()
 
-    def ask(self, number: int, name: str, patience_s: float = PROBE_S) -> str | None:
+    def ask(self, number: int, name: str, timeout_s: float = PROBE_S) -> str | None:
         """Return one field of a server's `srvr` output, or None if it is not serving."""
-        return srvr_line(self.addresses[number], name, patience_s)
+        return srvr_line(self.addresses[number], name, timeout_s)
 
     def wait_for_a_write(self, *, but: int) -> None:
         """Wait until any server other than `but` acknowledges a write on a new connection."""
@@ -127,7 +127,7 @@ class ContestingEnsemble:
                 if number != but and takes_a_write(address):
                     return
             time.sleep(TRY_AGAIN_S)
-        raise ContestantError(f"{self.contestant.name} takes no write {SERVING_S_MAX:.0f} s after its leader is gone")
+        raise ContestantError(f"{self.program.name} takes no write {SERVING_S_MAX:.0f} s after its leader is gone")
 
 
 class ContestingServer(NamedTuple):
@@ -146,10 +146,10 @@ class ContestingServer(NamedTuple):
         self.ensemble.start(self.number)
 
 
-def srvr_line(address: load.Address, name: str, patience_s: float = ANSWER_S) -> str | None:
+def srvr_line(address: load.Address, name: str, timeout_s: float = RESPONSE_TIMEOUT_S) -> str | None:
     """Return one field of a server's `srvr` output, or None if it is not serving."""
     try:
-        words = four_letter_word(address, b"srvr", patience_s).decode()
+        words = four_letter_word(address, b"srvr", timeout_s).decode()
     except OSError:
         return None
     line = re.search(rf"^{name}: (\S+)", words, re.MULTILINE)

@@ -35,18 +35,18 @@ _PRELOADED: Final = ("zkstore.cli.main", "zkstore.cli.serve", "zkstore.cli.shell
 class Child:
     """A child of the fork server, with the subset of `subprocess.Popen` that tests need."""
 
-    def __init__(self, nursery: Nursery, pid: int) -> None:
-        self._nursery = nursery
+    def __init__(self, fork_server: Nursery, pid: int) -> None:
+        self._fork_server = fork_server
         self.pid = pid
         self.returncode: int | None = None
 
     def poll(self) -> int | None:
         """Return the exit code (negative for a signal), or None while the process runs."""
-        return self._nursery.code_of(self)
+        return self._fork_server.code_of(self)
 
     def wait(self) -> int:
         """Wait for the process to exit, and return its exit code."""
-        while (code := self._nursery.code_of(self, waits=True)) is None:
+        while (code := self._fork_server.code_of(self, waits=True)) is None:
             pass
         return code
 
@@ -138,9 +138,9 @@ def serve(descriptor: int, preloaded: Sequence[str]) -> None:
         __import__("zkstore.cli.serve.program")
     gc.freeze()  # A collection in a child would write to these objects, and so copy their pages.
     gc.enable()
-    asked = socket.socket(fileno=descriptor)
+    parent = socket.socket(fileno=descriptor)
     selector = selectors.DefaultSelector()
-    selector.register(asked, selectors.EVENT_READ)
+    selector.register(parent, selectors.EVENT_READ)
     unread = b""
     while True:
         for key, _ in selector.select():
@@ -148,10 +148,10 @@ def serve(descriptor: int, preloaded: Sequence[str]) -> None:
                 selector.unregister(key.fd)
                 os.close(key.fd)
                 _, status = os.waitpid(key.data, 0)
-                _tell(asked, key.data, os.waitstatus_to_exitcode(status))
+                _report(parent, key.data, os.waitstatus_to_exitcode(status))
                 continue
             try:
-                received = asked.recv(1 << 16)
+                received = parent.recv(1 << 16)
             except ConnectionResetError:  # the parent exited without reading the last message
                 received = b""
             if not received:
@@ -159,14 +159,14 @@ def serve(descriptor: int, preloaded: Sequence[str]) -> None:
                 return
             *lines, unread = (unread + received).split(b"\n")
             for line in lines:
-                pid = _copied(json.loads(line), [other.fd for other in selector.get_map().values()])
+                pid = _fork(json.loads(line), [other.fd for other in selector.get_map().values()])
                 selector.register(os.pidfd_open(pid), selectors.EVENT_READ, pid)
-                _tell(asked, pid, None)
+                _report(parent, pid, None)
 
 
-def _tell(asked: socket.socket, pid: int, code: int | None) -> None:
+def _report(parent: socket.socket, pid: int, code: int | None) -> None:
     with suppress(OSError):  # if the parent has exited, the next receive detects it
-        asked.sendall(json.dumps([pid, code]).encode() + b"\n")
+        parent.sendall(json.dumps([pid, code]).encode() + b"\n")
 
 
 def _kill(pids: Sequence[int]) -> None:
@@ -176,7 +176,7 @@ def _kill(pids: Sequence[int]) -> None:
         os.waitpid(pid, 0)
 
 
-def _copied(request: Mapping[str, Any], descriptors: Sequence[int]) -> int:
+def _fork(request: Mapping[str, Any], descriptors: Sequence[int]) -> int:
     outputs = [os.open(request[name], os.O_WRONLY | os.O_APPEND | os.O_CREAT) for name in ("stdout", "log")]
     pid = os.fork()  # The output files exist as soon as the process does.
     if pid == 0:

@@ -60,7 +60,7 @@ class ServerProcess:
         self.pid = self.starts = 0
         self.is_armed = False
         self._arguments = arguments
-        self._nursery = nursery
+        self._fork_server = nursery
         self._environ = environ
         self._prefix = prefix
         self._cwd = cwd
@@ -76,7 +76,7 @@ class ServerProcess:
         self.kill()
 
     def start(self, armed: str = "", flags: Sequence[str] = ()) -> None:
-        """Start the process without waiting. `armed` names failpoints (`name=crash@N`); `flags` override arguments."""
+        """Start without waiting. `armed` names failpoints (`name=crash@N`); `flags` override arguments."""
         environ = self.environ()
         if armed:
             environ[VARIABLE] = armed
@@ -84,9 +84,11 @@ class ServerProcess:
         self.log_path.touch()
         self._started_at_bytes = self.log_path.stat().st_size
         arguments = [*self._arguments, *flags]
-        if self._nursery is not None:
+        if self._fork_server is not None:
             assert self.program is not None, "only a Python module can be forked"
-            self._process = self._nursery.start(self.program, arguments, environ, self.log_path, **self._fork_options)
+            self._process = self._fork_server.start(
+                self.program, arguments, environ, self.log_path, **self._fork_options
+            )
         else:
             python = [] if self.program is None else [sys.executable, "-m", self.program]
             command = [*self._prefix, *python, *arguments]

@@ -36,10 +36,10 @@ POLL_S = 0.002
 PROBE_S = 0.05
 """How long to wait for a starting server's response before retrying on a new connection."""
 
-ANSWER_S = 3.0
+RESPONSE_TIMEOUT_S = 3.0
 """How long a healthy server may take to respond to a four-letter word."""
 
-IDLE_S, IDLE_SHARE, IDLE_LOOKS_MAX = 0.5, 0.1, 60
+IDLE_S, IDLE_SHARE, IDLE_CHECKS_MAX = 0.5, 0.1, 60
 """A server is idle once it has used less than IDLE_SHARE of a CPU for IDLE_S."""
 
 BRIEF_JAVA = (
@@ -149,9 +149,9 @@ def processor_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def four_letter_word(address: tuple[str, int], word: bytes, patience_s: float = ANSWER_S) -> bytes:
+def four_letter_word(address: tuple[str, int], word: bytes, timeout_s: float = RESPONSE_TIMEOUT_S) -> bytes:
     """Return a server's whole response to a four-letter word. Raise OSError on failure or timeout."""
-    with socket.create_connection(address, timeout=patience_s) as sock:
+    with socket.create_connection(address, timeout=timeout_s) as sock:
         sock.sendall(word)
         return b"".join(iter(lambda: sock.recv(4096), b""))
 
@@ -178,23 +178,23 @@ class RunningServer:
 
     def __init__(
         self,
-        contestant: Contestant,
+        program: Contestant,
         home: Path,
         *,
         snap_count: int = 100_000,
         port: int | None = None,
         settings: dict[str, str] | None = None,
     ) -> None:
-        self.contestant = contestant
+        self.program = program
         self.address = ("127.0.0.1", port or free_ports(1)[0])
         data_dir = home / "data"
         data_dir.mkdir(parents=True, exist_ok=True)
         config = home / "zoo.cfg"
-        config.write_text(zoo_cfg(data_dir, self.address[1], snap_count, {**contestant.settings, **(settings or {})}))
-        python_path = filter(None, [str(contestant.code), os.environ.get("PYTHONPATH")])
-        environment = {**os.environ, **contestant.environment, "PYTHONPATH": os.pathsep.join(python_path)}
+        config.write_text(zoo_cfg(data_dir, self.address[1], snap_count, {**program.settings, **(settings or {})}))
+        python_path = filter(None, [str(program.code), os.environ.get("PYTHONPATH")])
+        environment = {**os.environ, **program.environment, "PYTHONPATH": os.pathsep.join(python_path)}
         environment.pop("PYTHONDONTWRITEBYTECODE", None)  # An installed package has its bytecode cached.
-        command = [*contestant.command, str(config)]
+        command = [*program.command, str(config)]
         self._process = ServerProcess(
             command, home / "server.log", program=None, environ=environment, prefix=(), cwd=home
         )
@@ -230,12 +230,12 @@ class RunningServer:
                 time.sleep(poll_s)
                 continue
             if error:
-                raise ContestantError(f"{self.contestant.name} answers error {error} for {path.decode()}")
+                raise ContestantError(f"{self.program.name} answers error {error} for {path.decode()}")
             return seconds
 
     def wait_until_idle(self) -> None:
         """Wait until the server has finished its background work, for at most half a minute."""
-        for _ in range(IDLE_LOOKS_MAX):
+        for _ in range(IDLE_CHECKS_MAX):
             before_s = self.processor_s()
             time.sleep(IDLE_S)
             if self.processor_s() - before_s < IDLE_S * IDLE_SHARE:
@@ -245,9 +245,9 @@ class RunningServer:
         status = self._process.exit_code
         if status is not None:
             tail = self._process.log().decode(errors="replace")[-2000:]
-            raise ContestantError(f"{self.contestant.name} ended with status {status} while starting; it said:\n{tail}")
+            raise ContestantError(f"{self.program.name} ended with status {status} while starting; it said:\n{tail}")
         if time.perf_counter() - self._began > START_S_MAX:
-            raise ContestantError(f"{self.contestant.name} did not answer within {START_S_MAX:.0f} s")
+            raise ContestantError(f"{self.program.name} did not answer within {START_S_MAX:.0f} s")
 
     def memory(self) -> Memory:
         """Return the process's current memory."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tools.harness.checkers.watches import Watcher
+from tools.harness.checkers.watches import WatchModel
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import parent_of
 from zkstore.model.stat import STAT, Stat
@@ -30,7 +30,7 @@ steps = st.lists(
 @given(steps)
 def test_the_model_and_the_server_fire_the_same_events(taken: list[tuple[str | WatchKind, bytes]]) -> None:
     watches: Watches[str] = Watches()
-    watcher = Watcher(())
+    watcher = WatchModel(())
     told: list[tuple[int, int, bytes]] = []
     for zxid, (step, path) in enumerate(taken):
         parent = parent_of(path)
@@ -53,7 +53,7 @@ def test_the_model_and_the_server_fire_the_same_events(taken: list[tuple[str | W
     assert list(watcher.expected) == told
 
 
-def _leave(watches: Watches[str], watcher: Watcher, kind: str, path: bytes) -> None:
+def _leave(watches: Watches[str], watcher: WatchModel, kind: str, path: bytes) -> None:
     if kind == "data":
         watches.watch_data(path, ME)
         watcher.data.add(path)
@@ -66,7 +66,7 @@ def _leave(watches: Watches[str], watcher: Watcher, kind: str, path: bytes) -> N
 
 
 def test_a_client_without_read_permission_gets_no_event_and_loses_its_watch() -> None:
-    watcher = Watcher(())
+    watcher = WatchModel(())
     watcher.data.add(b"/a")
     watcher.changed(1, b"/a", (Acl(31, "digest", "alice:x"),))
     assert not watcher.expected
@@ -87,7 +87,7 @@ def _stat_bytes(zxid: int) -> bytes:
 
 def test_set_watches_fires_missed_events_and_registers_the_rest() -> None:
     every = (b"/old", b"/new", b"/gone")
-    watcher = Watcher(())
+    watcher = WatchModel(())
     missed = watcher.restore(_tree(), SetWatches2(7, every, every, every, (b"/p",), (b"/r",)))
     assert missed == [
         (EventType.NODE_DATA_CHANGED, b"/new"),

@@ -11,7 +11,7 @@ from tests.storage.histories import SESSION, History, open_session, rewrite_segm
 from tests.storage.histories import History as Leader
 from tools.harness.checkers.check import Allowances
 from tools.harness.checkers.verdict import Verdict
-from tools.harness.real_runs.log_check import Clocks, LateHistory, Shelf, judge
+from tools.harness.real_runs.log_check import Clocks, CollectedLogs, DeferredHistory, judge
 from tools.harness.servers.clock import ClockOffset
 from zkstore.model.txns import CLOSE_SESSION, CREATE, CloseSessionTxn, CreateTxn, Txn
 from zkstore.protocol.opcodes import Opcode
@@ -43,20 +43,20 @@ def write(directory: Path, segments: Sequence[Segment]) -> Path:
     return directory
 
 
-def recording() -> LateHistory:
-    history = LateHistory(report_us=300_000)
+def recording() -> DeferredHistory:
+    history = DeferredHistory(report_us=300_000)
     history.session_asked()
     return history
 
 
-def judged(history: LateHistory, directories: dict[int, Path], clocks: Clocks = SOUND) -> tuple[Verdict, list[str]]:
-    shelf = Shelf()
+def judged(history: DeferredHistory, directories: dict[int, Path], clocks: Clocks = SOUND) -> tuple[Verdict, list[str]]:
+    shelf = CollectedLogs()
     for server_id, directory in directories.items():
         shelf.take(server_id, directory)
     return judge(history, shelf, directories, clocks, ALLOWANCES)
 
 
-def rules(history: LateHistory, directories: dict[int, Path]) -> set[str]:
+def rules(history: DeferredHistory, directories: dict[int, Path]) -> set[str]:
     verdict, findings = judged(history, directories)
     assert findings == []
     return {violation.rule for violation in verdict.violations}
@@ -110,7 +110,7 @@ def test_corruption_is_reported_with_its_server(tmp_path: Path) -> None:
 
 
 def test_a_growing_log_is_read_incrementally(tmp_path: Path) -> None:
-    made, shelf = leader(), Shelf()
+    made, shelf = leader(), CollectedLogs()
     shelf.take(1, write(tmp_path, made.segments))
     known = len(made.segments)
     made.add(make(b"/more"))
@@ -120,7 +120,7 @@ def test_a_growing_log_is_read_incrementally(tmp_path: Path) -> None:
 
 
 def test_a_server_that_has_not_made_a_log_yet_has_none(tmp_path: Path) -> None:
-    shelf = Shelf()
+    shelf = CollectedLogs()
     shelf.take(1, tmp_path / "nothing")
     (tmp_path / "begun" / "log").mkdir(parents=True)  # It was stopped while creating its log.
     shelf.take(2, tmp_path / "begun")
@@ -128,7 +128,7 @@ def test_a_server_that_has_not_made_a_log_yet_has_none(tmp_path: Path) -> None:
 
 
 def test_history_that_was_purged_before_it_was_read_is_a_gap_and_not_corruption(tmp_path: Path) -> None:
-    made, shelf = leader(), Shelf()
+    made, shelf = leader(), CollectedLogs()
     shelf.take(1, write(tmp_path, made.segments[:3]))
     store = Store.open(tmp_path)
     store.append(made.segments[3:])
@@ -139,7 +139,7 @@ def test_history_that_was_purged_before_it_was_read_is_a_gap_and_not_corruption(
 
 
 def test_a_log_that_has_lost_its_end_is_found(tmp_path: Path) -> None:
-    segments, shelf = leader().segments, Shelf()
+    segments, shelf = leader().segments, CollectedLogs()
     shelf.take(1, write(tmp_path / "1", segments))
     shelf.take(1, write(tmp_path / "2", segments[:-1]))
     (finding,) = shelf.findings
@@ -147,7 +147,7 @@ def test_a_log_that_has_lost_its_end_is_found(tmp_path: Path) -> None:
 
 
 def test_a_log_whose_end_was_replaced_is_found(tmp_path: Path) -> None:
-    one, other, shelf = leader(), leader(), Shelf()
+    one, other, shelf = leader(), leader(), CollectedLogs()
     one.add(make(b"/one"))
     for path in (b"/other", b"/and", b"/more"):
         other.add(make(path))
@@ -158,7 +158,7 @@ def test_a_log_whose_end_was_replaced_is_found(tmp_path: Path) -> None:
 
 
 def test_a_tail_that_only_a_temporary_member_has_counts_as_uncommitted(tmp_path: Path) -> None:
-    made, shelf = leader(), Shelf()
+    made, shelf = leader(), CollectedLogs()
     agreed = list(made.segments)
     shelf.take(1, write(tmp_path / "1", agreed))
     made.add(make(b"/proposed"))
@@ -190,7 +190,7 @@ def test_a_segments_time_is_derived_from_its_leaders_clock_despite_jumps(tmp_pat
 
 
 def test_a_log_is_read_before_its_server_is_corrupted(tmp_path: Path) -> None:
-    made, shelf = leader(), Shelf()
+    made, shelf = leader(), CollectedLogs()
     first, last = made.segments[:-1], made.segments[-1]
     shelf.take(1, write(tmp_path / "1", [*first, last]))
     shelf.put_away(1)
@@ -204,9 +204,9 @@ def test_a_log_is_read_before_its_server_is_corrupted(tmp_path: Path) -> None:
 MOVED_US, MARGIN_US = 5_000_000, 50_000
 
 
-def moved(created_us: int) -> LateHistory:
+def moved(created_us: int) -> DeferredHistory:
     """Return a history in which a local session moved from server 1 to 2. It was upgraded at `created_us`, or never."""
-    recording = LateHistory(report_us=0, local_sessions=True, upgrades=True)
+    recording = DeferredHistory(report_us=0, local_sessions=True, upgrades=True)
     for server_id, now_us in ((1, 0), (1, 1_000_000), (2, MOVED_US), (2, MOVED_US + 1)):
         recording.welcomed(SESSION, 4_000_000, b"p", server_id, now_us, now_us)
     if created_us >= 0:
