@@ -41,7 +41,7 @@ def test_the_picture_must_be_svg() -> None:
 def test_quick_is_one_short_round_and_single_settings_override_it() -> None:
     plan = make_plan(read_options(["--quick", "--seconds", "3", "--no-apache", "--only", "get"]))
     assert (plan.seconds, plan.rounds, plan.big_nodes, plan.only) == (3.0, 1, 100_000, ("get",))
-    assert [contestant.name for contestant in plan.contenders()] == ["zkstore"]
+    assert [program.name for program in plan.contenders()] == ["zkstore"]
 
 
 def test_the_default_measures_everything_three_times() -> None:

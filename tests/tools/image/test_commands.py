@@ -150,7 +150,7 @@ def test_commands_that_make_no_sense_in_a_container_are_refused_with_a_message(
 def test_data_is_kept_on_a_volume_mounted_at_another_images_path(
     started: Commands, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(program, "_OTHERS_VOLUMES", (tmp_path / "missing", tmp_path))
+    monkeypatch.setattr(program, "_OTHER_IMAGES_VOLUMES", (tmp_path / "missing", tmp_path))
     environ = {"ZOO_DATA_DIR": "/data"}
     assert program.main(["start-foreground"], environ) == 0
     assert environ["ZOO_DATA_DIR"] == str(tmp_path / "data")
@@ -280,7 +280,7 @@ def test_a_configuration_mounted_at_bitnamis_path_is_used(
     started: Commands, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(program, "_CONF", tmp_path / "conf")
-    monkeypatch.setattr(program, "_BITNAMIS_CONF", tmp_path)
+    monkeypatch.setattr(program, "_BITNAMI_CONF", tmp_path)
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nclientPort=2191\n")
     environ = {"ZOO_CONF_DIR": str(tmp_path / "conf")}
     assert program.main(["start-foreground"], environ) == 0

@@ -33,8 +33,8 @@ def check_local_refusal(history: RunHistory, session: ClientSession, clock_error
         verdict.violate(
             "expiry not early",
             0,
-            f"session {session.session_id:#x} was refused by its own server at {session.refused_us} us; that heard of it at"
-            f" {heard_us} us, and it has {session.timeout_us} us",
+            f"session {session.session_id:#x} was refused by its own server at {session.refused_us} us;"
+            f" it was last heard from at {heard_us} us, and it has {session.timeout_us} us",
         )
 
 

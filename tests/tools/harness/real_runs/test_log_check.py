@@ -225,4 +225,4 @@ def test_an_upgraded_session_may_move(created_us: int) -> None:
 @pytest.mark.parametrize("created_us", [-1, MOVED_US + MARGIN_US + 2])
 def test_a_local_session_must_not_move(created_us: int) -> None:
     (first, *_) = moved(created_us).complaints
-    assert first.text.startswith("server 2 gave back session")
+    assert first.text.startswith("server 2 resumed the local session")
