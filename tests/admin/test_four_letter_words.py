@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.admin.asking import ask as http_ask
 from tests.admin.recorded_server import (
     EXPIRY_MS,
     FIRST,
@@ -16,6 +15,7 @@ from tests.admin.recorded_server import (
     MemberOfThree,
     RecordedServer,
 )
+from tests.admin.route_calls import ask as http_ask
 from zkstore.admin import java_format
 from zkstore.admin.four_letter_words import WORDS, FourLetterWords
 from zkstore.consensus import membership

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from tests.admin.asking import ask
 from tests.admin.recorded_server import MemberOfThree, RecordedServer
+from tests.admin.route_calls import ask
 from zkstore.admin import probes
 
 

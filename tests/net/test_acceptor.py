@@ -14,7 +14,7 @@ from zkstore.net.acceptor import Acceptor
 from zkstore.net.listeners import Encryption, Listener, listen
 
 
-class Exhausted(socket.socket):
+class ExhaustedListener(socket.socket):
     """Listens in a process that has no descriptors left."""
 
     complaint = errno.EMFILE
@@ -36,7 +36,7 @@ def acceptor_of(epoll: select.epoll, *listeners: Listener) -> Acceptor:
 
 
 def test_without_descriptors_it_pauses_and_then_goes_on(epoll: select.epoll, caplog: pytest.LogCaptureFixture) -> None:
-    listening = Exhausted()
+    listening = ExhaustedListener()
     listening.bind(("127.0.0.1", 0))
     listening.listen()
     acceptor = acceptor_of(epoll, Listener(listening))
@@ -60,7 +60,7 @@ def test_without_descriptors_it_pauses_and_then_goes_on(epoll: select.epoll, cap
 
 
 def test_a_listener_that_is_added_during_a_pause_is_paused_too(epoll: select.epoll) -> None:
-    exhausted = Exhausted()
+    exhausted = ExhaustedListener()
     acceptor = acceptor_of(epoll, Listener(exhausted))
     assert list(acceptor.accept(exhausted.fileno(), 0)) == []
     moved = listen("127.0.0.1", 0, None)
@@ -75,7 +75,7 @@ def test_a_listener_that_is_added_during_a_pause_is_paused_too(epoll: select.epo
 def test_a_connection_that_is_gone_before_it_is_accepted_is_skipped(
     epoll: select.epoll, caplog: pytest.LogCaptureFixture
 ) -> None:
-    listening = Exhausted()
+    listening = ExhaustedListener()
     listening.complaint = errno.ECONNABORTED
     acceptor = acceptor_of(epoll, Listener(listening))
     assert list(acceptor.accept(listening.fileno(), 0)) == []

@@ -16,7 +16,7 @@ from zkstore.net.peer_stream import PeerStream
 pytestmark = pytest.mark.trio
 
 
-class Listener:
+class Consumer:
     """Collects the received data, and is full at `most` bytes."""
 
     def __init__(self, most: int) -> None:
@@ -31,10 +31,10 @@ class Listener:
 
 
 @asynccontextmanager
-async def listening(most: int = 100) -> AsyncIterator[tuple[PeerStream, Listener, socket.socket, trio.Event]]:
+async def listening(most: int = 100) -> AsyncIterator[tuple[PeerStream, Consumer, socket.socket, trio.Event]]:
     """Yield a receiving stream, its consumer, the remote socket, and an event that is set when it ends."""
     near, far = socket.socketpair()
-    peer_stream, listener, has_ended = PeerStream(lambda event: event()), Listener(most), trio.Event()
+    peer_stream, listener, has_ended = PeerStream(lambda event: event()), Consumer(most), trio.Event()
 
     async def listen() -> None:
         await peer_stream.listen(
@@ -105,7 +105,7 @@ async def test_a_broken_connection_is_reported_with_its_reason() -> None:
     listener = socket.create_server(("127.0.0.1", 0))
     far = socket.create_connection(listener.getsockname())
     near, _ = listener.accept()
-    peer_stream, heard = PeerStream(lambda event: event()), Listener(100)
+    peer_stream, heard = PeerStream(lambda event: event()), Consumer(100)
 
     async def listen() -> None:
         with pytest.raises(trio.BrokenResourceError) as broke:
@@ -124,7 +124,7 @@ async def test_a_broken_connection_is_reported_with_its_reason() -> None:
 
 async def test_data_from_another_kind_of_stream_is_delivered_as_it_arrives() -> None:
     near, far = trio.testing.memory_stream_pair()
-    told, heard = [], Listener(100)
+    told, heard = [], Consumer(100)
     peer_stream = PeerStream(lambda event: told.append(event()))
     await far.send_all(b"some")
     await far.aclose()

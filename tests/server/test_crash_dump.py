@@ -17,14 +17,14 @@ from zkstore.server.service import Service
 from zkstore.storage.inspection.source import open_source
 
 
-def forget_tick(service: Service) -> None:
+def break_tick(service: Service) -> None:
     """Simulate a programming error."""
     raise KeyError("the session that was here")
 
 
 @pytest.fixture
 def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Config:
-    monkeypatch.setattr(Service, "_check_memory", forget_tick)
+    monkeypatch.setattr(Service, "_check_memory", break_tick)
     return Config(data_dir=tmp_path / "data", client_host="127.0.0.1", client_port=0, admin_enabled=False)
 
 
@@ -43,7 +43,7 @@ def test_a_bug_stops_the_server_with_one_line_and_a_crash_dump(
     assert told is not None, message
     assert Path(told[1]).parent == Path(told[2]) == config.data_dir
     facts = json.loads(Path(told[1], "facts.json").read_text())
-    assert "forget_tick" in "".join(facts["traceback"])
+    assert "break_tick" in "".join(facts["traceback"])
     with open_source(Path(told[1])) as source:
         assert source.view().get(b"/zookeeper") is not None
 
@@ -58,7 +58,7 @@ def test_without_space_for_the_dump_the_log_says_where_it_happened(
     serve.logs.configure(serve.sys.stderr, "warning", {})
     assert serve.run(config) == 1
     place, last = map(json.loads, capsys.readouterr().err.splitlines())
-    assert "forget_tick" in place["exception"]
+    assert "break_tick" in place["exception"]
     assert "the tree could not be saved" in last["message"]
 
 

@@ -34,7 +34,7 @@ def as_super(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def trio_of_servers(tmp_path: Path) -> Iterator[Ensemble]:
+def three_servers(tmp_path: Path) -> Iterator[Ensemble]:
     with Ensemble(3, tmp_path, four_letter_words="*", super_digest=digest_id(SUPER)) as ensemble:
         yield ensemble
 
@@ -50,14 +50,14 @@ def format_of(server: Server) -> int:
 
 @pytest.mark.heavy
 def test_an_ensemble_is_lowered_while_it_serves_and_stays_there_until_that_is_taken_back(
-    trio_of_servers: Ensemble, capsys: Captured
+    three_servers: Ensemble, capsys: Captured
 ) -> None:
-    servers, named = trio_of_servers.servers.values(), addresses(trio_of_servers)
+    servers, named = three_servers.servers.values(), addresses(three_servers)
     wait_until(lambda: {format_of(server) for server in servers} == {2})
     assert zkstore(["downgrade", named]) == 0
     assert "servers can now go back to release 0.1.0" in capsys.readouterr().out
     wait_until(lambda: {format_of(server) for server in servers} == {1})
-    trio_of_servers.leader().restart()
+    three_servers.leader().restart()
     wait_until(lambda: zkstore(["status", named]) == 0)
     capsys.readouterr()
     assert zkstore(["status", named]) in (0, 1)
@@ -70,10 +70,10 @@ def test_an_ensemble_is_lowered_while_it_serves_and_stays_there_until_that_is_ta
 
 
 @pytest.mark.heavy
-def test_a_member_that_is_away_hinders_it_and_nothing_is_changed(trio_of_servers: Ensemble, capsys: Captured) -> None:
-    servers, named = trio_of_servers.servers.values(), addresses(trio_of_servers)
+def test_a_member_that_is_away_hinders_it_and_nothing_is_changed(three_servers: Ensemble, capsys: Captured) -> None:
+    servers, named = three_servers.servers.values(), addresses(three_servers)
     wait_until(lambda: {format_of(server) for server in servers} == {2})
-    away = next(server for server in servers if server is not trio_of_servers.leader())
+    away = next(server for server in servers if server is not three_servers.leader())
     away.stop()
     assert zkstore(["downgrade", named, "--timeout", "4000"]) == 1
     said = capsys.readouterr()
@@ -82,8 +82,8 @@ def test_a_member_that_is_away_hinders_it_and_nothing_is_changed(trio_of_servers
 
 
 @pytest.mark.heavy
-def test_only_super_may_request_or_cancel_it(trio_of_servers: Ensemble, capsys: Captured) -> None:
-    named = addresses(trio_of_servers)
+def test_only_super_may_request_or_cancel_it(three_servers: Ensemble, capsys: Captured) -> None:
+    named = addresses(three_servers)
     assert zkstore(["downgrade", named, "--auth", "digest:bob:builder"]) == 1
     assert "only the user super may downgrade the ensemble" in capsys.readouterr().err
     assert zkstore(["downgrade", named]) == 0

@@ -74,7 +74,7 @@ def word_handlers(config: Config, view: ServerView) -> Mapping[bytes, FourLetter
     words = FourLetterWords(view, config.four_letter_words)
     failed: set[bytes] = set()
 
-    def answer(word: bytes, _: ClientConnection, following: bytes) -> bytes | None:
+    def handle(word: bytes, _: ClientConnection, following: bytes) -> bytes | None:
         """Run a word, and turn any failure into a ProtocolError, which closes the connection."""
         try:
             return words.run(word, following)
@@ -84,7 +84,7 @@ def word_handlers(config: Config, view: ServerView) -> Mapping[bytes, FourLetter
                 logger.exception("the four-letter word %s failed; closing its connection", word.decode())
             raise ProtocolError(f"the word {word.decode()} could not be answered ({error!r})") from error
 
-    return {word: partial(answer, word) for word in WORDS}
+    return {word: partial(handle, word) for word in WORDS}
 
 
 # --- words that work in any server state ----------------------------------------------------------

@@ -32,7 +32,7 @@ from zkstore.server.service import Service
 from zkstore.server.stats import TRACE_MASK
 from zkstore.server.view import ServerView
 from zkstore.web import assets
-from zkstore.web import factory as page_opening
+from zkstore.web import factory as web_factory
 
 logger = logging.getLogger(__name__)
 
@@ -96,10 +96,10 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
 
         def attach(service: Service) -> None:
             """Switch to the routes of the recovered server."""
-            page = page_opening.for_server(service)
-            server.routes, server.token = _routes(service.view, page.routes), service.token
+            web_ui = web_factory.for_server(service)
+            server.routes, server.token = _routes(service.view, web_ui.routes), service.token
             server.lender = service.replica.memory
-            nursery.start_soon(page.run)
+            nursery.start_soon(web_ui.run)
             if warning := open_root_warning(service.view):
                 logger.warning("%s", warning)
 

@@ -5,5 +5,8 @@
     http/       the HTTP server for the web UI, admin commands and monitoring
     tls/        certificates, key stores, and TLS over memory buffers
 
+The modules beside these folders are shared by several ports (`listeners`, `acceptor`, `locality`), or connect to Apache
+ZooKeeper's servers (`apache_link`, `peer_stream`).
+
 This package moves bytes. `replica` interprets them, and `server` decides when a port starts and stops.
 """

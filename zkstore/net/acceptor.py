@@ -30,12 +30,12 @@ Accepted = tuple[socket.socket, Any, Encryption]
 class Acceptor:
     """The accepting side of one port.
 
-    `complaint` is the start of the log line about a pause. `failpoint` is called before each accept.
+    `log_prefix` is the start of the log line about a pause. `failpoint` is called before each accept.
     """
 
-    def __init__(self, poller: system.Poller, complaint: str, failpoint: Callable[[], None]) -> None:
+    def __init__(self, poller: system.Poller, log_prefix: str, failpoint: Callable[[], None]) -> None:
         self._poller = poller
-        self._complaint = complaint
+        self._log_prefix = log_prefix
         self._failpoint = failpoint
         self._listeners: dict[int, Listener] = {}
         self._resume_ms: int | None = None
@@ -88,7 +88,7 @@ class Acceptor:
             yield accepted, address, listener.encryption
 
     def _pause(self, error: OSError, now_ms: int) -> None:
-        text = f"{self._complaint}: {error.strerror}; raise the limit on open files (ulimit -n)"
+        text = f"{self._log_prefix}: {error.strerror}; raise the limit on open files (ulimit -n)"
         if self._log_throttle.should_log(text, now_ms):
             logger.error("%s", text)
         self._resume_ms = now_ms + _PAUSE_MS

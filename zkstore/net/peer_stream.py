@@ -27,7 +27,7 @@ class PeerStream:
     """
 
     def __init__(self, tells: Callable[[Callable[[], None]], None]) -> None:
-        self._tells = tells
+        self._dispatch = tells
         self._poller = system.new_poller()
         self.descriptor = self._poller.fileno()
         self._source = -1
@@ -38,22 +38,22 @@ class PeerStream:
         self._error: OSError | None = None
 
     async def listen(
-        self, stream: trio.abc.ReceiveStream, hear: Callable[[bytes], None], is_full: Callable[[], bool]
+        self, stream: trio.abc.ReceiveStream, on_data: Callable[[bytes], None], is_full: Callable[[], bool]
     ) -> None:
-        """Pass incoming data to `hear` until the other side closes. Reading pauses while `is_full` returns True.
+        """Pass incoming data to `on_data` until the other side closes. Reading pauses while `is_full` returns True.
 
         Raises trio.BrokenResourceError.
         """
         if isinstance(stream, trio.SocketStream):
-            await self._watch(stream.socket.fileno(), hear, is_full)
+            await self._watch(stream.socket.fileno(), on_data, is_full)
             return
         async for data in stream:
-            self._tells(partial(hear, bytes(data)))
+            self._dispatch(partial(on_data, bytes(data)))
             while is_full():
                 await trio.sleep(_POLL_INTERVAL_S)
 
-    async def _watch(self, source: int, hear: Callable[[bytes], None], is_full: Callable[[], bool]) -> None:
-        self._source, self._on_data, self._is_full = source, hear, is_full
+    async def _watch(self, source: int, on_data: Callable[[bytes], None], is_full: Callable[[], bool]) -> None:
+        self._source, self._on_data, self._is_full = source, on_data, is_full
         self._is_over, self._error = False, None
         try:
             while not self._is_over:

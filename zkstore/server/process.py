@@ -50,7 +50,7 @@ async def serve(
     words_of: WordsFactory,
     announce: Callable[[str], None],
     leave: Callable[[], None] | None = None,
-    beside: SideServices = no_side_services,
+    side_services: SideServices = no_side_services,
 ) -> None:
     """Serve until a signal stops the server. `announce` is called with one line once it is serving.
 
@@ -74,7 +74,7 @@ async def serve(
     signal.signal(signal.SIGQUIT, _log_stacks)
     try:
         async with (
-            beside(config) as attach,
+            side_services(config) as attach,
             open_service(config, words_of) as service,
             trio.open_nursery() as nursery,
         ):

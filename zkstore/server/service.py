@@ -161,7 +161,7 @@ class Service:
 
             self.history = HistoryService(self.replica, config.data_dir, config.data_log_dir, self.port.settle)
             self.replica.mirrors.key = secrets.token_bytes(16)
-        self.forgetting = ForgetWorker(self.replica, store, self.checkpoints, is_alone=config.ensemble is None)
+        self.forgetting = ForgetWorker(self.replica, store, self.checkpoints, is_standalone=config.ensemble is None)
         self._mirror_catch_up = MirrorCatchUp(self.replica, config.data_dir, config.data_log_dir, self.port.settle)
         self.forgetting.readers.append(self._mirror_catch_up.invalidate)
         if self.history is not None:
@@ -318,15 +318,15 @@ class Service:
         has_plenty = limit.is_unset and used < limit.total_bytes // _PLENTY_DIVISOR
         self._store.checkpoint.batch_bytes_max = None if has_plenty else allowance.batch_bytes_max
         if allowance.is_tight != replica.is_memory_tight:
-            stats = f"{used >> 20} MiB of {limit.growth_bytes >> 20} MiB"
-            self._set_tight(allowance.is_tight, stats, allowance.reserved_bytes)
+            usage = f"{used >> 20} MiB of {limit.growth_bytes >> 20} MiB"
+            self._set_tight(allowance.is_tight, usage, allowance.reserved_bytes)
 
-    def _set_tight(self, is_tight: bool, stats: str, reserved_bytes: int) -> None:
+    def _set_tight(self, is_tight: bool, usage: str, reserved_bytes: int) -> None:
         self.replica.is_memory_tight = is_tight
         self.member.on_memory_changed()
         advice = memory.advice(reserved_bytes) if is_tight else ""
         logger.warning(
-            "memory: %s; %s%s", stats, memory.consequence(self.cluster.peers.mode, is_tight=is_tight), advice
+            "memory: %s; %s%s", usage, memory.consequence(self.cluster.peers.mode, is_tight=is_tight), advice
         )
 
 
@@ -359,10 +359,10 @@ async def open_service(config: Config, words_of: WordsFactory) -> AsyncIterator[
         _close(store, None if service is None else service.clean_note)
 
 
-def _close(store: Store, note: ShutdownMarker | None) -> None:
+def _close(store: Store, marker: ShutdownMarker | None) -> None:
     """Close the store. On a full disk the marker is skipped: the next start checks more, but loses nothing."""
     try:
-        store.close(note)
+        store.close(marker)
     except DiskFullError as error:
         logger.warning("the server could not record its clean shutdown, so the next start checks more. %s", error)
 

@@ -9,7 +9,9 @@
                 change_stream    live change notifications
     write_api   writing          writes through an in-process client, with the user's rights
     (POST)
+    storage_api                  plain HTTP access to znodes, for programs
 
 This package builds the JSON API and authenticates users (`users`). Other packages provide history and its access rules
 (`history`), writes (`client`) and HTTP (`net.http`). The browser code is in `static/`, and `assets` serves it.
+`factory` assembles the routes, and `app` holds what they share.
 """

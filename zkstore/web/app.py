@@ -122,8 +122,8 @@ class WebApp:
     def rights(self, request: Request) -> HttpRights:
         """Return the caller's rights on a running server."""
         assert self.live is not None, "files are for their owner alone"
-        visitor = self.visitors.of(request)
-        return HttpRights(self.live.view, request, () if visitor is None else visitor.identities)
+        user = self.visitors.of(request)
+        return HttpRights(self.live.view, request, () if user is None else user.identities)
 
     def reader(self, request: Request) -> UserView:
         """Return a reader with the caller's rights. Offline files are visible only to the owner. Raises NoAuthError."""
@@ -171,12 +171,12 @@ class WebApp:
         if self.live is None or not (rights := self.rights(request)).may_write:
             raise NoAuthError
         await rights.check_host_name()
-        visitor, new = self.visitors.of(request), None
-        if visitor is None and sets_cookie and not rights.authenticated:
-            visitor = new = self.visitors.create()
-        elif visitor is None or (rights.authenticated and not visitor.identities):
-            visitor = self.visitors.shared(request.acl_address, rights.authenticated)
-        return await self.live.sessions.client(visitor, (request.acl_address, request.port or 1)), new
+        user, new = self.visitors.of(request), None
+        if user is None and sets_cookie and not rights.authenticated:
+            user = new = self.visitors.create()
+        elif user is None or (rights.authenticated and not user.identities):
+            user = self.visitors.shared(request.acl_address, rights.authenticated)
+        return await self.live.sessions.client(user, (request.acl_address, request.port or 1)), new
 
     def keep_session_open(self, client: Client) -> AbstractContextManager[None]:
         """Keep a client's session open during a long operation."""

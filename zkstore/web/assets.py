@@ -45,13 +45,13 @@ _ROWS_MAX: Final = 60
 _ROOT: Final = {"name": "/", "num_children": 0}
 
 
-def routes(first_answers: PreloadedResponses | None = None) -> list[Route]:
+def routes(preloaded_responses: PreloadedResponses | None = None) -> list[Route]:
     """Return the routes for the HTML, the script and the icon. Without preloaded responses, the browser fetches all
     data.
     """
 
     async def page(request: Request) -> Response:
-        responses = {} if first_answers is None else await first_answers(request)
+        responses = {} if preloaded_responses is None else await preloaded_responses(request)
         return _page(request, responses)
 
     async def code(request: Request) -> Response:

@@ -33,25 +33,25 @@ class ChangeStream:
     """The change notifications for one browser tab.
 
     Attributes:
-        visitor: the user who has the tab open, or None without a cookie.
+        user: the user who has the tab open, or None without a cookie.
     """
 
     def __init__(self, reader: UserView, facts: Callable[[], str]) -> None:
         """`facts` returns the server's status as JSON, which is sent every second."""
-        self.visitor: WebUser | None = None
+        self.user: WebUser | None = None
         self._reader = reader
         self._facts = facts
         self._records: dict[bytes, bytes | None] = {}
         self._pending: dict[bytes, str] = {}
         self._turn = 0
 
-    def belong_to(self, visitor: WebUser | None) -> None:
+    def belong_to(self, user: WebUser | None) -> None:
         """Assign the stream to a user. Many users get their cookie only after the tab is open."""
-        if self.visitor is not None:
-            self.visitor.streams -= 1
-        if visitor is not None:
-            visitor.streams += 1
-        self.visitor = visitor
+        if self.user is not None:
+            self.user.streams -= 1
+        if user is not None:
+            user.streams += 1
+        self.user = user
 
     def show(self, shown: Mapping[str, KnownStat], turn: int = 0) -> None:
         """Replace the set of watched znodes.
@@ -80,7 +80,7 @@ class ChangeStream:
         """Send changes until the user logs out, or until cancelled."""
         now = self._reader.trees.current
         zxid, sent_s = -1, -1
-        while self.visitor is None or not self.visitor.has_left:
+        while self.user is None or not self.user.has_left:
             tree = now()  # fetched each time, because a follower that syncs by snapshot replaces its tree
             if tree.zxid != zxid or self._pending:
                 zxid = tree.zxid

@@ -56,9 +56,9 @@ def for_server(server: WebUiHost) -> WebUi:
     live = LiveServer(server.view, replica, sessions, tells_history=config.history_enabled)
     number = config.client_port or config.secure_client_port
     page = WebApp(f"port {number}", trees, WebUsers(f"zkstore-{number}", settings), live)
-    questions = ReadApi(page)
-    first = assets.routes(questions.preloaded_responses)
-    return WebUi(page, [*first, *questions.routes(), *WriteApi(page).routes(), *StorageApi(page).routes()], sessions)
+    read_api = ReadApi(page)
+    first = assets.routes(read_api.preloaded_responses)
+    return WebUi(page, [*first, *read_api.routes(), *WriteApi(page).routes(), *StorageApi(page).routes()], sessions)
 
 
 def for_files(place: Path, log_directory: Path | None) -> WebUi:
@@ -66,5 +66,5 @@ def for_files(place: Path, log_directory: Path | None) -> WebUi:
     trees = TreeHistory(place, log_directory, None, memory.guard)
     trees.source()
     page = WebApp(str(place), trees, WebUsers("zkstore-files", None), None)
-    questions = ReadApi(page)
-    return WebUi(page, [*assets.routes(questions.preloaded_responses), *questions.routes()], None)
+    read_api = ReadApi(page)
+    return WebUi(page, [*assets.routes(read_api.preloaded_responses), *read_api.routes()], None)

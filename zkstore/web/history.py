@@ -154,12 +154,12 @@ def txns(reader: UserView, below: bytes, before: str, count: int, after: str = "
         if zxid <= after_zxid:
             is_all = True
             break
-        heard = walk.visible_changes(zxid, walk.touched(txn, below), hearing)
+        visible = walk.visible_changes(zxid, walk.touched(txn, below), hearing)
         if hearing is not None:
             hearing.step_back(txn)
-        if heard:
-            left -= len({path for _, path in heard})
-            wanted.append((zxid, txn, heard))
+        if visible:
+            left -= len({path for _, path in visible})
+            wanted.append((zxid, txn, visible))
         if len(wanted) >= count or left <= 0:
             break
     origins = back.origins({txn.session_id for _, txn, _ in wanted}) if wanted else OriginNotes(set())

@@ -43,8 +43,8 @@ _STREAMS_MAX: Final = 1000
 class ReadApi:
     """The GET handlers of one `WebApp`."""
 
-    def __init__(self, page: WebApp) -> None:
-        self._page = page
+    def __init__(self, app: WebApp) -> None:
+        self._app = app
         self._heartbeat = -1, ""
 
     def routes(self) -> list[Route]:
@@ -66,7 +66,7 @@ class ReadApi:
             "plan": self._plan,
             "export": self._export,
         }
-        if self._page.live is not None:
+        if self._app.live is not None:
             handlers |= {"server": self._server, "sessions": self._sessions, "live": self._live}
         return [
             Route("GET", f"/api/{name}", json_handler(work), is_stream=name == "live")
@@ -89,19 +89,19 @@ class ReadApi:
         return found
 
     async def _about(self, request: Request) -> dict[str, Any]:
-        page = self._page
-        visitor = page.visitors.of(request)
-        identities = () if visitor is None else visitor.identities
+        app = self._app
+        user = app.visitors.of(request)
+        identities = () if user is None else user.identities
         return {
-            "name": page.name,
+            "name": app.name,
             "release": version.VERSION,
-            "is_live": page.live is not None,
-            "may_write": page.may_write(request),
-            "sees_past": page.sees_history(request),
+            "is_live": app.live is not None,
+            "may_write": app.may_write(request),
+            "sees_past": app.sees_history(request),
             "has_old_token": not request.is_from_owner and any(owner_link.presented_tokens(request)),
-            "demands_log_in": page.demands_log_in(request),
-            "may_be_owner": page.live is not None and request.is_from_owner,
-            "is_super": page.live is None or acls.has_super(identities),
+            "demands_log_in": app.demands_log_in(request),
+            "may_be_owner": app.live is not None and request.is_from_owner,
+            "is_super": app.live is None or acls.has_super(identities),
             "who": [values.identity_text(each) for each in identities],
             "light": next((light for light in request.cookies("light") if light in ("light", "dark")), ""),
             "import_bytes_max": writing.IMPORTED_BYTES_MAX,
@@ -110,43 +110,43 @@ class ReadApi:
     # --- reading ----------------------------------------------------------------------------------
 
     async def _znode(self, request: Request) -> Any:
-        reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
-        value = await self._page.read(lambda: reading.znode(reader, path, at), is_past=bool(at))
-        if self._page.live is not None and reader.sees_sessions and not at:
-            value["watched_by"] = server_status.watched_by(self._page.live.replica, path)
+        reader, path, at = self._app.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        value = await self._app.read(lambda: reading.znode(reader, path, at), is_past=bool(at))
+        if self._app.live is not None and reader.sees_sessions and not at:
+            value["watched_by"] = server_status.watched_by(self._app.live.replica, path)
         return value
 
     async def _data(self, request: Request) -> Response:
-        reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
-        data = await self._page.read(lambda: reading.data(reader, path, at), is_past=bool(at))
+        reader, path, at = self._app.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        data = await self._app.read(lambda: reading.data(reader, path, at), is_past=bool(at))
         headers = {"Content-Disposition": "attachment", "Content-Security-Policy": "sandbox"}
         return Response(content=data, content_type="application/octet-stream", headers=headers)
 
     async def _children(self, request: Request) -> Any:
-        reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        reader, path, at = self._app.reader(request), parameters.path_of(request), parameters.moment_of(request)
         which = reading.ChildrenQuery(
             request.query.get("name", ""),
             parameters.number(request, "first", 0),
             parameters.number(request, "count", _ROWS),
             request.query.get("around", "").encode(),
         )
-        return await self._page.read(lambda: reading.children(reader, path, at, which), is_past=bool(at))
+        return await self._app.read(lambda: reading.children(reader, path, at, which), is_past=bool(at))
 
     async def _search(self, request: Request) -> Response:
-        reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        reader, path, at = self._app.reader(request), parameters.path_of(request), parameters.moment_of(request)
         wanted, in_values = request.query.get("text", ""), request.query.get("values") == "true"
         if not wanted:
             raise ValueError("the text to search for is missing; add text=...")
         found = reading.search(reader, wanted, path, at, in_values=in_values)
         # Compute the first item now, to report an invalid request. Once streaming has begun, an error can only abort.
-        first = await self._page.read(lambda: list(islice(found, 1)), is_past=bool(at))
+        first = await self._app.read(lambda: list(islice(found, 1)), is_past=bool(at))
 
         async def send_all(send: Send) -> None:
             looked_at = 0
             for piece in first:
                 looked_at = piece["looked_at"]
                 await send(json.dumps(piece).encode() + b"\n")
-            async for piece in self._page.iterate_in_thread(found, is_past=bool(at)):
+            async for piece in self._app.iterate_in_thread(found, is_past=bool(at)):
                 # otherwise the number of lines would reveal how many znodes are hidden
                 if piece["looked_at"] > looked_at:
                     looked_at = piece["looked_at"]
@@ -155,52 +155,52 @@ class ReadApi:
         return Response(content=send_all, content_type="application/x-ndjson")
 
     async def _recipe(self, request: Request) -> Any:
-        reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        reader, path, at = self._app.reader(request), parameters.path_of(request), parameters.moment_of(request)
         rows, addresses = parameters.number(request, "count", _ROWS), self._addresses()
-        return await self._page.read(lambda: recipes.at_znode(reader, path, at, rows, addresses), is_past=bool(at))
+        return await self._app.read(lambda: recipes.at_znode(reader, path, at, rows, addresses), is_past=bool(at))
 
     async def _recipes(self, request: Request) -> Any:
-        reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        reader, path, at = self._app.reader(request), parameters.path_of(request), parameters.moment_of(request)
         response: dict[str, Any] = {"zxid": "", "uses": [], "is_cut": False}
-        async for so_far in self._page.iterate_in_thread(
+        async for so_far in self._app.iterate_in_thread(
             recipes.below(reader, path, at, self._addresses()), is_past=bool(at)
         ):
             response = so_far
         return response
 
     def _addresses(self) -> dict[int, str]:
-        return {} if self._page.live is None else server_status.addresses(self._page.live.view)
+        return {} if self._app.live is None else server_status.addresses(self._app.live.view)
 
     async def _reach(self, request: Request) -> Any:
-        reader = self._page.reader(request)
-        return await self._page.read(lambda: history.reach(reader), is_past=True)
+        reader = self._app.reader(request)
+        return await self._app.read(lambda: history.reach(reader), is_past=True)
 
     async def _moment(self, request: Request) -> Any:
-        reader, at = self._page.reader(request), parameters.required(request, "at")
-        return await self._page.read(lambda: history.moment(reader, at), is_past=True)
+        reader, at = self._app.reader(request), parameters.required(request, "at")
+        return await self._app.read(lambda: history.moment(reader, at), is_past=True)
 
     async def _versions(self, request: Request) -> Any:
-        reader, path = self._page.reader(request), parameters.path_of(request)
-        return await self._page.read(lambda: history.versions(reader, path), is_past=True)
+        reader, path = self._app.reader(request), parameters.path_of(request)
+        return await self._app.read(lambda: history.versions(reader, path), is_past=True)
 
     async def _txns(self, request: Request) -> Any:
-        reader, path = self._page.reader(request), parameters.path_of(request)
+        reader, path = self._app.reader(request), parameters.path_of(request)
         before, after = request.query.get("before", ""), request.query.get("after", "")
         count = min(parameters.number(request, "count", _TXNS), 500)
-        return await self._page.read(lambda: history.txns(reader, path, before, count, after), is_past=True)
+        return await self._app.read(lambda: history.txns(reader, path, before, count, after), is_past=True)
 
     async def _changes(self, request: Request) -> Any:
-        reader, path = self._page.reader(request), parameters.path_of(request)
+        reader, path = self._app.reader(request), parameters.path_of(request)
         since, until = parameters.required(request, "since"), request.query.get("until", "")
-        return await self._page.read(lambda: history.changes(reader, path, since, until), is_past=True)
+        return await self._app.read(lambda: history.changes(reader, path, since, until), is_past=True)
 
     async def _gone(self, request: Request) -> Any:
-        reader, path, before = self._page.reader(request), parameters.path_of(request), request.query.get("before", "")
-        return await self._page.read(lambda: deleted_znodes.gone(reader, path, before), is_past=True)
+        reader, path, before = self._app.reader(request), parameters.path_of(request), request.query.get("before", "")
+        return await self._app.read(lambda: deleted_znodes.gone(reader, path, before), is_past=True)
 
     async def _export(self, request: Request) -> Response:
-        reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
-        rows, is_whole, zxid = await self._page.read(
+        reader, path, at = self._app.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        rows, is_whole, zxid = await self._app.read(
             lambda: reading.subtree(reader, path, at, _EXPORTED_MAX), is_past=bool(at)
         )
         memory.borrow(_ROW_BYTES * len(rows))
@@ -213,48 +213,48 @@ class ReadApi:
         )
 
     async def _plan(self, request: Request) -> Any:
-        return undo_review.value(await self._page.plan_undo(request, request.query), self._page.frame_bytes_max)
+        return undo_review.value(await self._app.plan_undo(request, request.query), self._app.frame_bytes_max)
 
     # --- the server -------------------------------------------------------------------------------
 
     async def _server(self, request: Request) -> Any:
-        assert self._page.live is not None
+        assert self._app.live is not None
         self._require_trusted(request)
-        return server_status.server(self._page.live.view, self._page.live.replica)
+        return server_status.server(self._app.live.view, self._app.live.replica)
 
     async def _sessions(self, request: Request) -> Any:
-        assert self._page.live is not None
+        assert self._app.live is not None
         self._require_trusted(request)
-        sees = self._page.rights(request).path_filter()
-        return server_status.sessions(self._page.live.view, self._page.live.replica, sees)
+        sees = self._app.rights(request).path_filter()
+        return server_status.sessions(self._app.live.view, self._app.live.replica, sees)
 
     def _require_trusted(self, request: Request) -> None:
-        if not self._page.reader(request).sees_sessions:
+        if not self._app.reader(request).sees_sessions:
             raise HttpError(403, f"To see sessions and servers, log in as a user that the ACL of / names. {AS_OWNER}")
 
     def _facts(self) -> str:
         """Return the server's status as JSON. It is computed once per second for all tabs."""
-        assert self._page.live is not None
+        assert self._app.live is not None
         second = int(trio.current_time())
         if self._heartbeat[0] != second:
-            self._heartbeat = second, json.dumps(server_status.heartbeat(self._page.live.view, self._page.live.replica))
+            self._heartbeat = second, json.dumps(server_status.heartbeat(self._app.live.view, self._app.live.replica))
         return self._heartbeat[1]
 
     async def _live(self, request: Request) -> Response:
-        page, number = self._page, parameters.required(request, "id")
-        assert page.live is not None
-        visitor = page.visitors.of(request)
-        stream = page.streams[number] = ChangeStream(page.reader(request), self._facts)
-        while len(page.streams) > _STREAMS_MAX:
-            del page.streams[next(iter(page.streams))]
+        app, number = self._app, parameters.required(request, "id")
+        assert app.live is not None
+        user = app.visitors.of(request)
+        stream = app.streams[number] = ChangeStream(app.reader(request), self._facts)
+        while len(app.streams) > _STREAMS_MAX:
+            del app.streams[next(iter(app.streams))]
 
         async def feed(give: events.Emit) -> None:
-            stream.belong_to(visitor)
+            stream.belong_to(user)
             try:
                 await stream.feed(give)
             finally:
-                if page.streams.get(number) is stream:
-                    del page.streams[number]
+                if app.streams.get(number) is stream:
+                    del app.streams[number]
                 stream.belong_to(None)
 
         return events.response(feed)

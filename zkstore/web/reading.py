@@ -136,11 +136,11 @@ def subtree(reader: UserView, path: bytes, moment: str, count_max: int) -> Subtr
     found: list[tuple[bytes, bytes]] = []
     is_whole = True
     parents: dict[bytes, bool] = {}
-    demand_room = memory.guard("this subtree", "Export smaller ones")  # Past and redacted records are copies.
+    check_memory = memory.guard("this subtree", "Export smaller ones")  # Past and redacted records are copies.
     for rows in tree.slices(path):
         for each, stored in rows:
             if len(stored) > _LONG_BYTES or not len(found) % _MEMORY_CHECK_INTERVAL:
-                demand_room()
+                check_memory()
             try:
                 record = reader.record(tree, each)
             except NoNodeError:

@@ -104,12 +104,12 @@ def sessions(view: ServerView, replica: Replica, sees: PathFilter) -> dict[str, 
     here = {each.session.session_id: each for each in view.connections() if each.session is not None}
     owned = view.ephemerals()
     timeouts = dict(view.session_timeouts())
-    talks = {each.session_id: each for each in replica.connections}
+    connections = {each.session_id: each for each in replica.connections}
     numbers = sorted({*timeouts, *here}, key=lambda number: (number not in here, -len(owned.get(number, ()))))
     found = []
     for number in numbers[:_SESSIONS_MAX]:
-        details, connection = here.get(number), talks.get(number)
-        talk = None if details is None else details.session
+        details, connection = here.get(number), connections.get(number)
+        stats = None if details is None else details.session
         paths = sees(owned.get(number, ()))
         watched = [] if connection is None else sees(replica.watches.held(connection))
         proved = () if connection is None else connection.identities[1:]
@@ -119,8 +119,8 @@ def sessions(view: ServerView, replica: Replica, sees: PathFilter) -> dict[str, 
                 "timeout_ms": timeouts.get(number),
                 "address": None if details is None else f"{details.host}:{details.port}",
                 "names": [values.identity_text(each) for each in proved],
-                "since_ms": None if talk is None else talk.established_ms,
-                "latency_ms": None if talk is None else talk.latency_avg_ms,
+                "since_ms": None if stats is None else stats.established_ms,
+                "latency_ms": None if stats is None else stats.latency_avg_ms,
                 "ephemerals": [values.text(path) for path in islice(paths, _PATHS_MAX)],
                 "ephemerals_count": len(paths),
                 "watches": [values.text(path) for path in islice(watched, _PATHS_MAX)],

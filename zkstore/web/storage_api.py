@@ -24,45 +24,45 @@ _ANY: Final = -1
 class StorageApi:
     """Serves the API from the `WebApp` of a running server."""
 
-    def __init__(self, page: WebApp) -> None:
-        self._page = page
+    def __init__(self, app: WebApp) -> None:
+        self._app = app
 
     def routes(self) -> list[Route]:
         """Return a route for each HTTP method."""
         return [
             Route("GET", _PATH, json_handler(self._get)),
-            Route("POST", _PATH, json_handler(self._create), self._page.body_bytes_max, True),
-            Route("PUT", _PATH, json_handler(self._set), self._page.body_bytes_max, True),
+            Route("POST", _PATH, json_handler(self._create), self._app.body_bytes_max, True),
+            Route("PUT", _PATH, json_handler(self._set), self._app.body_bytes_max, True),
             Route("DELETE", _PATH, json_handler(self._delete), changes=True),
         ]
 
     async def _get(self, request: Request) -> Any:
-        reader, path = self._page.reader(request), parameters.valid_path(request.rest or "/")
+        reader, path = self._app.reader(request), parameters.valid_path(request.rest or "/")
         if request.query.get("children") != "true":
-            data = await self._page.read(lambda: reading.data(reader, path, ""), is_past=False)
+            data = await self._app.read(lambda: reading.data(reader, path, ""), is_past=False)
             return Response(content=data, content_type="application/octet-stream")
         tree = reader.trees.current()
         stat = records_.stat_of(reader.record(tree, path))
-        names = [values.text(name) for name in await self._page.read(lambda: tree.names(path), is_past=False)]
+        names = [values.text(name) for name in await self._app.read(lambda: tree.names(path), is_past=False)]
         return {"child_node_names": names, "stat": _stat_value(stat._asdict())}
 
     async def _create(self, request: Request) -> Response:
         path, data = parameters.valid_path(request.rest).decode(), await request.read()
-        client, _ = await self._page.client(request, sets_cookie=False)
-        await writing.create(client, path, data, bytes_max=self._page.frame_bytes_max)
+        client, _ = await self._app.client(request, sets_cookie=False)
+        await writing.create(client, path, data, bytes_max=self._app.frame_bytes_max)
         return Response(content=b"OK\n", status=201)
 
     async def _set(self, request: Request) -> Response:
         path, data = parameters.valid_path(request.rest).decode(), await request.read()
-        client, _ = await self._page.client(request, sets_cookie=False)
+        client, _ = await self._app.client(request, sets_cookie=False)
         version = parameters.version_of(request.query, _ANY)
-        await writing.set_data(client, path, data, version, bytes_max=self._page.frame_bytes_max)
+        await writing.set_data(client, path, data, version, bytes_max=self._app.frame_bytes_max)
         return Response(content=b"OK\n")
 
     async def _delete(self, request: Request) -> Response:
         path = parameters.valid_path(request.rest).decode()
-        client, _ = await self._page.client(request, sets_cookie=False)
-        writing.check_path_size(path, self._page.frame_bytes_max)
+        client, _ = await self._app.client(request, sets_cookie=False)
+        writing.check_path_size(path, self._app.frame_bytes_max)
         await client.delete(path, version=parameters.version_of(request.query, _ANY))
         return Response(status=204)
 

@@ -25,7 +25,7 @@ from zkstore.replica.clients import authentication
 from zkstore.replica.settings import ReplicaSettings
 
 _IDLE_TIMEOUT_S: Final = 12 * 3600.0
-_VISITORS_MAX: Final = 1000
+_USERS_MAX: Final = 1000
 
 
 @dataclass(slots=True, eq=False, weakref_slot=True)
@@ -66,42 +66,42 @@ class WebUsers:
     def of(self, request: Request) -> WebUser | None:
         """Return the user that sent a request, or None for a new caller that is not the owner."""
         now_s = trio.current_time()
-        visitor = next(filter(None, map(self._known.get, request.cookies(self.cookie))), None)
-        if visitor is not None and now_s - visitor.seen_s > _IDLE_TIMEOUT_S:
-            self.remove(visitor)
-            visitor = None
-        if request.is_from_owner and (visitor is None or not visitor.identities):
-            visitor = self._owner
-        if visitor is not None:
-            visitor.seen_s = now_s
-        return visitor
+        user = next(filter(None, map(self._known.get, request.cookies(self.cookie))), None)
+        if user is not None and now_s - user.seen_s > _IDLE_TIMEOUT_S:
+            self.remove(user)
+            user = None
+        if request.is_from_owner and (user is None or not user.identities):
+            user = self._owner
+        if user is not None:
+            user.seen_s = now_s
+        return user
 
     def create(self) -> WebUser:
         """Create a user. If there are too many, evict the least recently seen one."""
-        visitor = WebUser(secrets.token_urlsafe(24), seen_s=trio.current_time())
-        self._known[visitor.token] = visitor
-        while len(self._known) > _VISITORS_MAX:
+        user = WebUser(secrets.token_urlsafe(24), seen_s=trio.current_time())
+        self._known[user.token] = user
+        while len(self._known) > _USERS_MAX:
             self.remove(min(self._known.values(), key=lambda each: each.seen_s))
-        return visitor
+        return user
 
     def shared(self, address: str, identities: tuple[Identity, ...]) -> WebUser:
         """Return the user shared by all callers with this address and these identities. It lives as long as its
         session.
         """
-        visitor = self._shared.setdefault((address, identities), WebUser("", identities))
-        visitor.seen_s = trio.current_time()
-        return visitor
+        user = self._shared.setdefault((address, identities), WebUser("", identities))
+        user.seen_s = trio.current_time()
+        return user
 
-    def remove(self, visitor: WebUser) -> None:
+    def remove(self, user: WebUser) -> None:
         """Remove a user that has logged out or expired."""
-        visitor.has_left = True
-        self._known.pop(visitor.token, None)
-        if visitor is self._owner:
+        user.has_left = True
+        self._known.pop(user.token, None)
+        if user is self._owner:
             self._owner = WebUser("", (SUPER,))
 
-    def headers(self, request: Request, visitor: WebUser) -> Mapping[str, str]:
+    def headers(self, request: Request, user: WebUser) -> Mapping[str, str]:
         """Return the headers that set the user's cookie."""
-        return request.set_cookie(self.cookie, visitor.token)
+        return request.set_cookie(self.cookie, user.token)
 
     def authenticate(self, request: Request, log_in: LogIn) -> Sequence[Identity]:
         """Verify a login, and return its identities. Raises AuthFailedError."""

@@ -6,8 +6,8 @@ import base64
 
 import pytest
 
-from tests.admin.asking import ask
 from tests.admin.recorded_server import RecordedServer
+from tests.admin.route_calls import ask
 from zkstore.admin.commands.table import COMMANDS
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl
@@ -54,7 +54,9 @@ def test_a_remote_caller_sees_only_stats_without_a_login() -> None:
         ("Bearer alice", 401, "Not authenticated"),
     ],
 )
-def test_a_caller_with_all_permissions_on_the_root_sees_the_rest(authorization: str, status: int, error: str | None) -> None:
+def test_a_caller_with_all_permissions_on_the_root_sees_the_rest(
+    authorization: str, status: int, error: str | None
+) -> None:
     heard = ask(RecordedServer(acl=CLOSED), "/cons", address=ELSEWHERE, authorization=authorization)
     assert (heard.status, heard.fields["error"]) == (status, error)
     assert ("WWW-Authenticate" in heard.headers) == (status == 401)

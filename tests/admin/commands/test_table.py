@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.admin.asking import ask
 from tests.admin.recorded_server import EXPIRY_MS, FIRST, FIRST_CLIENT, SECOND, MemberOfThree, RecordedServer
+from tests.admin.route_calls import ask
 from zkstore.admin.commands.table import COMMANDS
 from zkstore.server.stats import ConnectionStats, LastSnapshot, LearnerStats
 from zkstore.version import ZOOKEEPER_VERSION
@@ -218,7 +218,7 @@ def test_zabstate_reports_the_servers_phase() -> None:
 def test_the_statistics_agree_with_the_monitor() -> None:
     server = RecordedServer()
     server.member.replica.stats.auth_failures, server.member.replica.stats.non_mtls_remote = 2, 3
-    server.traffic.last_answer_bytes = 20
+    server.traffic.last_reply_bytes = 20
 
     told, monitored = (ask(server, each).fields for each in ("/server_stats", "/monitor"))
     statistics = told["server_stats"]

@@ -14,8 +14,8 @@ from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 from trio.testing import MockClock
 
-from tests.admin.asking import ask
 from tests.admin.recorded_server import RecordedServer
+from tests.admin.route_calls import ask
 from tests.storage.backup.held import loaded
 from tests.waiting import DEADLINE_S
 from tools.harness.servers.apache_data import TreeContent

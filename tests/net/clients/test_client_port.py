@@ -36,9 +36,7 @@ def test_a_request_is_answered_in_the_turn_in_which_it_comes(world: World) -> No
     assert not world.port.turn(may_wait=False)
 
 
-def test_the_port_polls_less_and_less_for_a_slow_client(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_port_polls_less_and_less_for_a_slow_client(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     def poll(wait_s: float, most: int) -> list[tuple[int, int]]:
         if not wait_s:
             awake_in.add(turn)
@@ -437,7 +435,7 @@ def test_repeated_handshake_failures_are_logged_once_a_second(
     assert caplog.messages[2].startswith("2 more connections without a session closed: the client has seen zxid 0x63")
 
 
-class Exhausted(socket.socket):
+class ExhaustedListener(socket.socket):
     """A listener on a system that has no descriptors left."""
 
     is_exhausted = True
@@ -451,7 +449,7 @@ class Exhausted(socket.socket):
 def test_without_descriptors_accepting_pauses_and_existing_clients_are_served(
     make_world: MakeWorld, caplog: pytest.LogCaptureFixture
 ) -> None:
-    listener = Exhausted()
+    listener = ExhaustedListener()
     listener.bind(("127.0.0.1", 0))
     listener.listen()
     world = make_world(listener)
@@ -478,7 +476,9 @@ def test_without_descriptors_accepting_pauses_and_existing_clients_are_served(
 # --- the end of connections -----------------------------------------------------------------------
 
 
-def test_a_client_that_sends_no_connect_request_in_time_is_disconnected(make_world: MakeWorld, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_client_that_sends_no_connect_request_in_time_is_disconnected(
+    make_world: MakeWorld, caplog: pytest.LogCaptureFixture
+) -> None:
     caplog.set_level(logging.INFO)
     world = make_world(handshake_timeout_ms=3_000)
     silent, joined = world.call(), world.join()

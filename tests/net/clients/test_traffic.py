@@ -26,7 +26,7 @@ def test_reads_and_writes_are_counted_by_the_first_part_of_their_path(world: Wor
     assert seen.written_bytes["app"].count == 1
     assert seen.reads_ms.count == world.replica.stats.reads == 1
     assert seen.received_bytes > 0
-    assert seen.last_answer_bytes == 20 + 4 + 10 + 68
+    assert seen.last_reply_bytes == 20 + 4 + 10 + 68
 
 
 def test_four_letter_words_do_not_count_as_replies_to_clients(world: World) -> None:
@@ -35,7 +35,7 @@ def test_four_letter_words_do_not_count_as_replies_to_clients(world: World) -> N
     asking = world.call()
     asking.say(b"mntr")
     assert asking.read() == b"x" * 20_000
-    assert (world.port.traffic.last_answer_bytes, world.port.traffic.answer_bytes.count) == (-1, 0)
+    assert (world.port.traffic.last_reply_bytes, world.port.traffic.reply_bytes.count) == (-1, 0)
 
 
 def test_a_new_clients_first_request_is_sampled_although_it_has_only_just_connected(world: World) -> None:

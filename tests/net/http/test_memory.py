@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.trio, pytest.mark.usefixtures("autojump_clock")]
 
 
 @dataclass
-class Purse:
+class FakeLender:
     left_bytes: int = 1_000_000
 
     def reserve_for_http(self, size: int) -> bool:
@@ -38,7 +38,7 @@ def put(length: int, sent: int) -> bytes:
 
 
 async def test_a_body_that_does_not_fit_beside_another_is_refused_and_a_small_one_is_not(dial: Dial) -> None:
-    purse = Purse()
+    purse = FakeLender()
     slow, large, small, later = (dial(answer, 1 << 20, purse) for _ in range(4))
     await slow.say(put(200_000, 124_000))
     await wait_all_tasks_blocked()
@@ -48,14 +48,14 @@ async def test_a_body_that_does_not_fit_beside_another_is_refused_and_a_small_on
     await trio.aclose_forcefully(slow.stream)
     await wait_all_tasks_blocked()
     assert (await later.ask(put(100_000, 100_000))).startswith(b"HTTP/1.1 200")
-    assert purse == Purse()
+    assert purse == FakeLender()
 
 
 @pytest.mark.parametrize(("length", "status"), [(400_000, b"200"), (600_000, b"503")])
 async def test_a_response_reserves_memory_until_it_is_sent(dial: Dial, length: int, status: bytes) -> None:
-    purse = Purse()
+    purse = FakeLender()
     heard = await dial(answer, 0, purse).ask(
         b"GET /?bytes=%d HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n" % length
     )
     assert heard.split()[1] == status
-    assert purse == Purse()
+    assert purse == FakeLender()

@@ -49,7 +49,7 @@ def framed(*bodies: bytes) -> bytes:
     return b"".join(frame for body in bodies for frame in frames_of(body))
 
 
-async def _talk(ensemble: Ensemble) -> None:
+async def _exchange(ensemble: Ensemble) -> None:
     """Exchange votes and link messages in both directions."""
     for sender, to in ((1, 2), (2, 1)):
         ensemble.tell(sender, to, vote(sender))
@@ -73,7 +73,7 @@ async def test_servers_that_share_a_secret_connect(
     mock_clock: MockClock, caplog: pytest.LogCaptureFixture, first: Sequence[str], second: Sequence[str]
 ) -> None:
     async with ensemble_of(server(1, *first), server(2, *second)) as ensemble:
-        await _talk(ensemble)
+        await _exchange(ensemble)
         assert warnings_in(caplog) == []
 
 
@@ -112,7 +112,7 @@ async def test_an_ensemble_is_given_a_secret_server_by_server(mock_clock: MockCl
         (server(1, *OTHER.texts, is_optional=True), server(2, *secret, is_optional=True)),
     ):
         async with ensemble_of(first, second) as ensemble:
-            await _talk(ensemble)
+            await _exchange(ensemble)
 
 
 async def test_an_unauthenticated_peer_does_not_learn_whether_it_could_be_a_member(

@@ -43,9 +43,7 @@ def test_the_same_warning_is_repeated_after_a_while_with_a_count(
     assert caplog.messages == ["no answer", "no answer (and 3 more times since the last report)"]
 
 
-def test_different_warnings_may_share_one_rate_limit(
-    log: PeerLog, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_different_warnings_may_share_one_rate_limit(log: PeerLog, caplog: pytest.LogCaptureFixture) -> None:
     log.log("port 7 is refused", about="refused")
     log.log("port 8 is refused", about="refused")
     log.log("port 8 hangs", about="hangs")
@@ -86,7 +84,7 @@ def test_a_flood_of_different_warnings_costs_no_memory(log: PeerLog, caplog: pyt
     assert len(caplog.messages) == 1_000
 
 
-class Story:
+class ReachabilityFixture:
     """A `ReachabilityLog` with a clock that the test sets."""
 
     def __init__(self, caplog: pytest.LogCaptureFixture) -> None:
@@ -103,20 +101,20 @@ class Story:
 
 
 @pytest.fixture
-def story(caplog: pytest.LogCaptureFixture) -> Story:
-    return Story(caplog)
+def reachability(caplog: pytest.LogCaptureFixture) -> ReachabilityFixture:
+    return ReachabilityFixture(caplog)
 
 
-def test_servers_that_start_together_do_not_complain_of_each_other(story: Story) -> None:
-    assert story.miss(0.0, 0.5, 1.9) == []
-    story.reach.reached(2)
-    assert story.miss(2.5, 4.4) == []
+def test_servers_that_start_together_do_not_complain_of_each_other(reachability: ReachabilityFixture) -> None:
+    assert reachability.miss(0.0, 0.5, 1.9) == []
+    reachability.reach.reached(2)
+    assert reachability.miss(2.5, 4.4) == []
 
 
-def test_a_server_that_stays_unreachable_is_logged_and_so_is_its_return(story: Story) -> None:
+def test_a_server_that_stays_unreachable_is_logged_and_so_is_its_return(reachability: ReachabilityFixture) -> None:
     away = "server 2 at h2:2888 cannot be reached: connection refused"
-    assert story.miss(0.0, 2.0, 4.0, 6.0) == [away]
-    assert story.miss(32.0) == [away, f"{away} (and 2 more times since the last report)"]
+    assert reachability.miss(0.0, 2.0, 4.0, 6.0) == [away]
+    assert reachability.miss(32.0) == [away, f"{away} (and 2 more times since the last report)"]
     for _ in range(2):
-        story.reach.reached(2)
-    assert story.miss(33.0)[2:] == ["server 2 is reachable again"]
+        reachability.reach.reached(2)
+    assert reachability.miss(33.0)[2:] == ["server 2 is reachable again"]

@@ -23,7 +23,7 @@ def rows_of(count: int, value: bytes = b"v" * 100) -> list[Row]:
     return [(b"%08d" % number, value) for number in range(count)]
 
 
-class Pump:
+class Transfer:
     """One snapshot transfer, driven by the test."""
 
     def __init__(self, ensemble: Ensemble, link: int, rows: Iterator[Row]) -> None:
@@ -45,17 +45,17 @@ class Pump:
 @pytest.mark.parametrize("rows", [[], rows_of(1), rows_of(5_000), rows_of(3, bytes(700_000))])
 async def test_the_learner_gets_every_row_in_order(three: Ensemble, rows: list[Row]) -> None:
     accepted = await three.link(2, 1)
-    pump = Pump(three, accepted, iter(rows))
+    transfer = Transfer(three, accepted, iter(rows))
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(pump.run)
-        while not pump.results:
+        nursery.start_soon(transfer.run)
+        while not transfer.results:
             await three.settle()
     await three.settle()
     first, *batches, last = three[2].messages
     assert (first, last) == (BEGIN, SnapshotEnd(SNAPSHOT_END, tuple(SESSIONS)))
     assert [row for batch in batches if isinstance(batch, SnapshotRows) for row in batch.rows] == rows
     assert len(batches) >= len(rows) * 124 // 200_000, "in batches, not as one message"
-    assert pump.results == [True]
+    assert transfer.results == [True]
 
 
 @pytest.mark.thorough
@@ -70,15 +70,15 @@ async def test_no_more_is_read_than_the_link_takes_and_heartbeats_go_through(thr
             yield b"%d" % number, bytes(100_000)
 
     three[2].port.pause(-1, True)
-    pump = Pump(three, accepted, rows())
+    transfer = Transfer(three, accepted, rows())
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(pump.run)
-        await pump.settle()
+        nursery.start_soon(transfer.run)
+        await transfer.settle()
         assert 0 < taken < 200, "the learner does not read: what the system buffers, and a little more"
         assert three[1].port.room(accepted) == 0
         three.say(1, accepted, Ping(PING, 1, 7))
         three[2].port.pause(-1, False)
-        while not pump.results:
+        while not transfer.results:
             await three.settle()
     await three.settle()
     assert taken == 1_000
@@ -89,13 +89,13 @@ async def test_no_more_is_read_than_the_link_takes_and_heartbeats_go_through(thr
 async def test_a_link_that_breaks_ends_it(three: Ensemble) -> None:
     accepted = await three.link(2, 1)
     three[2].port.pause(-1, True)
-    pump = Pump(three, accepted, iter(rows_of(1_000, bytes(100_000))))
+    transfer = Transfer(three, accepted, iter(rows_of(1_000, bytes(100_000))))
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(pump.run)
-        await pump.settle()
+        nursery.start_soon(transfer.run)
+        await transfer.settle()
         await three.kill(2)
-        await pump.settle()
-        assert pump.results == [False]
+        await transfer.settle()
+        assert transfer.results == [False]
     assert three[1].links[-1] == ("broke", accepted, 2)
 
 

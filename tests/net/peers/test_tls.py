@@ -44,7 +44,7 @@ def server(
     return Server(server_id, encryption=encryption, certificates=its, settings={"dials_tls": dials_tls})
 
 
-async def _talk(ensemble: Ensemble) -> None:
+async def _exchange(ensemble: Ensemble) -> None:
     """Exchange votes and link messages in both directions, including one that spans many TLS records."""
     for sender, to in ((1, 2), (2, 1)):
         ensemble.tell(sender, to, vote(sender))
@@ -60,7 +60,7 @@ async def _talk(ensemble: Ensemble) -> None:
 
 async def test_servers_that_trust_each_other_connect(authority: Authority, mock_clock: MockClock) -> None:
     async with ensemble_of(server(1, certificates(authority)), server(2, certificates(authority))) as ensemble:
-        await _talk(ensemble)
+        await _exchange(ensemble)
         ensemble[2].port.hang_up(1, "no reason")
         await ensemble.settle()
         assert ensemble[1].links[-1] == ("broke", -1, 2)
@@ -73,7 +73,7 @@ async def test_port_unification_lets_an_ensemble_migrate_to_tls(
     old = server(1, certificates(authority), Encryption.EITHER, dials_tls=dials_tls)
     new = server(2, certificates(authority), Encryption.EITHER, dials_tls=not dials_tls)
     async with ensemble_of(old, new) as ensemble:
-        await _talk(ensemble)
+        await _exchange(ensemble)
 
 
 async def test_a_certificate_of_another_authority_is_refused(

@@ -19,7 +19,7 @@ OLD, NEW = Versions(5, 5), Versions(5, 6)
 RANGES = st.tuples(st.integers(1, 9), st.integers(0, 4)).map(lambda pair: Versions(pair[0], sum(pair)))
 
 
-def greeting(
+def make_admission(
     server_id: int, versions: Versions, secret: EnsembleSecret | None = None, holds: bool = False
 ) -> PeerAdmission:
     return PeerAdmission(server_id, lambda server_id: server_id in (1, 2), secret, VersionSupport(versions, holds))
@@ -46,7 +46,7 @@ def test_servers_connect_if_they_share_a_version(
 ) -> None:
     shared = set(range(ours.least, ours.most + 1)) & set(range(theirs.least, theirs.most + 1))
     assert ours.common(theirs) == theirs.common(ours) == max(shared, default=None)
-    first, second = greeting(1, ours, secret), greeting(2, theirs, secret)
+    first, second = make_admission(1, ours, secret), make_admission(2, theirs, secret)
     first.ensemble_version = second.ensemble_version = 1
     reason = meet(first, second)
     assert (not reason) == bool(shared)
@@ -58,14 +58,14 @@ def test_servers_connect_if_they_share_a_version(
 
 
 def test_a_server_announces_that_it_holds_the_ensembles_version() -> None:
-    first, second = greeting(1, NEW, holds=True), greeting(2, NEW)
+    first, second = make_admission(1, NEW, holds=True), make_admission(2, NEW)
     assert meet(first, second) == ""
     assert (first.abilities[2].holds, second.abilities[1].holds) == (False, True)
 
 
 @pytest.mark.parametrize(("said", "changed"), [(b"\xa4most\x06", b"\xa4most\x05"), (b"\xa5holds", b"\xa5holdt")])
 def test_the_announced_versions_cannot_be_tampered_with(said: bytes, changed: bytes) -> None:
-    first, second = greeting(1, NEW, SECRET, holds=True), greeting(2, NEW, SECRET, holds=True)
+    first, second = make_admission(1, NEW, SECRET, holds=True), make_admission(2, NEW, SECRET, holds=True)
     assert meet(first, second) == ""
     first.abilities.clear()
     second.abilities.clear()
@@ -75,7 +75,7 @@ def test_the_announced_versions_cannot_be_tampered_with(said: bytes, changed: by
 
 def test_the_handshake_is_compatible_with_the_first_release() -> None:
     """That release requires version 5, reads four addresses, and accepts no extra field in a reply."""
-    ours = greeting(1, NEW)
+    ours = make_admission(1, NEW)
     [magic, version, purpose, sender, receiver, ensemble_id, addresses] = msgpack.unpackb(
         OutgoingHandshake(ours, LINK, 2).hello_bytes
     )
@@ -88,7 +88,7 @@ def test_the_handshake_is_compatible_with_the_first_release() -> None:
 
 
 def test_a_server_that_is_too_old_for_the_ensemble_is_told_so() -> None:
-    old, new = greeting(1, OLD), greeting(2, NEW)
+    old, new = make_admission(1, OLD), make_admission(2, NEW)
     new.ensemble_version = 6
     reason = "speaks version 5 of the servers' protocol, and this ensemble has moved to version 6"
     assert reason in meet(old, new)

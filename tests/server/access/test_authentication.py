@@ -81,7 +81,9 @@ def test_users_make_sasl_an_identity(users: Path) -> None:
     assert "hero" not in repr(loaded)
 
 
-def test_users_may_be_added_later_and_what_java_needs_is_reported(users: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_users_may_be_added_later_and_what_java_needs_is_reported(
+    users: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     caplog.set_level(logging.INFO)
     users.write_text("# nobody yet\n")
     loaded = authentication.load(Config(sasl_users_file=users, require_sasl=True))

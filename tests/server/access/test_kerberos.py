@@ -12,7 +12,7 @@ from zkstore.server.access import kerberos
 from zkstore.server.access.kerberos import KerberosLogIn
 
 
-class StandIn:
+class FakeContext:
     """Responds to tickets as scripted, and wraps a message by prefixing a letter."""
 
     initiator = "alice@EXAMPLE.ORG"
@@ -39,7 +39,7 @@ class StandIn:
 
 
 def log_in(monkeypatch: pytest.MonkeyPatch, *responses: bytes) -> KerberosLogIn:
-    monkeypatch.setattr(kerberos, "AcceptingContext", lambda credential: StandIn(responses))
+    monkeypatch.setattr(kerberos, "AcceptingContext", lambda credential: FakeContext(responses))
     return KerberosLogIn(None, str.lower)  # type: ignore[arg-type]
 
 
@@ -57,7 +57,9 @@ def test_without_a_token_to_send_the_security_layers_follow_at_once(monkeypatch:
 
 
 @pytest.mark.parametrize("last", [b"", b"\1\0\0\0", b"w", b"w\2\0\0\0", b"w\4\0\0\0"])
-def test_asking_for_a_security_layer_or_responding_unwrapped_fails(monkeypatch: pytest.MonkeyPatch, last: bytes) -> None:
+def test_asking_for_a_security_layer_or_responding_unwrapped_fails(
+    monkeypatch: pytest.MonkeyPatch, last: bytes
+) -> None:
     attempt = log_in(monkeypatch, b"proof")
     attempt.step(b"ticket")
     attempt.step(b"")

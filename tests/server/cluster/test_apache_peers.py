@@ -117,7 +117,9 @@ def forget_stat(service: Service, path: bytes) -> None:
     records[path] = records[path][:4] + bytes(len(records[path]) - 4)
 
 
-def test_a_diverged_tree_is_reported_and_repaired(voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_diverged_tree_is_reported_and_repaired(
+    voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     with Server(tmp_path, observe=voter.address) as server:
         assert server.run(lambda service: service.cluster.peers.mode) == "observer"
         wait_until(lambda: is_same(server, voter.ensemble))

@@ -391,12 +391,12 @@ async def test_a_follower_gets_past_what_is_damaged_in_its_leaders_log(configs: 
             damaged_zxid = leader.replica.tree.zxid + 5
         for number in range(10, 20):
             await client.ask(set_data(number, b"/a", b"%d" % number))
-        spoil(leader._store.log, damaged_zxid)
+        corrupt(leader._store.log, damaged_zxid)
         async with running({3: configs[3]}) as third, client_of(third[3]) as reader:
             assert (await reader.ask(get_data(1, b"/a"))).body[4:6] == b"19"
 
 
-def spoil(log: Log, zxid: int) -> None:
+def corrupt(log: Log, zxid: int) -> None:
     """Make every read of a log find damage at that zxid."""
     read_some = log.read_some
 

@@ -22,7 +22,7 @@ from zkstore.server.member import boot
 OLD = parse("server.1=h1:2888:3888;2181\nserver.2=h2:2888:3888;2181")
 
 
-class Links:
+class FakeLinks:
     """Records the calls to the peer links."""
 
     def __init__(self) -> None:
@@ -44,7 +44,7 @@ class Links:
         self.clients += [str(before.client), str(now.client)]
 
 
-class Agreement:
+class FakePeer:
     """A fake consensus peer that reports the membership."""
 
     own_line = Peer.own_line
@@ -64,15 +64,15 @@ class Agreement:
 
 def make(
     config: Membership = OLD, pending: Membership | None = None, named: Membership = OLD, **facts: Any
-) -> tuple[PeerAddresses, Any, Links]:
-    peer = Agreement(config, pending, **facts)
-    links = Links()
+) -> tuple[PeerAddresses, Any, FakeLinks]:
+    peer = FakePeer(config, pending, **facts)
+    links = FakeLinks()
     told = EnsembleConfig(1, named, init_limit=10, sync_limit=5)
-    roster = PeerAddresses(
+    peer_addresses = PeerAddresses(
         cast(Peer, peer), cast(PeerLinks, links), told, links.move_clients, links.overruled.append, links.agreed.append
     )
-    roster.refresh()
-    return roster, peer, links
+    peer_addresses.refresh()
+    return peer_addresses, peer, links
 
 
 def test_current_and_proposed_members_are_dialled() -> None:
@@ -115,13 +115,13 @@ def test_an_id_that_no_epoch_was_adopted_with_keeps_nobody_out(facts: dict[str, 
 def test_old_memberships_move_no_port_while_the_server_syncs_with_a_leader(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    roster, peer, links = make()
+    peer_addresses, peer, links = make()
     before = links.members
     peer.is_catching_up, peer.config = True, parse("server.2=old:2888:3888;2181\nversion=100000000")
-    roster.refresh()
+    peer_addresses.refresh()
     assert (links.members, links.agreed, caplog.messages) == (before, [], [])
     peer.is_catching_up, peer.config = False, replace(OLD, version=0x200000000)
-    roster.refresh()
+    peer_addresses.refresh()
     assert (links.members, links.agreed, caplog.messages) == (before, [peer.config], [])
 
 
@@ -129,10 +129,10 @@ def test_old_memberships_move_no_port_while_the_server_syncs_with_a_leader(
 def test_a_server_that_is_no_member_says_what_becomes_of_it(
     version: int, since: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    roster, peer, _ = make(replace(OLD, version=version))
+    peer_addresses, peer, _ = make(replace(OLD, version=version))
     peer.config = parse("server.2=h2:2888:3888;2181")
-    roster.refresh()
-    roster.refresh()
+    peer_addresses.refresh()
+    peer_addresses.refresh()
     assert [record.levelno for record in caplog.records] == [logging.WARNING]
     assert f"not a member of the ensemble {since}" in caplog.text
 
@@ -148,9 +148,9 @@ def test_a_peer_port_that_moves_is_listened_at(
     caplog.set_level(logging.INFO)
     listeners: list[Listener] = []
     monkeypatch.setattr(boot, "open_peer_port", lambda config, me, old: listeners)
-    roster, peer, links = make()
+    peer_addresses, peer, links = make()
     peer.config = parse("server.1=h1:2999:3888;2181\nserver.2=h2:2888:3888;2181")
-    roster.refresh()
+    peer_addresses.refresh()
     assert links.listeners is listeners and links.admission.addresses == (("h1", 2999),)
     assert "this server now listens for other servers at h1:2999" in caplog.text
     assert links.clients == []
@@ -163,9 +163,9 @@ def test_a_port_that_cannot_be_moved_needs_a_restart(
         raise ConfigError("cannot listen there")
 
     monkeypatch.setattr(boot, "open_peer_port", refuse)
-    roster, peer, links = make()
+    peer_addresses, peer, links = make()
     peer.config = parse("server.1=h1:2999:3888;2182\nserver.2=h2:2888:3888;2181")
-    roster.refresh()
+    peer_addresses.refresh()
     assert links.listeners == []
     assert "restart the server to listen there. cannot listen there" in caplog.text
     assert links.clients == ["0.0.0.0:2181", "0.0.0.0:2182"]
@@ -174,20 +174,20 @@ def test_a_port_that_cannot_be_moved_needs_a_restart(
 def test_local_lines_that_apply_are_used_until_they_are_committed() -> None:
     agreed = replace(OLD, version=1 << 32)
     lines = parse("server.1=h1:2888:3888;2181\nserver.2=new:2888:3888;2181")
-    roster, peer, links = make(agreed, local_members=lines)
+    peer_addresses, peer, links = make(agreed, local_members=lines)
     assert links.members[2] == [("new", 2888), ("h2", 2888)]
     assert links.overruled == links.agreed == []
     peer.config, peer.local_members = replace(lines, version=2 << 32), None
-    roster.refresh()
-    roster.refresh()
+    peer_addresses.refresh()
+    peer_addresses.refresh()
     assert links.members[2] == [("new", 2888)]
     assert links.overruled == [OLD.members_crc]
     assert links.agreed == [peer.config]
 
 
 def test_a_server_that_comes_back_elsewhere_moves(caplog: pytest.LogCaptureFixture) -> None:
-    roster, peer, links = make()
+    peer_addresses, peer, links = make()
     for lines in ("", "server.1=h1:2888:3888;2182\n"):
         peer.config = parse(f"{lines}server.2=h2:2888:3888;2181")
-        roster.refresh()
+        peer_addresses.refresh()
     assert links.clients == ["0.0.0.0:2181", "0.0.0.0:2182"]

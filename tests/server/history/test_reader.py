@@ -31,68 +31,68 @@ def made(tmp_path: Path) -> Made:
 
 
 @pytest.fixture
-def past(made: Made) -> Iterator[HistoryReader]:
-    past = past_of(made)
-    yield past
-    past.close()
+def history_reader(made: Made) -> Iterator[HistoryReader]:
+    history_reader = reader_of(made)
+    yield history_reader
+    history_reader.close()
 
 
-def past_of(made: Made) -> HistoryReader:
+def reader_of(made: Made) -> HistoryReader:
     return HistoryReader(HistoryFiles(made.root, None), lambda: made.history.tree)
 
 
-def question(made: Made, kind: int, zxid: int = -1, **changes: Any) -> HistoryQuery:
+def query(made: Made, kind: int, zxid: int = -1, **changes: Any) -> HistoryQuery:
     """Return a query by the super user, unless `changes` say otherwise."""
     path, after, text = changes.pop("path", b"/"), changes.pop("after", None), changes.pop("text", "")
     request = HistoryRequest(kind, zxid, path, after, text)
     return HistoryQuery(request, HistoryAccess((HERE, SUPER)), made.end)._replace(**changes)
 
 
-def answer(past: HistoryReader, asked: HistoryQuery) -> Any:
-    code, body = past.execute(asked)
+def execute(history_reader: HistoryReader, asked: HistoryQuery) -> Any:
+    code, body = history_reader.execute(asked)
     found = msgpack.unpackb(body, use_list=False, strict_map_key=False)
     assert code == 0, found
     return found
 
 
-def refusal(past: HistoryReader, asked: HistoryQuery) -> tuple[int, str]:
-    code, body = past.execute(asked)
+def refusal(history_reader: HistoryReader, asked: HistoryQuery) -> tuple[int, str]:
+    code, body = history_reader.execute(asked)
     assert code != 0
     return code, msgpack.unpackb(body)
 
 
-def test_every_state_is_as_it_was(made: Made, past: HistoryReader) -> None:
+def test_every_state_is_as_it_was(made: Made, history_reader: HistoryReader) -> None:
     for zxid in random.Random(1).sample(sorted(made.states), 25):
         records = made.states[zxid]
         for path in (b"/app/a", LONG, b"/new/deep"):
-            asked = question(made, Kind.GET, zxid, path=path)
+            asked = query(made, Kind.GET, zxid, path=path)
             if path in records:
-                assert answer(past, asked) == records[path][: records_.image_end(records[path])]
+                assert execute(history_reader, asked) == records[path][: records_.image_end(records[path])]
             else:
-                assert refusal(past, asked) == (NoNodeError.code, path.decode())
+                assert refusal(history_reader, asked) == (NoNodeError.code, path.decode())
 
 
-def test_nothing_after_what_is_committed_is_shown(made: Made, past: HistoryReader) -> None:
+def test_nothing_after_what_is_committed_is_shown(made: Made, history_reader: HistoryReader) -> None:
     end = made.end - 3
     bounded = {"end_zxid": end}
-    assert answer(past, question(made, Kind.FACTS, **bounded))["end_zxid"] == end
-    assert answer(past, question(made, Kind.RESOLVE, text="now", **bounded)) == end
-    assert b"/new" not in answer(past, question(made, Kind.CHILDREN, **bounded))[1]
-    code, text = refusal(past, question(made, Kind.GET, end + 1, **bounded))
+    assert execute(history_reader, query(made, Kind.FACTS, **bounded))["end_zxid"] == end
+    assert execute(history_reader, query(made, Kind.RESOLVE, text="now", **bounded)) == end
+    assert b"/new" not in execute(history_reader, query(made, Kind.CHILDREN, **bounded))[1]
+    code, text = refusal(history_reader, query(made, Kind.GET, end + 1, **bounded))
     assert (code, text) == (BadArgumentsError.code, f"there is no {end + 1:#x} yet: history ends at {end:#x}")
-    assert refusal(past, question(made, Kind.RESOLVE, text=hex(end + 1), **bounded))[0] == BadArgumentsError.code
-    events, looked_to, _ = answer(past, question(made, Kind.EVENTS, end - 5, **bounded))
+    assert refusal(history_reader, query(made, Kind.RESOLVE, text=hex(end + 1), **bounded))[0] == BadArgumentsError.code
+    events, looked_to, _ = execute(history_reader, query(made, Kind.EVENTS, end - 5, **bounded))
     assert looked_to == end
     assert max(zxid for zxid, *_ in events) <= end
 
 
-def test_a_truncated_reply_continues_where_it_ended(made: Made, past: HistoryReader) -> None:
+def test_a_truncated_reply_continues_where_it_ended(made: Made, history_reader: HistoryReader) -> None:
     short = {"answer_bytes": 300}
     names: list[bytes] = []
     more, calls = True, 0
     while more:
         after = names[-1] if names else None
-        _, found, more = answer(past, question(made, Kind.CHILDREN, path=b"/many", after=after, **short))
+        _, found, more = execute(history_reader, query(made, Kind.CHILDREN, path=b"/many", after=after, **short))
         names += found
         calls += 1
     records = made.states[made.end]
@@ -100,7 +100,7 @@ def test_a_truncated_reply_continues_where_it_ended(made: Made, past: HistoryRea
     rows: list[tuple[bytes, bytes]] = []
     is_last = False
     while not is_last:
-        found = answer(past, question(made, Kind.SLICE, after=rows[-1][0] if rows else None, **short))
+        found = execute(history_reader, query(made, Kind.SLICE, after=rows[-1][0] if rows else None, **short))
         assert found.keys() - {"digest", "crc", "sessions"} == {"zxid", "rows", "is_last"}
         rows += found["rows"]
         is_last = found["is_last"]
@@ -109,7 +109,7 @@ def test_a_truncated_reply_continues_where_it_ended(made: Made, past: HistoryRea
     segments: list[bytes] = []
     after, is_last = 0, False
     while not is_last:
-        found, is_last = answer(past, question(made, Kind.SEGMENTS, after, **short))
+        found, is_last = execute(history_reader, query(made, Kind.SEGMENTS, after, **short))
         segments += found
         after = segments_.decode(segments[-1]).last_zxid
         calls += 1
@@ -117,19 +117,24 @@ def test_a_truncated_reply_continues_where_it_ended(made: Made, past: HistoryRea
     assert calls > 20
 
 
-def test_only_super_gets_passwords_segments_and_digests_of_others(made: Made, past: HistoryReader) -> None:
+def test_only_super_gets_passwords_segments_and_digests_of_others(made: Made, history_reader: HistoryReader) -> None:
     modest = {"asker": ANYBODY}
-    sessions = answer(past, question(made, Kind.SLICE, EPOCH + 1, **modest))["sessions"]
+    sessions = execute(history_reader, query(made, Kind.SLICE, EPOCH + 1, **modest))["sessions"]
     assert sessions
     assert {password for _, password in sessions.values()} == {b""}
-    assert refusal(past, question(made, Kind.SEGMENTS, 0, **modest))[0] == NoAuthError.code
+    assert refusal(history_reader, query(made, Kind.SEGMENTS, 0, **modest))[0] == NoAuthError.code
     # /app/a is closed now, and so is its history. A tree that contains it is refused without naming it.
     for after in (None, b"/app/a", b"/zookeeper"):
-        assert refusal(past, question(made, Kind.SLICE, after=after, **modest)) == (NoAuthError.code, "/")
+        assert refusal(history_reader, query(made, Kind.SLICE, after=after, **modest)) == (NoAuthError.code, "/")
     for zxid in (-1, EPOCH + 8):
-        assert refusal(past, question(made, Kind.GET, zxid, path=b"/app/a", **modest)) == (NoAuthError.code, "/app/a")
-        assert refusal(past, question(made, Kind.CHILDREN, zxid, path=b"/app/a", **modest))[0] == NoAuthError.code
-    paths = {path for _, _, _, path in answer(past, question(made, Kind.EVENTS, 0, **modest))[0]}
+        assert refusal(history_reader, query(made, Kind.GET, zxid, path=b"/app/a", **modest)) == (
+            NoAuthError.code,
+            "/app/a",
+        )
+        assert (
+            refusal(history_reader, query(made, Kind.CHILDREN, zxid, path=b"/app/a", **modest))[0] == NoAuthError.code
+        )
+    paths = {path for _, _, _, path in execute(history_reader, query(made, Kind.EVENTS, 0, **modest))[0]}
     assert paths == {
         path for path in made.states[made.end] if not path.startswith((b"/app/a", b"/zookeeper/config"))
     } - {
@@ -137,48 +142,48 @@ def test_only_super_gets_passwords_segments_and_digests_of_others(made: Made, pa
         b"/zookeeper",
         b"/zookeeper/quota",
     }
-    late = answer(past, question(made, Kind.EVENTS, made.end - 3, **modest))[0]
+    late = execute(history_reader, query(made, Kind.EVENTS, made.end - 3, **modest))[0]
     assert {path for _, _, _, path in late} == {b"/new", b"/new/deep", b"/new/deep/er"}
 
 
 def test_what_was_dropped_is_refused(tmp_path: Path) -> None:
     made = make(tmp_path / "data", purges=True)
-    past = past_of(made)
-    first = answer(past, question(made, Kind.FACTS))["log_zxid"]
+    history_reader = reader_of(made)
+    first = execute(history_reader, query(made, Kind.FACTS))["log_zxid"]
     assert first > EPOCH
     for kind in (Kind.EVENTS, Kind.SEGMENTS):
-        code, text = refusal(past, question(made, kind, first - 1))
+        code, text = refusal(history_reader, query(made, kind, first - 1))
         assert code == BadArgumentsError.code
         assert f"history begins at {first:#x}" in text
-    assert "cannot be seen any more" in refusal(past, question(made, Kind.GET, first - 1))[1]
-    assert answer(past, question(made, Kind.EVENTS, first))[0]
-    past.close()
+    assert "cannot be seen any more" in refusal(history_reader, query(made, Kind.GET, first - 1))[1]
+    assert execute(history_reader, query(made, Kind.EVENTS, first))[0]
+    history_reader.close()
 
 
 @pytest.mark.thorough
-def test_few_files_stay_open_however_many_points_in_time_are_read(made: Made, past: HistoryReader) -> None:
+def test_few_files_stay_open_however_many_points_in_time_are_read(made: Made, history_reader: HistoryReader) -> None:
     def open_files() -> int:
         """Count only this directory: files that earlier tests left open elsewhere may be closed at any time."""
         return sum(file.resolve().is_relative_to(made.root.resolve()) for file in Path("/proc/self/fd").iterdir())
 
     before = open_files()
     for zxid in sorted(made.states):
-        answer(past, question(made, Kind.GET, zxid))
+        execute(history_reader, query(made, Kind.GET, zxid))
     assert before < open_files() < before + 20
-    past.close()
+    history_reader.close()
     assert open_files() == before
 
 
-def test_a_damaged_log_gives_an_error_and_does_not_stop_the_server(made: Made, past: HistoryReader) -> None:
+def test_a_damaged_log_gives_an_error_and_does_not_stop_the_server(made: Made, history_reader: HistoryReader) -> None:
     log = made.root / "log" / "data.mdb"
     content = bytearray(log.read_bytes())
     for found in re.finditer(b"long", content):  # a page that was freed may hold it, too
         content[found.start() - 300 : found.start() - 260] = bytes(40)
     log.write_bytes(content)
-    code, text = refusal(past, question(made, Kind.SEGMENTS, 0))
+    code, text = refusal(history_reader, query(made, Kind.SEGMENTS, 0))
     assert code == SystemFailureError.code
     assert "history cannot be read here" in text
 
 
-def test_a_kind_that_is_not_known_is_refused(made: Made, past: HistoryReader) -> None:
-    assert refusal(past, question(made, 99))[0] == BadArgumentsError.code
+def test_a_kind_that_is_not_known_is_refused(made: Made, history_reader: HistoryReader) -> None:
+    assert refusal(history_reader, query(made, 99))[0] == BadArgumentsError.code

@@ -37,7 +37,7 @@ def config(tmp_path: Path) -> Config:
     return load(tmp_path / "zoo.cfg", {}, {})[0]
 
 
-def spoil(config: Config) -> None:
+def corrupt(config: Config) -> None:
     path = config.data_dir / "log"
     rewrite_segment(path, 1, flip(History().add(create(b"/a")).data, 50))
 
@@ -79,7 +79,7 @@ def test_a_transient_read_error_loses_nothing(
 
 
 def test_data_is_set_aside_once_others_can_do_without(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
-    spoil(config)
+    corrupt(config)
     ensemble = config.ensemble
     assert ensemble is not None
     listeners = [socket.create_server(("127.0.0.1", ensemble.membership.by_id[2].addresses[0].peer_port))]
@@ -102,7 +102,7 @@ def test_data_is_set_aside_once_others_can_do_without(config: Config, monkeypatc
 
 
 def test_one_voter_is_enough_to_sync_an_observer_that_sets_its_data_aside(config: Config) -> None:
-    spoil(config)
+    corrupt(config)
     ensemble = config.ensemble
     assert ensemble is not None
     me, voter, _ = ensemble.membership.members

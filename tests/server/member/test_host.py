@@ -31,7 +31,7 @@ from zkstore.storage.store import Store
 pytestmark = pytest.mark.request_path
 
 
-class Disk:
+class FakeDisk:
     """A fake disk that checks the segment chain as the log does.
 
     The writer sets `is_asked`, and blocks while `gate` is clear. The errors in `failures` are raised first. Each commit
@@ -68,7 +68,7 @@ class Disk:
 class World:
     """One client, one replica, one host, one disk."""
 
-    def __init__(self, disk: Disk) -> None:
+    def __init__(self, disk: FakeDisk) -> None:
         self.disk = disk
         self.replica = Replica(
             Tree.new(),
@@ -132,7 +132,7 @@ def replies(connection: ClientConnection) -> list[Reply]:
 
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
-    disk = Disk()
+    disk = FakeDisk()
     monkeypatch.setattr(disk_tasks, "time", SimpleNamespace(perf_counter=lambda: disk.clock_s))
     world = World(disk)
     yield world
@@ -298,7 +298,7 @@ def test_a_full_disk_that_has_room_for_a_probe_is_not_said_to_take_writes(
     assert caplog.messages == ["the disk takes writes again"]
 
 
-class Counting:
+class FakeMember:
     """A fake with open writes and segments in flight. Proposing takes all open writes."""
 
     def __init__(self) -> None:
@@ -332,7 +332,7 @@ class Counting:
 
 @pytest.mark.parametrize("awaited", ["pending_count", "outstanding_bytes"])
 def test_a_learner_waits_as_long_for_its_leader_as_a_leader_for_its_quorum(awaited: str) -> None:
-    leader, learner = Counting(), Counting()
+    leader, learner = FakeMember(), FakeMember()
     leader.peer.in_flight_count = 1
     idle_s = learner.batching.before_wait()
     setattr(learner.replica, awaited, 1)
@@ -340,7 +340,7 @@ def test_a_learner_waits_as_long_for_its_leader_as_a_leader_for_its_quorum(await
 
 
 def test_a_request_that_was_let_in_after_the_others_is_forwarded_before_the_server_waits() -> None:
-    learner = Counting()
+    learner = FakeMember()
     learner.batching.before_wait()
     assert learner.carried_out == 0
     learner.forwards.append("a write")
@@ -349,14 +349,14 @@ def test_a_request_that_was_let_in_after_the_others_is_forwarded_before_the_serv
 
 
 def test_the_first_request_waits_for_nobody() -> None:
-    leader = Counting()
+    leader = FakeMember()
     leader.ask(1)
     leader.batching.gather()
     assert leader.sealed == [1]
 
 
 def test_a_few_writes_wait_for_the_segment_before_and_many_do_not() -> None:
-    leader = Counting()
+    leader = FakeMember()
     leader.ask(1)
     leader.batching.gather()
     leader.ask(15)
@@ -369,7 +369,7 @@ def test_a_few_writes_wait_for_the_segment_before_and_many_do_not() -> None:
 
 
 def test_the_number_of_segments_in_flight_is_limited() -> None:
-    leader = Counting()
+    leader = FakeMember()
     for _ in range(6):
         leader.ask(100)
         leader.batching.gather()
@@ -382,7 +382,7 @@ def test_the_number_of_segments_in_flight_is_limited() -> None:
 def test_clients_that_were_answered_together_are_gathered_again(monkeypatch: pytest.MonkeyPatch) -> None:
     now_s = 0.0
     monkeypatch.setattr(host, "time", SimpleNamespace(perf_counter=lambda: now_s))
-    leader = Counting()
+    leader = FakeMember()
     leader.ask(5)
     leader.batching.gather()
     leader.answer()

@@ -77,7 +77,7 @@ def test_memory_is_scarce_in_its_last_quarter_and_earlier_in_a_small_group(syste
     assert memory.is_scarce((used_mib + 1) << 20, system_mib << 20)
 
 
-class Groups:
+class FakeCgroups:
     """Fake cgroup files for a fake process."""
 
     def __init__(self, root: Path) -> None:
@@ -102,8 +102,8 @@ class Groups:
 
 
 @pytest.fixture
-def groups(tmp_path: Path) -> Groups:
-    return Groups(tmp_path)
+def groups(tmp_path: Path) -> FakeCgroups:
+    return FakeCgroups(tmp_path)
 
 
 G = 1_000_000_000
@@ -130,7 +130,7 @@ UNLIMITED = "9223372036854771712\n"
     ],
 )  # fmt: skip
 def test_nine_tenths_of_the_lowest_limit_up_to_the_root_hold(
-    groups: Groups, membership: str, root: str, limits: dict[str, str], lowest: int | None
+    groups: FakeCgroups, membership: str, root: str, limits: dict[str, str], lowest: int | None
 ) -> None:
     groups.add("cgroup2", membership, root, limits)
     assert memory.default_limit_bytes(groups.process) == (None if lowest is None else lowest * 9 // 10)
@@ -152,14 +152,14 @@ def test_nine_tenths_of_the_lowest_limit_up_to_the_root_hold(
     ],
 )  # fmt: skip
 def test_the_same_holds_for_cgroup_v1(
-    groups: Groups, membership: str, root: str, limits: dict[str, str], lowest: int | None
+    groups: FakeCgroups, membership: str, root: str, limits: dict[str, str], lowest: int | None
 ) -> None:
     groups.add("cgroup2", "0::/", "/", {"cgroup.procs": ""})
     groups.add("cgroup", membership, root, limits)
     assert memory.default_limit_bytes(groups.process) == (None if lowest is None else lowest * 9 // 10)
 
 
-def test_a_limit_that_is_changed_meanwhile_holds(groups: Groups) -> None:
+def test_a_limit_that_is_changed_meanwhile_holds(groups: FakeCgroups) -> None:
     groups.add("cgroup2", "0::/", "/", {"memory.max": f"{G}"})
     assert memory.default_limit_bytes(groups.process) == G * 9 // 10
     groups.add("cgroup2", "0::/", "/", {"memory.max": f"{2 * G}"})
@@ -229,7 +229,7 @@ def test_without_a_group_or_a_setting_the_machines_memory_is_the_limit(monkeypat
     ],
 )
 def test_what_a_group_holds_for_others_is_not_the_servers(
-    groups: Groups, monkeypatch: pytest.MonkeyPatch, kind: str, membership: str, files: dict[str, str]
+    groups: FakeCgroups, monkeypatch: pytest.MonkeyPatch, kind: str, membership: str, files: dict[str, str]
 ) -> None:
     monkeypatch.setattr(memory, "resident_bytes", lambda: 400)
     groups.add(kind, membership, "/", files)

@@ -71,7 +71,9 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> None:
         ("10.0.0.77", ("zk2",), ("10.0.0.77",), ""),  # It cannot be bound, and startup reports that.
     ],
 )
-def test_a_host_is_mapped_to_local_interfaces(host: str, others: tuple[str, ...], expected: tuple[str, ...], remark: str) -> None:
+def test_a_host_is_mapped_to_local_interfaces(
+    host: str, others: tuple[str, ...], expected: tuple[str, ...], remark: str
+) -> None:
     assert network_interfaces.interfaces_for(host, others) == (expected, remark)
 
 

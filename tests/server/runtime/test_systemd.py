@@ -33,7 +33,7 @@ def manager_at(address: str, **others: str) -> ServiceManager:
 
 
 @pytest.fixture(autouse=True)
-def _nobody_talks_on() -> Iterator[None]:
+def _stop_notifiers() -> Iterator[None]:
     """Stop the notifier threads, which would otherwise keep asking for more time and logging failures."""
     yield
     while MADE:
@@ -106,7 +106,7 @@ def test_nothing_is_lost_while_the_manager_is_behind_with_reading(tmp_path: Path
         manager.close()
 
 
-class Work:
+class FakeProgress:
     """Fake progress, which the notifier thread polls every millisecond."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -128,7 +128,7 @@ class Work:
 def test_more_time_is_asked_for_while_a_start_or_a_stop_goes_on_and_only_then(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    work = Work(monkeypatch)
+    work = FakeProgress(monkeypatch)
     address = str(tmp_path / "notify")
     with listen(address) as listener:
         manager = manager_at(address)
@@ -144,7 +144,7 @@ def test_more_time_is_asked_for_while_a_start_or_a_stop_goes_on_and_only_then(
 
 
 def test_a_start_that_hangs_is_given_no_more_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    work = Work(monkeypatch)
+    work = FakeProgress(monkeypatch)
     work.goes_on = False
     address = str(tmp_path / "notify")
     with listen(address) as listener:

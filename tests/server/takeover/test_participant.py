@@ -39,7 +39,7 @@ NAME = "0123456789abcdef" * 2
 HOLD_MS = 60_000
 
 
-class Heirs:
+class Participants:
     """The new servers, the fake leader of each, and the election ports of the old voters."""
 
     def __init__(self, path: Path, stack: ExitStack, *, speak_tls: bool = False) -> None:
@@ -116,47 +116,51 @@ class Heirs:
 
 
 @pytest.fixture
-def heirs(tmp_path: Path) -> Iterator[Heirs]:
+def new_servers(tmp_path: Path) -> Iterator[Participants]:
     with ExitStack() as stack:
-        yield Heirs(tmp_path, stack)
+        yield Participants(tmp_path, stack)
 
 
-def test_they_take_over_by_themselves_once_the_others_have_ended(heirs: Heirs) -> None:
-    end_zxid = heirs.arm()
-    with heirs.voters[0].lock:
-        newest = max(path for path in heirs.ensemble.trees[-1].nodes if not path.startswith(b"/zookeeper"))
-    for listener in heirs.held:
+def test_they_take_over_by_themselves_once_the_others_have_ended(new_servers: Participants) -> None:
+    end_zxid = new_servers.arm()
+    with new_servers.voters[0].lock:
+        newest = max(path for path in new_servers.ensemble.trees[-1].nodes if not path.startswith(b"/zookeeper"))
+    for listener in new_servers.held:
         listener.close()
-    heirs.reach("succeeded")
-    wait_until(lambda: sorted(server.mode for server in heirs.servers) == ["follower", "follower", "leader"])
+    new_servers.reach("succeeded")
+    wait_until(lambda: sorted(server.mode for server in new_servers.servers) == ["follower", "follower", "leader"])
 
-    wait_until(lambda: all(b"server.3=127.0.0.1" in records(server)[CONFIG] for server in heirs.servers))
-    for server in heirs.servers:
+    wait_until(lambda: all(b"server.3=127.0.0.1" in records(server)[CONFIG] for server in new_servers.servers))
+    for server in new_servers.servers:
         assert newest in records(server)
         assert server.run(lambda service: service.replica.settings.server_id) == server.server_id
-    assert end_zxid < heirs.servers[0].run(lambda service: service.replica.tree.zxid)
+    assert end_zxid < new_servers.servers[0].run(lambda service: service.replica.tree.zxid)
 
-    heirs.servers[1].restart()
-    assert heirs.tell(heirs.servers[1], "status")["stage"] == "succeeded"
+    new_servers.servers[1].restart()
+    assert new_servers.tell(new_servers.servers[1], "status")["stage"] == "succeeded"
 
 
-def test_voters_that_came_by_the_old_servers_files_are_known(heirs: Heirs) -> None:
+def test_voters_that_came_by_the_old_servers_files_are_known(new_servers: Participants) -> None:
     """No txn says so: /zookeeper/config stays as it was when the new servers first came."""
-    addresses = [Address("127.0.0.1", server.port) for server in heirs.servers]
-    with heirs.voters[0].lock:
-        heirs.ensemble.members = MEMBERS + b"\nserver.4=127.0.0.4:1:2:participant\nserver.5=127.0.0.5:1:2:participant"
-        heirs.ensemble.epoch += 1
-        heirs.ensemble.run(1)
-        for voter in heirs.voters:
+    addresses = [Address("127.0.0.1", server.port) for server in new_servers.servers]
+    with new_servers.voters[0].lock:
+        new_servers.ensemble.members = (
+            MEMBERS + b"\nserver.4=127.0.0.4:1:2:participant\nserver.5=127.0.0.5:1:2:participant"
+        )
+        new_servers.ensemble.epoch += 1
+        new_servers.ensemble.run(1)
+        for voter in new_servers.voters:
             voter.hangs_up = True
-    wait_until(lambda: all(heirs.tell(each, "status")["epoch"] == 2 for each in heirs.servers))
+    wait_until(lambda: all(new_servers.tell(each, "status")["epoch"] == 2 for each in new_servers.servers))
 
     old = trio.run(plan.old_servers, trio.run(plan.fetch_reports, addresses, None), (), None)
 
     assert [each.server_id for each in old] == [1, 2, 3, 4, 5]
 
 
-def test_no_checkpoint_is_written_before_the_new_log_has_begun(heirs: Heirs, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_checkpoint_is_written_before_the_new_log_has_begun(
+    new_servers: Participants, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def write_slowly(
         store: Store,
         segment: Segment,
@@ -167,22 +171,22 @@ def test_no_checkpoint_is_written_before_the_new_log_has_begun(heirs: Heirs, mon
         once(store, segment, founding)
 
     monkeypatch.setattr(foundings, "write", write_slowly)
-    heirs.arm()
-    for listener in heirs.held:
+    new_servers.arm()
+    for listener in new_servers.held:
         listener.close()
-    wait_until(lambda: sorted(server.mode for server in heirs.servers) == ["follower", "follower", "leader"])
+    wait_until(lambda: sorted(server.mode for server in new_servers.servers) == ["follower", "follower", "leader"])
 
 
-def test_they_follow_as_before_if_the_old_ensemble_goes_on(heirs: Heirs) -> None:
-    heirs.arm()
-    for voter in heirs.voters:
+def test_they_follow_as_before_if_the_old_ensemble_goes_on(new_servers: Participants) -> None:
+    new_servers.arm()
+    for voter in new_servers.voters:
         voter.are_stopped = False
-    with heirs.voters[0].lock:
-        heirs.ensemble.run(3)
-    reports = heirs.reach("following")
+    with new_servers.voters[0].lock:
+        new_servers.ensemble.run(3)
+    reports = new_servers.reach("following")
     assert all("the old ensemble goes on" in report["reason"] for report in reports)
-    heirs.servers[0].restart()
-    assert heirs.tell(heirs.servers[0], "status")["stage"] == "following"
+    new_servers.servers[0].restart()
+    assert new_servers.tell(new_servers.servers[0], "status")["stage"] == "following"
 
 
 @pytest.mark.parametrize("speak_tls", [False, True])
@@ -190,16 +194,16 @@ def test_a_server_that_missed_the_outcome_asks_the_others(
     speak_tls: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with ExitStack() as stack:
-        heirs = Heirs(tmp_path, stack, speak_tls=speak_tls)
-        heirs.arm()
+        new_servers = Participants(tmp_path, stack, speak_tls=speak_tls)
+        new_servers.arm()
         now_ms = participant.monotonic_ms
         monkeypatch.setattr(participant, "monotonic_ms", lambda: now_ms() + HOLD_MS)
-        heirs.tell(heirs.servers[0], "succeed")  # the others never see that the old voters have gone
-        heirs.reach("succeeded")
+        new_servers.tell(new_servers.servers[0], "succeed")  # the others never see that the old voters have gone
+        new_servers.reach("succeeded")
 
 
-def test_an_invalid_request_changes_nothing(heirs: Heirs) -> None:
-    server = heirs.servers[0]
+def test_an_invalid_request_changes_nothing(new_servers: Participants) -> None:
+    server = new_servers.servers[0]
     token = server.run(lambda service: service.token)
     endless = {"verb": "arm", "name": NAME, "after_zxid": math.inf}
     for fields in ({"verb": "dance"}, {"verb": "prepare"}, {"verb": "prepare", "order": [1]}, {"verb": "ask"}, endless):
@@ -210,14 +214,14 @@ def test_an_invalid_request_changes_nothing(heirs: Heirs) -> None:
     assert not server.run(lambda service: service.cluster.takeover._is_authorised(wrong, "192.0.2.1"))
 
 
-def test_a_request_from_loopback_needs_the_token_which_the_command_finds(heirs: Heirs) -> None:
-    server, other = heirs.servers[:2]
+def test_a_request_from_loopback_needs_the_token_which_the_command_finds(new_servers: Participants) -> None:
+    server, other = new_servers.servers[:2]
     for tokens in ([], [""], [other.run(lambda service: service.token)], 5):
-        report = heirs.tell(server, "prepare", order=heirs.order, tokens=tokens)
+        report = new_servers.tell(server, "prepare", order=new_servers.order, tokens=tokens)
         assert (report["stage"], report["reason"]) == ("following", rpc.NOT_AUTHORISED)
     found = local_servers.tokens_at("127.0.0.1", server.port)
     assert not server.run(lambda service: service.cluster.takeover._is_authorised({"tokens": found}, "192.0.2.1"))
-    assert heirs.tell(server, "prepare", order=heirs.order, tokens=found)["stage"] == "prepared"
+    assert new_servers.tell(server, "prepare", order=new_servers.order, tokens=found)["stage"] == "prepared"
 
 
 def test_a_request_that_is_nested_too_deeply_is_refused() -> None:
@@ -226,10 +230,12 @@ def test_a_request_that_is_nested_too_deeply_is_refused() -> None:
         rpc.decode(len(text).to_bytes(4) + text)
 
 
-def test_a_plan_finds_out_whether_requests_would_be_accepted(heirs: Heirs, monkeypatch: pytest.MonkeyPatch) -> None:
-    addresses = [Address("127.0.0.1", each.port) for each in heirs.servers]
+def test_a_plan_finds_out_whether_requests_would_be_accepted(
+    new_servers: Participants, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    addresses = [Address("127.0.0.1", each.port) for each in new_servers.servers]
     assert trio.run(NewServers(addresses, [], None).problems) == []
     monkeypatch.setattr(local_servers, "tokens_at", lambda host, port: [])
     refusals = trio.run(NewServers(addresses, [], None).problems)
     assert ["--auth-file" in each for each in refusals] == [True] * 3
-    assert [each["reason"] for each in heirs.reach("following")] == [""] * 3
+    assert [each["reason"] for each in new_servers.reach("following")] == [""] * 3

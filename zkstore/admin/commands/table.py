@@ -64,10 +64,10 @@ def _connections(view: ServerView, _: CommandCall) -> Fields:
     return _by_port(view, _connection_with_session)
 
 
-def _by_port(view: ServerView, tell: Callable[[ConnectionStats], Fields]) -> Fields:
+def _by_port(view: ServerView, to_fields: Callable[[ConnectionStats], Fields]) -> Fields:
     return {
-        "connections": (tell(stats) for stats in view.connections() if not stats.is_secure),
-        "secure_connections": (tell(stats) for stats in view.connections() if stats.is_secure),
+        "connections": (to_fields(stats) for stats in view.connections() if not stats.is_secure),
+        "secure_connections": (to_fields(stats) for stats in view.connections() if stats.is_secure),
     }
 
 

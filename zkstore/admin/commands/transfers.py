@@ -320,15 +320,15 @@ def _read(temp_path: Path) -> dict[bytes, bytes]:
     """Return the snapshot's znodes by path, without ephemerals and system znodes. Raises StorageError."""
     guard = memory.guard("this snapshot", "Run `zkstore import` and `zkstore restore --to` elsewhere")
 
-    def demand_room(needed_bytes: int = 0) -> None:
+    def check_memory(needed_bytes: int = 0) -> None:
         try:
             guard(needed_bytes)
         except StorageError as error:
             raise _NoSpaceError(str(error)) from None
 
-    demand_room(2 * temp_path.stat().st_size)
-    tree = snapshot_reader.read(ApacheFile(0, temp_path), lambda _: demand_room()).tree
-    demand_room(2 * memory.estimate_bytes(temp_path.stat().st_size, len(tree.nodes)))  # for the records and the plan
+    check_memory(2 * temp_path.stat().st_size)
+    tree = snapshot_reader.read(ApacheFile(0, temp_path), lambda _: check_memory()).tree
+    check_memory(2 * memory.estimate_bytes(temp_path.stat().st_size, len(tree.nodes)))  # for the records and the plan
     conversion.clean_up(tree, 0)
     wanted = subtrees.relocated(conversion.records(tree, lambda _: None), ROOT, ROOT)[0]
     for path in wanted:

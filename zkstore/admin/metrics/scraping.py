@@ -23,7 +23,7 @@ def routes(view: ServerView, *, is_for_scraping: bool = False) -> Iterable[Route
     Metrics that contain znode names go only to local callers, unless this is the dedicated port (`is_for_scraping`).
     """
     scraping = _ScrapeHandler(view, is_for_scraping=is_for_scraping)
-    yield Route("GET", "/metrics", scraping.answer, takes_any_host=True, is_same_for_all=is_for_scraping)
+    yield Route("GET", "/metrics", scraping.handle, takes_any_host=True, is_same_for_all=is_for_scraping)
 
 
 async def still_recovering(_: Request) -> Response:
@@ -40,7 +40,7 @@ class _ScrapeHandler:
         self._count = 0
         self._newest: dict[bool, tuple[int, Response]] = {}
 
-    async def answer(self, request: Request) -> Response:
+    async def handle(self, request: Request) -> Response:
         if self._view.is_recovering:
             return await still_recovering(request)
         has_names = self._is_for_scraping or HttpRights(self._view, request).is_local

@@ -32,9 +32,9 @@ class Traffic:
     """One port's traffic metrics.
 
     Attributes:
-        received_bytes, answered_bytes: the size of requests and of replies to reads, without TLS overhead.
+        received_bytes, replied_bytes: the size of requests and of replies to reads, without TLS overhead.
         reads_ms: the time from the start of a turn until the replies to its reads were sent.
-        answer_bytes: the bytes sent to a client in one go. `last_answer_bytes` is the latest value, or -1 if none.
+        reply_bytes: the bytes sent to a client in one go. `last_reply_bytes` is the latest value, or -1 if none.
         read_bytes, written_bytes: keyed by namespace, which is the first component of a znode's path.
         request: the plaintext of the last request in a sampled turn.
         failed_handshakes: the number of failed TLS handshakes.
@@ -50,11 +50,11 @@ class Traffic:
 
     def reset(self) -> None:
         """Reset the counters, for the `srst` command. The replica's stats are reset at the same time."""
-        self.received_bytes = self.answered_bytes = 0
+        self.received_bytes = self.replied_bytes = 0
         self.failed_handshakes = self.silent = 0
         self.reads_ms = Summary()
-        self.answer_bytes = Summary()
-        self.last_answer_bytes = -1
+        self.reply_bytes = Summary()
+        self.last_reply_bytes = -1
         self.read_bytes: dict[str, Summary] = {}
         self.written_bytes: dict[str, Summary] = {}
         self._began_requests = self._seen_requests = self._seen_reads = 0
@@ -87,8 +87,8 @@ class Traffic:
             if client.channel is None:
                 self.request = data
             if client.connection.out_bytes:
-                self.last_answer_bytes = client.connection.out_bytes
-                self.answer_bytes.add(self.last_answer_bytes)
+                self.last_reply_bytes = client.connection.out_bytes
+                self.reply_bytes.add(self.last_reply_bytes)
 
     def end_turn(self, now_s: float) -> bool:
         """Finish a sample after the replies are sent. Return False if the turn had no requests to sample."""
@@ -99,14 +99,14 @@ class Traffic:
             return False
         times = requests - self._seen_requests
         self.received_bytes += self._in_bytes * times // sampled
-        self.answered_bytes += self._out_bytes * times // sampled
+        self.replied_bytes += self._out_bytes * times // sampled
         if reads > self._seen_reads:
             self.reads_ms.add((now_s - self._began_s) * 1000, reads - self._seen_reads)
-        self._note_paths(self.request, times)
+        self._count_paths(self.request, times)
         self._seen_requests, self._seen_reads = requests, reads
         return True
 
-    def _note_paths(self, data: bytes, times: int) -> None:
+    def _count_paths(self, data: bytes, times: int) -> None:
         """Count bytes by namespace, extrapolating from the first few requests in `data`."""
         starts: list[int] = []
         at = 0
@@ -116,9 +116,9 @@ class Traffic:
         for number, start in enumerate(starts):
             share = (times + number) // len(starts)
             if share:
-                self._note_path(data, start, share)
+                self._count_path(data, start, share)
 
-    def _note_path(self, data: bytes, start: int, times: int) -> None:
+    def _count_path(self, data: bytes, start: int, times: int) -> None:
         length, _, opcode, path_length = _HEAD.unpack_from(data, start)
         start += _HEAD.size
         path = data[start : start + path_length]

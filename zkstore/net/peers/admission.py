@@ -76,12 +76,12 @@ class PeerAdmission:
         """
         return with_highest_version({**fields, _HOLDS: True} if self.ability.holds else fields, self.ability.versions)
 
-    def fields_for(self, server_id: int, calls_from: str = "") -> dict[str, Any]:
-        """Return the extra fields for a server: its line here, with `calls_from` filling in a missing address."""
+    def fields_for(self, server_id: int, remote_host: str = "") -> dict[str, Any]:
+        """Return the extra fields for a server: its line here, with `remote_host` filling in a missing address."""
         addresses = [
-            each if is_routable(each.host) else each._replace(host=calls_from)
+            each if is_routable(each.host) else each._replace(host=remote_host)
             for each in self.lines.get(server_id, ())
-            if calls_from or is_routable(each.host)
+            if remote_host or is_routable(each.host)
         ]
         line = "|".join(map(str, addresses))
         return {_LINE: line} if line else {}
@@ -92,15 +92,15 @@ class PeerAdmission:
         if isinstance(line, str):
             self.learn_line(line)
 
-    def refusal_of(self, hello: Hello, doubt_of: Callable[[Hello], str] = lambda hello: "") -> str:
+    def refusal_of(self, hello: Hello, check_certificate: Callable[[Hello], str] = lambda hello: "") -> str:
         """Return why the caller is refused, or "" to admit it. Call this after the caller has authenticated.
 
-        `doubt_of` checks the caller's certificate. It is called only if the claimed server id could be admitted.
+        `check_certificate` is called only if the claimed server id could be admitted.
         """
         sender = hello.sender
-        doubt = doubt_of(hello) if self._is_member(sender) or self._admits_guest(sender) else ""
-        if doubt:
-            return doubt
+        mismatch = check_certificate(hello) if self._is_member(sender) or self._admits_guest(sender) else ""
+        if mismatch:
+            return mismatch
         self._update_elders(hello.sender, hello.ensemble_id)
         if hello.receiver != self.server_id:
             return f"the caller wants server {hello.receiver}, but this is server {self.server_id}"

@@ -78,7 +78,7 @@ class Connector:
             self.reach.missed(server_id, dialler.text, error)
             return None
 
-    def outgoing(self, dialled: Dialled, server_id: int, link: int | None, handshake: PeerAdmission) -> PeerConnection:
+    def outgoing(self, dialled: Dialled, server_id: int, link: int | None, admission: PeerAdmission) -> PeerConnection:
         """Wrap a dialled socket, and queue its Hello. `link` is None for a gossip connection."""
         tls = None
         if self._dials_tls:
@@ -88,12 +88,12 @@ class Connector:
         connection = PeerConnection(dialled.socket, dialled.where, is_dialled=True, tls=tls)
         connection.server_id, connection.link = server_id, link
         connection.purpose = GOSSIP if link is None else LINK
-        connection.handshake = calling = OutgoingHandshake(handshake, connection.purpose, server_id)
-        connection.outbox.put(calling.hello_bytes)
+        connection.handshake = handshake = OutgoingHandshake(admission, connection.purpose, server_id)
+        connection.outbox.put(handshake.hello_bytes)
         return connection
 
     def incoming(
-        self, accepted: socket.socket, where: Address, encryption: Encryption, handshake: PeerAdmission
+        self, accepted: socket.socket, where: Address, encryption: Encryption, admission: PeerAdmission
     ) -> PeerConnection:
         """Wrap an accepted socket."""
         tls = None
@@ -102,10 +102,12 @@ class Connector:
             tls = PeerTls(self._certificates.context, None)
         connection = PeerConnection(accepted, where, is_dialled=False, tls=tls)
         connection.may_be_plain = encryption is Encryption.EITHER
-        connection.handshake = IncomingHandshake(handshake, partial(self._doubt_of, connection), connection.host)
+        connection.handshake = IncomingHandshake(
+            admission, partial(self._check_certificate, connection), connection.host
+        )
         return connection
 
-    def _doubt_of(self, connection: PeerConnection, hello: Hello, is_proved: bool) -> str:
+    def _check_certificate(self, connection: PeerConnection, hello: Hello, is_proved: bool) -> str:
         """Return why the caller's certificate contradicts its Hello, or "" if it matches or is not checked."""
         names = connection.certificate_names
         if names is None or self._certificates is None or not self._certificates.checks_callers:
@@ -136,7 +138,7 @@ class HostnameVerifier:
         self._look_up = look_up
         self._candidates: dict[int, tuple[float, Dialler]] = {}
 
-    def mismatch(self, hello: Hello, names: CertificateNames, calls_from: str, *, is_proved: bool) -> str:
+    def mismatch(self, hello: Hello, names: CertificateNames, remote_host: str, *, is_proved: bool) -> str:
         """Return why the certificate is not the sender's, or "" if it is.
 
         `is_proved` says whether the sender has proved that it knows the ensemble's secret.
@@ -152,11 +154,11 @@ class HostnameVerifier:
                 f"server {sender} shows a certificate for {names}, and its line says {line}: give it one that names "
                 f"that host, {_OPT_OUT_ADVICE}"
             )
-        if is_proved or names.matches(calls_from):
+        if is_proved or names.matches(remote_host):
             return ""
-        return self._non_member_mismatch(hello, names, calls_from)
+        return self._non_member_mismatch(hello, names, remote_host)
 
-    def _non_member_mismatch(self, hello: Hello, names: CertificateNames, calls_from: str) -> str:
+    def _non_member_mismatch(self, hello: Hello, names: CertificateNames, remote_host: str) -> str:
         sender = hello.sender
         now_s = time.monotonic()
         looked_up_s, candidate = self._candidates.get(sender, (0.0, None))
@@ -167,12 +169,12 @@ class HostnameVerifier:
             if len(self._candidates) > _CANDIDATES_MAX:
                 del self._candidates[next(iter(self._candidates))]
             self._look_up(candidate)
-        here = address_of(calls_from)
+        here = address_of(remote_host)
         for host, addresses in candidate.resolved.items():
             if names.matches(host) and here in map(address_of, addresses):
                 return ""
         return (
-            f"server {sender} has no server.N line here. It connects from {calls_from}, but its certificate is for "
+            f"server {sender} has no server.N line here. It connects from {remote_host}, but its certificate is for "
             f"{names}, which is not known to resolve there. Give it a certificate for that address, or give all "
             f"servers one secret (zkstore.ensembleSecret), {_OPT_OUT_ADVICE}"
         )

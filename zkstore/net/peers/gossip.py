@@ -101,14 +101,14 @@ class Gossiper:
         member = self._members.get(server_id)
         return member.dialler if member is not None and member.dialler.addresses else None
 
-    def add_guest(self, server_id: int, addresses: Sequence[Address], calls_from: str) -> None:
+    def add_guest(self, server_id: int, addresses: Sequence[Address], remote_host: str) -> None:
         """Remember how to dial an admitted server that has no configured address.
 
-        It is dialled at the addresses that it announced. If one is not a real address, `calls_from` replaces it.
+        It is dialled at the addresses that it announced. If one is not a real address, `remote_host` replaces it.
         """
         if self.member_dialler(server_id) is not None or not addresses:
             return
-        reachable = [(host if is_routable(host) else calls_from, port) for host, port in addresses]
+        reachable = [(host if is_routable(host) else remote_host, port) for host, port in addresses]
         self._guests.pop(server_id, None)
         self._guests[server_id] = Dialler(reachable, _DIAL_TIMEOUT_S, self._connect)
         while len(self._guests) > _GUESTS_MAX:

@@ -34,32 +34,32 @@ class OutgoingHandshake:
         warning: a log message about a server that is accepted despite a problem, or "".
     """
 
-    def __init__(self, handshake: PeerAdmission, purpose: str, wanted: int) -> None:
+    def __init__(self, admission: PeerAdmission, purpose: str, wanted: int) -> None:
         self.warning = ""
-        self._greeting = handshake
+        self._admission = admission
         self._wanted = wanted
-        self._answer = b""
-        self._versions = handshake.ability.versions
-        secret = handshake.secret
-        own_fields = handshake.fields_for(wanted)
+        self._reply_bytes = b""
+        self._versions = admission.ability.versions
+        secret = admission.secret
+        own_fields = admission.fields_for(wanted)
         if secret is not None:
             own_fields |= {"nonce": authentication.new_nonce(), "demands_proof": not secret.is_optional}
-        hello = handshake.hello(purpose, wanted)
+        hello = admission.hello(purpose, wanted)
         self.hello_bytes = encode_hello(hello._replace(fields={**(hello.fields or {}), **own_fields}))
 
     def take(self, body: bytes) -> bytes | None:
         """Process a frame, and return the reply, or None once the handshake is complete. Raises ProtocolError."""
-        if self._answer:
+        if self._reply_bytes:
             self._take_proof(body)
             return None
         reply = decode_hello_reply(body, self._versions)
-        secret = self._greeting.secret
+        secret = self._admission.secret
         if (
             secret is not None
             and reply.sender == self._wanted
             and authentication.is_nonce((reply.fields or {}).get("nonce"))
         ):
-            self._answer = body
+            self._reply_bytes = body
             proofs = secret.prove(authentication.DIALLED, self.hello_bytes, body)
             return encode_fields({"proofs": proofs}, self._versions)
         if secret is not None and not secret.is_optional and not reply.refusal and reply.sender == self._wanted:
@@ -67,18 +67,18 @@ class OutgoingHandshake:
                 f"it gives no proof that it belongs to this ensemble: give server {self._wanted} the ensemble's secret "
                 f"({_SETTINGS}), too, or set zkstore.ensembleSecretOptional=true here until all servers have it"
             )
-        self._greeting.check(reply, self._wanted, is_proved=secret is None or secret.is_optional)
-        self._greeting.take_fields(reply.fields)
+        self._admission.check(reply, self._wanted, is_proved=secret is None or secret.is_optional)
+        self._admission.take_fields(reply.fields)
         if secret is not None:
             self.warning = f"server {self._wanted} has no secret yet, and is accepted without proof"
         return None
 
     def _take_proof(self, body: bytes) -> None:
-        secret = self._greeting.secret
+        secret = self._admission.secret
         assert secret is not None, "only a server with a secret requests a proof"
-        fields, reply = decode_fields(body, self._versions), decode_hello_reply(self._answer, self._versions)
+        fields, reply = decode_fields(body, self._versions), decode_hello_reply(self._reply_bytes, self._versions)
         refusal = str(fields.get("refusal", ""))
-        transcript = (self.hello_bytes, self._answer, refusal.encode("utf-8", "replace"))
+        transcript = (self.hello_bytes, self._reply_bytes, refusal.encode("utf-8", "replace"))
         is_proved = secret.matching([fields.get("proof")], authentication.WAS_DIALLED, *transcript) is not None
         if not is_proved and not refusal:
             self.warning = (
@@ -86,10 +86,10 @@ class OutgoingHandshake:
             )
             if not secret.is_optional:
                 raise ProtocolError(self.warning)
-        self._greeting.check(
+        self._admission.check(
             reply._replace(refusal=refusal), self._wanted, is_proved=is_proved or (secret.is_optional and not refusal)
         )
-        self._greeting.take_fields(fields)
+        self._admission.take_fields(fields)
 
 
 class HandshakeResult(NamedTuple):
@@ -105,43 +105,43 @@ class HandshakeResult(NamedTuple):
 class IncomingHandshake:
     """The accepting side of a handshake. `warning` is as in `OutgoingHandshake`.
 
-    `doubt_of` takes a Hello and whether its sender knows the secret, and returns why the certificate does not match, or
-    "". `calls_from` is the caller's address.
+    `check_certificate` takes a Hello and whether its sender knows the secret, and returns why the certificate does not
+    match, or "". `remote_host` is the caller's address.
     """
 
     def __init__(
         self,
-        handshake: PeerAdmission,
-        doubt_of: Callable[[Hello, bool], str] = lambda hello, is_proved: "",
-        calls_from: str = "",
+        admission: PeerAdmission,
+        check_certificate: Callable[[Hello, bool], str] = lambda hello, is_proved: "",
+        remote_host: str = "",
     ) -> None:
         self.warning = ""
-        self._greeting = handshake
-        self._doubt_of = doubt_of
-        self._calls_from = calls_from
+        self._admission = admission
+        self._check_certificate = check_certificate
+        self._remote_host = remote_host
         self._transcript: tuple[bytes, bytes] | None = None
-        self._versions = handshake.ability.versions
+        self._versions = admission.ability.versions
 
     def take(self, body: bytes) -> HandshakeResult:
         """Process the caller's next frame, and return the result."""
         try:
             return self._take_hello(body) if self._transcript is None else self._take_proofs(body, *self._transcript)
         except ProtocolError as error:
-            return HandshakeResult(encode_hello_reply(self._greeting.hello_reply(str(error))), refusal=str(error))
+            return HandshakeResult(encode_hello_reply(self._admission.hello_reply(str(error))), refusal=str(error))
 
     def _take_hello(self, body: bytes) -> HandshakeResult:
         hello = decode_hello(body, self._versions)
-        secret = self._greeting.secret
+        secret = self._admission.secret
         fields = hello.fields or {}
         refusal = ""
         if secret is None:
             if fields.get("demands_proof") is True:
                 refusal = (
-                    f"server {hello.sender} demands a proof, and server {self._greeting.server_id} has no secret to "
+                    f"server {hello.sender} demands a proof, and server {self._admission.server_id} has no secret to "
                     f"give one: set {_SETTINGS} there"
                 )
         elif authentication.is_nonce(fields.get("nonce")):
-            reply = encode_hello_reply(self._greeting.hello_reply("", {"nonce": authentication.new_nonce()}))
+            reply = encode_hello_reply(self._admission.hello_reply("", {"nonce": authentication.new_nonce()}))
             self._transcript = body, reply
             return HandshakeResult(reply)
         elif secret.is_optional:
@@ -152,18 +152,18 @@ class IncomingHandshake:
                 f"secret ({_SETTINGS})"
             )
         refusal = refusal or self._refusal_of(hello, is_proved=False)
-        response = self._greeting.hello_reply(
+        response = self._admission.hello_reply(
             refusal, None if hello.fields is None else self._fields_for(hello, refusal)
         )
         return HandshakeResult(encode_hello_reply(response), None if refusal else hello, refusal)
 
-    def _take_proofs(self, body: bytes, first_words: bytes, reply: bytes) -> HandshakeResult:
-        hello, secret = decode_hello(first_words, self._versions), self._greeting.secret
+    def _take_proofs(self, body: bytes, hello_bytes: bytes, reply: bytes) -> HandshakeResult:
+        hello, secret = decode_hello(hello_bytes, self._versions), self._admission.secret
         assert secret is not None, "only a server with a secret requests a proof"
         proofs = decode_fields(body, self._versions).get("proofs")
-        shared = secret.matching(proofs if isinstance(proofs, list) else (), authentication.DIALLED, first_words, reply)
+        shared = secret.matching(proofs if isinstance(proofs, list) else (), authentication.DIALLED, hello_bytes, reply)
         if shared is None:
-            us = self._greeting.server_id
+            us = self._admission.server_id
             self.warning = (
                 f"server {hello.sender} has a different secret from server {us}; give both the same ({_SETTINGS})"
             )
@@ -172,7 +172,7 @@ class IncomingHandshake:
         fields = {"refusal": refusal, **self._fields_for(hello, refusal)}
         if shared is not None:
             [fields["proof"]] = shared.prove(
-                authentication.WAS_DIALLED, first_words, reply, refusal.encode("utf-8", "replace")
+                authentication.WAS_DIALLED, hello_bytes, reply, refusal.encode("utf-8", "replace")
             )
         return HandshakeResult(encode_fields(fields, self._versions), None if refusal else hello, refusal)
 
@@ -180,8 +180,8 @@ class IncomingHandshake:
         """Return the extra fields for an admitted server, and apply the fields that it sent."""
         if refusal:
             return {}
-        self._greeting.take_fields(hello.fields)
-        return self._greeting.fields_for(hello.sender, self._calls_from)
+        self._admission.take_fields(hello.fields)
+        return self._admission.fields_for(hello.sender, self._remote_host)
 
     def _refusal_of(self, hello: Hello, *, is_proved: bool) -> str:
-        return self._greeting.refusal_of(hello, lambda hello: self._doubt_of(hello, is_proved))
+        return self._admission.refusal_of(hello, lambda hello: self._check_certificate(hello, is_proved))

@@ -115,9 +115,9 @@ class PeerLinks:
         self._events = events
         self._log = PeerLog(logger)
         self._reactor = Reactor()
-        self._calls = Connector(lambda: self._gossip, self._log, certificates, dials_tls=settings.dials_tls)
+        self._connector = Connector(lambda: self._gossip, self._log, certificates, dials_tls=settings.dials_tls)
         poller = self._reactor.poller
-        poller.register(self._calls.arrivals.descriptor, system.READABLE)
+        poller.register(self._connector.arrivals.descriptor, system.READABLE)
         self._acceptor = Acceptor(
             poller, "this server cannot accept connections from other servers", lambda: failpoints.hit("peer.accept")
         )
@@ -131,8 +131,8 @@ class PeerLinks:
             settings.server_id,
             connect,
             chance or random.Random(),
-            dial=self._calls.dial,
-            arrive=lambda server_id, dialled: self._calls.arrivals.put(server_id, None, dialled),
+            dial=self._connector.dial,
+            arrive=lambda server_id, dialled: self._connector.arrivals.put(server_id, None, dialled),
             queued=self._unflushed.add,
         )
         self.admission = PeerAdmission(settings.server_id, self._gossip.is_member, settings.secret, settings.ability)
@@ -165,7 +165,7 @@ class PeerLinks:
         assert link < 0 and link not in self._links, "links that are dialled have new, negative numbers"
         assert self._nursery is not None, "the peer port is not running"
         self._links[link] = None
-        self._nursery.start_soon(self._calls.dial_link, link, server_id)
+        self._nursery.start_soon(self._connector.dial_link, link, server_id)
 
     def send(self, link: int, message: LinkMessage) -> None:
         """Queue a message for the next `flush`. Do nothing if the link is gone."""
@@ -187,9 +187,9 @@ class PeerLinks:
 
     def shun(self, server_ids: Collection[int]) -> None:
         """Refuse all connections with exactly these servers, to simulate a partition."""
-        self._calls.shunned = frozenset(server_ids)
+        self._connector.shunned = frozenset(server_ids)
         for connection in self._reactor:
-            if connection.server_id in self._calls.shunned:
+            if connection.server_id in self._connector.shunned:
                 self._drop(connection, "this server was told to refuse connections with that server")
 
     def reaches(self, server_id: int) -> bool:
@@ -199,7 +199,7 @@ class PeerLinks:
     @property
     def elders(self) -> Set[int]:
         """The reachable members that already belong to an ensemble, whether or not they admitted this server."""
-        return {one for one in self.admission.elders if self.reaches(one) or one not in self._calls.reach.missing}
+        return {one for one in self.admission.elders if self.reaches(one) or one not in self._connector.reach.missing}
 
     def flush(self) -> None:
         """Send all queued messages. Call this once per batch of work; `turn` also calls it."""
@@ -246,7 +246,7 @@ class PeerLinks:
     ) -> None:
         """Maintain the connections until cancelled. Without `has_own_loop`, the owner must call `turn`."""
         async with trio.open_nursery() as nursery:
-            self._nursery = self._calls.nursery = nursery
+            self._nursery = self._connector.nursery = nursery
             self._gossip.start(nursery)
             nursery.start_soon(self._sweep)
             task_status.started()
@@ -263,8 +263,8 @@ class PeerLinks:
                 if event & ~system.WRITABLE:
                     self._receive(connection)
                 self._flush(connection)
-            elif descriptor == self._calls.arrivals.descriptor:
-                for arrival in self._calls.arrivals.take():
+            elif descriptor == self._connector.arrivals.descriptor:
+                for arrival in self._connector.arrivals.take():
                     self._handle_dial_result(*arrival)
             elif descriptor in self._acceptor:
                 for accepted, address, encryption in self._acceptor.accept(descriptor, monotonic_ms()):
@@ -288,7 +288,7 @@ class PeerLinks:
         """Close everything immediately, after `run` has ended. Unsent messages are lost, and no events are reported."""
         self._links.clear()
         self._acceptor.close()
-        self._calls.arrivals.close()
+        self._connector.arrivals.close()
         self._reactor.close()
 
     async def _sweep(self) -> None:
@@ -314,7 +314,7 @@ class PeerLinks:
         if not (self._gossip.is_member(server_id) if link is None else link in self._links):
             dialled.socket.close()
             return
-        connection = self._calls.outgoing(dialled, server_id, link, self.admission)
+        connection = self._connector.outgoing(dialled, server_id, link, self.admission)
         if link is not None:
             self._links[link] = connection
         self._register(connection)
@@ -327,7 +327,7 @@ class PeerLinks:
     # --- accepting --------------------------------------------------------------------------------
 
     def _accept(self, accepted: socket.socket, where: Address, encryption: Encryption) -> None:
-        connection = self._calls.incoming(accepted, where, encryption, self.admission)
+        connection = self._connector.incoming(accepted, where, encryption, self.admission)
         self._register(connection)
         evicted = self._pending.add(connection)
         if evicted is not None:
@@ -363,7 +363,7 @@ class PeerLinks:
             if isinstance(connection.handshake, IncomingHandshake):
                 self._continue_handshake(connection, connection.handshake, body)
             elif connection.handshake is not None:
-                self._calls.reach.reached(connection.server_id)
+                self._connector.reach.reached(connection.server_id)
                 reply = connection.handshake.take(body)
                 if reply is None:
                     self._opened(connection)
@@ -379,10 +379,10 @@ class PeerLinks:
             connection.deadline_s = None
             self._events.on_message(connection.link, message)
 
-    def _continue_handshake(self, connection: PeerConnection, introduction: IncomingHandshake, body: bytes) -> None:
+    def _continue_handshake(self, connection: PeerConnection, handshake: IncomingHandshake, body: bytes) -> None:
         failpoints.hit("peer.hello")
-        reply, hello, refusal = introduction.take(body)
-        if hello is not None and hello.sender in self._calls.shunned:
+        reply, hello, refusal = handshake.take(body)
+        if hello is not None and hello.sender in self._connector.shunned:
             self._drop(connection, None)
             return
         connection.outbox.put(reply)

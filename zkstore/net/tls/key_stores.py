@@ -97,12 +97,12 @@ def load_identity(context: ssl.SSLContext, certificate: KeyFile, key: KeyFile | 
     else:
         blocks = _open(key, PRIVATE_KEY)
     text = "".join(block.text for block in (*chain, *_blocks_of_kind(blocks, PRIVATE_KEY, key)))
-    asked = False
+    needed_password = False
 
     def password() -> str:
         """Return the key's password. OpenSSL calls this only if the key is encrypted."""
-        nonlocal asked
-        asked = True
+        nonlocal needed_password
+        needed_password = True
         return key.password()
 
     try:
@@ -116,7 +116,9 @@ def load_identity(context: ssl.SSLContext, certificate: KeyFile, key: KeyFile | 
             problem = f"the private key in it does not belong to the first certificate in {certificate.path}"
         elif reason in _TOO_WEAK:
             problem = f"OpenSSL considers the certificate too weak ({reason}); {_NEW_KEY_ADVICE}"
-        elif asked:  # The error may be anything: `ssl` mistakes an errno left by the password callback for OpenSSL's.
+        elif (
+            needed_password
+        ):  # The error may be anything: `ssl` mistakes an errno left by the password callback for OpenSSL's.
             problem = f"the password does not open the private key; correct {key.password_name}"
         else:
             problem = f"the certificate or the private key is damaged ({reason or error}); export them again"

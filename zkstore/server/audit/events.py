@@ -126,8 +126,8 @@ def events(write: FinishedWrite) -> Iterator[AuditEvent]:
 def _changes(event: AuditEvent, txn: Any, request: bytes) -> Iterator[AuditEvent]:
     """Yield the events of a successful multi. Its checks and ACL changes are not logged."""
     assert txn[0] == MULTI, "a multi that succeeds makes one txn"
-    asked = [op.request for op in MultiRequest.decode(Reader(request)).ops]
-    modes = iter([each.flags for each in asked if isinstance(each, CreateRequest | CreateTtlRequest)])
+    requests = [op.request for op in MultiRequest.decode(Reader(request)).ops]
+    modes = iter([each.flags for each in requests if isinstance(each, CreateRequest | CreateTtlRequest)])
     for change in txn[4]:
         operation = _CHANGES.get(change[0])
         if operation is not None:

@@ -149,7 +149,7 @@ class ApachePeers:
             SendSnapshot: self._unexpected,
             Lead: self._unexpected,
             Follow: self._follow,
-            Look: self._look,
+            Look: self._on_looking,
         }
 
     @property
@@ -417,7 +417,7 @@ class ApachePeers:
         self.role_metrics.on_serving(self._replica.now_ms, leads=False, votes=self._takeover is not None)
         self.serving.set()
 
-    def _look(self, effect: Look) -> None:
+    def _on_looking(self, effect: Look) -> None:
         self._attempts.info(f"no clients are served until there is a leader: {effect.reason}")
         self.role_metrics.on_looking(self._replica.now_ms)
 

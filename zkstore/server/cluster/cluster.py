@@ -53,10 +53,10 @@ def after_takeover(config: Config, store: Store, recovered: Recovered) -> Config
         return config
     from zkstore.server.takeover import first_segment
 
-    note, ensemble = first_segment.read_record(store), config.ensemble
-    if note is None or not note.has_succeeded:
+    record, ensemble = first_segment.read_record(store), config.ensemble
+    if record is None or not record.has_succeeded:
         return config
-    first_segment.finish(store, recovered.tree, note.founding)
+    first_segment.finish(store, recovered.tree, record.founding)
     return config if ensemble is None or ensemble.successor is None else replace(config, ensemble=ensemble.successor)
 
 

@@ -106,11 +106,11 @@ class EnsemblePeers:
             Dial: self._dial,
             Send: lambda effect: self.links.send(effect.link, effect.message),
             CloseLink: lambda effect: self.links.hang_up(effect.link, effect.reason),
-            LogLine: self._note,
+            LogLine: self._log,
             SendSnapshot: self._begin_snapshot,
             Lead: self._lead,
             Follow: self._follow,
-            Look: self._look,
+            Look: self._on_looking,
         }
         self._addresses.refresh()
         self._peer.abilities = self.links.admission.abilities
@@ -204,7 +204,7 @@ class EnsemblePeers:
 
     # --- role changes -----------------------------------------------------------------------------
 
-    def _note(self, effect: LogLine) -> None:
+    def _log(self, effect: LogLine) -> None:
         if self._peer.role == LOOKING:
             self._attempts.info(effect.text)
         else:
@@ -227,7 +227,7 @@ class EnsemblePeers:
         self.role_metrics.on_serving(self._replica.now_ms, leads=leads, votes=votes)
         self.serving.set()
 
-    def _look(self, effect: Look) -> None:
+    def _on_looking(self, effect: Look) -> None:
         failpoints.hit("election.look")
         how_long = "any more" if self._is_resigning else "until there is a leader"
         self._attempts.info(f"{self._service_status} {how_long}: {effect.reason}")

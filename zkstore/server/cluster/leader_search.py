@@ -83,7 +83,7 @@ class LeaderSearch:
         failures: list[Failure] = []
         for servers in (self._config.others, self._unconfigured_voters()):
             try:
-                return await find_leader(servers, interpreted, self._proof(has_served=has_served))
+                return await find_leader(servers, interpreted, self._credentials(has_served=has_served))
             except NoLeaderError as error:
                 failures += error.failures
         if has_served:  # The addresses are correct, so an election is most likely in progress.
@@ -151,7 +151,7 @@ class LeaderSearch:
             if member.is_voter and configured.isdisjoint(address[:2] for address in member.addresses)
         ]
 
-    def _proof(self, *, has_served: bool) -> QuorumCredentials:
+    def _credentials(self, *, has_served: bool) -> QuorumCredentials:
         login = None if self._config.login is None else self._new_login
         if self._certificates is None:
             return QuorumCredentials(login=login, were_accepted=has_served)

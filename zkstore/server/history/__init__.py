@@ -1,1 +1,1 @@
-"""History in a running server: serves clients' history requests, and executes `forget`. See also `history`."""
+"""History in a running server: serves clients' history requests, and executes `forget`. See `zkstore.history`."""

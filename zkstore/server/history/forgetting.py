@@ -46,13 +46,13 @@ class ForgetWorker:
         store: Store,
         checkpoints: Checkpoints,
         *,
-        is_alone: bool,
+        is_standalone: bool,
     ) -> None:
         self.readers: list[Callable[[], None]] = []
         self._replica = replica
         self._store = store
         self._checkpoints = checkpoints
-        self._is_standalone = is_alone
+        self._is_standalone = is_standalone
         self._last = store.log.last_forget_request
         self._report_s = 0.0
 
@@ -73,42 +73,42 @@ class ForgetWorker:
         """Execute the oldest pending request. Raises StorageError."""
         pending = forget_requests.find_requests(self._replica.tree, self._last.zxid)
         # Requests from before the log's start have only unused LMDB pages left to wipe. One pass covers them all.
-        old = [order for order in pending if order.zxid <= self._store.log.start.zxid]
-        for order in old[-1:] or pending[:1]:
-            done = await self._execute(order)
+        old = [request for request in pending if request.zxid <= self._store.log.start.zxid]
+        for request in old[-1:] or pending[:1]:
+            done = await self._execute(request)
             if done is None:
                 return
             report = ForgetReport(
                 done.versions, done.was_there, tuple(done.still_there), tuple(done.copies), is_alone=self._is_standalone
             )
-            last = LastForgetRequest(order.zxid, order.name, forget_requests.encode_report(report))
+            last = LastForgetRequest(request.zxid, request.name, forget_requests.encode_report(report))
             await trio.to_thread.run_sync(self._store.log.set_last_forget_request, last)
             self._last, self._report_s = last, 0.0
             for invalidate in self.readers:
                 invalidate()
-            below = " and its subtree" if order.wanted.with_subtree else ""
+            below = " and its subtree" if request.wanted.with_subtree else ""
             logger.warning(
                 "erased the history of %s%s, as requested by %s; versions: %d",
-                order.wanted.path.decode(),
+                request.wanted.path.decode(),
                 below,
-                order.who,
+                request.who,
                 done.versions,
             )
 
-    async def _execute(self, order: ForgetRequest) -> ForgetResult | None:
+    async def _execute(self, request: ForgetRequest) -> ForgetResult | None:
         """Execute a request. Return None if that is not possible yet."""
         if not await self._checkpoints.write():
             return None
-        done = await trio.to_thread.run_sync(self._forget, order)
+        done = await trio.to_thread.run_sync(self._forget, request)
         if done is None:
             server_writes.propose_noop(self._replica)  # Only a later txn shows that the request is committed.
         return done
 
-    def _forget(self, order: ForgetRequest) -> ForgetResult | None:
+    def _forget(self, request: ForgetRequest) -> ForgetResult | None:
         from zkstore.storage.forgetting import forget  # Imported lazily: such requests are rare.
 
         with self._checkpoints.lock:
-            return forget(self._store, order, may_go_on=self._checkpoints.may_continue)
+            return forget(self._store, request, may_go_on=self._checkpoints.may_continue)
 
     def _report(self) -> None:
         """Write this server's report on the last request into the tree, retrying until it appears there."""

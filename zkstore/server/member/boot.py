@@ -127,19 +127,19 @@ def record_version(store: Store, member: StateMachine, *, is_ending: bool = Fals
 
 def _wanted_members(ensemble: EnsembleConfig, tree: Tree, log: Log) -> Membership | None:
     """Return the members in the server lines, or None if those lines are outdated. See `consensus.local_config`."""
-    named, members_crc = ensemble.membership, ensemble.membership.members_crc
-    agreed = members_in(tree) if log.ensemble_id else None
-    if agreed is not None:
-        named = local_config.with_own_address(named, ensemble.server_id, agreed)
-        if agreed.has_same_members(named):
+    configured, members_crc = ensemble.membership, ensemble.membership.members_crc
+    committed = members_in(tree) if log.ensemble_id else None
+    if committed is not None:
+        configured = local_config.with_own_address(configured, ensemble.server_id, committed)
+        if committed.has_same_members(configured):
             log.set_overridden_members_crc(members_crc)
-    return None if log.overridden_members_crc == members_crc else named
+    return None if log.overridden_members_crc == members_crc else configured
 
 
-def _warn_if_lines_differ(named: Membership, member: StateMachine) -> None:
+def _warn_if_lines_differ(configured: Membership, member: StateMachine) -> None:
     """Warn if the server lines differ from the committed membership, and say which of the two applies."""
-    agreed = member.members
-    if not agreed.version or agreed.has_same_members(named):
+    committed = member.members
+    if not committed.version or committed.has_same_members(configured):
         return
     if member.peer.local_members is None:
         text = "the server lines are older than the committed membership, which takes precedence"
@@ -148,7 +148,7 @@ def _warn_if_lines_differ(named: Membership, member: StateMachine) -> None:
             "the server lines differ from the committed membership. This server dials the addresses in the "
             "lines; the set of voters changes once a majority has been started with the same lines"
         )
-    logger.warning("%s. Committed at zxid %s: %s", text, zxids.text(agreed.version), " ".join(agreed.lines()))
+    logger.warning("%s. Committed at zxid %s: %s", text, zxids.text(committed.version), " ".join(committed.lines()))
 
 
 def open_store(

@@ -147,9 +147,9 @@ class Disk:
             self._latency.record(first.took_ms)
         return reports
 
-    def before_load(self, make_room: Callable[[], None] | None) -> None:
+    def before_load(self, free_tree: Callable[[], None] | None) -> None:
         """Set `Writer.free_tree`, which runs before the next incoming snapshot is loaded."""
-        self._writer.free_tree = make_room
+        self._writer.free_tree = free_tree
 
     def clear_failure(self) -> None:
         """Acknowledge a failure, so that tasks submitted from now on are executed again."""

@@ -196,11 +196,11 @@ class Writer:
         begin, incoming = self._incoming
         sessions = {number: SessionRecord(timeout_ms, password) for number, timeout_ms, password in task.sessions}
         incoming.finish(ImageMark(begin.zxid, begin.digest, begin.crc, restarts_log=True), sessions)
-        make_room, self.free_tree = self.free_tree, None
-        if make_room is not None:
+        free_tree, self.free_tree = self.free_tree, None
+        if free_tree is not None:
             self._incoming = None
             with self._tree_lock:  # A running checkpoint still reads the old tree.
-                make_room()
+                free_tree()
         failpoints.hit("incoming.before_load")
         # A digest mismatch fails here, before the old checkpoint is replaced.
         loaded = self._store.load_incoming(incoming)

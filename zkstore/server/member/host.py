@@ -147,12 +147,12 @@ class Host:
             tasks.clear()
             self._handle_reports(reports)
 
-    def _count_written(self, tasks: list[Task], room_bytes: int) -> None:
+    def _count_written(self, tasks: list[Task], headroom_bytes: int) -> None:
         """Check the memory before a burst of writes can use up the headroom. The next tick may be too late."""
         for task in tasks:
             if type(task) is Append:
                 self._unchecked_bytes += len(task.segment.data)
-        if self._unchecked_bytes > max(room_bytes // _HEADROOM_DIVISOR, _UNCHECKED_BYTES_MIN):
+        if self._unchecked_bytes > max(headroom_bytes // _HEADROOM_DIVISOR, _UNCHECKED_BYTES_MIN):
             self._unchecked_bytes = 0
             self._check_memory()
 

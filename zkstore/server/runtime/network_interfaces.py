@@ -24,10 +24,10 @@ logger = logging.getLogger(__name__)
 
 
 class Interfaces(NamedTuple):
-    """Addresses to listen on. If they differ from what the host resolves to, `remark` says why."""
+    """Addresses to listen on. If they differ from what the host resolves to, `explanation` says why."""
 
     addresses: tuple[str, ...]
-    remark: str = ""
+    explanation: str = ""
 
 
 def bind_addresses(places: Iterable[tuple[str, int]], others: Collection[str]) -> list[tuple[str, int]]:
@@ -35,8 +35,8 @@ def bind_addresses(places: Iterable[tuple[str, int]], others: Collection[str]) -
     by_port: dict[int, dict[str, None]] = {}
     for host, port in places:
         interfaces = interfaces_for(host, others)
-        if interfaces.remark:
-            logger.info("%s: port %d is open for other servers at all interfaces", interfaces.remark, port)
+        if interfaces.explanation:
+            logger.info("%s: port %d is open for other servers at all interfaces", interfaces.explanation, port)
         by_port.setdefault(port, {}).update(dict.fromkeys(interfaces.addresses))
     return [
         (address, port)

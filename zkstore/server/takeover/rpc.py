@@ -28,7 +28,7 @@ NOT_AUTHORISED: Final = (
 )
 
 _BYTES_MAX: Final = 1 << 16
-_ANSWER_BYTES_MAX: Final = 1 << 20
+_RESPONSE_BYTES_MAX: Final = 1 << 20
 _LISTS_MAX: Final = 500
 """The most lists and objects in a message, which has one per server. Deeper nesting would overflow the parser."""
 
@@ -68,7 +68,7 @@ async def call(
         await stream.send_all(encode(message))
         while chunk := await stream.receive_some():
             received += chunk
-            if len(received) > _ANSWER_BYTES_MAX:
+            if len(received) > _RESPONSE_BYTES_MAX:
                 break
     except trio.BrokenResourceError as error:
         raise ConnectionResetError("the connection broke") from error

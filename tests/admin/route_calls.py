@@ -19,7 +19,7 @@ from zkstore.server.view import ServerView
 
 
 @dataclass(frozen=True)
-class Heard:
+class HttpResult:
     """An HTTP response."""
 
     status: int
@@ -42,7 +42,7 @@ def ask(
     address: str = "127.0.0.1",
     body: bytes = b"",
     **headers: str,
-) -> Heard:
+) -> HttpResult:
     """Request a path with its query from one group of routes. For commands, give the part after /commands."""
     locality = Locality.LOCAL if address == "127.0.0.1" and not names_a_proxy(headers) else Locality.UNTRUSTED
     path, _, query = target.partition("?")
@@ -51,7 +51,7 @@ def ask(
     async def pieces() -> AsyncIterator[bytes]:
         yield body
 
-    async def answer() -> Heard:
+    async def answer() -> HttpResult:
         request = Request(method, path, dict(parse_qsl(query)), headers, pieces(), address, locality=locality)
         try:
             response = await Routes(source(view)).find(method, request.path).handle(request)
@@ -68,6 +68,6 @@ def ask(
             sent.extend(response.content)
         else:
             sent.append(response.content)
-        return Heard(response.status, dict(response.headers), b"".join(sent))
+        return HttpResult(response.status, dict(response.headers), b"".join(sent))
 
     return trio.run(answer)

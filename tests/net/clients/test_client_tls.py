@@ -161,9 +161,7 @@ def test_bytes_that_arrive_one_by_one_give_the_same_result(secure_world: World, 
     assert [reply.xid for reply in caller.replies()] == [7]
 
 
-def test_replies_wait_for_a_slow_reader_and_arrive_whole(
-    secure_world: World, alice: ssl.SSLContext
-) -> None:
+def test_replies_wait_for_a_slow_reader_and_arrive_whole(secure_world: World, alice: ssl.SSLContext) -> None:
     caller = SecureCaller(secure_world, alice, receive_buffer=4096).join()
     data = bytes(range(256)) * 3000
     caller.say(create(1, b"/big", data))

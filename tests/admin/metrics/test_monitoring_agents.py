@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.admin.asking import ask
+from tests.admin.route_calls import ask
 from tests.server.test_view import World
 from zkstore.admin.four_letter_words import FourLetterWords
 

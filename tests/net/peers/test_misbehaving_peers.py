@@ -74,9 +74,7 @@ async def test_a_guest_is_admitted_where_that_is_configured(three: Ensemble) -> 
     guest.close()
 
 
-async def test_a_port_check_causes_no_warning(
-    three: Ensemble, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_a_port_check_causes_no_warning(three: Ensemble, caplog: pytest.LogCaptureFixture) -> None:
     Stranger(three, 1).close()
     await three.settle()
     assert warnings_in(caplog) == []

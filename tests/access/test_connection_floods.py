@@ -76,7 +76,9 @@ def test_probes_and_the_owner_are_served_during_a_connection_flood(target: Targe
         assert_all_get_in(target)
 
 
-def test_they_are_served_when_a_flood_has_taken_all_the_descriptors_it_can(server: ServerProcess, target: Target) -> None:
+def test_they_are_served_when_a_flood_has_taken_all_the_descriptors_it_can(
+    server: ServerProcess, target: Target
+) -> None:
     stranger = Caller.direct("stranger", target)
     with ExitStack() as crowd:
         hold(crowd, target.port, b"", OPEN_FILES_MAX)

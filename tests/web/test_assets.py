@@ -56,10 +56,10 @@ def test_the_script_has_every_module_once_after_those_that_it_imports() -> None:
 
 
 def _answer(path: str, responses: dict[str, bytes], **headers: str) -> Response:
-    async def first_answers(_: Request) -> dict[str, bytes]:
+    async def preloaded_responses(_: Request) -> dict[str, bytes]:
         return responses
 
-    routes = {route.path: route for route in assets.routes(first_answers)}
+    routes = {route.path: route for route in assets.routes(preloaded_responses)}
     named = {name.replace("_", "-"): text for name, text in headers.items()}
     return trio.run(routes[path].handle, Request("GET", path, {}, named, None, "127.0.0.1"))  # type: ignore[arg-type]
 
