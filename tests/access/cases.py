@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 import trio
 
-from tests.access.callers import WHO, Caller, HttpResult, in_session
+from tests.access.callers import WHO, Answer, Caller, in_session
 from tests.waiting import DEADLINE_S
 from zkstore.admin.commands.table import COMMANDS
 from zkstore.client.client import Client
@@ -96,7 +96,7 @@ def _takeover(caller: Caller) -> Iterable[bool]:
 # --- over HTTP ------------------------------------------------------------------------------------
 
 
-def _allowed(response: HttpResult, *passed: int) -> bool:
+def _allowed(response: Answer, *passed: int) -> bool:
     """Return whether the request was allowed. Any status but a clear yes or no fails the test."""
     assert response.status in (200, 401, 403, *passed), response
     return response.status not in (401, 403)

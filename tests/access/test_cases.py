@@ -135,7 +135,9 @@ def test_the_change_stream_hides_the_deletion_of_a_closed_znode_from_a_stranger(
         assert next(changed) == "/open"
 
 
-def test_users_behind_a_proxy_do_not_use_up_the_connections_of_local_clients(tmp_path: Path, authority: Authority) -> None:
+def test_users_behind_a_proxy_do_not_use_up_the_connections_of_local_clients(
+    tmp_path: Path, authority: Authority
+) -> None:
     with closing(ServerProcess(tmp_path / "data", *flags(authority), "--connections-per-address-max", "2")) as server:
         server.start()
         target = Target(server.port, server.data_dir, server.log_file, authority)

@@ -26,8 +26,9 @@ class LogThrottle:
         return True
 
     def due(self, now_ms: int) -> list[tuple[str, int]]:
-        """Return the suppressed lines whose interval has passed, with their counts. Call this periodically, and log
-        them.
+        """Return the suppressed lines whose interval has passed, with their counts.
+
+        Call this periodically, and log them.
         """
         lines = []
         for what, (logged_ms, count) in list(self._logged.items()):

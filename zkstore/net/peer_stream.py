@@ -20,14 +20,14 @@ _POLL_INTERVAL_S: Final = 0.005
 
 
 class PeerStream:
-    """Serves one stream at a time. Data that arrives outside `turn`, as it does over TLS, is delivered via `tells`.
+    """Serves one stream at a time. Data that arrives outside `turn`, as it does over TLS, is delivered via `dispatch`.
 
     Attributes:
         descriptor: readable when `turn` has work to do.
     """
 
-    def __init__(self, tells: Callable[[Callable[[], None]], None]) -> None:
-        self._dispatch = tells
+    def __init__(self, dispatch: Callable[[Callable[[], None]], None]) -> None:
+        self._dispatch = dispatch
         self._poller = system.new_poller()
         self.descriptor = self._poller.fileno()
         self._source = -1

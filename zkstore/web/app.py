@@ -87,13 +87,13 @@ class LiveServer(NamedTuple):
 
     Attributes:
         replica: provides the watches.
-        tells_history: clients may read the history of the znodes that they can read, so untrusted users may too.
+        history_enabled: clients may read the history of the znodes that they can read, so untrusted users may too.
     """
 
     view: ServerView
     replica: Replica
     sessions: UserSessions
-    tells_history: bool = False
+    history_enabled: bool = False
 
 
 class WebApp:
@@ -134,14 +134,14 @@ class WebApp:
         rights = self.rights(request)
         is_trusted = rights.is_trusted
         reads_history = request.path in _HISTORY_PATHS or bool(request.query.get("at"))
-        if not rights.is_admitted or (reads_history and not is_trusted and not self.live.tells_history):
+        if not rights.is_admitted or (reads_history and not is_trusted and not self.live.history_enabled):
             raise NoAuthError
         return UserView(self.trees, rights.access, sees_sessions=is_trusted)
 
     def sees_history(self, request: Request) -> bool:
         """Return whether the caller may read history."""
         try:
-            return self.reader(request).sees_sessions or (self.live is not None and self.live.tells_history)
+            return self.reader(request).sees_sessions or (self.live is not None and self.live.history_enabled)
         except NoAuthError:
             return False
 
@@ -162,8 +162,7 @@ class WebApp:
             raise error
 
     async def client(self, request: Request, *, sets_cookie: bool = True) -> tuple[Client, WebUser | None]:
-        """Return the caller's client, and its `WebUser` if the cookie must still be set. Raises NoAuthError or
-        HttpError.
+        """Return the caller's client, and its `WebUser` if the cookie must be set. Raises NoAuthError or HttpError.
 
         Callers without a cookie share a session per address and identities, so that a script does not open one for each
         write.

@@ -46,8 +46,9 @@ _ROOT: Final = {"name": "/", "num_children": 0}
 
 
 def routes(preloaded_responses: PreloadedResponses | None = None) -> list[Route]:
-    """Return the routes for the HTML, the script and the icon. Without preloaded responses, the browser fetches all
-    data.
+    """Return the routes for the HTML, the script and the icon.
+
+    Without preloaded responses, the browser fetches all data.
     """
 
     async def page(request: Request) -> Response:

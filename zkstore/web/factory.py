@@ -53,18 +53,18 @@ def for_server(server: WebUiHost) -> WebUi:
     trees = TreeHistory(config.data_dir, config.data_log_dir, lambda: replica.tree, memory.guard)
     server.forgetting.readers.append(trees.invalidate)
     sessions = UserSessions(server.port.adopt, descriptors.http_bounds().sessions)
-    live = LiveServer(server.view, replica, sessions, tells_history=config.history_enabled)
+    live = LiveServer(server.view, replica, sessions, history_enabled=config.history_enabled)
     number = config.client_port or config.secure_client_port
-    page = WebApp(f"port {number}", trees, WebUsers(f"zkstore-{number}", settings), live)
-    read_api = ReadApi(page)
+    app = WebApp(f"port {number}", trees, WebUsers(f"zkstore-{number}", settings), live)
+    read_api = ReadApi(app)
     first = assets.routes(read_api.preloaded_responses)
-    return WebUi(page, [*first, *read_api.routes(), *WriteApi(page).routes(), *StorageApi(page).routes()], sessions)
+    return WebUi(app, [*first, *read_api.routes(), *WriteApi(app).routes(), *StorageApi(app).routes()], sessions)
 
 
 def for_files(place: Path, log_directory: Path | None) -> WebUi:
     """Build the web UI for a data directory, a snapshot or a backup. Raises StorageError for anything else."""
     trees = TreeHistory(place, log_directory, None, memory.guard)
     trees.source()
-    page = WebApp(str(place), trees, WebUsers("zkstore-files", None), None)
-    read_api = ReadApi(page)
-    return WebUi(page, [*assets.routes(read_api.preloaded_responses), *read_api.routes()], None)
+    app = WebApp(str(place), trees, WebUsers("zkstore-files", None), None)
+    read_api = ReadApi(app)
+    return WebUi(app, [*assets.routes(read_api.preloaded_responses), *read_api.routes()], None)

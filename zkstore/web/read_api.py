@@ -248,10 +248,10 @@ class ReadApi:
         while len(app.streams) > _STREAMS_MAX:
             del app.streams[next(iter(app.streams))]
 
-        async def feed(give: events.Emit) -> None:
+        async def feed(emit: events.Emit) -> None:
             stream.belong_to(user)
             try:
-                await stream.feed(give)
+                await stream.feed(emit)
             finally:
                 if app.streams.get(number) is stream:
                     del app.streams[number]

@@ -25,8 +25,9 @@ _EXCERPT_CONTEXT: Final = 60
 
 
 class UserView(NamedTuple):
-    """One user's view of the current and past trees. With `sees_sessions`, it includes who made a change, and from
-    where.
+    """One user's view of the current and past trees.
+
+    With `sees_sessions`, it includes who made a change, and from where.
     """
 
     trees: TreeHistory

@@ -85,8 +85,9 @@ class WebUsers:
         return user
 
     def shared(self, address: str, identities: tuple[Identity, ...]) -> WebUser:
-        """Return the user shared by all callers with this address and these identities. It lives as long as its
-        session.
+        """Return the user shared by all callers with this address and these identities.
+
+        It lives as long as its session.
         """
         user = self._shared.setdefault((address, identities), WebUser("", identities))
         user.seen_s = trio.current_time()
@@ -122,8 +123,9 @@ class WebUsers:
         return authentication.verify_credential(settings, "digest", credential, acls.ip_identity(request.acl_address))
 
     def with_hashes(self, acl: Iterable[Acl]) -> tuple[Acl, ...]:
-        """Replace user:password with user:hash in an ACL. The former would match no user, and would expose the
-        password.
+        """Replace user:password with user:hash in an ACL.
+
+        The former would match no user, and would expose the password.
         """
         assert self._settings is not None
         algorithm = self._settings.digest_algorithm

@@ -157,8 +157,9 @@ class WriteApi:
         return self._done(request, user, {"count": count, "path": target}, warnings)
 
     async def _import(self, request: Request) -> Any:
-        """Import an export file. The body is the raw file, because parsing it as one JSON string would block the
-        server.
+        """Import an export file.
+
+        The body is the raw file, because parsing it as one JSON string would block the server.
         """
         target = self._path_of({"path": parameters.required(request, "path")})
         client, user = await self._app.client(request)  # authorise first, so that only a permitted user can upload

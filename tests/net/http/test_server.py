@@ -208,7 +208,9 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 @pytest.mark.parametrize("encryption", [Encryption.TLS, Encryption.EITHER])
 @needs_curl
-async def test_https_identifies_the_caller_and_plain_http_is_told_to_use_it(authority: Authority, encryption: Encryption) -> None:
+async def test_https_identifies_the_caller_and_plain_http_is_told_to_use_it(
+    authority: Authority, encryption: Encryption
+) -> None:
     settings = TlsSettings(authority.server_file, ca_file=authority.ca_file, client_auth=ClientAuth.WANT)
     alice = str(authority.client("alice"))
     async with serving(encryption, certificates=Certificates(settings)) as port:

@@ -125,8 +125,7 @@ def test_a_missing_store_is_reported_with_all_supported_formats(tmp_path: Path) 
 
 
 def test_trusted_certificates_must_be_unambiguous(authority: Authority, tmp_path: Path) -> None:
-    """Java does not trust a certificate just because it completes a key's chain. Trusting it would admit more clients.
-    """
+    """Java does not trust a certificate just because it completes a chain; that would admit more clients."""
     store = authority.store(authority.server_file, PASSWORD, authority.ca_file)
     assert "nothing says which certificates are to be trusted" in refusal(lambda: trusts(named(store)))
     alone = authority.store(authority.server_file, PASSWORD)
@@ -236,7 +235,9 @@ def test_what_keytool_makes_is_read_and_the_commands_in_messages_do_what_they_sa
 
 
 @pytest.mark.skipif(shutil.which("keytool") is None, reason="Java's keytool is not installed")
-def test_one_pkcs12_store_of_java_holds_the_key_and_the_trusted_certificates(authority: Authority, tmp_path: Path) -> None:
+def test_one_pkcs12_store_of_java_holds_the_key_and_the_trusted_certificates(
+    authority: Authority, tmp_path: Path
+) -> None:
     """Its certificates that only complete the key's chain are not trusted, as in Java."""
     friends = Authority(tmp_path / "friends")
     pem = authority.store(authority.server_file, PASSWORD, authority.ca_file)

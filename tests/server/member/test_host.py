@@ -47,7 +47,7 @@ class FakeDisk:
         self.clock_s = self.takes_s = 0.0
         self.log = self.segments
 
-    def go_over(self, version: int, overflowed_zxid: int) -> None:
+    def set_version(self, version: int, overflowed_zxid: int) -> None:
         """Do nothing: every release can read this disk."""
 
     def append(self, segments: Sequence[Segment]) -> None:
@@ -313,7 +313,7 @@ class FakeMember:
     def ask(self, count: int) -> None:
         self.replica.role.unsealed_count += count
 
-    def pass_on(self) -> None:
+    def dispatch(self) -> None:
         self.effects, self.forwards = self.effects + self.forwards, []
 
     def flush(self) -> None:

@@ -20,8 +20,9 @@ from zkstore.net import tcp_state
 from zkstore.net.clients.client_socket import ClientSocket, PortSettings
 
 _SCAN_INTERVAL_MS: Final = 100
-"""The minimum time between scans. A scan of thousands of connections takes milliseconds, and refused clients may retry
-immediately.
+"""The minimum time between scans.
+
+A scan of thousands of connections takes milliseconds, and refused clients may retry immediately.
 """
 
 

@@ -94,8 +94,9 @@ class FrameReader:
         return len(self._rest) + self._part_bytes
 
     def read(self, data: bytes) -> Iterable[bytes]:
-        """Return the messages that `data` completes, in order. Raises ProtocolError, after which the reader is
-        unusable.
+        """Return the messages that `data` completes, in order.
+
+        Raises ProtocolError, after which the reader is unusable.
 
         Exhaust the result before the next call.
         """

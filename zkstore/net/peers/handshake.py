@@ -93,8 +93,9 @@ class OutgoingHandshake:
 
 
 class HandshakeResult(NamedTuple):
-    """The reply to send. `hello` is set if the caller is admitted, `refusal` if it is refused, and neither if
-    undecided.
+    """The reply to send, and the decision.
+
+    `hello` is set if the caller is admitted, `refusal` if it is refused, and neither if undecided.
     """
 
     reply: bytes

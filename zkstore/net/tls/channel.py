@@ -18,8 +18,9 @@ TLS_FIRST_BYTE: Final = 0x16
 
 
 class TlsChannel:
-    """One side of a TLS connection. `dialled` is the server's host name on the client side, and None on the server
-    side.
+    """One side of a TLS connection.
+
+    `dialled` is the server's host name on the client side, and None on the server side.
 
     Attributes:
         is_established: the handshake is complete, so `encrypt` may be called.

@@ -44,16 +44,16 @@ class PeerAddresses:
         self._lines_apply = peer.local_members is not None
         self._line: Member | None = None  # The last line that this server had.
         self._is_member = True
-        self._was_agreed = False  # Whether a committed configuration lists it, and not just its own server lines.
+        self._was_committed = False  # Whether a committed configuration lists it, and not just its own server lines.
         if config.is_lost:
             links.admission.learn_line = self._learn_own_line
 
     def refresh(self) -> None:
         """Dial the servers in the current configuration, and those in a pending one."""
-        peer, handshake = self._peer, self._links.admission
+        peer, admission = self._peer, self._links.admission
         # Until an epoch is adopted, the ensemble id may come from a failed leader, and must not lock out any peer.
         if peer.ensemble_id is not None and (peer.adopted_epoch > 0 or peer.has_lost_data):
-            handshake.ensemble_id = peer.ensemble_id
+            admission.ensemble_id = peer.ensemble_id
         peer.established_peers = self._links.elders
         memberships = (peer.config, peer.pending_config, peer.local_members)
         if memberships == self._memberships or peer.is_catching_up:
@@ -65,15 +65,15 @@ class PeerAddresses:
         if peer.config.version and peer.local_members is None:
             self._on_members(self._for_own_files(peer.config))
         self._links.set_members(self._with_dialable_hosts(peer.addresses))
-        handshake.ensemble_version = peer.required_version
-        handshake.lines = self._lines(*memberships)
+        admission.ensemble_version = peer.required_version
+        admission.lines = self._lines(*memberships)
         if self._config.server_id in peer.config.by_id:
-            self._is_member, self._was_agreed = True, peer.config.version > 0
+            self._is_member, self._was_committed = True, peer.config.version > 0
         else:
             self._on_not_member()
         now = peer.own_line
         if now is not None:
-            handshake.addresses = tuple((address.host, address.peer_port) for address in now.addresses)
+            admission.addresses = tuple((address.host, address.peer_port) for address in now.addresses)
             before, self._line = self._line, now
             if before is not None:
                 self._move(before, now)
@@ -110,7 +110,7 @@ class PeerAddresses:
             logger.warning(
                 "this server is not a member of the ensemble %s. It continues as a non-voting "
                 "learner until it is stopped or added%s",
-                *(("any more", " again") if self._was_agreed else ("yet", "")),
+                *(("any more", " again") if self._was_committed else ("yet", "")),
             )
         self._is_member = False
 
