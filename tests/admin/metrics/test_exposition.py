@@ -127,7 +127,7 @@ def test_what_clients_do_is_counted(world: World) -> None:
 def test_names_of_znodes_stay_text_in_labels(world: World, name: str) -> None:
     traffic = world.port.traffic
     traffic.request = get_data(1, f"/{name}/below".encode())
-    traffic._note_paths(traffic.request, 3)
+    traffic._count_paths(traffic.request, 3)
     assert value(scrape(world), "read_per_namespace_count", key=name) == 3
 
 

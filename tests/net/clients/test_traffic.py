@@ -63,7 +63,7 @@ def test_a_sample_represents_all_traffic_since_the_previous_one(world: World) ->
 def test_requests_that_arrive_together_share_the_weight_of_the_sample(world: World) -> None:
     world.make(b"/app")
     seen = world.port.traffic
-    seen._note_paths(set_data(1, b"/app", b"") + get_data(2, b"/app") + get_data(3, b"/app"), 10)
+    seen._count_paths(set_data(1, b"/app", b"") + get_data(2, b"/app") + get_data(3, b"/app"), 10)
     assert (seen.written_bytes["app"].count, seen.read_bytes["app"].count) == (3, 7)
 
 

@@ -85,7 +85,7 @@ def test_current_and_proposed_members_are_dialled() -> None:
 def test_a_server_learns_from_others_where_they_find_it() -> None:
     found: list[tuple[PeerAddress, ...]] = []
     named = parse("server.1=0.0.0.0:2888:3888;2181\nserver.2=h2:2888:3888;2181")
-    _, _, links = make(named, named=named, found_at=found.append)
+    _, _, links = make(named, named=named, set_own_addresses=found.append)
     for line in ("h1:12888:13888", "0.0.0.0:2888:3888", "none"):
         links.admission.learn_line(line)
     assert found == [(PeerAddress("h1", 12888, 13888),)]

@@ -87,7 +87,7 @@ def test_nothing_after_what_is_committed_is_shown(made: Made, history_reader: Hi
 
 
 def test_a_truncated_reply_continues_where_it_ended(made: Made, history_reader: HistoryReader) -> None:
-    short = {"answer_bytes": 300}
+    short = {"reply_bytes": 300}
     names: list[bytes] = []
     more, calls = True, 0
     while more:
@@ -118,7 +118,7 @@ def test_a_truncated_reply_continues_where_it_ended(made: Made, history_reader: 
 
 
 def test_only_super_gets_passwords_segments_and_digests_of_others(made: Made, history_reader: HistoryReader) -> None:
-    modest = {"asker": ANYBODY}
+    modest = {"access": ANYBODY}
     sessions = execute(history_reader, query(made, Kind.SLICE, EPOCH + 1, **modest))["sessions"]
     assert sessions
     assert {password for _, password in sessions.values()} == {b""}
