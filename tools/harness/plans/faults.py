@@ -15,7 +15,9 @@ LEADER: Final = 0
 BEFORE: Final = "before"
 AFTER: Final = "after"
 
-DISK_EFFECTS: Final = {kind.__name__: kind for kind in get_args(DiskEffect)}
+_STORED_NAMES: Final = {"TruncateLog": "Cut", "SetEnsembleId": "Belong"}
+DISK_EFFECTS: Final = {_STORED_NAMES.get(kind.__name__, kind.__name__): kind for kind in get_args(DiskEffect)}
+"""The disk effects by the names that saved cases and JSON reports use, which must not change."""
 
 
 class Crash(NamedTuple):

@@ -58,7 +58,7 @@ CODE_ERRORS: Final = (AssertionError, LookupError, ValueError, TypeError, Attrib
 """The exceptions that indicate a bug in the server's code."""
 
 (_RECEIVED, _SAID, _DISK, _ROLE, LIFE) = range(5)
-_ON_DISK: Final = {kind: f"disk {kind.__name__}" for kind in DISK_EFFECTS.values()}
+_ON_DISK: Final = {kind: f"disk {name}" for name, kind in DISK_EFFECTS.items()}
 _SENT: Final = {kind: f"sent {kind.__name__}" for kind in get_args(LinkMessage)}
 _CHOKED_BYTES: Final = 64 << 10
 _PUMP_BYTES: Final = 32 << 10
