@@ -62,7 +62,7 @@ _BEFORE_S: Final = 1.0
 _AFTER_S: Final = 1.0
 _TIMEOUT_S: Final = 60.0
 _ATTEMPTS_MAX: Final = 4
-_TRY_AGAIN: Final = ("too long", "under way")
+_TRY_AGAIN: Final = ("too long", "in progress")
 """Phrases that the command prints when it timed out, or when the new servers still wait for a killed command."""
 
 _SHOWN_MAX: Final = 5
