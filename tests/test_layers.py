@@ -1,4 +1,4 @@
-"""The order of the rooms: what may import what, kept by import-linter; the contracts stand in pyproject.toml."""
+"""The layers of the packages: which may import which. import-linter checks the contracts in pyproject.toml."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ def test_all_contracts_are_kept() -> None:
     assert f"Contracts: {len(contracts)} kept, 0 broken." in done.stdout
 
 
-def test_every_room_stands_in_a_rank() -> None:
+def test_every_package_belongs_to_a_layer() -> None:
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
     (layers,) = [contract["layers"] for contract in contracts if contract["type"] == "layers"]
     ranked = {name.strip().removeprefix("zkstore.") for layer in layers for name in layer.split(":")}
-    rooms = {path.name.removesuffix(".py") for path in PACKAGE.iterdir() if not path.name.startswith(("_", "py.typed"))}
+    packages = {path.name.removesuffix(".py") for path in PACKAGE.iterdir() if not path.name.startswith(("_", "py.typed"))}
     # What is shipped for tests may know everything.
-    assert rooms - {"testing"} <= ranked
+    assert packages - {"testing"} <= ranked
 
 
 def test_the_readme_of_tools_lists_every_launcher() -> None:
@@ -47,9 +47,9 @@ def test_the_readme_of_tools_lists_every_launcher() -> None:
     assert listed == {path.name for path in (ROOT / "tools").glob("[!_]*.py")}
 
 
-def test_every_room_has_a_sign() -> None:
-    unsigned = {path.parent for path in PACKAGE.rglob("*.py") if not path.with_name("__init__.py").exists()}
-    assert not unsigned, "each of these needs an __init__.py that says what belongs there"
+def test_every_folder_has_an_init_file() -> None:
+    missing = {path.parent for path in PACKAGE.rglob("*.py") if not path.with_name("__init__.py").exists()}
+    assert not missing, "each of these needs an __init__.py that says what belongs there"
 
 
 def test_every_module_opens_with_a_docstring() -> None:

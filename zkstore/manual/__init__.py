@@ -40,13 +40,13 @@ PARTS: Final = {
     "If you run Apache ZooKeeper": {
         "observe": "add history, undo and backups to a running ZooKeeper",
         "migrate": "move from ZooKeeper to zkstore, with or without a stop",
-        "differences": "where zkstore answers differently",
+        "differences": "where zkstore behaves differently",
     },
     "How it works": {
         "durability": "what survives a crash or a power cut; the data directory",
         "performance": "speed and memory beside Apache ZooKeeper",
         "verification": "the simulator, crash tests and other fault tests",
-        "architecture": "the packages of the source, and the path of a request",
+        "architecture": "the packages of the source, and the path of a write",
         "hacking": "change the code and run its tests",
     },
 }

@@ -1,7 +1,7 @@
-"""Where zkstore deliberately does not answer as Apache ZooKeeper 3.8.0 does, and why.
+"""Where zkstore deliberately does not behave as Apache ZooKeeper 3.8.0 does, and why.
 
-The manual's page shows them; `tools/apache/differential/known_differences.py` says what a comparison makes of each, by
-its name here. `CONFIGURATION` has what is read otherwise in files and variables.
+The manual lists these differences. `tools/apache/differential/known_differences.py` says, by the same names, how the
+differential test treats each. `CONFIGURATION` has the differences in how files and variables are read.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 
 class KnownDifference(NamedTuple):
-    """One difference, as a reader of the list wants it."""
+    """One row of the manual's table: what differs, and why."""
 
     what: str
     why: str
@@ -32,7 +32,7 @@ DIFFERENCES: Final = {
         "watches.",
     ),
     "closed znodes counted": KnownDifference(
-        "getAllChildrenNumber does not count what lies below a znode that the client may not read; Apache's counts it.",
+        "getAllChildrenNumber does not count what is below a znode that the client may not read; Apache's counts it.",
         "getChildren would not list those znodes, and their number reveals activity.",
     ),
     "kinds of watches": KnownDifference(
@@ -85,7 +85,7 @@ DIFFERENCES: Final = {
         "Apache ZooKeeper 3.9 tells them apart.",
     ),
     "failed bodies": KnownDifference(
-        "The answer to a failed request ends after its error code. Apache's multiRead may add partial results.",
+        "The reply to a failed request ends after its error code. Apache's multiRead may add partial results.",
         "Clients do not read those results.",
     ),
     "ephemeral containers": KnownDifference(
@@ -150,7 +150,7 @@ DIFFERENCES: Final = {
     ),
     "early pings": KnownDifference(
         "A ping is answered at once, ahead of requests in progress.",
-        "Clients treat a late answer as a dead server, and a slow disk should not cause that.",
+        "Clients treat a late reply as a dead server, and a slow disk should not cause that.",
     ),
 }
 
@@ -188,7 +188,7 @@ CONFIGURATION: Final = (
         "It shows sessions and paths.",
     ),
     KnownDifference(
-        "Once / is closed, admin commands that show more than figures need a log-in. Until then, they leave out paths "
+        "Once / is closed, admin commands that show more than stats need a log-in. Until then, they leave out paths "
         "below closed znodes. Apache's server requires a log-in only for snapshot and restore.",
         "Sessions, addresses and names help an attacker.",
     ),
@@ -232,4 +232,4 @@ CONFIGURATION: Final = (
         "The name suggests that protection.",
     ),
 )
-"""Settings that are read otherwise. For those without effect see `server.config.foreign_settings`."""
+"""Settings that zkstore reads differently. For those without effect see `server.config.foreign_settings`."""
