@@ -37,7 +37,9 @@ def test_every_package_belongs_to_a_layer() -> None:
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
     (layers,) = [contract["layers"] for contract in contracts if contract["type"] == "layers"]
     ranked = {name.strip().removeprefix("zkstore.") for layer in layers for name in layer.split(":")}
-    packages = {path.name.removesuffix(".py") for path in PACKAGE.iterdir() if not path.name.startswith(("_", "py.typed"))}
+    packages = {
+        path.name.removesuffix(".py") for path in PACKAGE.iterdir() if not path.name.startswith(("_", "py.typed"))
+    }
     # What is shipped for tests may know everything.
     assert packages - {"testing"} <= ranked
 

@@ -99,7 +99,7 @@ def in_session(port: int, work: Callable[[Client], Awaitable[T]], passwords: Seq
     return trio.run(run)
 
 
-class Answer(NamedTuple):
+class HttpResult(NamedTuple):
     status: int
     body: bytes
     cookie: str = ""
@@ -137,12 +137,12 @@ class Caller:
             self.headers["Authorization"] = f"Basic {base64.b64encode(password.encode()).decode()}"
         return self
 
-    def post(self, path: str, value: Mapping[str, object], more: Mapping[str, str] = {}) -> Answer:
+    def post(self, path: str, value: Mapping[str, object], more: Mapping[str, str] = {}) -> HttpResult:
         return self.ask(path, "POST", json.dumps(value), {"Content-Type": "application/json", **more})
 
     def ask(
         self, path: str, method: str = "GET", body: str | None = None, more: Mapping[str, str] = {}, port: int = 0
-    ) -> Answer:
+    ) -> HttpResult:
         """Send one HTTP request. The caller's own headers override those in `more`."""
         headers, port = {**more, **self.headers}, port or self.http_port
         if self.uses_curl:
@@ -152,8 +152,8 @@ class Caller:
             command += [] if body is None else ["--data-binary", body]
             command.append(f"http://127.0.0.1:{port}{path}")
             said = subprocess.run(command, capture_output=True, check=True, timeout=DEADLINE_S).stdout
-            return Answer(int(said[-3:]), said[:-3])
+            return HttpResult(int(said[-3:]), said[:-3])
         with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=DEADLINE_S)) as connection:
             connection.request(method, path, body, headers)
             response = connection.getresponse()
-            return Answer(response.status, response.read(), response.getheader("Set-Cookie", "").partition(";")[0])
+            return HttpResult(response.status, response.read(), response.getheader("Set-Cookie", "").partition(";")[0])

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 import trio
 
-from tests.access.callers import WHO, Answer, Caller, in_session
+from tests.access.callers import WHO, Caller, HttpResult, in_session
 from tests.waiting import DEADLINE_S
 from zkstore.admin.commands.table import COMMANDS
 from zkstore.client.client import Client
@@ -90,13 +90,13 @@ def _takeover(caller: Caller) -> Iterable[bool]:
     """Send an unknown takeover request. The server says that it is unknown only to an authorised caller."""
     order = {"verb": "dance", "auth": [["digest", each] for each in caller.passwords]}
     order |= {"tokens": [caller.target.token]} if caller.who == "owner" else {}
-    yield "is no order" in trio.run(rpc.call, "127.0.0.1", caller.port, order)["reason"]
+    yield "is not a request" in trio.run(rpc.call, "127.0.0.1", caller.port, order)["reason"]
 
 
 # --- over HTTP ------------------------------------------------------------------------------------
 
 
-def _allowed(response: Answer, *passed: int) -> bool:
+def _allowed(response: HttpResult, *passed: int) -> bool:
     """Return whether the request was allowed. Any status but a clear yes or no fails the test."""
     assert response.status in (200, 401, 403, *passed), response
     return response.status not in (401, 403)
@@ -186,12 +186,12 @@ CASES: Final = (
     Case(CLIENT, "ask words off the whitelist", _word(b"cons", b"127.0.0.1"), ()),
     Case(
         CLIENT,
-        "read the past",
+        "read history",
         _request(lambda client, caller: client.history.get_at("/open", caller.target.past_zxid)),
         (),
     ),
-    Case(CLIENT, "order `zkstore forget`", _order(FORGOTTEN), ("super",), needs="our leader"),
-    Case(CLIENT, "order `zkstore downgrade`", _order(DOWNGRADE), ("super",), needs="our leader"),
+    Case(CLIENT, "run `zkstore forget`", _order(FORGOTTEN), ("super",), needs="our leader"),
+    Case(CLIENT, "run `zkstore downgrade`", _order(DOWNGRADE), ("super",), needs="our leader"),
     Case(
         CLIENT,
         "change the members",
@@ -199,9 +199,9 @@ CASES: Final = (
         ("super",),
         needs="our ensemble",
     ),
-    Case(CLIENT, "order a takeover", _takeover, _SUPER, needs="Apache's leader"),
+    Case(CLIENT, "start a takeover", _takeover, _SUPER, needs="Apache's leader"),
     Case(HTTP, "ask probes, load the page", _get("/livez", "/readyz", "/ready", "/metrics", "/"), WHO),
-    Case(HTTP, "run commands that tell figures", _commands(are_open=True), WHO),
+    Case(HTTP, "run commands that show stats", _commands(are_open=True), WHO),
     Case(HTTP, "run the other commands", _commands(are_open=False), _TRUSTED, _OTHERS),
     Case(HTTP, "snapshot, restore, shed", _transfers, ("admin", *_SUPER)),
     Case(HTTP, "see znodes' names in `/metrics`", _names_in_metrics, ("local", "owner")),
@@ -212,7 +212,7 @@ CASES: Final = (
     Case(HTTP, "read a znode for `ip:127.0.0.0/8`", _read("/by-address"), ("local", *_SUPER)),
     Case(HTTP, "write a znode for `ip:127.0.0.0/8`", _write("/by-address"), ("local", *_SUPER), needs="our leader"),
     Case(HTTP, "see sessions on the page", _people, _TRUSTED),
-    Case(HTTP, "read the past", _PAST, _TRUSTED),
+    Case(HTTP, "read history", _PAST, _TRUSTED),
     Case(HTTP, "read deleted znodes", _gone, _SUPER),
     Case(HTTP, "act as super", _is_super, _SUPER),
     Case(

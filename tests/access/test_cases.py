@@ -144,5 +144,5 @@ def test_users_behind_a_proxy_do_not_use_up_the_connections_of_local_clients(
         for _ in range(2):
             assert Caller.direct("guest", target).ask("/api/v1/storage/open", "PUT", "new").status == 200
         with RawClient(server.port) as client:
-            client.hello()
+            client.handshake()
             assert client.get(b"/open") == b"new"

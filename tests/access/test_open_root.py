@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 import trio
 
-from tests.access.callers import Answer, in_session
+from tests.access.callers import HttpResult, in_session
 from tests.waiting import DEADLINE_S, wait_until
 from zkstore.admin.commands import transfers
 from zkstore.client import Watch, connect_blocking
@@ -40,11 +40,11 @@ class OpenServer:
 
     def ask(
         self, path: str, method: str = "GET", body: bytes | None = None, who: str = "", more: Mapping[str, str] = {}
-    ) -> Answer:
+    ) -> HttpResult:
         with closing(http.client.HTTPConnection("127.0.0.1", self.http_port, timeout=DEADLINE_S)) as connection:
             connection.request(method, path, body, {**more, **({"Authorization": who} if who else {})})
             response = connection.getresponse()
-            return Answer(response.status, response.read())
+            return HttpResult(response.status, response.read())
 
     def data(self, path: str) -> bytes | None:
         return self.arrange(lambda client: client.get(path))[0]

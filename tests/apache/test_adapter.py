@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 from tests.apache.observation import OBSERVER, Observation
 from tests.replica.client import Ops
 from tests.trials import trials
-from tools.harness.fake_apache import written
+from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.ensemble import Ensemble
 from tools.harness.fake_apache.leader import Leader
-from tools.harness.fake_apache.server import copied
+from tools.harness.fake_apache.server import copy_tree
 from zkstore.apache import conversion, packets, txns
 from zkstore.apache.adapter import ForeignEnsembleError, LeaderAdapter, ServerIdTakenError, StaleLeaderError
 from zkstore.apache.packets import Packet
@@ -28,7 +28,7 @@ def check_same(observation: Observation, ensemble: Ensemble) -> None:
     assert observation.replica.role.is_serving
     newest = ensemble.bodies[-1:]
     assert tree.zxid in (ensemble.zxid, txns.header_of(newest[0]).zxid if newest else 0)  # An epoch begins with no txn.
-    assert tree.records == dict(conversion.records(copied(ensemble.trees[-1]), lambda _: None))
+    assert tree.records == dict(conversion.records(copy_tree(ensemble.trees[-1]), lambda _: None))
     assert {number: one.timeout_ms for number, one in tree.sessions.items()} == ensemble.trees[-1].sessions
     assert observation.differences == []
 
@@ -77,7 +77,7 @@ def test_a_reconnecting_observer_gets_the_txns_it_missed(kept: int, reads_log: b
     observation.connect(leader)
     observation.talk()
 
-    assert leader.answer == answer
+    assert leader.sync_kind == answer
     check_same(observation, ensemble)
 
 
@@ -191,11 +191,11 @@ def test_a_wrong_password_and_an_expired_session_are_refused() -> None:
 def test_the_leader_is_told_which_sessions_are_active() -> None:
     _, leader, observation = in_sync()
     client = observation.client()
-    leader.heard.clear()
+    leader.reported_sessions.clear()
     client.get_data(b"/")
     leader.ping()
     observation.talk()
-    assert leader.heard == [(client.session_id, client.timeout_ms)]
+    assert leader.reported_sessions == [(client.session_id, client.timeout_ms)]
 
 
 # --- a follower without a vote --------------------------------------------------------------------
@@ -244,9 +244,9 @@ def test_the_reply_to_an_earlier_request_does_not_count_as_the_barrier() -> None
     interpreter = observation.interpreter
     assert interpreter is not None
     interpreter.send_barrier()
-    leader.hear(b"".join(interpreter.to_leader))
+    leader.receive(b"".join(interpreter.to_leader))
     interpreter.to_leader.clear()
-    early = leader.say()
+    early = leader.take_output()
     ensemble.run(3)
     interpreter.send_barrier()
     interpreter.feed(early)
@@ -276,8 +276,8 @@ def test_a_leader_without_a_quorum_takes_nothing_back_that_may_have_been_acknowl
 
 def test_an_unknown_txn_after_a_whole_tree_is_the_leaders_fault() -> None:
     interpreter = LeaderAdapter(Observation().replica, 7, bytes(16), expect=lambda zxid, digest: None)
-    interpreter.feed(Packet(packets.LEADER_INFO, 1 << 32, written.i32(packets.PROTOCOL_VERSION)).encode())
-    interpreter.feed(Packet(packets.SNAP, 1 << 32 | 1).encode() + written.stream(written.snapshot()))
-    unknown = Packet(packets.INFORM, 1 << 32 | 2, written.body(1 << 32 | 2, 99, b"")).encode()
+    interpreter.feed(Packet(packets.LEADER_INFO, 1 << 32, formats.i32(packets.PROTOCOL_VERSION)).encode())
+    interpreter.feed(Packet(packets.SNAP, 1 << 32 | 1).encode() + formats.stream(formats.snapshot()))
+    unknown = Packet(packets.INFORM, 1 << 32 | 2, formats.body(1 << 32 | 2, 99, b"")).encode()
     with pytest.raises(ProtocolError, match="a txn of type 99 is not known"):
         interpreter.feed(unknown)

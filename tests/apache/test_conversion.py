@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from tools.harness.fake_apache.server import Server, copied
+from tools.harness.fake_apache.server import Server, copy_tree
 from zkstore.apache import conversion
 from zkstore.apache.tree import ApacheTree
 from zkstore.errors import DamageError
@@ -12,11 +12,11 @@ from zkstore.model.tree import Tree
 
 
 def base() -> ApacheTree:
-    return copied(Server(0).trees[0])
+    return copy_tree(Server(0).trees[0])
 
 
 def records_of(tree: ApacheTree) -> dict[bytes, bytes]:
-    return dict(conversion.records(copied(tree), lambda _: None))
+    return dict(conversion.records(copy_tree(tree), lambda _: None))
 
 
 def test_an_empty_server_becomes_our_empty_tree() -> None:

@@ -3,10 +3,10 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.storage.backup.held import loaded
+from tests.storage.backup.trees import loaded
 from tests.trials import trials
-from tools.harness.fake_apache import written
-from tools.harness.fake_apache.server import Server, copied
+from tools.harness.fake_apache import formats
+from tools.harness.fake_apache.server import Server, copy_tree
 from zkstore.apache import conversion, txns
 from zkstore.apache.digest_check import ApacheDigest
 from zkstore.apache.translation import translate
@@ -17,11 +17,11 @@ from zkstore.model.txns import CloseSessionTxn
 
 
 def empty() -> ApacheTree:
-    return copied(Server(0).trees[0])
+    return copy_tree(Server(0).trees[0])
 
 
 def ours(theirs: ApacheTree, zxid: int) -> Tree:
-    return loaded(dict(conversion.records(copied(theirs), lambda _: None)), conversion.sessions(theirs), zxid)
+    return loaded(dict(conversion.records(copy_tree(theirs), lambda _: None)), conversion.sessions(theirs), zxid)
 
 
 @settings(max_examples=trials(60))
@@ -64,12 +64,12 @@ def follow(theirs: ApacheTree, bodies: list[bytes]) -> None:
 
 def test_a_queue_whose_counter_is_below_zero_goes_on_and_comes_to_zero() -> None:
     theirs = empty()
-    theirs.load(b"/q", bytes(4) + written.i64(-1) + written.stat(1, cversion=-3))
+    theirs.load(b"/q", bytes(4) + formats.i64(-1) + formats.stat(1, cversion=-3))
     counters = (-2, -1, 0, 1)
     follow(
         theirs,
         [
-            written.body(zxid, written.CREATE, written.create(f"/q/{counter}", b"", written.OPEN, counter))
+            formats.body(zxid, formats.CREATE, formats.create(f"/q/{counter}", b"", formats.OPEN, counter))
             for zxid, counter in enumerate(counters, 2)
         ],
     )
@@ -77,6 +77,6 @@ def test_a_queue_whose_counter_is_below_zero_goes_on_and_comes_to_zero() -> None
 
 def test_new_members_are_data_like_any_other_and_do_not_count() -> None:
     theirs = empty()
-    members = written.set_data("/zookeeper/config", b"server.1=a:1:2\nversion=1", -1)
-    follow(theirs, [written.body(1, written.RECONFIG, members)])
+    members = formats.set_data("/zookeeper/config", b"server.1=a:1:2\nversion=1", -1)
+    follow(theirs, [formats.body(1, formats.RECONFIG, members)])
     assert theirs.wrapped_digest == empty().wrapped_digest

@@ -8,10 +8,10 @@ from hypothesis import strategies as st
 
 from tests.apache.observation import Observation
 from tests.trials import trials
-from tools.harness.fake_apache import written
+from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.ensemble import Ensemble
 from tools.harness.fake_apache.leader import Leader
-from tools.harness.fake_apache.server import copied
+from tools.harness.fake_apache.server import copy_tree
 from zkstore.apache import conversion, packets
 from zkstore.apache.packets import Packet, PacketStream
 from zkstore.apache.translation import translate
@@ -27,7 +27,7 @@ IP = (("ip", "10.0.0.7"),)
 
 def check(observation: Observation, ensemble: Ensemble) -> None:
     tree = ensemble.trees[-1]
-    assert observation.replica.tree.records == dict(conversion.records(copied(tree), lambda _: None))
+    assert observation.replica.tree.records == dict(conversion.records(copy_tree(tree), lambda _: None))
     assert observation.replica.tree.sessions == conversion.sessions(tree)
     assert observation.differences == []
 
@@ -76,14 +76,14 @@ def test_an_observer_has_the_ensembles_tree_whatever_happens(seed: int, steps: l
 def exchanged(leader: Leader, *said: Packet) -> list[Packet]:
     stream = PacketStream(1 << 20)
     for packet in said:
-        leader.hear(packet.encode())
-    stream.feed(leader.say())
+        leader.receive(packet.encode())
+    stream.feed(leader.take_output())
     return list(iter(stream.take, None))
 
 
 def joined(leader: Leader, position: int) -> list[Packet]:
     exchanged(leader, Packet(packets.OBSERVER_INFO, 0, packets.learner_info(101)))
-    return exchanged(leader, Packet(packets.ACK_EPOCH, position, written.i32(-1)))
+    return exchanged(leader, Packet(packets.ACK_EPOCH, position, formats.i32(-1)))
 
 
 @pytest.fixture
@@ -118,8 +118,8 @@ def test_a_learner_is_synchronised_from_its_last_zxid(
     leader = Leader(ensemble, **options)
     if answer is None:
         exchanged(leader, Packet(packets.OBSERVER_INFO, 0, packets.learner_info(101)))
-        leader.hear(Packet(packets.ACK_EPOCH, position, written.i32(-1)).encode())
-        assert leader.answer == packets.SNAP
+        leader.receive(Packet(packets.ACK_EPOCH, position, formats.i32(-1)).encode())
+        assert leader.sync_kind == packets.SNAP
         return
     got = joined(leader, position)
     assert (got[0].kind, got[0].zxid) == answer
@@ -140,7 +140,7 @@ class Client:
         joined(self.leader, ensemble.zxid)
         exchanged(self.leader, Packet(packets.ACK, ensemble.epoch << 32))
         self.cxid = 0
-        self.ask(Opcode.CREATE_SESSION, written.i32(30_000))
+        self.ask(Opcode.CREATE_SESSION, formats.i32(30_000))
 
     def ask(self, opcode: int, body: bytes, identities: tuple[tuple[str, str], ...] | None = IP) -> txns.Txn:
         """Return the txn that the leader makes of the request."""
@@ -212,4 +212,4 @@ def test_sync_and_pings_are_answered_behind_what_was_written_before(ensemble: En
     leader.ping()
     assert exchanged(leader) == [Packet(packets.PING, ensemble.zxid)]
     exchanged(leader, Packet(packets.PING, ensemble.zxid, packets.touched_sessions([(SESSION, 30_000)])))
-    assert leader.heard == [(SESSION, 30_000)]
+    assert leader.reported_sessions == [(SESSION, 30_000)]

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.storage.backup.held import loaded
-from tools.harness.fake_apache.server import copied
+from tests.storage.backup.trees import loaded
+from tools.harness.fake_apache.server import copy_tree
 from zkstore.apache import conversion, packets, txns
 from zkstore.apache.digest_check import ApacheDigest
 from zkstore.apache.packets import Packet, PacketStream
@@ -50,14 +50,14 @@ class RecordedHistory:
                     self.bodies[packet.zxid] = packet.data or b""
 
     def theirs(self, zxid: int) -> ApacheTree:
-        tree = copied(self.tree)
+        tree = copy_tree(self.tree)
         for body in (body for each, body in sorted(self.bodies.items()) if each <= zxid):
             txns.apply(tree, txns.header_of(body), body)
         return tree
 
     def ours(self, zxid: int) -> Tree:
         tree = self.theirs(zxid)
-        return loaded(dict(conversion.records(copied(tree), lambda _: None)), conversion.sessions(tree), zxid)
+        return loaded(dict(conversion.records(copy_tree(tree), lambda _: None)), conversion.sessions(tree), zxid)
 
 
 @pytest.mark.parametrize("exchange", EXCHANGES, ids=lambda exchange: exchange["name"])

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.storage.backup.held import loaded
-from tools.harness.fake_apache.server import Server, copied
+from tests.storage.backup.trees import loaded
+from tools.harness.fake_apache.server import Server, copy_tree
 from zkstore.apache import conversion
 from zkstore.apache.adapter import ForeignEnsembleError, ReceivedSnapshot
 from zkstore.apache.same_ensemble import check_same_ensemble
@@ -13,7 +13,7 @@ from zkstore.model.tree import Tree
 
 
 def ours(server: Server, zxid: int) -> Tree:
-    records = dict(conversion.records(copied(server.trees[zxid]), lambda _: None))
+    records = dict(conversion.records(copy_tree(server.trees[zxid]), lambda _: None))
     return loaded(records, conversion.sessions(server.trees[zxid]), zxid)
 
 

@@ -5,8 +5,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.trials import trials
-from tools.harness.fake_apache import written
-from tools.harness.fake_apache.server import Server, shown
+from tools.harness.fake_apache import formats
+from tools.harness.fake_apache.server import Server, comparable_znodes
 from zkstore.apache.snapshot_stream import SnapshotStream
 from zkstore.errors import ProtocolError
 
@@ -18,7 +18,7 @@ BYTES_MAX = 1 << 20
 def test_a_tree_arrives_however_its_bytes_are_cut(seed: int, sizes: list[int], packets: bytes) -> None:
     server = Server(seed)
     server.run(20)
-    sent = written.stream(server.snapshot(20, 20, digest=False))
+    sent = formats.stream(server.snapshot(20, 20, digest=False))
     stream, at, pieces = SnapshotStream(BYTES_MAX), 0, iter(sizes * len(sent))
     while at < len(sent) - 1:
         size = min(next(pieces), len(sent) - 1 - at)
@@ -26,24 +26,24 @@ def test_a_tree_arrives_however_its_bytes_are_cut(seed: int, sizes: list[int], p
         at += size
     assert stream.feed(sent[at:] + packets)
     assert stream.rest == packets
-    assert shown(stream.tree) == shown(server.trees[-1])
+    assert comparable_znodes(stream.tree) == comparable_znodes(server.trees[-1])
     assert stream.tree.sessions == server.trees[-1].sessions
     assert stream.tree.wrapped_digest == server.trees[-1].wrapped_digest
 
 
-ZNODES = b"".join(written.RESERVED)
+ZNODES = b"".join(formats.RESERVED)
 
 
 @pytest.mark.parametrize(
     ("sent", "message"),
     [
-        (written.i32(-1), "a list cannot have -1 elements"),
-        (bytes(4) + written.i32(1) + written.i64(0) + written.acl([]), "an ACL cannot have the key 0"),
-        (bytes(4) + written.i32(1) + written.i64(1) + written.i32(1) + bytes(4) + written.i32(-2), "cannot have -2"),
-        (bytes(8) + written.i32(BYTES_MAX + 1), "a path cannot have 1048577 bytes"),
-        (bytes(8) + written.i32(0) + written.i32(-2), "a znode cannot have -2 bytes of data"),
-        (bytes(8) + ZNODES + written.node("/a/b"), "the znode b'/a/b' comes before its parent"),
-        (bytes(8) + ZNODES + written.buffer(b"/") + written.buffer(b"BenIsThere"), "not its end mark"),
+        (formats.i32(-1), "a list cannot have -1 elements"),
+        (bytes(4) + formats.i32(1) + formats.i64(0) + formats.acl([]), "an ACL cannot have the key 0"),
+        (bytes(4) + formats.i32(1) + formats.i64(1) + formats.i32(1) + bytes(4) + formats.i32(-2), "cannot have -2"),
+        (bytes(8) + formats.i32(BYTES_MAX + 1), "a path cannot have 1048577 bytes"),
+        (bytes(8) + formats.i32(0) + formats.i32(-2), "a znode cannot have -2 bytes of data"),
+        (bytes(8) + ZNODES + formats.node("/a/b"), "the znode b'/a/b' comes before its parent"),
+        (bytes(8) + ZNODES + formats.buffer(b"/") + formats.buffer(b"BenIsThere"), "not its end mark"),
     ],
 )
 def test_an_invalid_stream_is_refused_at_once(sent: bytes, message: str) -> None:

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tools.harness.fake_apache import written
-from tools.harness.fake_apache.written import NOW_MS, OPEN
+from tools.harness.fake_apache import formats
+from tools.harness.fake_apache.formats import NOW_MS, OPEN
 from zkstore.apache import translation
 from zkstore.apache.conversion import password_of
 from zkstore.apache.translation import Translated, translate
@@ -24,72 +24,72 @@ ASKED = (SESSION, 1, NOW_MS)
 
 
 def translated(kind: int, record: bytes, digest: int | None = None) -> Translated:
-    return translate(written.body(ZXID, kind, record, session_id=SESSION, digest=digest))
+    return translate(formats.body(ZXID, kind, record, session_id=SESSION, digest=digest))
 
 
 @pytest.mark.parametrize(
     ("kind", "record", "txn"),
     [
         (
-            written.CREATE,
-            written.create("/a", b"x", OPEN, 7),
+            formats.CREATE,
+            formats.create("/a", b"x", OPEN, 7),
             txns.CreateTxn(txns.CREATE, *ASKED, b"/a", b"x", None, 0),
         ),
         (
-            written.CREATE2,
-            written.create("/a", None, READ, 7, ephemeral=True),
+            formats.CREATE2,
+            formats.create("/a", None, READ, 7, ephemeral=True),
             txns.CreateTxn(txns.CREATE, *ASKED, b"/a", None, READ, SESSION),
         ),
         (
-            written.CREATE_CONTAINER,
-            written.create_container("/a", b"", OPEN, 7),
+            formats.CREATE_CONTAINER,
+            formats.create_container("/a", b"", OPEN, 7),
             txns.CreateTxn(txns.CREATE, *ASKED, b"/a", b"", None, CONTAINER_OWNER),
         ),
         (
-            written.CREATE_TTL,
-            written.create_ttl("/a", b"", OPEN, 7, 5000),
+            formats.CREATE_TTL,
+            formats.create_ttl("/a", b"", OPEN, 7, 5000),
             txns.CreateTxn(txns.CREATE, *ASKED, b"/a", b"", None, ttl_owner(5000)),
         ),
         (
-            written.CREATE,
-            written.create("/q-2147483648", b"", OPEN, -0x80000000),
+            formats.CREATE,
+            formats.create("/q-2147483648", b"", OPEN, -0x80000000),
             txns.CreateTxn(txns.CREATE_OVERFLOWING, *ASKED, b"/q-2147483648", b"", None, 0),
         ),
         (
-            written.CREATE,
-            written.create("/q0000000000", b"", OPEN, 0),
+            formats.CREATE,
+            formats.create("/q0000000000", b"", OPEN, 0),
             txns.CreateTxn(txns.CREATE_OVERFLOWING, *ASKED, b"/q0000000000", b"", None, 0),
         ),
-        (written.DELETE, written.delete("/a"), txns.DeleteTxn(txns.DELETE, *ASKED, b"/a")),
-        (written.DELETE_CONTAINER, written.delete("/a"), txns.DeleteTxn(txns.DELETE, *ASKED, b"/a")),
+        (formats.DELETE, formats.delete("/a"), txns.DeleteTxn(txns.DELETE, *ASKED, b"/a")),
+        (formats.DELETE_CONTAINER, formats.delete("/a"), txns.DeleteTxn(txns.DELETE, *ASKED, b"/a")),
         (
-            written.SET_DATA,
-            written.set_data("/", None, 4),
+            formats.SET_DATA,
+            formats.set_data("/", None, 4),
             txns.SetDataTxn(txns.SET_DATA, *ASKED, b"/", None, 4),
         ),
         (
-            written.RECONFIG,
-            written.set_data("/zookeeper/config", b"server.1=a", -1),
+            formats.RECONFIG,
+            formats.set_data("/zookeeper/config", b"server.1=a", -1),
             txns.SetDataTxn(txns.SET_DATA, *ASKED, b"/zookeeper/config", b"server.1=a", -1),
         ),
-        (written.SET_ACL, written.set_acl("/", READ, 2), txns.SetAclTxn(txns.SET_ACL, *ASKED, b"/", READ, 2)),
+        (formats.SET_ACL, formats.set_acl("/", READ, 2), txns.SetAclTxn(txns.SET_ACL, *ASKED, b"/", READ, 2)),
         (
-            written.CREATE_SESSION,
-            written.i32(30_000),
+            formats.CREATE_SESSION,
+            formats.i32(30_000),
             txns.CreateSessionTxn(txns.CREATE_SESSION, *ASKED, 30_000, password_of(SESSION)),
         ),
         (
-            written.CLOSE_SESSION,
-            written.close_session(["/a", "/b"]),
+            formats.CLOSE_SESSION,
+            formats.close_session(["/a", "/b"]),
             txns.CloseSessionTxn(txns.CLOSE_SESSION, *ASKED, (b"/a", b"/b")),
         ),
-        (written.ERROR, written.i32(-110), txns.ErrorTxn(txns.ERROR, *ASKED, -110)),
+        (formats.ERROR, formats.i32(-110), txns.ErrorTxn(txns.ERROR, *ASKED, -110)),
         (
-            written.MULTI,
-            written.multi(
-                (written.CHECK, written.check("/a", 1)),
-                (written.SET_DATA, written.set_data("/a", b"x", 1)),
-                (written.DELETE, written.delete("/b")),
+            formats.MULTI,
+            formats.multi(
+                (formats.CHECK, formats.check("/a", 1)),
+                (formats.SET_DATA, formats.set_data("/a", b"x", 1)),
+                (formats.DELETE, formats.delete("/b")),
             ),
             txns.MultiTxn(
                 txns.MULTI,
@@ -101,11 +101,11 @@ def translated(kind: int, record: bytes, digest: int | None = None) -> Translate
             ),
         ),
         (
-            written.MULTI,
-            written.multi(
-                (written.SET_DATA, written.set_data("/a", b"x", 1)),
-                (written.ERROR, written.i32(-101)),
-                (written.ERROR, written.i32(-2)),
+            formats.MULTI,
+            formats.multi(
+                (formats.SET_DATA, formats.set_data("/a", b"x", 1)),
+                (formats.ERROR, formats.i32(-101)),
+                (formats.ERROR, formats.i32(-2)),
             ),
             txns.ErrorTxn(txns.ERROR, *ASKED, -101),
         ),
@@ -118,13 +118,13 @@ def test_every_txn_becomes_one_of_ours(kind: int, record: bytes, txn: Txn) -> No
 
 
 def test_a_create_from_before_3_4_says_nothing_of_its_parent() -> None:
-    created = translated(written.CREATE, written.create_old("/a", b"", OPEN))
+    created = translated(formats.CREATE, formats.create_old("/a", b"", OPEN))
     assert created.txn == txns.CreateTxn(txns.CREATE, *ASKED, b"/a", b"", None, 0)
 
 
 @pytest.mark.parametrize("digest", [None, 77])
 def test_an_older_leader_does_not_list_the_ephemerals_of_a_session(digest: int | None) -> None:
-    closed = translated(written.CLOSE_SESSION, b"", digest)
+    closed = translated(formats.CLOSE_SESSION, b"", digest)
     assert closed.txn == txns.CloseSessionTxn(txns.CLOSE_SESSION, *ASKED, ())
     assert (closed.lists_paths, closed.digest) == (False, digest)
 
@@ -133,10 +133,10 @@ def test_an_older_leader_does_not_list_the_ephemerals_of_a_session(digest: int |
     ("body", "message"),
     [
         (bytes(31), "an entry of 31 bytes is shorter than its header"),
-        (written.body(ZXID, 99, b""), "type 99 is not known; a newer ZooKeeper"),
-        (written.body(ZXID, written.MULTI, written.multi((99, b""))), "type 99 in a multi is not known"),
-        (written.body(ZXID, written.CHECK, b""), "txn 0x500000003 is a check outside of a multi"),
-        (written.body(ZXID, written.SET_DATA, written.set_data("/a", b"x", 1)[:-1]), "does not fit"),
+        (formats.body(ZXID, 99, b""), "type 99 is not known; a newer ZooKeeper"),
+        (formats.body(ZXID, formats.MULTI, formats.multi((99, b""))), "type 99 in a multi is not known"),
+        (formats.body(ZXID, formats.CHECK, b""), "txn 0x500000003 is a check outside of a multi"),
+        (formats.body(ZXID, formats.SET_DATA, formats.set_data("/a", b"x", 1)[:-1]), "does not fit"),
     ],
 )
 def test_unsupported_txns_are_refused(body: bytes, message: str) -> None:
@@ -161,7 +161,7 @@ def outcome(translator: Callable[[bytes], Translated], body: bytes) -> Translate
 def test_a_plain_set_is_read_as_any_other_txn(
     path: str, data: bytes | None, digest: int | None, flipped: tuple[int, int], cut: int
 ) -> None:
-    body = written.body(ZXID, written.SET_DATA, written.set_data(path, data, 4), digest=digest)
+    body = formats.body(ZXID, formats.SET_DATA, formats.set_data(path, data, 4), digest=digest)
     at, value = flipped
     for each in (body, body[:at] + bytes([value]) + body[at + 1 :], body[:cut]):
         assert outcome(translation.translate, each) == outcome(translation._translate, each)

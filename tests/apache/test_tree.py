@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from tools.harness.fake_apache import written
+from tools.harness.fake_apache import formats
 from zkstore.apache import txns
 from zkstore.apache.tree import ApacheTree, RawStat, node_digest, split
 
@@ -42,9 +42,9 @@ def test_a_create_gives_the_digest_that_its_entry_names() -> None:
 
 def test_a_create_of_a_znode_that_exists_changes_its_acl_and_raises_its_parent() -> None:
     tree = empty()
-    applied(tree, written.body(5, written.CREATE, written.create("/a", b"old", written.OPEN, 1)))
+    applied(tree, formats.body(5, formats.CREATE, formats.create("/a", b"old", formats.OPEN, 1)))
     content, before = split(tree.nodes[b"/a"])
-    applied(tree, written.body(9, written.CREATE, written.create("/a", b"new", [(1, "world", "anyone")], 3)))
+    applied(tree, formats.body(9, formats.CREATE, formats.create("/a", b"new", [(1, "world", "anyone")], 3)))
     after = stat_of(tree, b"/a")
     assert tree.nodes[b"/a"].startswith(content)
     assert after._replace(acl_or_lengths=0) == before._replace(acl_or_lengths=0)
@@ -54,61 +54,61 @@ def test_a_create_of_a_znode_that_exists_changes_its_acl_and_raises_its_parent()
 
 def test_a_parent_is_never_set_back() -> None:
     tree = empty()
-    applied(tree, written.body(9, written.CREATE, written.create("/b", b"", written.OPEN, 7)))
+    applied(tree, formats.body(9, formats.CREATE, formats.create("/b", b"", formats.OPEN, 7)))
     root = tree.nodes[b""]
-    applied(tree, written.body(5, written.CREATE2, written.create("/a", b"", written.OPEN, 2)))
-    applied(tree, written.body(6, written.DELETE, written.delete("/a")))
+    applied(tree, formats.body(5, formats.CREATE2, formats.create("/a", b"", formats.OPEN, 2)))
+    applied(tree, formats.body(6, formats.DELETE, formats.delete("/a")))
     assert tree.nodes[b""] == root
 
 
 def test_deleting_a_missing_znode_still_updates_the_parent() -> None:
     tree = empty()
-    applied(tree, written.body(9, written.DELETE, written.delete("/gone")))
+    applied(tree, formats.body(9, formats.DELETE, formats.delete("/gone")))
     assert stat_of(tree, b"").pzxid == 9
 
 
 def test_txns_for_missing_znodes_are_ignored() -> None:
     tree = empty()
     for kind, record in (
-        (written.CREATE, written.create("/no/child", b"", written.OPEN, 1)),
-        (written.DELETE, written.delete("/no/child")),
-        (written.SET_DATA, written.set_data("/no", b"x", 1)),
-        (written.SET_ACL, written.set_acl("/no", written.OPEN, 1)),
+        (formats.CREATE, formats.create("/no/child", b"", formats.OPEN, 1)),
+        (formats.DELETE, formats.delete("/no/child")),
+        (formats.SET_DATA, formats.set_data("/no", b"x", 1)),
+        (formats.SET_ACL, formats.set_acl("/no", formats.OPEN, 1)),
     ):
-        applied(tree, written.body(5, kind, record))
+        applied(tree, formats.body(5, kind, record))
     assert tree.wrapped_digest == 1371985504
 
 
 def test_a_multi_with_one_failure_in_it_does_nothing() -> None:
     tree = empty()
-    parts = [(written.CREATE, written.create("/a", b"", written.OPEN, 1)), (written.ERROR, written.i32(-101))]
-    applied(tree, written.body(5, written.MULTI, written.multi(*parts)))
+    parts = [(formats.CREATE, formats.create("/a", b"", formats.OPEN, 1)), (formats.ERROR, formats.i32(-101))]
+    applied(tree, formats.body(5, formats.MULTI, formats.multi(*parts)))
     assert b"/a" not in tree.nodes
 
 
 def test_the_parts_of_a_multi_have_its_zxid() -> None:
     tree = empty()
     parts = [
-        (written.CREATE, written.create("/a", b"", written.OPEN, 1)),
-        (written.CREATE, written.create("/a/b", b"", written.OPEN, 1)),
-        (written.CHECK, written.buffer(b"/a") + written.i32(0)),
-        (written.SET_DATA, written.set_data("/a", b"x", 1)),
-        (written.DELETE, written.delete("/a/b")),
+        (formats.CREATE, formats.create("/a", b"", formats.OPEN, 1)),
+        (formats.CREATE, formats.create("/a/b", b"", formats.OPEN, 1)),
+        (formats.CHECK, formats.buffer(b"/a") + formats.i32(0)),
+        (formats.SET_DATA, formats.set_data("/a", b"x", 1)),
+        (formats.DELETE, formats.delete("/a/b")),
     ]
-    applied(tree, written.body(5, written.MULTI, written.multi(*parts)))
+    applied(tree, formats.body(5, formats.MULTI, formats.multi(*parts)))
     assert stat_of(tree, b"/a")[:2] == (5, 5)
     assert b"/a/b" not in tree.nodes
 
 
 def test_closing_a_session_deletes_listed_and_unlisted_ephemerals() -> None:
     tree = empty()
-    applied(tree, written.body(1, written.CREATE_SESSION, written.i32(30000), session_id=SESSION))
+    applied(tree, formats.body(1, formats.CREATE_SESSION, formats.i32(30000), session_id=SESSION))
     for number, name in enumerate(("/listed", "/not"), 1):
-        record = written.create(name, b"", written.OPEN, number, ephemeral=True)
-        applied(tree, written.body(1 + number, written.CREATE, record, session_id=SESSION))
+        record = formats.create(name, b"", formats.OPEN, number, ephemeral=True)
+        applied(tree, formats.body(1 + number, formats.CREATE, record, session_id=SESSION))
     assert tree.sessions == {SESSION: 30000}
-    record = written.close_session(["/listed", "/never"])
-    applied(tree, written.body(4, written.CLOSE_SESSION, record, session_id=SESSION))
+    record = formats.close_session(["/listed", "/never"])
+    applied(tree, formats.body(4, formats.CLOSE_SESSION, record, session_id=SESSION))
     assert tree.sessions == {}
     assert set(tree.nodes) == {b"", b"/zookeeper", b"/zookeeper/quota"}
 
@@ -117,15 +117,15 @@ def test_a_session_is_closed_by_an_entry_without_paths_and_with_a_digest_or_none
     for digest in (None, 5):
         tree = empty()
         tree.sessions[7] = 1
-        assert applied(tree, written.body(4, written.CLOSE_SESSION, b"", digest=digest)) == digest
+        assert applied(tree, formats.body(4, formats.CLOSE_SESSION, b"", digest=digest)) == digest
         assert tree.sessions == {}
 
 
 def test_ephemerals_without_a_session_are_orphans_and_containers_and_ttl_znodes_are_not() -> None:
     tree = empty()
-    applied(tree, written.body(1, written.CREATE, written.create("/e", b"", written.OPEN, 1, ephemeral=True)))
-    applied(tree, written.body(2, written.CREATE_TTL, written.create_ttl("/t", b"", written.OPEN, 2, 1000)))
-    applied(tree, written.body(3, written.CREATE_CONTAINER, written.create_container("/c", b"", written.OPEN, 3)))
+    applied(tree, formats.body(1, formats.CREATE, formats.create("/e", b"", formats.OPEN, 1, ephemeral=True)))
+    applied(tree, formats.body(2, formats.CREATE_TTL, formats.create_ttl("/t", b"", formats.OPEN, 2, 1000)))
+    applied(tree, formats.body(3, formats.CREATE_CONTAINER, formats.create_container("/c", b"", formats.OPEN, 3)))
     assert tree.orphans() == [b"/e"]
     tree.sessions[7] = 1
     assert tree.orphans() == []
@@ -133,8 +133,8 @@ def test_ephemerals_without_a_session_are_orphans_and_containers_and_ttl_znodes_
 
 def test_a_create_from_before_3_4_counts_the_child_itself() -> None:
     tree = empty()
-    applied(tree, written.body(3, written.CREATE, written.create_old("/a", b"", written.OPEN)))
-    applied(tree, written.body(4, written.CREATE, written.create_old("/b", b"", written.OPEN)))
+    applied(tree, formats.body(3, formats.CREATE, formats.create_old("/a", b"", formats.OPEN)))
+    applied(tree, formats.body(4, formats.CREATE, formats.create_old("/b", b"", formats.OPEN)))
     assert stat_of(tree, b"").created == 2
 
 

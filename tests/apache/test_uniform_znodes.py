@@ -9,8 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.trials import trials
-from tools.harness.fake_apache import written
-from tools.harness.fake_apache.server import copied
+from tools.harness.fake_apache import formats
+from tools.harness.fake_apache.server import copy_tree
 from zkstore.apache import conversion, uniform_znodes
 from zkstore.apache.adapter import ReceivedSnapshot
 from zkstore.apache.converted_snapshot import ConvertedSnapshot
@@ -22,7 +22,7 @@ from zkstore.model.record import digest_of
 from zkstore.model.tree import DIGEST_MASK
 
 BYTES_MAX = 1 << 20
-ACLS = {1: written.OPEN, 2: ((1, "world", "anyone"),)}
+ACLS = {1: formats.OPEN, 2: ((1, "world", "anyone"),)}
 
 STANDING = ("", "/zookeeper", "/zookeeper/quota", "/a", "/b", "/a/00000000", "/a/00000000/b")
 
@@ -39,15 +39,15 @@ RUNS = st.lists(st.tuples(ZNODE, st.integers(1, 400)), max_size=8)
 
 def written_znodes(runs: list[Run]) -> list[tuple[str, bytes]]:
     """Return (path, bytes) for runs of siblings that differ only in name, data and zxids."""
-    znodes = [(path, written.node(path)) for path in STANDING]
+    znodes = [(path, formats.node(path)) for path in STANDING]
     number = 0
     for (parent, data, key, special, letters), count in runs:
         for _ in range(count):
             number += 1
             content = data and struct.pack(">i", number)[letters:]
-            persisted = written.stat(number, owner=special, aversion=special, pzxid=number + 1)
+            persisted = formats.stat(number, owner=special, aversion=special, pzxid=number + 1)
             path = f"{parent}/{number:08}" + "x" * letters
-            znodes.append((path, written.node(path, content, key, persisted)))
+            znodes.append((path, formats.node(path, content, key, persisted)))
     return znodes
 
 
@@ -55,7 +55,7 @@ def written_znodes(runs: list[Run]) -> list[tuple[str, bytes]]:
 @given(RUNS, st.integers(100, 70_000))
 def test_siblings_are_read_as_one_by_one(runs: list[Run], piece_bytes: int) -> None:
     znodes = written_znodes(runs)
-    sent = written.stream(written.snapshot([znode for _, znode in znodes], acls=ACLS))
+    sent = formats.stream(formats.snapshot([znode for _, znode in znodes], acls=ACLS))
     stream = SnapshotStream(BYTES_MAX)
     for at in range(0, len(sent), piece_bytes):
         stream.feed(sent[at : at + piece_bytes])
@@ -67,7 +67,7 @@ def test_siblings_are_read_as_one_by_one(runs: list[Run], piece_bytes: int) -> N
     assert stream.tree.nodes == each.nodes
     assert stream.tree.wrapped_digest == each.wrapped_digest
     assert stream.tree.orphans() == each.orphans()
-    assert conversion.convert(copied(stream.tree)) == conversion.convert(copied(each))
+    assert conversion.convert(copy_tree(stream.tree)) == conversion.convert(copy_tree(each))
 
     for number, (path, _) in enumerate(znodes[len(STANDING) :], 1):  # what txns may do to any of them
         zxid = 1_000_000 + number
@@ -85,9 +85,9 @@ def test_siblings_are_read_as_one_by_one(runs: list[Run], piece_bytes: int) -> N
 def test_a_run_ends_where_the_siblings_do() -> None:
     tree = ApacheTree()
     for path in ("", "/a", "/b"):
-        tree.load(path.encode(), written.node(path)[4 + len(path) :])
-    siblings = [written.node(f"/a/{number:04}", b"data") for number in range(50)]
-    data = b"".join([*siblings, written.node("/b/0000", b"data"), *siblings])
+        tree.load(path.encode(), formats.node(path)[4 + len(path) :])
+    siblings = [formats.node(f"/a/{number:04}", b"data") for number in range(50)]
+    data = b"".join([*siblings, formats.node("/b/0000", b"data"), *siblings])
     assert uniform_znodes.read(data, 0, 7, 4, tree) == len(b"".join(siblings))
     assert len(tree.nodes) == 53
 
@@ -97,8 +97,8 @@ def test_longer_names_with_shorter_data_are_another_run() -> None:
     znodes += [(f"/a/{number:03}", b"12345") for number in range(3)]
     znodes += [(f"/a/{number:03}x", b"1234") for number in range(100)]
     stream = SnapshotStream(BYTES_MAX)
-    snapshot = written.snapshot([written.node(path, data) for path, data in znodes], acls=ACLS)
-    assert stream.feed(written.stream(snapshot))
+    snapshot = formats.snapshot([formats.node(path, data) for path, data in znodes], acls=ACLS)
+    assert stream.feed(formats.stream(snapshot))
     assert {path: split(raw)[0][4:] for path, raw in stream.tree.nodes.items()} == {
         path.encode(): data for path, data in znodes
     }
@@ -116,18 +116,18 @@ def test_where_siblings_of_one_size_differ_otherwise_they_are_hardly_ever_compar
         return read(data, start, path_bytes, data_bytes, tree)
 
     monkeypatch.setattr(uniform_znodes, "read", counted)
-    siblings = [written.node(f"/a/{number:04}", b"data", (-1, 2)[number % 2]) for number in range(2_000)]
-    znodes = [written.node(path) for path in ("", "/zookeeper", "/zookeeper/quota", "/a")]
+    siblings = [formats.node(f"/a/{number:04}", b"data", (-1, 2)[number % 2]) for number in range(2_000)]
+    znodes = [formats.node(path) for path in ("", "/zookeeper", "/zookeeper/quota", "/a")]
     stream = SnapshotStream(BYTES_MAX)
-    assert stream.feed(written.stream(written.snapshot([*znodes, *siblings], acls=ACLS)))
+    assert stream.feed(formats.stream(formats.snapshot([*znodes, *siblings], acls=ACLS)))
     assert len(stream.tree.nodes) == len(znodes) + len(siblings)
     assert len(compared) < 50
 
 
 @pytest.mark.parametrize("count", [1, 20])
 def test_a_znode_that_comes_twice_is_refused(count: int) -> None:
-    siblings = [written.node(f"/a/{number:03}", b"data") for number in range(count)]
-    znodes = [written.node(path) for path in ("", "/zookeeper", "/zookeeper/quota", "/a")]
+    siblings = [formats.node(f"/a/{number:03}", b"data") for number in range(count)]
+    znodes = [formats.node(path) for path in ("", "/zookeeper", "/zookeeper/quota", "/a")]
     stream = SnapshotStream(BYTES_MAX)
     with pytest.raises(ProtocolError, match="comes twice"):
-        stream.feed(written.stream(written.snapshot([*znodes, *siblings, *siblings], acls=ACLS)))
+        stream.feed(formats.stream(formats.snapshot([*znodes, *siblings, *siblings], acls=ACLS)))

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from tests.interop.processes import ENVIRONMENT
-from tools.harness.fake_apache import written
+from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.server import Server
 from zkstore.cli import import_, main
 from zkstore.errors import StorageError
@@ -29,15 +29,15 @@ SESSION = 0x0100000000000001
 
 def bodies() -> list[bytes]:
     return [
-        written.body(1, written.CREATE_SESSION, written.i32(30_000), session_id=SESSION),
-        written.body(2, written.CREATE, written.create("/a", b"x", written.OPEN, 1), session_id=SESSION),
-        written.body(3, written.CREATE, written.create("/e", b"", written.OPEN, 2, ephemeral=True), session_id=SESSION),
-        written.body(4, written.CREATE, written.create("/orphan", b"", written.OPEN, 3, ephemeral=True), session_id=9),
+        formats.body(1, formats.CREATE_SESSION, formats.i32(30_000), session_id=SESSION),
+        formats.body(2, formats.CREATE, formats.create("/a", b"x", formats.OPEN, 1), session_id=SESSION),
+        formats.body(3, formats.CREATE, formats.create("/e", b"", formats.OPEN, 2, ephemeral=True), session_id=SESSION),
+        formats.body(4, formats.CREATE, formats.create("/orphan", b"", formats.OPEN, 3, ephemeral=True), session_id=9),
     ]
 
 
 def source(root: Path) -> Path:
-    return written.place(root, {"snapshot.0": written.snapshot(), "log.1": written.log(bodies())})
+    return formats.place(root, {"snapshot.0": formats.snapshot(), "log.1": formats.log(bodies())})
 
 
 def test_the_summary_lists_the_source_and_what_was_imported_or_skipped(
@@ -83,14 +83,14 @@ def test_a_member_of_an_ensemble_comes_with_its_epochs_and_a_warning(
 
 
 def test_a_source_without_logs_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    root = written.place(tmp_path / "apache", {"snapshot.0": written.snapshot()})
+    root = formats.place(tmp_path / "apache", {"snapshot.0": formats.snapshot()})
     assert import_.main([str(root), str(tmp_path / "new")]) == 0
     assert "if the server had a dataLogDir, import again with --log-directory" in capsys.readouterr().out
 
 
 def test_logs_are_read_from_the_given_directory(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    written.place(tmp_path / "data", {"snapshot.0": written.snapshot()})
-    written.place(tmp_path / "log", {"log.1": written.log(bodies())})
+    formats.place(tmp_path / "data", {"snapshot.0": formats.snapshot()})
+    formats.place(tmp_path / "log", {"log.1": formats.log(bodies())})
     arguments = [str(tmp_path / "data"), str(tmp_path / "new"), "--log-directory", str(tmp_path / "log")]
     assert import_.main(arguments) == 0
     assert "as of zxid 0x4" in capsys.readouterr().out
@@ -99,8 +99,8 @@ def test_logs_are_read_from_the_given_directory(tmp_path: Path, capsys: pytest.C
 def test_a_configuration_may_be_named_in_place_of_its_directories(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    written.place(tmp_path / "data", {"snapshot.0": written.snapshot()})
-    written.place(tmp_path / "log", {"log.1": written.log(bodies())})
+    formats.place(tmp_path / "data", {"snapshot.0": formats.snapshot()})
+    formats.place(tmp_path / "log", {"log.1": formats.log(bodies())})
     config, new = tmp_path / "zoo.cfg", tmp_path / "my new"
     config.write_text(f"tickTime=2000\ndataDir={tmp_path}/data\ndataLogDir={tmp_path}/log\n")
     assert import_.main([str(config), str(new)]) == 0
@@ -145,13 +145,13 @@ def test_compressed_logs_are_read_and_unexpected_names_are_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     files = {
-        "snapshot.0": written.snapshot(),
-        "log.1": written.log(bodies()[:2]),
+        "snapshot.0": formats.snapshot(),
+        "log.1": formats.log(bodies()[:2]),
         "log.1.gz": b"an old copy",
-        "log.3.gz": gzip.compress(written.log(bodies()[2:])),
+        "log.3.gz": gzip.compress(formats.log(bodies()[2:])),
         "log.5.zst": b"",
     }
-    root = written.place(tmp_path / "apache", files)
+    root = formats.place(tmp_path / "apache", files)
     assert import_.main([str(root), str(tmp_path / "new")]) == 0
     shown = capsys.readouterr().out
     assert "from snapshot.0, log.1, log.3.gz, 4 txns replayed" in shown
@@ -167,14 +167,14 @@ def test_compressed_logs_are_read_and_unexpected_names_are_reported(
         ({"log.1": b"ZKSN" + bytes(60)}, "log.1: this does not begin as a transaction log does"),
         ({"snapshot.0": b"ZKLG" + bytes(60)}, "snapshot.0: this does not begin as a snapshot does"),
         ({"snapshot.0": b""}, "snapshot.0: the file is truncated"),
-        ({"log.1": written.log([*bodies()[:2], *bodies()[3:]])}, "log.1: the txns 0x3 to 0x3 are missing before this"),
+        ({"log.1": formats.log([*bodies()[:2], *bodies()[3:]])}, "log.1: the txns 0x3 to 0x3 are missing before this"),
         ({"acceptedEpoch": b"?"}, "acceptedEpoch: this should hold the number of an epoch"),
     ],
 )
 def test_bad_input_is_one_line_and_nothing_is_written(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], spoil: dict[str, bytes], complaint: str
 ) -> None:
-    root = written.place(source(tmp_path / "apache"), spoil)
+    root = formats.place(source(tmp_path / "apache"), spoil)
     assert import_.main([str(root), str(tmp_path / "new")]) == 1
     shown = capsys.readouterr()
     assert shown.out == ""
@@ -198,7 +198,7 @@ def test_a_server_that_writes_meanwhile_is_noticed(tmp_path: Path, monkeypatch: 
 
     def busy(files: ApacheFiles, progress: Progress, **options: Any) -> Recovery:
         found = recover(files, progress, **options)
-        written.place(root, {"log.5": b""})
+        formats.place(root, {"log.5": b""})
         return found
 
     monkeypatch.setattr(recovery, "recover", busy)
@@ -224,9 +224,9 @@ def test_an_empty_source_is_reported_with_the_accepted_kinds(
 def test_files_of_other_kinds_are_told_apart(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for name, content, complaint in (
         ("backup", MAGIC + b"1\n", "this is a backup of zkstore. Restore it with `zkstore restore`"),
-        ("log.1", written.log([]), "this is one file of an Apache ZooKeeper server"),
-        ("snapshot.0", written.snapshot(), "this is one file of an Apache ZooKeeper server"),
-        ("packed", gzip.compress(written.snapshot()), "this is one file of an Apache ZooKeeper server"),
+        ("log.1", formats.log([]), "this is one file of an Apache ZooKeeper server"),
+        ("snapshot.0", formats.snapshot(), "this is one file of an Apache ZooKeeper server"),
+        ("packed", gzip.compress(formats.snapshot()), "this is one file of an Apache ZooKeeper server"),
         ("data.tar.gz", gzip.compress(archived()), "data.tar.gz: this is a tar archive. Unpack it, and name the"),
         ("data.tar", archived(), "this is a tar archive"),
         ("data.zip", b"PK\x03\x04rest", "this is a zip archive"),

@@ -19,7 +19,7 @@ from zkstore.common import failpoints
 from zkstore.common.failpoints import FAILPOINTS
 from zkstore.errors import ConfigError
 
-_PACKAGE = Path(failpoints.__file__).parent
+_PACKAGE = Path(failpoints.__file__).parents[1]
 
 
 @pytest.fixture(autouse=True)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.web.pages import Live, live_page
+from tests.web.in_process import LiveWebUi, live_web_ui
 from zkstore.client import Acl, Client, connect
 from zkstore.errors import RequestError, StorageError
 from zkstore.history.files import HistoryFiles
@@ -45,7 +45,7 @@ async def fill(directory: Path, rounds: int = 25) -> None:
     """Write a few hundred changes in sessions that end, then continue with a second server from the checkpoint."""
     rng = random.Random(7)
     for _ in range(2):
-        async with live_page(directory) as live:
+        async with live_web_ui(directory) as live:
             for _ in range(4):
                 async with connect(f"127.0.0.1:{live.port}") as client:
                     for _ in range(rounds):
@@ -92,7 +92,7 @@ async def test_a_partial_tree_agrees_with_the_full_tree(
 
 async def test_past_quota_stats_are_not_the_current_ones(tmp_path: Path) -> None:
     stats = "/zookeeper/quota/app/zookeeper_stats"
-    async with live_page(tmp_path / "data") as live, connect(f"127.0.0.1:{live.port}") as client:
+    async with live_web_ui(tmp_path / "data") as live, connect(f"127.0.0.1:{live.port}") as client:
         for path in ("/app", "/zookeeper/quota/app", "/zookeeper/quota/app/zookeeper_limits"):
             await client.create(path, b"count=10,bytes=-1")
         await client.create(stats, b"count=1,bytes=0")
@@ -109,18 +109,18 @@ async def test_past_quota_stats_are_not_the_current_ones(tmp_path: Path) -> None
         trees.close()
 
 
-async def with_two_children(live: Live) -> str:
+async def with_two_children(live: LiveWebUi) -> str:
     """Return the point in time at which /app has the children `one` and `two`. `three` is created later."""
     for path in ("/app", "/app/one", "/app/two"):
         await live.client.create(path)
-    then = f"{live.opened.page.trees.end_zxid:#x}"
+    then = f"{live.web_ui.app.trees.end_zxid:#x}"
     await live.client.create("/app/three")
     return then
 
 
 async def test_a_znode_deleted_during_a_query_stays_in_the_past_tree(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
-        then, trees = await with_two_children(live), live.opened.page.trees
+    async with live_web_ui(tmp_path / "data") as live:
+        then, trees = await with_two_children(live), live.web_ui.app.trees
         assert records.stat_of(trees.partial_at(then).get(b"/app")).num_children == 2
         await live.client.delete("/app/one")
         assert trees.partial_at(then).names(b"/app") == [b"one", b"two"]
@@ -129,16 +129,16 @@ async def test_a_znode_deleted_during_a_query_stays_in_the_past_tree(tmp_path: P
 async def test_children_deleted_while_they_are_counted_are_still_counted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with live_page(tmp_path / "data") as live:
-        then, trees = await with_two_children(live), live.opened.page.trees
+    async with live_web_ui(tmp_path / "data") as live:
+        then, trees = await with_two_children(live), live.web_ui.app.trees
         children = TreeInMemory.children
         monkeypatch.setattr(TreeInMemory, "children", lambda tree, path: list(children(tree, path))[1:])
         assert trees.partial_at(then).get(b"/app") == trees.at(then).get(b"/app")
 
 
 async def test_a_trail_begins_anew_after_the_log_could_not_be_read(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
-        trees, files = live.opened.page.trees, HistoryFiles(tmp_path / "data", None)
+    async with live_web_ui(tmp_path / "data") as live:
+        trees, files = live.web_ui.app.trees, HistoryFiles(tmp_path / "data", None)
         await live.client.create("/app", b"old")
         then = trees.end_zxid
         await live.client.delete("/app")
@@ -163,8 +163,8 @@ async def test_a_trail_begins_anew_after_the_log_could_not_be_read(tmp_path: Pat
 async def test_the_full_tree_is_used_if_history_was_purged_meanwhile(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with live_page(tmp_path / "data", checkpoint_txns=10, history_bytes_max=0) as live:
-        trees, files = live.opened.page.trees, HistoryFiles(tmp_path / "data", None)
+    async with live_web_ui(tmp_path / "data", checkpoint_txns=10, history_bytes_max=0) as live:
+        trees, files = live.web_ui.app.trees, HistoryFiles(tmp_path / "data", None)
         dropped = trees.at(f"{trees.end_zxid:#x}")
         while trees.first_zxid <= dropped.zxid:
             await live.client.set("/", b"")

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from tests.web.pages import Browser, live_page
+from tests.web.in_process import ApiCaller, live_web_ui
 from zkstore.client import OPEN_ACL, Acl, Client, connect
 from zkstore.errors import RequestError
 from zkstore.model import acl as acls
@@ -31,7 +31,7 @@ class Caller(NamedTuple):
     """One caller's access through both interfaces, and the super user's client, which writes the history."""
 
     client: Client
-    browser: Browser
+    browser: ApiCaller
     writer: Client
 
     async def end_zxid(self) -> int:
@@ -58,7 +58,7 @@ class Caller(NamedTuple):
 @asynccontextmanager
 async def caller_as(who: str, directory: Path) -> AsyncIterator[Caller]:
     settings = {"history_enabled": True, "super_digest": acls.digest_id(b"super:pw"), "skip_acl": who == "skipACL"}
-    async with live_page(directory, **settings) as live, connect(f"127.0.0.1:{live.port}") as client:
+    async with live_web_ui(directory, **settings) as live, connect(f"127.0.0.1:{live.port}") as client:
         browser = live.browser()
         await live.client.add_auth("digest", b"super:pw")
         if who in ("alice", "super"):

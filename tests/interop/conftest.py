@@ -84,8 +84,8 @@ def root(request: pytest.FixtureRequest, lasting_server: ServerProcess) -> str:
     """A znode for this test on the shared server."""
     path = f"/{request.node.name}".replace("[", "-").replace("]", "")
     with RawClient(lasting_server.port) as client:
-        client.hello()
-        assert client.ask(create(1, path.encode())).code == 0
+        client.handshake()
+        assert client.call(create(1, path.encode())).code == 0
     return path
 
 

@@ -42,7 +42,7 @@ class Greed(ExitStack):
         client = self.enter_context(RawClient(self.port, receive_buffer=1 << 16))
         if self.tls is not None:
             client.socket = self.tls.wrap_socket(client.socket, server_hostname="localhost")
-        client.hello(_TIMEOUT_MS)
+        client.handshake(_TIMEOUT_MS)
         return client
 
     def clients(self) -> list[RawClient]:
@@ -63,7 +63,7 @@ class Greed(ExitStack):
         """Write what a load needs, as far as the server takes it."""
         client = self.client()
         for each in requests:
-            client.ask(each)
+            client.call(each)
 
     def family(self, count: int = 100_000) -> None:
         ops = [creating(b"/family/child-%010d" % number) for number in range(count)]
@@ -157,7 +157,7 @@ def reconnecting(greed: Greed) -> None:
     large_values(greed)
     for _ in range(1_500):
         with RawClient(greed.port) as client:
-            client.hello(_TIMEOUT_MS)
+            client.handshake(_TIMEOUT_MS)
             greed.until_refused(lambda: create(1, b"/r" + greed.name(), bytes(100)), 30, [client])
 
 
@@ -242,7 +242,7 @@ def identities(greed: Greed) -> None:
     """Each leaves its session behind."""
     for _ in range(greed.count * 6):
         with RawClient(greed.port) as client:
-            client.hello(_TIMEOUT_MS)
+            client.handshake(_TIMEOUT_MS)
             tell(client, log_ins(4_000) + set_data(1, b"/", b""))
             is_served(client, 256)
 

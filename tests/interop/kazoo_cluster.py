@@ -109,7 +109,10 @@ class _Apache:
         # A JVM would take its character set from the locale, and kazoo sends digests of UTF-8. The read-only mode is
         # one of the few settings that zoo.cfg cannot hold.
         options = ("-Dfile.encoding=UTF-8", f"-Djava.security.auth.login.config={jaas}", "-Dreadonlymode.enabled=true")
-        self._environment = {**os.environ, "JAVA_TOOL_OPTIONS": " ".join((*under_test.BRIEF_JAVA, *options))}
+        self._environment = {
+            **os.environ,
+            "JAVA_TOOL_OPTIONS": " ".join((*under_test.FAST_START_JAVA_OPTIONS, *options)),
+        }
         self._command = [f"{part}:{_MORE_CLASSES}" if part.endswith(".jar") else part for part in contestant.command]
         self._settings = {
             **contestant.settings,

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from tests.waiting import DEADLINE_S, wait_until
 from tools.harness.servers import process
-from tools.harness.servers.fork_server import Nursery
+from tools.harness.servers.fork_server import ForkServer
 from zkstore.testing import environment
 
 ENVIRONMENT: Final = environment.for_servers()
@@ -32,10 +32,10 @@ _LOADED_LATER: Final = (
 
 
 @cache
-def nursery(code: str) -> Nursery:
+def fork_server(code: str) -> ForkServer:
     """Return the fork server for all processes of this run that import this code."""
     is_today = code == ENVIRONMENT["PYTHONPATH"]
-    made = Nursery({**ENVIRONMENT, "PYTHONPATH": code, "PYTHONSAFEPATH": "1"}, _LOADED_LATER if is_today else ())
+    made = ForkServer({**ENVIRONMENT, "PYTHONPATH": code, "PYTHONSAFEPATH": "1"}, _LOADED_LATER if is_today else ())
     atexit.register(made.close)
     return made
 
@@ -44,7 +44,9 @@ class _ForkedProcess(process.ServerProcess):
     """`zkstore ARGUMENTS`, forked so that it starts quickly. Waiting for its end fails the test at the deadline."""
 
     def __init__(self, arguments: Sequence[str], environ: Mapping[str, str], log_path: Path, **streams: Any) -> None:
-        super().__init__(arguments, log_path, environ=environ, nursery=nursery(environ["PYTHONPATH"]), **streams)
+        super().__init__(
+            arguments, log_path, environ=environ, fork_server=fork_server(environ["PYTHONPATH"]), **streams
+        )
 
     def wait(self) -> int:
         """Wait for its end, and return the exit code, or minus the signal that ended it."""

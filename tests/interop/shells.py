@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from tests.interop.processes import ENVIRONMENT, ServerProcess
 from tests.trials import missing
 from tests.waiting import DEADLINE_S, wait_until
-from tools.harness.servers.under_test import BRIEF_JAVA
+from tools.harness.servers.under_test import FAST_START_JAVA_OPTIONS
 
 ZKCLI: Final = Path("/usr/share/zookeeper/bin/zkCli.sh")
 
@@ -115,7 +115,7 @@ def zkcli(*flags: str) -> Shell:
     """
     if not ZKCLI.exists():
         missing(f"{ZKCLI} is not here; Debian's package `zookeeper` has it")
-    return Shell("zkCli.sh", ["env", f"JVMFLAGS={' '.join((*BRIEF_JAVA, *flags))}", str(ZKCLI)])
+    return Shell("zkCli.sh", ["env", f"JVMFLAGS={' '.join((*FAST_START_JAVA_OPTIONS, *flags))}", str(ZKCLI)])
 
 
 def zkstore_shell() -> Shell:

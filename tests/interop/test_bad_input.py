@@ -13,7 +13,7 @@ import pytest
 from tests.interop.conftest import USUAL_FLAGS, StartServer
 from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_MS, wait_until
-from tools.harness.raw_client import RawClient, create, frame, get_data, greeting, request
+from tools.harness.raw_client import RawClient, connect_request, create, frame, get_data, request
 from zkstore.model.acl import OPEN_ACL
 from zkstore.protocol import jute
 from zkstore.protocol.opcodes import XID_AUTH, XID_PING, Opcode
@@ -32,7 +32,7 @@ INVALID_PATHS = [b"", b"a", b"/a/", b"//a", b"/a//b", b"/.", b"/a/../b", b"/a\x0
 def bystander(lasting_server: ServerProcess) -> Iterator[RawClient]:
     """Another client, which must be answered before and after."""
     with RawClient(lasting_server.port) as client:
-        client.hello()
+        client.handshake()
         assert client.ping().code == 0
         yield client
         assert client.ping().code == 0
@@ -87,7 +87,7 @@ def test_an_invalid_frame_ends_the_connection(
     lasting_server: ServerProcess, bystander: RawClient, sent: bytes, reason: str
 ) -> None:
     with RawClient(lasting_server.port) as client:
-        client.hello()
+        client.handshake()
         client.send(sent)
         assert client.is_closed_by_server()
         session = f" (session {client.session_id:#x}) closed: "
@@ -97,11 +97,11 @@ def test_an_invalid_frame_ends_the_connection(
 def test_requests_before_a_broken_frame_get_their_replies(lasting_server: ServerProcess, root: str) -> None:
     path = root.encode() + b"/made"
     with RawClient(lasting_server.port) as client:
-        client.hello()
+        client.handshake()
         client.send(create(1, path) + get_data(2, path) + struct.pack(">i", -1))
         assert [client.receive_frame() is None for _ in range(3)][-1]
     with RawClient(lasting_server.port) as client:
-        client.hello()
+        client.handshake()
         assert client.get(path) == b""
 
 
@@ -110,9 +110,9 @@ def test_a_body_cut_short_is_answered_and_the_connection_goes_on(
     lasting_server: ServerProcess, bystander: RawClient, opcode: int
 ) -> None:
     with RawClient(lasting_server.port) as client:
-        client.hello()
+        client.handshake()
         for body in (b"", b"\x00", struct.pack(">i", 1 << 30), struct.pack(">i", 9) + b"/a"):
-            reply = client.ask(request(7, opcode, body))
+            reply = client.call(request(7, opcode, body))
             assert reply.xid == 7
             assert reply.code < 0
             assert reply.body == b""
@@ -134,8 +134,8 @@ def test_lengths_inside_a_create_that_point_outside_it_are_refused(
     lasting_server: ServerProcess, bystander: RawClient, body: bytes
 ) -> None:
     with RawClient(lasting_server.port) as client:
-        client.hello()
-        assert client.ask(request(1, Opcode.CREATE, body)).code == MARSHALLING_ERROR
+        client.handshake()
+        assert client.call(request(1, Opcode.CREATE, body)).code == MARSHALLING_ERROR
         assert client.ping().code == 0
         assert client.get(b"/x") is None
 
@@ -145,12 +145,12 @@ def test_an_invalid_path_cannot_be_created_and_is_not_there(
     lasting_server: ServerProcess, bystander: RawClient, path: bytes
 ) -> None:
     with RawClient(lasting_server.port) as client:
-        client.hello()
+        client.handshake()
         for opcode in (Opcode.CREATE, Opcode.CREATE2, Opcode.CREATE_CONTAINER):
             body = CreateRequest(path, b"", OPEN_ACL, 4 if opcode == Opcode.CREATE_CONTAINER else 0).encode()
-            assert client.ask(request(1, opcode, body)).code in (BAD_ARGUMENTS, NO_NODE)  # there is no parent, either
+            assert client.call(request(1, opcode, body)).code in (BAD_ARGUMENTS, NO_NODE)  # there is no parent, either
         for opcode in (Opcode.EXISTS, Opcode.GET_DATA, Opcode.GET_CHILDREN):
-            reply = client.ask(request(1, opcode, PathWatchRequest(path, False).encode()))
+            reply = client.call(request(1, opcode, PathWatchRequest(path, False).encode()))
             assert reply.code in ((0,) if path == b"" else (NO_NODE, BAD_ARGUMENTS))  # the empty path reads the root
         assert client.ping().code == 0
 
@@ -158,7 +158,7 @@ def test_an_invalid_path_cannot_be_created_and_is_not_there(
 def test_xids_come_back_as_they_were_sent_in_whatever_order(lasting_server: ServerProcess) -> None:
     xids = [5, 3, 3, 0, 2**31 - 1, -7, -(2**31), 1]
     with RawClient(lasting_server.port) as client:
-        client.hello()
+        client.handshake()
         client.send(b"".join(get_data(xid, b"/") for xid in xids))
         assert [reply.xid for reply in (client.reply() for _ in xids) if reply is not None] == xids
 
@@ -167,7 +167,7 @@ def test_a_client_that_trickles_is_served_between_the_others(
     lasting_server: ServerProcess, root: str, bystander: RawClient
 ) -> None:
     path = root.encode() + b"/slow"
-    sent = greeting() + create(1, path, b"data") + get_data(2, path)
+    sent = connect_request() + create(1, path, b"data") + get_data(2, path)
     with RawClient(lasting_server.port) as client:
         for position in range(len(sent)):
             client.send(sent[position : position + 1])
@@ -180,10 +180,10 @@ def test_a_client_that_trickles_is_served_between_the_others(
 
 def test_a_client_that_never_reads_costs_little_and_is_cut_off(server: ServerProcess) -> None:
     with RawClient(server.port) as other, RawClient(server.port, receive_buffer=4096) as client:
-        other.hello()
-        assert other.ask(create(1, b"/large", bytes(1_000_000))).code == 0
+        other.handshake()
+        assert other.call(create(1, b"/large", bytes(1_000_000))).code == 0
         before = server.resident_bytes()
-        client.hello(timeout_ms=2000)
+        client.handshake(timeout_ms=2000)
         client.send(b"".join(get_data(xid, b"/large") for xid in range(3000)))  # The replies add up to three gigabytes.
         for _ in range(200):
             assert other.ping().code == 0
@@ -206,7 +206,7 @@ def test_a_client_that_vanishes_in_the_middle_of_a_frame_leaves_nothing_behind(
     path = root.encode() + b"/half"
     for reset in (True, False):
         client = RawClient(lasting_server.port)
-        client.hello(timeout_ms=2000)
+        client.handshake(timeout_ms=2000)
         client.send(create(1, path)[:-3])
         if reset:
             client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
@@ -221,17 +221,17 @@ def test_a_complete_request_of_a_vanished_client_is_executed(
 ) -> None:
     path = root.encode() + b"/whole"
     client = RawClient(lasting_server.port)
-    client.hello(timeout_ms=2000)
+    client.handshake(timeout_ms=2000)
     client.send(create(1, path))
     client.close()
     wait_until(lambda: bystander.get(path) == b"")
 
 
-@pytest.mark.parametrize("sent", [b"", b"ru", greeting()[:20]], ids=["silent", "half-a-word", "half-a-greeting"])
+@pytest.mark.parametrize("sent", [b"", b"ru", connect_request()[:20]], ids=["silent", "half-a-word", "half-a-greeting"])
 def test_a_client_without_a_timely_handshake_is_disconnected(start_server: StartServer, sent: bytes) -> None:
     server = start_server("--handshake-timeout-ms", "300")
     with RawClient(server.port) as client, RawClient(server.port) as other:
-        other.hello()
+        other.handshake()
         client.send(sent)
         assert client.is_closed_by_server()
         assert_one_line_tells(server, client.name, "no ConnectRequest within 300 ms")
@@ -241,7 +241,7 @@ def test_a_client_without_a_timely_handshake_is_disconnected(start_server: Start
 def is_let_in(server: ServerProcess) -> bool:
     """Return whether one more client gets a session now."""
     with RawClient(server.port) as late, contextlib.suppress(OSError):
-        late.send(greeting())
+        late.send(connect_request())
         return late.receive_frame() is not None
     return False
 
@@ -250,7 +250,7 @@ def test_one_address_may_not_take_more_connections_than_allowed(start_server: St
     server = start_server("--connections-per-address-max", "3")
     clients = [RawClient(server.port) for _ in range(3)]
     for client in clients:
-        client.hello()
+        client.handshake()
     with RawClient(server.port) as refused:
         assert refused.is_closed_by_server()
         assert_one_line_tells(server, refused.name, "3 connections from this address (maxClientCnxns)")
@@ -264,8 +264,8 @@ def test_one_address_may_not_take_more_connections_than_allowed(start_server: St
 def test_the_total_number_of_connections_is_limited(start_server: StartServer) -> None:
     server = start_server("--connections-max", "2")
     with RawClient(server.port) as one, RawClient(server.port) as two, RawClient(server.port) as refused:
-        one.hello()
-        two.hello()
+        one.handshake()
+        two.handshake()
         assert refused.is_closed_by_server()
         assert_one_line_tells(server, refused.name, "2 connections in all")
 
@@ -278,7 +278,7 @@ def test_two_thousand_idle_connections_slow_nobody_down(lasting_server: ServerPr
     idle = [RawClient(lasting_server.port) for _ in range(2000)]
     try:
         for client in idle:
-            client.send(greeting(timeout_ms=DEADLINE_MS))
+            client.send(connect_request(timeout_ms=DEADLINE_MS))
         assert all(client.receive_frame() is not None for client in idle)
         assert bystander.ping().code == 0
         assert b"\nConnections: 20" in lasting_server.ask(b"srvr")
@@ -295,9 +295,9 @@ def test_a_server_without_descriptors_serves_its_connected_clients(start_server:
     server = start_server(*USUAL_FLAGS, *flags, open_files_max=160)
     clients = [RawClient(server.port) for _ in range(300)]
     inside = clients[0]
-    inside.hello()
+    inside.handshake()
     for number in range(100):  # several checkpoints: they, too, need descriptors
-        assert inside.ask(create(number, b"/n%d" % number)).code == 0
+        assert inside.call(create(number, b"/n%d" % number)).code == 0
     wait_until(lambda: server.logged("checkpoint at zxid"))
     for client in clients[1:]:
         client.close()

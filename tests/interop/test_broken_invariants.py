@@ -64,18 +64,18 @@ def corrupt(directory: Path, path: bytes, old: bytes, new: bytes) -> None:
 @pytest.mark.heavy
 def test_a_member_whose_tree_differs_from_its_leaders_ends_and_the_others_go_on(ensemble: Ensemble) -> None:
     with RawClient(ensemble.servers[ensemble.leader()].port) as client:
-        client.hello()
-        assert client.ask(create(1, b"/a", b"right")).code == 0
+        client.handshake()
+        assert client.call(create(1, b"/a", b"right")).code == 0
     for server in ensemble.servers.values():
         assert server.stop() == 0
     wrong = ensemble.servers[1]
     corrupt(wrong.data_dir, b"/a", b"right", b"wrong")
     ensemble.start()
     with RawClient(ensemble.servers[ensemble.leader()].port) as client:
-        client.hello()
-        assert client.ask(create(1, b"/b")).code == 0
+        client.handshake()
+        assert client.call(create(1, b"/b")).code == 0
         assert wrong.wait() == 1
-        assert client.ask(create(2, b"/c")).code == 0
+        assert client.call(create(2, b"/c")).code == 0
     told = exit_message(wrong)
     assert told["invariant"] == "I15"
     evidence = Path(told["path"])
@@ -93,8 +93,8 @@ def test_a_member_whose_tree_differs_from_its_leaders_ends_and_the_others_go_on(
 def test_a_standalone_server_exits_too_and_restarts_do_not_fill_the_disk(start_server: StartServer) -> None:
     server = start_server()
     with RawClient(server.port) as client:
-        client.hello()
-        assert client.ask(create(1, b"/a", b"kept")).code == 0
+        client.handshake()
+        assert client.call(create(1, b"/a", b"kept")).code == 0
     assert server.stop() == 0
     store = Store.open(server.data_dir)
     store.log.set_epochs(Epochs(accepted=2, current=7))
@@ -118,5 +118,5 @@ def test_a_standalone_server_exits_too_and_restarts_do_not_fill_the_disk(start_s
     store.close()
     server.start()
     with RawClient(server.port) as client:
-        client.hello()
-        assert client.ask(get_data(1, b"/a")).code == 0
+        client.handshake()
+        assert client.call(get_data(1, b"/a")).code == 0

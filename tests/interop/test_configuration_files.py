@@ -10,7 +10,7 @@ from typing import Final
 
 import pytest
 
-from tools.harness.servers.under_test import BRIEF_JAVA
+from tools.harness.servers.under_test import FAST_START_JAVA_OPTIONS
 from zkstore.server.config.config import Config
 from zkstore.server.config.loading import load
 
@@ -95,7 +95,14 @@ def test_a_file_means_what_apaches_server_reads_in_it(tmp_path: Path) -> None:
     seed = random.randrange(1 << 32)
     writer = Writer(seed)
     paths = [writer.write(tmp_path / str(number)) for number in range(FILES)]
-    command = ["java", *BRIEF_JAVA, "-Xmx256m", "-cp", JARS, str(Path(__file__).with_name("ConfigurationReader.java"))]
+    command = [
+        "java",
+        *FAST_START_JAVA_OPTIONS,
+        "-Xmx256m",
+        "-cp",
+        JARS,
+        str(Path(__file__).with_name("ConfigurationReader.java")),
+    ]
     told = subprocess.run(command, input="\n".join(map(str, paths)), capture_output=True, text=True, check=True).stdout
     taken = 0
     for path, line in zip(paths, told.splitlines(), strict=True):

@@ -49,9 +49,9 @@ class Writer:
         self.path = path
         self.sent = self.acknowledged = 0
         self._client = RawClient(port)
-        self._client.hello(_SESSION_MS)
+        self._client.handshake(_SESSION_MS)
         for made in (path, path + b"/value", path + b"/pair"):
-            assert self._client.ask(create(0, made, b"0")).code == 0
+            assert self._client.call(create(0, made, b"0")).code == 0
         self.session_id, self.password = self._client.session_id, self._client.password
         self._thread = threading.Thread(target=self._write, daemon=True)
 
@@ -134,8 +134,8 @@ class Writer:
 def crash_and_check(server: ServerProcess, round_: int, chance: random.Random) -> list[Writer]:
     """Kill the server under load, restart it, and check everything that the load wrote."""
     with RawClient(server.port) as client:
-        client.hello()
-        assert client.ask(create(1, b"/r%d" % round_)).code == 0
+        client.handshake()
+        assert client.call(create(1, b"/r%d" % round_)).code == 0
     writers = [Writer(server.port, b"/r%d/w%d" % (round_, number)) for number in range(_WRITERS)]
     for writer in writers:
         writer.start()
@@ -148,7 +148,7 @@ def crash_and_check(server: ServerProcess, round_: int, chance: random.Random) -
         writer.join()
     server.start()
     with RawClient(server.port) as client:
-        client.hello()
+        client.handshake()
         for number, writer in enumerate(writers):
             count = writer.check(writer.find(client))
             writer.acknowledged = writer.sent = count
@@ -162,8 +162,8 @@ def end_session(server: ServerProcess, writer: Writer) -> None:
     """Come back to a writer's session, as its client would, and close it."""
     with RawClient(server.port) as client:
         client.session_id, client.password = writer.session_id, writer.password
-        assert client.hello(_SESSION_MS).session_id == writer.session_id, "the session did not survive"
-        assert client.ask(request(1, Opcode.CLOSE_SESSION)).code == 0
+        assert client.handshake(_SESSION_MS).session_id == writer.session_id, "the session did not survive"
+        assert client.call(request(1, Opcode.CLOSE_SESSION)).code == 0
 
 
 def run_crashes(start_server: StartServer, rounds: int, seed: int) -> None:
@@ -176,7 +176,7 @@ def run_crashes(start_server: StartServer, rounds: int, seed: int) -> None:
         writers += crash_and_check(server, round_, chance)
     assert sum(writer.acknowledged for writer in writers) > rounds * 20, "hardly anything was written"
     with RawClient(server.port) as client:
-        client.hello()
+        client.handshake()
         last = writers[-2]  # its session was not closed: it expires
         ephemerals = (
             last.expect(last.acknowledged, with_ephemerals=True).names
@@ -188,7 +188,7 @@ def run_crashes(start_server: StartServer, rounds: int, seed: int) -> None:
     assert server.stop() == 0
     server.start()
     with RawClient(server.port) as client:
-        client.hello()
+        client.handshake()
         for writer in writers:
             writer.check(writer.find(client), with_ephemerals=False)
 

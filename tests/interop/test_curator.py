@@ -10,7 +10,7 @@ import pytest
 
 from tests.interop.conftest import Connect, Servers
 from tests.interop.processes import ServerProcess
-from tools.harness.servers.under_test import BRIEF_JAVA
+from tools.harness.servers.under_test import FAST_START_JAVA_OPTIONS
 
 pytestmark = pytest.mark.heavy
 
@@ -29,6 +29,6 @@ RECIPES = ["lock", "semaphore", "election", "counter", "shared count", "double b
 def test_its_recipes_work_and_its_sessions_move(servers: ServerProcess | Servers, connect: Connect) -> None:
     connect(servers).create("/curator")
     program = Path(__file__).with_name("CuratorRecipes.java")
-    command = ["java", *BRIEF_JAVA, "-Xmx256m", "-cp", ":".join(map(str, JARS)), str(program), "/curator"]
+    command = ["java", *FAST_START_JAVA_OPTIONS, "-Xmx256m", "-cp", ":".join(map(str, JARS)), str(program), "/curator"]
     done = subprocess.run([*command, *servers.hosts.split(",")], capture_output=True, text=True, timeout=300)
     assert done.stdout.splitlines() == [*RECIPES, "move"], done.stderr

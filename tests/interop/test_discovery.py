@@ -15,7 +15,7 @@ import pytest
 
 from tests.interop.test_curator import JARS
 from tests.waiting import DEADLINE_S, wait_until
-from tools.harness.servers.under_test import BRIEF_JAVA
+from tools.harness.servers.under_test import FAST_START_JAVA_OPTIONS
 from zkstore.client import Endpoint, Instance, connect_blocking
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Server
@@ -85,7 +85,15 @@ def test_prometheus_finds_an_instance_and_follows_it(address: str, tmp_path: Pat
 )
 def test_curator_reads_our_instances_and_we_read_its(address: str) -> None:
     program = Path(__file__).with_name("CuratorDiscovery.java")
-    command = ["java", *BRIEF_JAVA, "-Xmx256m", "-cp", ":".join(map(str, DISCOVERY_JARS)), str(program), address]
+    command = [
+        "java",
+        *FAST_START_JAVA_OPTIONS,
+        "-Xmx256m",
+        "-cp",
+        ":".join(map(str, DISCOVERY_JARS)),
+        str(program),
+        address,
+    ]
     options: dict[str, Any] = {"endpoints": {"ssl": 443}, "metadata": {"zone": "a"}}
     with (
         connect_blocking(address) as client,

@@ -79,10 +79,10 @@ def test_a_server_on_a_full_disk_can_be_stopped_and_started(
     client.stop()
     server.start()
     reader = server.port
-    from tools.harness.raw_client import RawClient, greeting
+    from tools.harness.raw_client import RawClient, connect_request
 
     with RawClient(reader) as refused:
-        refused.send(greeting())
+        refused.send(connect_request())
         refused.receive_frame()  # a session is a write: it is refused until there is space
     ballast.unlink()
     again = connect(server)

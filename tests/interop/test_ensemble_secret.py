@@ -104,7 +104,7 @@ class Mixed:
         self._directory = directory
         ports = free_ports(6)
         self._lines = [f"server.{n}=127.0.0.1:{ports[n - 1]}:{ports[n + 2]}" for n in IDS]
-        old = old_releases.importing(released)
+        old = old_releases.environment_for(released)
         self.servers = {
             n: ServerProcess(
                 directory / str(n), "--my-id", str(n), str(self._file(n)), environment=old if n == 3 else None

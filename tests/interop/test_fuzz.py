@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from tests.interop.processes import ServerProcess
 from tests.trials import trials
-from tools.harness.raw_client import RawClient, Reply, frame, greeting, request
+from tools.harness.raw_client import RawClient, Reply, connect_request, frame, request
 from zkstore.model.acl import OPEN_ACL
 from zkstore.protocol import jute
 from zkstore.protocol.multi import MultiRequest, Op
@@ -98,7 +98,7 @@ REQUESTS = st.lists(
 
 def check_that_others_are_served(server: ServerProcess) -> None:
     with RawClient(server.port) as other:
-        assert other.hello(timeout_ms=3000).session_id
+        assert other.handshake(timeout_ms=3000).session_id
         assert other.ping().code == 0
 
 
@@ -106,7 +106,7 @@ def check_every_request_is_answered(server: ServerProcess, requests: list[tuple[
     """Check that replies come in order with the right xids. If the connection ends, those in flight are lost."""
     is_ended = any(opcode in ENDING for _, opcode, _ in requests)
     with RawClient(server.port) as client:
-        client.hello(timeout_ms=3000)
+        client.handshake(timeout_ms=3000)
         client.send(b"".join(request(xid, opcode, body) for xid, opcode, body in requests))
         client.send(request(XID_PING, Opcode.PING))
         for xid, opcode, _ in requests:
@@ -146,7 +146,7 @@ ANY_BYTES = st.one_of(
 )
 GREETINGS = st.one_of(
     st.just(b""),
-    st.builds(greeting, timeout_ms=INTS, session_id=LONGS, password=st.binary(max_size=20), last_zxid=LONGS),
+    st.builds(connect_request, timeout_ms=INTS, session_id=LONGS, password=st.binary(max_size=20), last_zxid=LONGS),
 )
 quick = settings(max_examples=trials(60), suppress_health_check=[HealthCheck.function_scoped_fixture])
 long = settings(max_examples=5_000, suppress_health_check=[HealthCheck.function_scoped_fixture])

@@ -42,11 +42,11 @@ def withstand(
 
     def write() -> None:
         for number in itertools.takewhile(lambda _: not is_over.wait(0.05), itertools.count()):
-            codes.update(neighbour.ask(each).code for each in greed.small_writes(number))
+            codes.update(neighbour.call(each).code for each in greed.small_writes(number))
 
     with RawClient(server.port) as neighbour, ThreadPoolExecutor() as pool:
-        neighbour.hello(DEADLINE_MS)
-        neighbour.ask(create(1, b"/neighbour"))
+        neighbour.handshake(DEADLINE_MS)
+        neighbour.call(create(1, b"/neighbour"))
         jobs = [pool.submit(measure), pool.submit(write)]
         try:
             with greed.Greed(server.port, connections, tls) as greedy:
@@ -55,8 +55,8 @@ def withstand(
                 before = codes.total()
                 wait_until(lambda: codes.total() > before + 6 or jobs[1].done())
                 if greed.reconnecting not in loads:  # That one uses up what new sessions may store for good.
-                    assert greedy.client().ask(create(1, b"/late", bytes(1_000))).code == 0
-                assert greedy.client().ask(create(1, b"/lock", bytes(1_000), CreateMode.EPHEMERAL)).code == 0
+                    assert greedy.client().call(create(1, b"/late", bytes(1_000))).code == 0
+                assert greedy.client().call(create(1, b"/lock", bytes(1_000), CreateMode.EPHEMERAL)).code == 0
         finally:
             is_over.set()
         for job in jobs:

@@ -72,14 +72,14 @@ def assert_hidden(hosts: str, port: int, then: int, directory: Path) -> None:
     for text in (shell.stderr, backup.stderr):
         assert LEAKED not in text and "secret-name" not in text and "Traceback" not in text
     with RawClient(port) as client:
-        client.hello()
+        client.handshake()
         replies = []
         for xid, after in enumerate((None, b"/", b"/closed", b"/parent", b"/parent/secret-name", b"/zookeeper"), 1):
-            reply = client.ask(request(xid, HISTORY, HistoryRequest(Kind.SLICE, then, after=after).encode()))
+            reply = client.call(request(xid, HISTORY, HistoryRequest(Kind.SLICE, then, after=after).encode()))
             replies.append((reply.code, reply.body))
         assert set(replies) == {(NoAuthError.code, msgpack.packb("/"))}
         for xid, after_zxid in ((9, 0), (10, then)):  # a restored server knows nothing of what came before the backup
-            reply = client.ask(request(xid, HISTORY, HistoryRequest(Kind.EVENTS, after_zxid).encode()))
+            reply = client.call(request(xid, HISTORY, HistoryRequest(Kind.EVENTS, after_zxid).encode()))
             assert reply.code == 0 or after_zxid == 0
             assert b"secret-name" not in reply.body and b"/gone" not in reply.body
 
@@ -139,8 +139,8 @@ def test_every_server_of_an_ensemble_hides_it(ensemble: Ensemble, connect: Conne
     hide(kazoo)
     for server in ensemble.servers.values():
         with RawClient(server.port) as client:
-            client.hello()
-            client.ask(request(1, Opcode.SYNC, PathRequest(b"/").encode()))
+            client.handshake()
+            client.call(request(1, Opcode.SYNC, PathRequest(b"/").encode()))
         assert_hidden(server.hosts, server.port, then, tmp_path)
 
 
@@ -152,14 +152,14 @@ def test_where_no_acls_are_checked_passwords_and_the_log_are_still_for_super_alo
     then = leak(kazoo)
     hide(kazoo)
     with RawClient(server.port) as client:
-        client.hello()
+        client.handshake()
         for xid, after in enumerate((0, then), 1):
-            reply = client.ask(request(xid, HISTORY, HistoryRequest(Kind.SEGMENTS, after).encode()))
+            reply = client.call(request(xid, HISTORY, HistoryRequest(Kind.SEGMENTS, after).encode()))
             assert (reply.code, reply.body) == (NoAuthError.code, msgpack.packb("/"))
-        found = client.ask(request(3, HISTORY, HistoryRequest(Kind.SLICE).encode()))
+        found = client.call(request(3, HISTORY, HistoryRequest(Kind.SLICE).encode()))
         assert found.code == 0
         assert client.password not in found.body
-        gone = client.ask(request(4, HISTORY, HistoryRequest(Kind.GET, then, b"/gone").encode()))
+        gone = client.call(request(4, HISTORY, HistoryRequest(Kind.GET, then, b"/gone").encode()))
         assert gone.code == NoNodeError.code
     file = tmp_path / "now.zkb"
     refused = run_zkstore("backup", "--history", server.hosts, str(file))

@@ -76,14 +76,14 @@ def ensemble(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ensemble]:
     try:
         made.start()
         with RawClient(made.servers[made.leader()].port) as client:
-            client.hello(DEADLINE_MS)
+            client.handshake(DEADLINE_MS)
             above = [DEEP_PATH[:end] for end in range(len("/deep"), len(DEEP_PATH) + 1, 2)]
             paths = ["/f", "/value", *above, f"{DEEP_PATH}/needle"]
             client.send(b"".join(create(1, path.encode()) for path in paths))
             assert {reply and reply.code for reply in (client.reply() for _ in paths)} == {0}
         for server in made.servers.values():
             with RawClient(server.port) as client:  # A new session is written after all of these.
-                client.hello(DEADLINE_MS)
+                client.handshake(DEADLINE_MS)
         yield made
     finally:
         for server in made.servers.values():
@@ -96,9 +96,9 @@ def bystanders(ensemble: Ensemble) -> Iterator[list[RawClient]]:
     bystanders = [RawClient(server.port) for server in ensemble.servers.values()]
     try:
         for bystander in bystanders:
-            bystander.hello(2 * DEADLINE_MS)
+            bystander.handshake(2 * DEADLINE_MS)
         yield bystanders
-        codes = [bystander.ask(set_data(1, b"/nowhere", b"")).code for bystander in bystanders]
+        codes = [bystander.call(set_data(1, b"/nowhere", b"")).code for bystander in bystanders]
         assert codes == [NoNodeError.code] * 3  # The leader has decided that.
     finally:
         for bystander in bystanders:
@@ -140,19 +140,19 @@ def test_the_longest_user_writes_through_a_follower(follower: ServerProcess) -> 
 
 def test_pipelined_writes_with_all_the_identities_there_may_be_keep_the_link(follower: ServerProcess) -> None:
     with RawClient(follower.port) as client:
-        client.hello(DEADLINE_MS)
+        client.handshake(DEADLINE_MS)
         for number in range(IDENTITIES_MAX - 1):
             packet = AuthPacket(0, "digest", b"%d%b:p" % (number, b"u" * 4_000))
-            assert client.ask(request(XID_AUTH, Opcode.AUTH, packet.encode())).code == 0
+            assert client.call(request(XID_AUTH, Opcode.AUTH, packet.encode())).code == 0
         client.send(set_data(1, b"/value", b"") * 200)
         assert {reply and reply.code for reply in (client.reply() for _ in range(200))} == {0}
 
 
 def test_a_scheme_of_a_megabyte_makes_one_short_line_in_the_log(follower: ServerProcess) -> None:
     with RawClient(follower.port) as client:
-        client.hello(DEADLINE_MS)
+        client.handshake(DEADLINE_MS)
         packet = AuthPacket(0, "\x01" * 1_000_000, b"")
-        assert client.ask(request(XID_AUTH, Opcode.AUTH, packet.encode())).code == -115
+        assert client.call(request(XID_AUTH, Opcode.AUTH, packet.encode())).code == -115
         (line,) = wait_until(lambda: follower.logged(client.name, "authentication by scheme"))
     assert len(line) < 400
     assert line.endswith("failed")

@@ -95,9 +95,9 @@ def test_kazoo_works_meanwhile_and_history_does_not_change(server: ServerProcess
 def test_without_the_setting_the_request_is_unknown_and_the_client_says_what_to_set(start_server: StartServer) -> None:
     server = start_server("--tick-ms", "500")
     with RawClient(server.port) as client:
-        client.hello()
-        assert client.ask(request(1, HISTORY, HistoryRequest(Kind.FACTS).encode())).code == UnimplementedError.code
-        assert client.ask(create(2, b"/a")).code == 0
+        client.handshake()
+        assert client.call(request(1, HISTORY, HistoryRequest(Kind.FACTS).encode())).code == UnimplementedError.code
+        assert client.call(create(2, b"/a")).code == 0
     with pytest.raises(HistoryError, match="--history-enabled"):
         asked(server, lambda client: client.history.facts())
     shell = run_zkstore("shell", "-server", server.hosts, "get", "--at", "1", "/a")
@@ -111,7 +111,7 @@ def test_without_the_setting_the_request_is_unknown_and_the_client_says_what_to_
 
 def test_requests_of_one_connection_are_answered_in_their_order(server: ServerProcess) -> None:
     with RawClient(server.port) as client:
-        client.hello()
+        client.handshake()
         frames = []
         for number in range(0, 60, 3):
             frames.append(create(number + 1, b"/n%d" % number))
@@ -122,9 +122,9 @@ def test_requests_of_one_connection_are_answered_in_their_order(server: ServerPr
         assert [(reply.xid, reply.code) for reply in replies if reply is not None] == [
             (number, 0) for number in range(1, 61)
         ]
-        assert client.ask(request(61, HISTORY, b"\0\0")).code == -5
-        assert client.ask(request(62, HISTORY, HistoryRequest(99).encode())).code == -8
-        assert client.ask(request(63, HISTORY, HistoryRequest(Kind.GET, path=None).encode())).code == 0
+        assert client.call(request(61, HISTORY, b"\0\0")).code == -5
+        assert client.call(request(62, HISTORY, HistoryRequest(99).encode())).code == -8
+        assert client.call(request(63, HISTORY, HistoryRequest(Kind.GET, path=None).encode())).code == 0
 
 
 def test_points_in_time_outside_the_history_are_refused_clearly(server: ServerProcess, connect: Connect) -> None:

@@ -63,7 +63,7 @@ def attach() -> Iterator[Attach]:
         clients.append(client)
         if session is not None:
             client.session_id, client.password = session.session_id, session.password
-        client.hello(timeout_ms)
+        client.handshake(timeout_ms)
         return client
 
     yield make
@@ -85,20 +85,20 @@ def test_a_session_stays_local_until_it_owns_something(make_ensemble: Callable[.
         assert all(stats(other)[0] == 0 for other in others)
         assert b"Local Session Sets (1)/(1):" in server.ask(b"dump")
 
-        assert client.ask(create(1, path)).code == 0
-        assert client.ask(set_data(2, path, b"x")).code == 0
+        assert client.call(create(1, path)).code == 0
+        assert client.call(set_data(2, path, b"x")).code == 0
         assert [attach(other, client).session_id for other in others] == [0, 0]
         client = attach(server, client)
         assert client.session_id >> 56 == number
 
-        assert client.ask(create(3, path + b"/e", flags=EPHEMERAL)).code == 0
+        assert client.call(create(3, path + b"/e", flags=EPHEMERAL)).code == 0
         assert stats(server) == (0, known + 1)
         moved = attach(others[0], client)
         assert moved.session_id == client.session_id
-        assert moved.ask(request(4, Opcode.CLOSE_SESSION)).code == 0
+        assert moved.call(request(4, Opcode.CLOSE_SESSION)).code == 0
         reader = attach(others[0])
         assert reader.get(path + b"/e") is None
-        assert reader.ask(request(1, Opcode.CLOSE_SESSION)).code == 0
+        assert reader.call(request(1, Opcode.CLOSE_SESSION)).code == 0
 
 
 @pytest.mark.heavy
@@ -106,10 +106,10 @@ def test_without_upgrading_ephemerals_are_refused(make_ensemble: Callable[..., E
     ensemble = make_ensemble(*LOCAL)
     for number, path in ((ensemble.followers()[0], b"/of-follower"), (ensemble.leader(), b"/of-leader")):
         client = attach(ensemble.servers[number])
-        assert client.ask(create(1, path, flags=EPHEMERAL)).code == EphemeralOnLocalSessionError.code
-        assert client.ask(create(2, path)).code == 0
+        assert client.call(create(1, path, flags=EPHEMERAL)).code == EphemeralOnLocalSessionError.code
+        assert client.call(create(2, path)).code == 0
         before = zxid(ensemble.servers[number])
-        assert client.ask(request(3, Opcode.CLOSE_SESSION)).code == 0
+        assert client.call(request(3, Opcode.CLOSE_SESSION)).code == 0
         assert client.is_closed_by_server()
         assert zxid(ensemble.servers[number]) == before
         assert stats(ensemble.servers[number]) == (0, 0)
@@ -162,7 +162,7 @@ def test_a_standalone_server_has_none_and_says_so(tmp_path: Path, attach: Attach
         server.start()
         client = attach(server)
         assert stats(server) == (0, 1)
-        assert client.ask(create(1, b"/e", flags=EPHEMERAL)).code == 0
+        assert client.call(create(1, b"/e", flags=EPHEMERAL)).code == 0
         assert "a standalone server has no local sessions" in server.log_text()
     finally:
         server.close()

@@ -60,7 +60,7 @@ def serving(group: Path, data_dir: Path, log: Path) -> Iterator[RawClient]:
             ready = server.stdout.readline()
             assert ready, log.read_text()
             with RawClient(int(ready.split(" at ")[1].split(",")[0].rpartition(":")[2])) as client:
-                client.hello(30_000)
+                client.handshake(30_000)
                 yield client
             assert server.poll() is None
         finally:
@@ -88,5 +88,5 @@ def test_at_the_limit_it_refuses_growth_lives_and_starts_again(group: Path, disk
     with serving(group, disk_path / "data", log) as client:
         assert client.children(b"/") == {b"zookeeper", *created}
         for name in created[::2]:
-            assert client.ask(request(1, Opcode.DELETE, DeleteRequest(b"/" + name, -1).encode())).code == 0
-        wait_until(lambda: client.ask(create(1, b"/again", _DATA)).code == 0)
+            assert client.call(request(1, Opcode.DELETE, DeleteRequest(b"/" + name, -1).encode())).code == 0
+        wait_until(lambda: client.call(create(1, b"/again", _DATA)).code == 0)

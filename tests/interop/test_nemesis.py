@@ -23,7 +23,7 @@ def run_and_check(case: NemesisCase, tmp_path: Path) -> None:
     assert sum(outcome.struck.values()) > 2
     assert outcome.txns > 100
     assert outcome.verdict is not None
-    assert set(outcome.verdict.never()) <= {"bounds", "past"}  # Only the simulator's clients read history.
+    assert set(outcome.verdict.unchecked_rules()) <= {"bounds", "past"}  # Only the simulator's clients read history.
 
 
 def test_three_servers_keep_every_promise_while_processes_clocks_and_members_change(tmp_path: Path) -> None:

@@ -24,8 +24,8 @@ def path(lasting_server: ServerProcess, root: str) -> bytes:
     """A znode whose data counts its versions."""
     made = f"{root}/v".encode()
     with RawClient(lasting_server.port) as client:
-        client.hello()
-        assert client.ask(create(1, made, b"0")).code == 0
+        client.handshake()
+        assert client.call(create(1, made, b"0")).code == 0
     return made
 
 
@@ -35,7 +35,7 @@ def changes(lasting_server: ServerProcess, path: bytes) -> Iterator[threading.Th
 
     def change() -> None:
         with RawClient(lasting_server.port) as other:
-            other.hello()
+            other.handshake()
             for first in range(1, _CHANGES, 3):
                 other.send(b"".join(set_data(number, path, b"%d" % number) for number in range(first, first + 3)))
                 for _ in range(3):
@@ -50,7 +50,7 @@ def test_a_watch_event_comes_before_the_reply_that_shows_the_change(
     lasting_server: ServerProcess, path: bytes, changes: threading.Thread
 ) -> None:
     with RawClient(lasting_server.port) as client:
-        client.hello()
+        client.handshake()
         changes.start()
         seen, told, watched = 0, True, -1
         while seen < _CHANGES:
@@ -74,7 +74,7 @@ def test_a_watching_writer_gets_the_event_before_the_reply_to_its_write(
     lasting_server: ServerProcess, path: bytes
 ) -> None:
     with RawClient(lasting_server.port) as client:
-        client.hello()
+        client.handshake()
         for number in range(1, 100):
             client.send(get_data(1, path, watch=True) + set_data(2, path, b"%d" % number) + get_data(3, path))
             assert [reply.xid for _ in range(4) if (reply := client.reply())] == [1, XID_NOTIFICATION, 2, 3]

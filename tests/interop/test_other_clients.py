@@ -114,8 +114,8 @@ def test_the_c_client_keeps_session_ephemerals_and_watches_over_a_restart(
     assert client.session_id == session_id
     assert client.get(path)[2].ephemeralOwner == session_id
     with RawClient(server.port) as other:
-        other.hello()
-        other.ask(set_data(1, b"/", b"new"))
+        other.handshake()
+        other.call(set_data(1, b"/", b"new"))
     assert client.next_event() == Event(EventType.NODE_DATA_CHANGED, 3, b"/")
 
 

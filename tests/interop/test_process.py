@@ -74,9 +74,9 @@ def test_a_signal_shuts_it_down_and_the_next_start_is_from_the_checkpoint(
 ) -> None:
     server = start_server()
     with RawClient(server.port) as client:
-        client.hello()
+        client.handshake()
         for xid in range(50):
-            assert client.ask(create(xid, b"/n%d" % xid)).code == 0
+            assert client.call(create(xid, b"/n%d" % xid)).code == 0
         server.send(number)
         assert client.is_closed_by_server()
     assert server.wait() == 0
@@ -84,7 +84,7 @@ def test_a_signal_shuts_it_down_and_the_next_start_is_from_the_checkpoint(
     server.start()
     assert server.logged("recovered 5", "and 0 txns of the log")
     with RawClient(server.port) as client:
-        client.hello()
+        client.handshake()
         assert client.get(b"/n49") == b""
 
 
@@ -92,8 +92,8 @@ def test_a_shutdown_replies_to_the_requests_already_read(start_server: StartServ
     server = start_server()
     acknowledged = 0
     with RawClient(server.port) as client:
-        client.hello()
-        client.ask(create(0, b"/n"))
+        client.handshake()
+        client.call(create(0, b"/n"))
         client.send(b"".join(set_data(xid, b"/n", b"%d" % xid) for xid in range(1, 2001)))
         stopping = threading.Timer(0.02, server.send, [signal.SIGTERM])
         stopping.start()
@@ -103,15 +103,15 @@ def test_a_shutdown_replies_to_the_requests_already_read(start_server: StartServ
     assert server.wait() == 0
     server.start()
     with RawClient(server.port) as client:
-        client.hello()
+        client.handshake()
         assert client.get(b"/n") == b"%d" % acknowledged
 
 
 def test_it_stops_while_a_client_floods_it(start_server: StartServer) -> None:
     server = start_server("--outstanding-requests-max", "100")
     with RawClient(server.port) as client:
-        client.hello()
-        client.ask(create(0, b"/n"))
+        client.handshake()
+        client.call(create(0, b"/n"))
         flood = b"".join(set_data(xid, b"/n", bytes(100)) for xid in range(1, 20_001))
 
         def pour() -> None:
@@ -141,7 +141,7 @@ def test_it_dumps_its_threads_and_goes_on(start_server: StartServer) -> None:
     server.send(signal.SIGQUIT)
     wait_until(lambda: server.logged("MainThread:", "in serve"))
     with RawClient(server.port) as client:
-        client.hello()
+        client.handshake()
 
 
 def test_a_second_server_on_the_same_data_is_refused(start_server: StartServer) -> None:
@@ -152,7 +152,7 @@ def test_a_second_server_on_the_same_data_is_refused(start_server: StartServer) 
     [line] = second.stderr.splitlines()
     assert f"in use by pid {server.pid}" in json.loads(line)["message"]
     with RawClient(server.port) as client:
-        client.hello()
+        client.handshake()
         assert client.ping().code == 0
 
 
@@ -375,11 +375,11 @@ def test_a_reload_requested_during_the_start_is_carried_out(tmp_path: Path) -> N
 def test_a_stop_that_takes_too_long_is_left_to_the_next_start(start_server: StartServer) -> None:
     server = start_server(environment={"ZKSTORE_FAILPOINTS": "service.before_note=delay(600000)@1"})
     with RawClient(server.port) as client:
-        client.hello()
-        assert client.ask(create(1, b"/kept")).code == 0
+        client.handshake()
+        assert client.call(create(1, b"/kept")).code == 0
     assert server.stop() == 0
     assert server.logged("the shutdown did not finish within 4.5 s")
     server.start()
     with RawClient(server.port) as client:
-        client.hello()
+        client.handshake()
         assert client.get(b"/kept") == b""

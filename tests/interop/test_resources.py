@@ -14,7 +14,7 @@ from kazoo.exceptions import KazooException
 from tests.interop.conftest import Connect, StartServer
 from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_S
-from tools.harness.raw_client import RawClient, create, greeting
+from tools.harness.raw_client import RawClient, connect_request, create
 from zkstore.common.failpoints import VARIABLE
 
 pytestmark = [pytest.mark.interop, pytest.mark.thorough]
@@ -31,7 +31,7 @@ def test_without_memory_it_stops_with_a_clear_message_and_keeps_what_it_acknowle
     server = start_server("--tick-ms", "500", "--memory-bytes-max", "64G")
     most = _address_space_bytes(server) + _ROOM_BYTES
     with RawClient(server.port) as client:
-        client.hello(10_000)
+        client.handshake(10_000)
         resource.prlimit(server.pid, resource.RLIMIT_AS, (most, most))
         acknowledged = 0
         while True:
@@ -50,7 +50,7 @@ def test_without_memory_it_stops_with_a_clear_message_and_keeps_what_it_acknowle
     assert server.logged("no memory is left")
     server.start()
     with RawClient(server.port) as client:
-        client.hello()
+        client.handshake()
         found = client.children(b"/")
     assert {b"n%d" % number for number in range(acknowledged)} <= set(found)
 
@@ -85,7 +85,7 @@ def test_without_descriptors_it_says_so_once_and_goes_on(start_server: StartServ
     def join() -> None:
         client = RawClient(server.port)
         clients.append(client)
-        client.send(greeting())
+        client.send(connect_request())
         client.receive_frame()
 
     threads = [threading.Thread(target=join) for _ in range(4)]

@@ -59,8 +59,8 @@ def test_ephemerals_of_a_client_that_never_comes_back_go_after_the_restart(
     server: ServerProcess, connect: Connect
 ) -> None:
     with RawClient(server.port) as client:
-        client.hello(timeout_ms=3000)
-        client.ask(create(1, b"/e", flags=1))
+        client.handshake(timeout_ms=3000)
+        client.call(create(1, b"/e", flags=1))
         session = f"{client.session_id:#x}".encode()
         server.kill()
     server.start()
@@ -116,7 +116,7 @@ def test_acls_hold_after_a_restart(server: ServerProcess, connect: Connect) -> N
     server.start()
     assert owner.retry(owner.get_acls, "/mine") == before
     with RawClient(server.port) as stranger:
-        stranger.hello()
+        stranger.handshake()
         assert stranger.get(b"/mine") is None
 
 
@@ -127,7 +127,7 @@ def test_an_expired_session_is_reported_and_a_new_one_begins(server: ServerProce
     states = watch_states(client)
     with RawClient(server.port) as thief:
         thief.session_id, thief.password = session
-        thief.hello()
+        thief.handshake()
         thief.send(bytes.fromhex("00000008 00000001 fffffff5"))  # closeSession
         assert thief.is_closed_by_server()
     wait_until(lambda: states[-1:] == [KazooState.CONNECTED])
@@ -140,34 +140,34 @@ def test_a_silent_session_expires_and_its_return_is_refused(server: ServerProces
     other = connect(server)
     gone: queue.Queue[object] = queue.Queue()
     with RawClient(server.port) as client:
-        assert client.hello(timeout_ms=2000).timeout_ms == 2000
-        client.ask(create(1, b"/e", flags=1))
+        assert client.handshake(timeout_ms=2000).timeout_ms == 2000
+        client.call(create(1, b"/e", flags=1))
         assert other.exists("/e", watch=gone.put)
         assert client.is_closed_by_server()
         session_id, password = client.session_id, client.password
     gone.get(timeout=DEADLINE_S)
     with RawClient(server.port) as client:
         client.session_id, client.password = session_id, password
-        response = client.hello()
+        response = client.handshake()
         assert (response.timeout_ms, response.session_id, response.password) == (0, 0, bytes(16))
         assert client.is_closed_by_server()
 
 
 def test_a_reconnect_takes_the_session_from_the_older_connection(server: ServerProcess) -> None:
     with RawClient(server.port) as old, RawClient(server.port) as new:
-        old.hello()
-        old.ask(create(1, b"/e", flags=1))
+        old.handshake()
+        old.call(create(1, b"/e", flags=1))
         new.session_id, new.password = old.session_id, old.password
-        assert new.hello().session_id == old.session_id
+        assert new.handshake().session_id == old.session_id
         assert old.is_closed_by_server()
         assert new.get(b"/e") == b""
 
 
 def test_a_client_that_has_seen_a_later_zxid_is_disconnected_without_a_reply(server: ServerProcess) -> None:
-    from tools.harness.raw_client import greeting
+    from tools.harness.raw_client import connect_request
 
     with RawClient(server.port) as client:
-        client.send(greeting(last_zxid=1 << 40))
+        client.send(connect_request(last_zxid=1 << 40))
         assert client.receive_frame() is None
     assert server.logged("has seen zxid 0x10000000000")
 

@@ -22,7 +22,7 @@ from tests.interop.conftest import StartServer
 from tests.interop.processes import ENVIRONMENT, ServerProcess, run_zkstore
 from tests.interop.shells import zkcli
 from tests.waiting import DEADLINE_S, wait_until
-from tools.harness.servers.under_test import BRIEF_JAVA
+from tools.harness.servers.under_test import FAST_START_JAVA_OPTIONS
 
 pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 
@@ -135,7 +135,16 @@ def test_zkcli_connects(secure: SecureServer, authority: Authority) -> None:
         f"-Dzookeeper.ssl.trustStore.location={authority.ca_file}",
     ]
     said = subprocess.run(
-        ["java", *BRIEF_JAVA, "-cp", _JARS, *flags, "org.apache.zookeeper.ZooKeeperMain", "-server", secure.hosts],
+        [
+            "java",
+            *FAST_START_JAVA_OPTIONS,
+            "-cp",
+            _JARS,
+            *flags,
+            "org.apache.zookeeper.ZooKeeperMain",
+            "-server",
+            secure.hosts,
+        ],
         input="create /a hello\nget /a\nwhoami\nquit\n",
         env=ENVIRONMENT,
         capture_output=True,

@@ -36,14 +36,14 @@ def test_watches_that_are_set_again_reveal_nothing_until_a_reader_logs_in(
         watches = SetWatches(zxid, (path,), (), (path,))
         body = watches.encode() if opcode == Opcode.SET_WATCHES else SetWatches2(*watches, (path,), (path,)).encode()
         with RawClient(lasting_server.port) as client:
-            client.hello()
-            response = client.ask(request(XID_SET_WATCHES, opcode, body))
+            client.handshake()
+            response = client.call(request(XID_SET_WATCHES, opcode, body))
             assert (response.xid, response.code) == (XID_SET_WATCHES, 0)
-            assert client.ask(check).code == 0
-            assert NumberResponse.decode(Reader(client.ask(count).body)).number == 1
+            assert client.call(check).code == 0
+            assert NumberResponse.decode(Reader(client.call(count).body)).number == 1
 
             log_in = request(XID_AUTH, Opcode.AUTH, AuthPacket(0, "digest", b"me:mine").encode())
-            assert client.ask(log_in + count).xid == XID_AUTH
+            assert client.call(log_in + count).xid == XID_AUTH
             told = []
             while (reply := client.reply()) is not None and reply.xid == XID_NOTIFICATION:
                 told.append(WatcherEvent.decode(Reader(reply.body)).type)

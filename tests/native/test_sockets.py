@@ -15,7 +15,7 @@ import pytest
 
 from tests.net.conftest import World
 from tests.trials import trials
-from tools.harness.raw_client import create, get_data, greeting, set_data
+from tools.harness.raw_client import connect_request, create, get_data, set_data
 from zkstore import limits, native
 from zkstore.net.clients.client_socket import ClientSocket, PortSettings
 
@@ -36,7 +36,7 @@ def port_with(count: int) -> Iterator[tuple[World, list[socket.socket], list[Cli
             ours.setblocking(False)
             theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4_096)
             world.port.adopt(theirs, ("10.0.0.1", number), ())
-            ours.send(greeting(timeout_ms=20_000))
+            ours.send(connect_request(timeout_ms=20_000))
             world.turn()
             ours.recv(100)
         yield world, clients, list(world.port.clients.values())

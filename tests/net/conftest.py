@@ -13,7 +13,7 @@ import pytest
 from trio.testing import MockClock
 
 from tests.net.peers.ensemble import Ensemble, Server, ensemble_of
-from tools.harness.raw_client import Reply, create, greeting
+from tools.harness.raw_client import Reply, connect_request, create
 from zkstore.model.tree import Tree
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.clients.client_socket import PortSettings
@@ -119,7 +119,7 @@ class World:
     def join(self, **options: Any) -> Caller:
         """Connect a client and open a session."""
         caller = self.call(**options)
-        caller.say(greeting(timeout_ms=20_000))
+        caller.say(connect_request(timeout_ms=20_000))
         [welcome] = caller.frames()
         caller.session_id = struct.unpack_from(">q", welcome, 8)[0]
         return caller

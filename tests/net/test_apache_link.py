@@ -42,8 +42,8 @@ async def serve_leader(epoch: int, stream: trio.abc.Stream) -> None:
     leader = Leader(ensemble)
     with suppress(trio.BrokenResourceError):
         async for data in stream:
-            leader.hear(bytes(data))
-            await stream.send_all(leader.say())
+            leader.receive(bytes(data))
+            await stream.send_all(leader.take_output())
 
 
 async def hang_up(stream: trio.abc.Stream) -> None:

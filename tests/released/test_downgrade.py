@@ -49,7 +49,7 @@ class Servers:
         with (self._home / f"log{number}").open("ab") as log:
             self._running[number] = subprocess.Popen(
                 [sys.executable, "-m", "zkstore", "serve", *places],
-                env=old_releases.importing(self._codes[release]),
+                env=old_releases.environment_for(self._codes[release]),
                 stdout=log,
                 stderr=log,
             )

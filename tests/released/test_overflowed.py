@@ -65,6 +65,8 @@ def test_the_first_release_says_that_a_newer_one_is_needed(home: Path, way: str)
         pytest.skip(str(error))
     command = EVERY_WAY[way].format(kept=OVERFLOWED, home=home).split() or ["serve", "--client-port", "0", "--data-dir"]
     run = [sys.executable, "-m", "zkstore", *command, str(home / way)]
-    found = subprocess.run(run, env=old_releases.importing(code), cwd=home, capture_output=True, text=True, check=False)
+    found = subprocess.run(
+        run, env=old_releases.environment_for(code), cwd=home, capture_output=True, text=True, check=False
+    )
     assert found.returncode == 1
     assert "this zkstore reads" in found.stderr or "written by a newer zkstore" in found.stderr, found.stderr

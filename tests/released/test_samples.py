@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from tests.storage.backup.held import check_znodes
+from tests.storage.backup.trees import check_znodes
 from tools.harness import old_releases
-from tools.harness.sample_tree import as_json, everything
+from tools.harness.sample_tree import as_json, read_tree
 from tools.release.samples import SUPER_DIGEST
 from zkstore.cli.main import main as zkstore
 from zkstore.model.paths import CONFIG
@@ -43,7 +43,7 @@ def test_a_server_serves_the_sample(tmp_path: Path, release: Path, name: str) ->
     data, seen = unpacked(release, name, tmp_path)
     with Server(data, super_digest=SUPER_DIGEST) as server:
         assert sorted(server.sessions) == sorted(seen["sessions"])
-        assert {path: as_json(znode) for path, znode in everything(server.address).items()} == seen["znodes"]
+        assert {path: as_json(znode) for path, znode in read_tree(server.address).items()} == seen["znodes"]
 
 
 @pytest.mark.heavy
@@ -51,7 +51,7 @@ def test_a_server_serves_the_sample(tmp_path: Path, release: Path, name: str) ->
 def test_three_servers_serve_the_sample(tmp_path: Path, release: Path) -> None:
     data, seen = unpacked(release, "ensemble", tmp_path)
     with Ensemble(3, data, super_digest=SUPER_DIGEST) as ensemble:
-        served = {path: as_json(znode) for path, znode in everything(ensemble.leader().address).items()}
+        served = {path: as_json(znode) for path, znode in read_tree(ensemble.leader().address).items()}
     config = CONFIG.decode()  # This znode lists the ports of the current servers.
     assert served.pop(config)
     assert served == {path: znode for path, znode in seen["znodes"].items() if path != config}

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tools.crash.nemesis.rolling_upgrade import Upgraded, upgrade
+from tools.crash.nemesis.rolling_upgrade import UpgradeResult, upgrade
 from tools.harness import old_releases
 from zkstore.version import VERSION
 
@@ -24,7 +24,7 @@ SLACK = 20
 """The factor by which writes may stall for longer in the long run, on a machine that keeps clients waiting."""
 
 
-def check(root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]]) -> Upgraded:
+def check(root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]]) -> UpgradeResult:
     """In each round, replace all three servers with those of the other release. No client may see an anomaly."""
     upgraded = upgrade(root, code, seed, rounds, print)
     outcome, servers = upgraded

@@ -15,7 +15,7 @@ import trio
 from pytest_trio import trio_fixture
 
 from tests.waiting import DEADLINE_S, until
-from tools.harness.raw_client import Reply, create, get_data, greeting, request
+from tools.harness.raw_client import Reply, connect_request, create, get_data, request
 from zkstore.errors import ConfigError, DiskFullError, StorageError
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import DeleteRequest
@@ -85,7 +85,7 @@ async def join() -> AsyncIterator[Join]:
     async def join(server: Service, timeout_ms: int = 10_000) -> Client:
         client = Client(await trio.open_tcp_stream(*server.address))
         clients.append(client)
-        await client.say(greeting(timeout_ms))
+        await client.say(connect_request(timeout_ms))
         await client.frame()
         return client
 
@@ -104,10 +104,10 @@ async def test_writes_survive_a_clean_shutdown(config: Config, join: Join) -> No
     async with running(config) as server:
         client = await join(server)
         assert (await client.ask(create(1, b"/a", b"data"))).code == 0
-    assert server.clean_note is not None
-    assert server.clean_note.zxid == 2
+    assert server.shutdown_marker is not None
+    assert server.shutdown_marker.zxid == 2
     async with running(config) as again:
-        assert again.replica.tree.digest == server.clean_note.digest
+        assert again.replica.tree.digest == server.shutdown_marker.digest
         client = await join(again)
         reply = await client.ask(get_data(1, b"/a"))
         assert reply.body[4:8] == b"data"
@@ -166,7 +166,7 @@ async def test_a_disk_that_cannot_be_trusted_ends_the_server(
             with pytest.raises(EOFError):
                 await join(server)
     assert caught.group_contains(StorageError, match="on fire")
-    assert server.clean_note is None
+    assert server.shutdown_marker is None
 
 
 async def test_a_standalone_server_with_ensemble_data_and_a_full_disk_refuses_writes_and_serves_reads(

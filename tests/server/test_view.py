@@ -13,7 +13,7 @@ import pytest
 
 from tests.model.test_quotas import TreeBuilder
 from tests.replica.ensemble import Ensemble
-from tools.harness.raw_client import RawClient, create, get_data, greeting
+from tools.harness.raw_client import RawClient, connect_request, create, get_data
 from zkstore import limits
 from zkstore.common.summary import Summary
 from zkstore.net.clients.client_port import ClientPort
@@ -70,7 +70,7 @@ class World:
 
     def join(self) -> RawClient:
         client = RawClient(self.client_port)
-        client.send(greeting())
+        client.send(connect_request())
         self.turn()
         frame = client.receive_frame()
         assert frame is not None

@@ -50,7 +50,7 @@ def chromium(*flags: str) -> Iterator[Browser]:
         browser.close()
 
 
-class PageServer(ServerProcess):
+class WebUiServer(ServerProcess):
     """A server with its web UI, at the same address after each restart."""
 
     def __init__(self, data_dir: Path, *flags: str, environment: Mapping[str, str] | None = None) -> None:

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from tests.waiting import DEADLINE_S
-from tests.web.pages import Browser, Live, live_page
+from tests.web.in_process import ApiCaller, LiveWebUi, live_web_ui
 from zkstore.history.access import HistoryAccess
 from zkstore.model import apply
 from zkstore.model.acl import ALL, Acl
@@ -23,7 +23,7 @@ from zkstore.web.reading import UserView
 pytestmark = pytest.mark.trio
 
 
-async def listen(browser: Browser, nursery: trio.Nursery, name: str = "me") -> trio.MemoryReceiveChannel[bytes]:
+async def listen(browser: ApiCaller, nursery: trio.Nursery, name: str = "me") -> trio.MemoryReceiveChannel[bytes]:
     """Open a page's stream, and return its chunks once it has started."""
     response = await browser.send("GET", "/api/live", {"id": name}, b"")
     assert callable(response.content)
@@ -43,9 +43,9 @@ async def next_change(pieces: trio.MemoryReceiveChannel[bytes]) -> object:
     raise AssertionError("nothing more was told")
 
 
-def stream_of(live: Live) -> ChangeStream:
+def stream_of(live: LiveWebUi) -> ChangeStream:
     """Return an unauthenticated user's stream, which checks for changes only when the test says so."""
-    return ChangeStream(UserView(live.opened.page.trees, HistoryAccess(()), sees_sessions=False), str)
+    return ChangeStream(UserView(live.web_ui.app.trees, HistoryAccess(()), sees_sessions=False), str)
 
 
 async def told_at_once(stream: ChangeStream) -> list[object]:
@@ -63,12 +63,12 @@ async def told_at_once(stream: ChangeStream) -> list[object]:
 
 
 async def test_notifications_continue_after_the_server_has_installed_a_snapshot(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live, trio.open_nursery() as nursery:
+    async with live_web_ui(tmp_path / "data") as live, trio.open_nursery() as nursery:
         browser = live.browser()
         pieces = await listen(browser, nursery)
         await browser.order("show", id="me", znodes={"/a": None})
-        assert live.opened.page.live is not None
-        replica = live.opened.page.live.replica
+        assert live.web_ui.app.live is not None
+        replica = live.web_ui.app.live.replica
         tree = Tree.new()
         replica.tree = tree  # like a follower that was down for a long time
         apply.create(tree, 1000, CreateTxn(CREATE, 0, 0, 0, b"/a", b"", None, 0))
@@ -78,7 +78,7 @@ async def test_notifications_continue_after_the_server_has_installed_a_snapshot(
 
 
 async def test_an_outdated_subscription_that_arrives_late_is_ignored(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live, trio.open_nursery() as nursery:
+    async with live_web_ui(tmp_path / "data") as live, trio.open_nursery() as nursery:
         browser = live.browser()
         pieces = await listen(browser, nursery)
         await browser.order("show", id="me", znodes={"/b": None}, turn=2)
@@ -90,16 +90,16 @@ async def test_an_outdated_subscription_that_arrives_late_is_ignored(tmp_path: P
 
 
 async def test_a_change_is_reported_though_one_part_of_the_page_has_read_it_already(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         stream = stream_of(live)
         stream.show({"/a": None})
         await live.client.create("/a")
-        stream.show({"/a": values.mark(live.opened.page.trees.current().get(b"/a"))})
+        stream.show({"/a": values.mark(live.web_ui.app.trees.current().get(b"/a"))})
         assert await told_at_once(stream) == [{"path": "/a", "what": "created"}]
 
 
 async def test_a_closed_znode_stays_secret_when_the_page_turns_away_from_it(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/closed", acl=(Acl(ALL, "ip", "192.0.2.1"),))
         stream = stream_of(live)
         stream.show({"/closed": None})
@@ -112,7 +112,7 @@ async def test_an_ephemeral_made_by_a_page_lives_as_long_as_that_is_open(
 ) -> None:
     monkeypatch.setattr(writing, "_LINGER_S", 0.5)
     monkeypatch.setattr(writing, "_IDLE_CHECK_S", 0.05)
-    async with live_page(tmp_path / "data") as live, trio.open_nursery() as nursery:
+    async with live_web_ui(tmp_path / "data") as live, trio.open_nursery() as nursery:
         browser = live.browser()
         await listen(browser, nursery)
         await browser.order("create", path="/mine", data=b"", mode="ephemeral")
@@ -123,10 +123,10 @@ async def test_an_ephemeral_made_by_a_page_lives_as_long_as_that_is_open(
 
 
 async def test_a_write_after_the_end_of_its_session_begins_another(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         browser = live.browser()
         await browser.order("create", path="/a", data=b"")
-        assert live.opened.sessions is not None
-        (client,) = live.opened.sessions._clients.values()
+        assert live.web_ui.sessions is not None
+        (client,) = live.web_ui.sessions._clients.values()
         await client.close()
         assert await browser.order("create", path="/b", data=b"") == {"path": "/b"}

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from tests.waiting import DEADLINE_S
-from tests.web.pages import OWNER, Browser, live_page
+from tests.web.in_process import OWNER, ApiCaller, live_web_ui
 from zkstore.admin.four_letter_words import word_handlers
 from zkstore.client import OPEN_ACL, Acl, Watch
 from zkstore.errors import AuthFailedError
@@ -34,7 +34,7 @@ ALICE = (Acl(31, "digest", acls.digest_id(b"alice:pw")),)
 
 
 async def test_names_and_numbers_arrive_as_they_are(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         browser = live.browser()
         names = ['"onload=alert(1)', "<b>", "Größe", "日本語"]
         for name in names:
@@ -58,7 +58,7 @@ async def test_an_identity_without_a_name_is_called_by_its_scheme() -> None:
 
 
 async def test_long_lists_come_in_parts_around_a_name_and_filtered(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         transaction = live.client.transaction().create("/many")
         for number in range(1500):
             transaction.create(f"/many/Z{number:04}")
@@ -74,7 +74,7 @@ async def test_long_lists_come_in_parts_around_a_name_and_filtered(tmp_path: Pat
 
 
 async def test_what_is_closed_at_the_client_port_is_closed_here_until_a_log_in(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/secret", b"hunter2", acl=ALICE)
         browser = live.browser()
         assert (await browser.ask("znode", path="/secret"))["kind"] == "NoAuth"
@@ -94,7 +94,7 @@ def is_let_in(view: ServerView, identities: list[Identity]) -> bool:
 
 async def test_the_page_demands_the_log_in_that_clients_need(tmp_path: Path) -> None:
     wanted = {"require_sasl": True, "sasl_passwords": (("bob", "builder"),)}
-    async with live_page(tmp_path / "data", **wanted) as live:
+    async with live_web_ui(tmp_path / "data", **wanted) as live:
         browser = live.browser()
         refused = await browser.order("login", scheme="digest", user="anybody", password="invented")
         assert (refused["kind"], "by sasl" in refused["error"]) == ("AuthFailed", True)
@@ -114,7 +114,7 @@ async def test_the_page_demands_the_log_in_that_clients_need(tmp_path: Path) -> 
 
 
 async def test_where_clients_need_a_certificate_nothing_is_shown_without_one(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         stranger = live.browser("10.0.0.7")
         assert "error" not in await stranger.ask("children", path="/")
         live.view.update_config(replace(live.view.config(), client_port=None, secure_client_port=2281))
@@ -130,7 +130,7 @@ async def test_where_clients_need_a_certificate_nothing_is_shown_without_one(tmp
 
 
 async def test_closing_a_znode_closes_its_history(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/opened", b"hunter2")
         stat = await live.client.exists("/opened")
         assert stat is not None
@@ -142,9 +142,9 @@ async def test_closing_a_znode_closes_its_history(tmp_path: Path) -> None:
 
 
 async def test_an_earlier_znode_of_that_name_stays_hidden(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/app", b"earlier")
-        then = hex(live.opened.page.trees.end_zxid)
+        then = hex(live.web_ui.app.trees.end_zxid)
         await live.client.delete("/app")
         await live.client.create("/app")
         browser = live.browser()
@@ -153,7 +153,7 @@ async def test_an_earlier_znode_of_that_name_stays_hidden(tmp_path: Path) -> Non
 
 
 async def test_opening_a_znode_does_not_tell_what_was_done_while_it_was_closed(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.add_auth("digest", b"alice:pw")
         await live.client.create("/app", acl=ALICE)
         await live.client.create("/app/below")
@@ -165,7 +165,7 @@ async def test_opening_a_znode_does_not_tell_what_was_done_while_it_was_closed(t
 
 
 async def test_notifications_stop_once_the_user_has_logged_out(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         browser = live.browser()
         await browser.order("login", **OWNER)
         response = await browser.send("GET", "/api/live", {"id": "1"}, b"")
@@ -184,7 +184,7 @@ async def test_notifications_stop_once_the_user_has_logged_out(tmp_path: Path) -
 
 
 async def test_a_znode_that_was_closed_until_now_has_no_history_to_show(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/opened", b"1", acl=ALICE)
         await live.client.add_auth("digest", b"alice:pw")
         await live.client.set_acl("/opened", OPEN_ACL)
@@ -192,7 +192,7 @@ async def test_a_znode_that_was_closed_until_now_has_no_history_to_show(tmp_path
 
 
 async def test_all_versions_of_a_znode_are_listed_with_their_authors(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/app", b"1")
         await live.client.set("/app", b"2")
         found = (await live.browser().ask("versions", path="/app"))["versions"]
@@ -206,13 +206,13 @@ async def test_all_versions_of_a_znode_are_listed_with_their_authors(tmp_path: P
         }
         assert (await stranger.ask("znode", path="/app", at="0x1"))["kind"] == "NoAuth"
         assert [(await each.ask("about"))["sees_past"] for each in (live.browser(), stranger)] == [True, False]
-    async with live_page(tmp_path / "data", history_enabled=True) as live:
+    async with live_web_ui(tmp_path / "data", history_enabled=True) as live:
         assert "origin" not in (await live.browser("192.0.2.7").ask("versions", path="/app"))["versions"][0]
         assert (await live.browser("192.0.2.7").ask("about"))["sees_past"]
 
 
 async def test_the_tree_is_shown_at_any_point_in_time_with_what_differs_since(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/app", b"1")
         await live.client.create("/app/old")
         then = (await live.client.exists("/app/old")).czxid  # type: ignore[union-attr]
@@ -233,7 +233,7 @@ async def test_the_tree_is_shown_at_any_point_in_time_with_what_differs_since(tm
 
 
 async def test_a_zxid_has_the_time_at_which_it_was_proposed(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/a")
         stat = await live.client.exists("/a")
         assert stat is not None
@@ -244,7 +244,7 @@ async def test_a_zxid_has_the_time_at_which_it_was_proposed(tmp_path: Path) -> N
 
 
 async def test_sessions_are_shown_with_what_they_own_and_watch(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/app")
         await live.client.create("/app/worker", ephemeral=True)
         await live.client.children("/app", watch=Watch())
@@ -261,7 +261,7 @@ async def test_sessions_are_shown_with_what_they_own_and_watch(tmp_path: Path) -
 
 
 async def test_invalid_queries_get_a_clear_error(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         browser = live.browser()
         assert "is not a valid path" in (await browser.ask("znode", path="a//b"))["error"]
         assert "has to be a number" in (await browser.ask("children", path="/", first="x"))["error"]
@@ -270,32 +270,32 @@ async def test_invalid_queries_get_a_clear_error(tmp_path: Path) -> None:
 
 
 async def test_files_are_shown_in_full_but_only_to_their_owner(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/secret", b"hunter2", acl=ALICE)
     opened = factory.for_files(tmp_path / "data", None)
-    assert (await Browser(opened).ask("znode", path="/secret"))["size"] == 7
-    assert (await Browser(opened, "192.0.2.7").ask("znode", path="/secret"))["kind"] == "NoAuth"
-    neighbour = Browser(opened)
+    assert (await ApiCaller(opened).ask("znode", path="/secret"))["size"] == 7
+    assert (await ApiCaller(opened, "192.0.2.7").ask("znode", path="/secret"))["kind"] == "NoAuth"
+    neighbour = ApiCaller(opened)
     neighbour.locality = Locality.LOCAL
     assert (await neighbour.ask("znode", path="/secret"))["kind"] == "NoAuth"
-    await trio.to_thread.run_sync(opened.page.trees.close)
+    await trio.to_thread.run_sync(opened.app.trees.close)
 
 
 async def test_znodes_older_than_the_history_have_no_author(tmp_path: Path) -> None:
     from zkstore.cli.main import main
 
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/app")
     backup = tmp_path / "now.zkb"
     assert await trio.to_thread.run_sync(main, ["backup", str(tmp_path / "data"), str(backup)]) == 0
     opened = factory.for_files(backup, None)
-    [version] = (await Browser(opened).ask("versions", path="/app"))["versions"]
+    [version] = (await ApiCaller(opened).ask("versions", path="/app"))["versions"]
     assert (version["what"], version["session"]) == ("found", "")
-    await trio.to_thread.run_sync(opened.page.trees.close)
+    await trio.to_thread.run_sync(opened.app.trees.close)
 
 
 async def test_nobody_may_delete_what_every_tree_has(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         browser = live.browser()
         await browser.order("login", **OWNER)
         await live.client.create("/zookeeper/quota/a")
@@ -306,19 +306,19 @@ async def test_nobody_may_delete_what_every_tree_has(tmp_path: Path) -> None:
 async def test_a_long_read_of_files_is_not_cut_off_by_newer_ones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         for number in range(5):
             await live.client.create(f"/{number}")
     monkeypatch.setattr(files, "_SOURCE_S_MAX", 0.0)
     opened = factory.for_files(tmp_path / "data", None)
-    found = await Browser(opened).ask("txns", path="/")
+    found = await ApiCaller(opened).ask("txns", path="/")
     assert [txn["changes"] for txn in found["txns"]] == [[["create", f"/{number}"]] for number in (4, 3, 2, 1, 0)]
-    await trio.to_thread.run_sync(opened.page.trees.close)
+    await trio.to_thread.run_sync(opened.app.trees.close)
 
 
 async def test_txns_are_filtered_by_the_acls_of_their_time(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
-        client, trees = live.client, live.opened.page.trees
+    async with live_web_ui(tmp_path / "data") as live:
+        client, trees = live.client, live.web_ui.app.trees
         await client.create("/a", b"open")
         await client.set_acl("/a", (*OPEN_ACL, *ALICE))
         await client.set("/a", b"open, too")
@@ -339,22 +339,22 @@ async def test_what_is_forgotten_is_not_shown_by_a_page_that_had_the_files_open(
 ) -> None:
     from zkstore.cli.main import main
 
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/app", b"old password")
-        then = hex(live.opened.page.trees.end_zxid)
+        then = hex(live.web_ui.app.trees.end_zxid)
         await live.client.set("/app", b"new")
     monkeypatch.setattr(files, "_SOURCE_S_MAX", 0.0)
     opened = factory.for_files(tmp_path / "data", None)
-    browser = Browser(opened)
+    browser = ApiCaller(opened)
     shown = (await browser.ask("znode", path="/app", at=then))["data"]
     assert base64.b64decode(shown) == b"old password"
     assert await trio.to_thread.run_sync(main, ["forget", "/app", "--data-dir", str(tmp_path / "data")]) == 0
     assert (await browser.ask("znode", path="/app", at=then)).get("data") != shown
-    await trio.to_thread.run_sync(opened.page.trees.close)
+    await trio.to_thread.run_sync(opened.app.trees.close)
 
 
 async def test_an_export_says_by_its_name_that_closed_znodes_are_left_out(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/app")
         names = []
         for acl in (OPEN_ACL, ALICE):
@@ -365,7 +365,7 @@ async def test_an_export_says_by_its_name_that_closed_znodes_are_left_out(tmp_pa
 
 
 async def test_an_export_keeps_a_name_of_another_script(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/Größe 1")
         response = await live.browser().send("GET", "/api/export", {"path": "/Größe 1"}, b"")
         named = "filename=\"Gr__e_1.jsonl\"; filename*=UTF-8''Gr%C3%B6%C3%9Fe%201.jsonl"
@@ -373,7 +373,7 @@ async def test_an_export_keeps_a_name_of_another_script(tmp_path: Path) -> None:
 
 
 async def test_a_search_that_cannot_begin_says_why(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         found = await live.browser().ask("search", text="a", at="0xffffff")
         assert found["error"].startswith("there is no 0xffffff yet")
 
@@ -381,9 +381,9 @@ async def test_a_search_that_cannot_begin_says_why(tmp_path: Path) -> None:
 async def test_an_export_resolves_its_point_in_time_while_nobody_else_reads_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/a")
-        trees, are_alone = live.opened.page.trees, []
+        trees, are_alone = live.web_ui.app.trees, []
         resolve = trees.resolve
 
         def watched(moment: str) -> int:
@@ -401,7 +401,7 @@ async def test_where_nothing_was_written_yet_the_last_hour_has_nothing_to_undo(t
     config = Config(data_dir=tmp_path / "data", client_port=0)
     async with open_service(config, partial(word_handlers, config)) as service, trio.open_nursery() as nursery:
         await nursery.start(service.run)
-        found = await Browser(factory.for_server(service)).ask("plan", what="since", at="@1000")
+        found = await ApiCaller(factory.for_server(service)).ask("plan", what="since", at="@1000")
         assert found.get("count") == 0, found
         nursery.cancel_scope.cancel()
 
@@ -410,7 +410,7 @@ async def test_an_export_of_too_many_znodes_says_what_to_use_instead(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(read_api, "_EXPORTED_MAX", 1)
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/app")
         await live.client.create("/app/a")
         found = await live.browser().ask("export", path="/app")
@@ -419,7 +419,7 @@ async def test_an_export_of_too_many_znodes_says_what_to_use_instead(
 
 async def test_txns_with_many_changes_come_a_few_at_a_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(history, "_CHANGES_LISTED_MAX", 4)
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         for number in range(3):
             transaction = live.client.transaction()
             for name in "abc":

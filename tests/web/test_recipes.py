@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.web.pages import OWNER, live_page
+from tests.web.in_process import OWNER, live_web_ui
 from zkstore.client import Acl
 
 pytestmark = pytest.mark.trio
@@ -20,7 +20,7 @@ def states(response: Any) -> list[tuple[str | None, str]]:
 
 
 async def test_each_user_sees_only_the_contenders_whose_znodes_it_may_see(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data", history_enabled=True) as live:
+    async with live_web_ui(tmp_path / "data", history_enabled=True) as live:
         client, owner, stranger = live.client, live.browser(), live.browser("192.0.2.1")
         await owner.order("login", **OWNER)
         await client.ensure_path("/lock")
@@ -51,7 +51,7 @@ async def test_each_user_sees_only_the_contenders_whose_znodes_it_may_see(tmp_pa
 
 
 async def test_the_empty_writes_of_a_holder_are_neither_changes_nor_marks_on_the_timeline(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         browser, zxids = live.browser(), []
         for name in "ab":
             zxids.append(hex((await live.client.create_with_stat(f"/{name}"))[1].czxid))

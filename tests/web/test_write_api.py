@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from tests.waiting import DEADLINE_S
-from tests.web.pages import OWNER, Browser, live_page
+from tests.web.in_process import OWNER, ApiCaller, live_web_ui
 from tests.web.test_read_api import ALICE
 from zkstore.client import Client
 from zkstore.client.restoring import executor
@@ -32,7 +32,7 @@ async def tree(client: Client, top: str) -> dict[str, bytes | None]:
 
 
 async def test_a_znode_is_made_changed_and_deleted(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         browser = live.browser()
         assert await browser.order("create", path="/a", data=b"1") == {"path": "/a"}
         assert (await browser.order("create", path="/a/n-", data=b"", sequential=True))["path"] == "/a/n-0000000000"
@@ -54,16 +54,16 @@ async def test_invalid_json_is_reported_as_such(sent: bytes) -> None:
 
 
 async def test_a_page_that_writes_ends_nothing_when_its_server_stops(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.browser().order("create", path="/a", data=b"")
-        assert live.opened.sessions is not None
+        assert live.web_ui.sessions is not None
         live.stop()
         await trio.sleep(1)  # the web UI's client tries to reconnect meanwhile
         assert (await live.browser().order("create", path="/b", data=b""))["kind"] == "ConnectionLoss"
 
 
 async def test_the_second_writer_is_told_of_the_conflict(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/a", b"1")
         one, other = live.browser(), live.browser()
         assert "version" in await one.order("set", path="/a", data=b"one", version=0)
@@ -72,7 +72,7 @@ async def test_the_second_writer_is_told_of_the_conflict(tmp_path: Path) -> None
 
 
 async def test_once_the_root_is_closed_nothing_is_written_without_a_log_in(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         browser = live.browser("192.0.2.7")
         assert await browser.order("create", path="/first", data=b"") == {"path": "/first"}
         await live.client.set_acl("/", [Acl(CREATE, "world", "anyone")])
@@ -83,7 +83,7 @@ async def test_once_the_root_is_closed_nothing_is_written_without_a_log_in(tmp_p
 
 
 async def test_acls_decide_about_the_pages_writes(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/hers", b"", acl=ALICE)
         browser = live.browser()
         assert (await browser.order("set", path="/hers", data=b"x", version=0))["kind"] == "NoAuth"
@@ -92,7 +92,7 @@ async def test_acls_decide_about_the_pages_writes(tmp_path: Path) -> None:
 
 
 async def test_of_a_password_in_an_acl_only_the_hash_is_kept(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/a")
         await live.client.add_auth("digest", b"bob:pw")
         browser = live.browser()
@@ -108,7 +108,7 @@ async def test_of_a_password_in_an_acl_only_the_hash_is_kept(tmp_path: Path) -> 
 
 
 async def test_what_was_deleted_comes_back_with_children_acls_and_order(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         client = live.client
         await client.create("/app")
         await client.create("/app/x", b"top")
@@ -132,7 +132,7 @@ async def test_what_was_deleted_comes_back_with_children_acls_and_order(tmp_path
 
 
 async def test_what_an_earlier_znode_of_that_name_had_is_not_brought_back_with_it(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         for name, data in (("old", b"1"), ("new", b"2")):
             for path in ("/app", f"/app/{name}"):
                 await live.client.create(path, data)
@@ -147,7 +147,7 @@ async def test_what_an_earlier_znode_of_that_name_had_is_not_brought_back_with_i
 
 
 async def test_what_went_before_something_new_came_is_brought_back_by_itself(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/app")
         for name in ("/app/done", "/app/open"):
             await live.client.create(name)
@@ -166,10 +166,10 @@ async def test_what_went_before_something_new_came_is_brought_back_by_itself(tmp
 
 @pytest.mark.parametrize("what", ["txn", "since"])
 async def test_missing_ancestors_are_restored_too(what: str, tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         for path in ("/app", "/app/x", "/app/x/y"):
             await live.client.create(path)
-        before = live.opened.page.trees.end_zxid
+        before = live.web_ui.app.trees.end_zxid
         for path in ("/app/x/y", "/app/x", "/app"):
             await live.client.delete(path)
         browser = live.browser()
@@ -181,7 +181,7 @@ async def test_missing_ancestors_are_restored_too(what: str, tmp_path: Path) -> 
 
 
 async def test_a_create_is_not_taken_back_below_znodes_that_came_later(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/app")
         created = (await live.client.exists("/app")).czxid
         await live.client.create("/app/later")
@@ -193,7 +193,7 @@ async def test_a_create_is_not_taken_back_below_znodes_that_came_later(tmp_path:
 
 
 async def test_the_ancestors_of_a_live_ephemeral_stay(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/before")
         begin = (await live.client.exists("/before")).czxid
         for path in ("/app", "/app/workers", "/app/config"):
@@ -207,7 +207,7 @@ async def test_the_ancestors_of_a_live_ephemeral_stay(tmp_path: Path) -> None:
 
 
 async def test_one_txn_is_taken_back_unless_somebody_was_there_meanwhile(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/a", b"1")
         stat = await live.client.set("/a", b"2")
         browser, which = live.browser(), {"what": "txn", "at": hex(stat.mzxid)}
@@ -224,10 +224,10 @@ async def test_one_txn_is_taken_back_unless_somebody_was_there_meanwhile(tmp_pat
 async def test_an_undo_that_changes_acls_says_that_it_may_be_done_in_part(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         for path in ("/a", "/b"):
             await live.client.create(path, b"1")
-        begin = live.opened.page.trees.end_zxid
+        begin = live.web_ui.app.trees.end_zxid
         await live.client.set("/a", b"2")
         browser, which = live.browser(), {"what": "since", "path": "/", "at": hex(begin)}
         assert (await browser.ask("plan", **which))["is_at_once"]
@@ -245,7 +245,7 @@ async def test_an_undo_that_changes_acls_says_that_it_may_be_done_in_part(
 
 
 async def test_a_subtree_is_copied_moved_exported_and_imported(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/a", b"1")
         await live.client.create("/a/b", b"\xff")
         browser = live.browser()
@@ -263,7 +263,7 @@ async def test_a_subtree_is_copied_moved_exported_and_imported(tmp_path: Path) -
 
 
 async def test_an_export_of_several_megabytes_is_imported_again(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/a")
         for name in "xyz":
             await live.client.create(f"/a/{name}", name.encode() * 900_000)
@@ -274,14 +274,14 @@ async def test_an_export_of_several_megabytes_is_imported_again(tmp_path: Path) 
         assert (await live.client.get("/b/z"))[0] == b"z" * 900_000
 
 
-async def bring_in(browser: Browser, path: str, file: bytes) -> Any:
+async def bring_in(browser: ApiCaller, path: str, file: bytes) -> Any:
     response = await browser.send("POST", "/api/import", {"path": path}, file)
     assert isinstance(response.content, bytes)
     return json.loads(response.content)
 
 
 async def test_a_page_is_notified_of_what_it_shows_and_of_what_it_missed(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live, trio.open_nursery() as nursery:
+    async with live_web_ui(tmp_path / "data") as live, trio.open_nursery() as nursery:
         await live.client.create("/a", b"1")
         browser = live.browser()
         known = (await browser.ask("children", path="/"))["rows"][0]["mark"]
@@ -305,7 +305,7 @@ async def test_a_page_is_notified_of_what_it_shows_and_of_what_it_missed(tmp_pat
 
 
 async def test_programs_use_znodes_as_in_keepers_api(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         browser, place = live.browser(), "/api/v1/storage/app"
         assert (await browser.send("POST", place, {}, b"1")).status == 201
         assert (await browser.send("PUT", place, {"version": "0"}, b"2")).status == 200

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from tests.waiting import DEADLINE_S
-from tests.web.pages import OWNER, live_page
+from tests.web.in_process import OWNER, live_web_ui
 from zkstore.client import OPEN_ACL, Acl, Client
 from zkstore.client.restoring import subtrees
 from zkstore.client.session.state import SessionState
@@ -27,7 +27,7 @@ READERS = [{"scheme": "world", "id": "anyone", "may": ["read", "admin"]}]
 
 
 async def test_a_znode_that_was_made_anew_is_not_taken_for_the_one_that_was_read(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         browser, client = live.browser(), live.client
         await client.create("/a", b"read")
         seen = (await browser.ask("znode", path="/a"))["stat"]
@@ -44,7 +44,7 @@ async def test_a_znode_that_was_made_anew_is_not_taken_for_the_one_that_was_read
 
 
 async def test_acls_of_a_subtree_are_changed_only_if_nobody_was_quicker(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         browser, client = live.browser(), live.client
         for path in ("/a", "/a/b"):
             await client.create(path)
@@ -58,7 +58,7 @@ async def test_acls_of_a_subtree_are_changed_only_if_nobody_was_quicker(tmp_path
 
 
 async def test_a_copy_is_of_the_same_kind(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         browser, client = live.browser(), live.client
         await client.create("/box", b"", container=True)
         await client.create("/box/soon", b"", ttl_ms=60_000)
@@ -69,7 +69,7 @@ async def test_a_copy_is_of_the_same_kind(tmp_path: Path) -> None:
 
 
 async def test_a_copy_for_which_there_is_no_memory_is_refused(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/large", bytes(100_000))
         await live.client.create("/small", b"x")
         browser = live.browser()
@@ -90,7 +90,7 @@ async def test_a_copy_is_refused_before_it_reads_values_that_do_not_fit(
 
     requested, read_record = list[str](), subtrees.record
     monkeypatch.setattr(subtrees, "record", record)
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/large")
         for number in range(20):
             await live.client.create(f"/large/{number}", bytes(100_000))
@@ -101,7 +101,7 @@ async def test_a_copy_is_refused_before_it_reads_values_that_do_not_fit(
 
 
 async def test_the_whole_tree_is_not_copied_into_itself(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/a")
         browser = live.browser()
         await browser.order("login", **OWNER)
@@ -110,8 +110,8 @@ async def test_the_whole_tree_is_not_copied_into_itself(tmp_path: Path) -> None:
 
 
 async def test_no_part_of_a_long_undo_overwrites_what_somebody_has_changed_since(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
-        client, trees = live.client, live.opened.page.trees
+    async with live_web_ui(tmp_path / "data") as live:
+        client, trees = live.client, live.web_ui.app.trees
         paths = [f"/n{number:03}" for number in range(300)]
         for first in range(0, 300, 100):
             transaction = client.transaction()
@@ -131,7 +131,7 @@ async def test_no_part_of_a_long_undo_overwrites_what_somebody_has_changed_since
 
 
 async def test_a_copy_that_no_request_can_carry_goes_in_several(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         for path in ("/a", "/a/b", "/a/c"):
             await live.client.create(path, b"x" * 500_000)
         assert (await live.browser().order("copy", path="/a", target="/y"))["count"] == 3
@@ -144,8 +144,8 @@ async def test_a_copy_that_no_request_can_carry_goes_in_several(tmp_path: Path) 
 
 
 async def test_new_sequential_names_come_after_those_that_were_made_again(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
-        browser, client, trees = live.browser(), live.client, live.opened.page.trees
+    async with live_web_ui(tmp_path / "data") as live:
+        browser, client, trees = live.browser(), live.client, live.web_ui.app.trees
         await browser.order("login", **OWNER)
         await client.create("/queue")
         for _ in range(9):
@@ -172,14 +172,14 @@ async def test_new_sequential_names_come_after_those_that_were_made_again(tmp_pa
 
 
 async def test_what_the_client_port_takes_is_taken_here(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data", frame_bytes_max=4_000_000) as live:
+    async with live_web_ui(tmp_path / "data", frame_bytes_max=4_000_000) as live:
         data = b"x" * 3_900_000
         await live.browser().order("create", path="/large", data=data)
         assert (await live.client.get("/large"))[1].data_length == len(data)
 
 
 async def test_a_subtree_with_long_names_is_deleted(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         client, top = live.client, "/" + "ж" * 1_500
         await client.create(top)
         for first in (0, 200):
@@ -192,7 +192,7 @@ async def test_a_subtree_with_long_names_is_deleted(tmp_path: Path) -> None:
 
 
 async def test_a_quota_is_undone_as_it_was_set(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         browser, client, limits = live.browser(), live.client, "/zookeeper/quota/a/zookeeper_limits"
         await browser.order("login", **OWNER)
         for path, data in (("/a", b""), ("/zookeeper/quota/a", b""), (limits, b"count=1,bytes=-1")):
@@ -204,7 +204,7 @@ async def test_a_quota_is_undone_as_it_was_set(tmp_path: Path) -> None:
 
 
 async def test_thousands_of_children_are_counted_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         transaction = live.client.transaction().create("/many")
         for number in range(2_000):
             transaction.create(f"/many/{number}")
@@ -223,10 +223,10 @@ async def test_thousands_of_children_are_counted_at_once(tmp_path: Path, monkeyp
 async def test_a_session_stays_until_a_long_order_is_done(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(writing, "_LINGER_S", 0.2)
     monkeypatch.setattr(writing, "_IDLE_CHECK_S", 0.02)
-    async with live_page(tmp_path / "data") as live:
-        page = live.opened.page
-        assert live.opened.sessions is not None
-        client = await live.opened.sessions.client(page.visitors.create(), ("127.0.0.1", 1))
+    async with live_web_ui(tmp_path / "data") as live:
+        page = live.web_ui.app
+        assert live.web_ui.sessions is not None
+        client = await live.web_ui.sessions.client(page.users.create(), ("127.0.0.1", 1))
         with page.keep_session_open(client):
             await trio.sleep(0.5)
             assert await client.exists("/") is not None
@@ -236,7 +236,7 @@ async def test_a_session_stays_until_a_long_order_is_done(tmp_path: Path, monkey
 
 
 async def test_acls_of_a_long_list_are_copied_and_changed(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         transaction = live.client.transaction().create("/a")
         for number in range(300):
             transaction.create(f"/a/{number}", b"%d" % number, acl=(Acl(1 + 2 * (number % 2), "world", "anyone"),))

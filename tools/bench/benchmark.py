@@ -31,7 +31,7 @@ from tools.bench.measures.plan import SIZE, MeasurePlan
 from tools.harness import load, old_releases, report
 from tools.harness.report import LoadRow, ValueRow
 from tools.harness.servers import apache_ensemble, under_test
-from tools.harness.servers.under_test import ContestantError, scratch
+from tools.harness.servers.under_test import ServerUnderTestError, scratch
 
 
 def subset_parser(measures: Sequence[str]) -> Callable[[str], tuple[str, ...]]:
@@ -110,7 +110,7 @@ def make_plan(options: argparse.Namespace) -> MeasurePlan:
     )
 
 
-def with_release_baseline(plan: MeasurePlan, release: under_test.Contestant) -> MeasurePlan:
+def with_release_baseline(plan: MeasurePlan, release: under_test.ServerUnderTest) -> MeasurePlan:
     """Return the plan with the release as the baseline. HTTP is off in both, because only one could bind the port."""
     ours, theirs = (replace(each, settings={"admin.enableServer": "false"}) for each in (plan.ours, release))
     return replace(plan, ours=ours, theirs=theirs, theirs_is_release=True)
@@ -151,7 +151,7 @@ def main(arguments: Sequence[str]) -> int:
             if options.release is not None:
                 plan = with_release_baseline(plan, under_test.release(options.release, work))
             rows = measure(plan, work)
-    except (ContestantError, old_releases.NoHistoryError, load.LoadError, OSError) as error:
+    except (ServerUnderTestError, old_releases.NoHistoryError, load.LoadError, OSError) as error:
         print(f"benchmark: {error}", file=sys.stderr)
         return 1
     if plan.theirs_is_release:
@@ -167,7 +167,7 @@ def main(arguments: Sequence[str]) -> int:
     if values := [row for row in rows if isinstance(row, ValueRow)]:
         print(report.value_table(values, theirs) + "\n")
     if options.json:
-        figures = {"conditions": measured, "machine": platform.platform(), "rows": [row.figures() for row in rows]}
+        figures = {"conditions": measured, "machine": platform.platform(), "rows": [row.to_json() for row in rows]}
         options.json.write_text(json.dumps(figures, indent=1) + "\n")
     if options.picture:
         options.picture.write_text(report.picture(rows, measured, options.release or "Apache ZooKeeper"))

@@ -27,7 +27,7 @@ import anyio
 from kazoo.client import KazooClient
 
 from tools.harness.servers import under_test
-from tools.harness.servers.under_test import ContestantError, RunningServer
+from tools.harness.servers.under_test import RunningServer, ServerUnderTestError
 from zkstore.client import connect, connect_blocking
 
 PATH: Final = "/value"
@@ -173,7 +173,7 @@ def main(arguments: Sequence[str]) -> int:
     results: dict[tuple[str, ClientTrial], list[float]] = {}
     try:
         with under_test.scratch(None) as home, RunningServer(under_test.zkstore(), home) as server:
-            server.wait_until_answers()
+            server.wait_until_serving()
             servers = "{}:{}".format(*server.address)
             for name, load in cells:
                 # Fork from a process that never had a client, so that no measurement inherits another's heap.
@@ -182,7 +182,7 @@ def main(arguments: Sequence[str]) -> int:
                         process.submit(_prepare, servers).result()
                     result = process.submit(measure, name, servers, load, options.seconds).result()
                 results.setdefault((name, load), []).append(result)
-    except ContestantError as error:
+    except ServerUnderTestError as error:
         print(f"client_benchmark: {error}", file=sys.stderr)
         return 2
     print(table(loads, results))

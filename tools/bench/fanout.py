@@ -22,15 +22,15 @@ from time import perf_counter
 from tools.harness.load import (
     EVENTS_PER_POLL,
     NODE_EXISTS,
-    PATIENCE_S,
+    REPLY_TIMEOUT_S,
     LoadError,
     UnmeasuredSession,
-    caller,
     parse_address,
     positive,
     raise_open_files_limit,
     receive_exactly,
     sessions,
+    setup_session,
 )
 from tools.harness.load_requests import (
     GET_DATA,
@@ -98,7 +98,7 @@ def one_round(writer: UnmeasuredSession, socks: Sequence[socket.socket], epoll: 
     began = perf_counter()
     writer.sock.sendall(set_request(1, PATH, _DATA))
     while left:
-        ready = epoll.poll(PATIENCE_S, EVENTS_PER_POLL)
+        ready = epoll.poll(REPLY_TIMEOUT_S, EVENTS_PER_POLL)
         if not ready:
             raise LoadError(f"{len(left)} connections were not notified")
         for descriptor, _ in ready:
@@ -119,7 +119,7 @@ def one_round(writer: UnmeasuredSession, socks: Sequence[socket.socket], epoll: 
 def run(address: tuple[str, int], conns: int, rounds: int) -> FanoutResult:
     """Connect, warm up and measure."""
     raise_open_files_limit(conns)
-    with caller(address) as writer, sessions([address], conns) as socks, select.epoll() as epoll:
+    with setup_session(address) as writer, sessions([address], conns) as socks, select.epoll() as epoll:
         error, _ = writer.call(create_request(1, PATH, _DATA))
         if error not in (0, NODE_EXISTS):
             raise LoadError(f"the create failed with error {error}")

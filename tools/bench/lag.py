@@ -22,8 +22,8 @@ from struct import Struct
 from time import perf_counter
 
 from tools.harness.load import (
-    PATIENCE_S,
     RECEIVE_BYTES,
+    REPLY_TIMEOUT_S,
     Address,
     LoadError,
     fill,
@@ -96,7 +96,7 @@ class LagTracker:
         self._answered: deque[tuple[int, float]] = deque()
         self._seen_zxid = 0
 
-    def answered(self, zxids: list[int], now_s: float) -> None:
+    def committed(self, zxids: list[int], now_s: float) -> None:
         """Record that these zxids were committed."""
         for zxid in zxids:
             if zxid <= self._seen_zxid:
@@ -111,7 +111,7 @@ class LagTracker:
             self._count(int((now_s - self._answered.popleft()[1]) * 1e6))
 
     @property
-    def waits(self) -> bool:
+    def has_pending(self) -> bool:
         """Whether the reader has yet to see a committed txn."""
         return bool(self._answered)
 
@@ -130,13 +130,13 @@ class LagReader:
         self._is_in_flight = False
         self._sent_s = 0.0
 
-    def ask(self, now_s: float) -> None:
+    def poll(self, now_s: float) -> None:
         """Send a read, unless one is in flight or the last was too recent."""
         if not self._is_in_flight and now_s - self._sent_s >= POLL_INTERVAL_S:
             self._replies.sock.sendall(self._request)
             self._is_in_flight, self._sent_s = True, now_s
 
-    def hear(self, now_s: float) -> None:
+    def receive(self, now_s: float) -> None:
         """Receive the reply. Call this when the socket is readable."""
         if zxids := self._replies.zxids():
             self._is_in_flight = False
@@ -177,22 +177,22 @@ def _follow(
     reader = LagReader(reading, NODES.path(0), tally)
     began_s = now_s = perf_counter()
     sent = answered = 0
-    while now_s < began_s + seconds or answered < sent or tally.waits:
-        if now_s > began_s + seconds + PATIENCE_S:
+    while now_s < began_s + seconds or answered < sent or tally.has_pending:
+        if now_s > began_s + seconds + REPLY_TIMEOUT_S:
             raise LoadError(f"{sent - answered} writes got no reply, or did not reach the other server")
         due = min(int((now_s - began_s) * per_second) - sent, IN_FLIGHT_MAX - sent + answered)
         if due > 0 and now_s < began_s + seconds:
             writer.sock.sendall(b"".join([next(frames) for _ in range(due)]))
             sent += due
-        reader.ask(now_s)
+        reader.poll(now_s)
         for descriptor, _ in epoll.poll(POLL_INTERVAL_S):
             now_s = perf_counter()
             if descriptor == writer.sock.fileno():
                 zxids = writer.zxids()
                 answered += len(zxids)
-                tally.answered(zxids, now_s)
+                tally.committed(zxids, now_s)
             else:
-                reader.hear(now_s)
+                reader.receive(now_s)
         now_s = perf_counter()
     return tally
 

@@ -36,7 +36,7 @@ from kazoo.recipe.cache import TreeCache, TreeEvent
 
 from tools.bench.benchmark import subset_parser
 from tools.harness.servers import under_test
-from tools.harness.servers.under_test import ContestantError, RunningServer
+from tools.harness.servers.under_test import RunningServer, ServerUnderTestError
 from zkstore.client import Client, connect, connect_blocking
 
 TOP: Final = "/copied"
@@ -83,7 +83,7 @@ class _ProgressReporter:
 
     def has_copied(self, size: int) -> None:
         if size != self._znodes + 1:
-            raise ContestantError(f"a copy has {size - 1} of {self._znodes} znodes")
+            raise ServerUnderTestError(f"a copy has {size - 1} of {self._znodes} znodes")
         self.has_seen(_FULL)
 
     def has_seen(self, value: bytes) -> None:
@@ -197,11 +197,11 @@ def _measure(name: str, servers: str, options: argparse.Namespace) -> CopyResult
 
     def receive_all() -> tuple[list[float], float, float]:
         if not all(pipe.poll(max(0, give_up_s - time.monotonic())) for pipe in pipes):
-            raise ContestantError(f"{name} is not done after {options.minutes} minutes; raise --minutes")
+            raise ServerUnderTestError(f"{name} is not done after {options.minutes} minutes; raise --minutes")
         try:
             times_s, cpu_s, resident_mib = zip(*(pipe.recv() for pipe in pipes), strict=True)
         except EOFError:
-            raise ContestantError(f"a {name} client process has exited") from None
+            raise ServerUnderTestError(f"a {name} client process has exited") from None
         return [each for some in times_s for each in some], sum(cpu_s), sum(resident_mib)
 
     with ExitStack() as stack:
@@ -265,11 +265,11 @@ def main(arguments: Sequence[str]) -> int:
                 under_test.scratch(None) as home,
                 RunningServer(under_test.zkstore(), home, settings=settings) as server,
             ):
-                server.wait_until_answers()
+                server.wait_until_serving()
                 servers = "{}:{}".format(*server.address)
                 _fill(servers, options.znodes)
                 results[name] = _measure(name, servers, options)
-    except ContestantError as error:
+    except ServerUnderTestError as error:
         print(f"mirror_benchmark: {error}", file=sys.stderr)
         return 2
     finally:

@@ -26,8 +26,8 @@ from tools.bench.measures.plan import PARENTS, SIZE, progress
 from tools.harness import load
 from tools.harness.load_requests import Nodes
 from tools.harness.servers import apache_data, apache_ensemble, under_test
-from tools.harness.servers.ensemble_under_test import SERVERS, ContestingEnsemble
-from tools.harness.servers.under_test import Contestant, ContestantError, RunningServer, scratch
+from tools.harness.servers.ensemble_under_test import SERVERS, EnsembleUnderTest
+from tools.harness.servers.under_test import RunningServer, ServerUnderTest, ServerUnderTestError, scratch
 
 _HEAP_MIB_MIN = 256
 _HEAP_BYTES_PER_ZNODE = 1_000
@@ -43,7 +43,7 @@ def main(arguments: Sequence[str]) -> int:
     options = parser().parse_args(arguments)
     observers = [under_test.zkstore()]
     if options.zkstore_command:
-        observers.append(Contestant("other", options.zkstore_command))
+        observers.append(ServerUnderTest("other", options.zkstore_command))
     nodes = Nodes(options.znodes, PARENTS)
     heap_mib = _HEAP_MIB_MIN + (nodes.count * _HEAP_BYTES_PER_ZNODE >> 20)
     try:
@@ -59,19 +59,19 @@ def main(arguments: Sequence[str]) -> int:
                 for observer in observers:
                     home = work / f"{observer.name}-{number}"
                     print(measure(observer, home, ensemble, nodes, options), flush=True)
-    except (ContestantError, load.LoadError, OSError) as error:
+    except (ServerUnderTestError, load.LoadError, OSError) as error:
         print(f"observer_benchmark: {error}", file=sys.stderr)
         return 1
     return 0
 
 
 def measure(
-    observer: Contestant, home: Path, ensemble: ContestingEnsemble, nodes: Nodes, options: argparse.Namespace
+    observer: ServerUnderTest, home: Path, ensemble: EnsembleUnderTest, nodes: Nodes, options: argparse.Namespace
 ) -> str:
     """Start, measure and stop one observer. Return the results as text."""
     servers = ",".join(f"{host}:{port}" for host, port in ensemble.quorum_addresses)
     with RunningServer(observer, home, settings={"zkstore.observe": servers}) as running:
-        seconds = running.wait_until_answers(nodes.path(nodes.count - 1), _POLL_S)
+        seconds = running.wait_until_serving(nodes.path(nodes.count - 1), _POLL_S)
         text = (
             f"{observer.name}: in sync after {seconds:.1f} s and {running.processor_s():.1f} s of CPU time, "
             f"peak memory {running.peak_mib():.0f} MiB"

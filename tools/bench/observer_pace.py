@@ -22,7 +22,7 @@ from typing import Final
 
 from tools.bench import lag
 from tools.harness import load
-from tools.harness.fake_apache import written
+from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.ensemble import Ensemble
 from tools.harness.fake_apache.leader import Leader
 from tools.harness.servers import under_test
@@ -47,11 +47,11 @@ class LeaderLink:
     def turn(self, wait_s: float = 0.0) -> None:
         """Process the observer's packets, and send replies and pings."""
         if select.select([self.observer], [], [], wait_s)[0]:
-            self._leader.hear(self.observer.recv(1 << 16))
+            self._leader.receive(self.observer.recv(1 << 16))
         if perf_counter() >= self._ping_at_s:
             self._ping_at_s = perf_counter() + _PING_EVERY_S
             self._leader.ping()
-        self.observer.sendall(self._leader.say())
+        self.observer.sendall(self._leader.take_output())
 
     @contextmanager
     def attended(self) -> Iterator[None]:
@@ -75,10 +75,10 @@ def script(tree: ApacheTree, first_zxid: int, count: int) -> list[bytes]:
     """Build the packets for `count` setData txns."""
     found = []
     for zxid in range(first_zxid, first_zxid + count):
-        record = written.set_data(f"/n{zxid % _NODES}", _DATA, 1)
-        bare = written.body(zxid, written.SET_DATA, record)
+        record = formats.set_data(f"/n{zxid % _NODES}", _DATA, 1)
+        bare = formats.body(zxid, formats.SET_DATA, record)
         txns.apply(tree, txns.header_of(bare), bare)
-        body = written.body(zxid, written.SET_DATA, record, digest=tree.wrapped_digest)
+        body = formats.body(zxid, formats.SET_DATA, record, digest=tree.wrapped_digest)
         found.append(Packet(packets.INFORM, zxid, body).encode())
     return found
 
@@ -90,16 +90,16 @@ def follow(
     tally = lag.LagTracker()
     reader = lag.LagReader(reading, b"/n0", tally)
     began_s, sent = perf_counter(), 0
-    while sent < len(prebuilt) or tally.waits:
+    while sent < len(prebuilt) or tally.has_pending:
         now_s = perf_counter()
         due = min(int((now_s - began_s) * per_second), len(prebuilt))
         if due > sent:
             link.observer.sendall(b"".join(prebuilt[sent:due]))
-            tally.answered(list(range(first_zxid + sent, first_zxid + due)), now_s)
+            tally.committed(list(range(first_zxid + sent, first_zxid + due)), now_s)
             sent = due
-        reader.ask(now_s)
+        reader.poll(now_s)
         if select.select([reading], [], [], lag.POLL_INTERVAL_S)[0]:
-            reader.hear(perf_counter())
+            reader.receive(perf_counter())
         link.turn()
     return tally
 
@@ -108,12 +108,12 @@ def measure(observer: RunningServer, listener: socket.socket, per_second: int, s
     """Measure one observer, and return the results as text."""
     ensemble = Ensemble()
     for number in range(_NODES):
-        ensemble.trees[-1].load(b"/n%d" % number, written.buffer(b"") + written.i64(-1) + written.stat())
+        ensemble.trees[-1].load(b"/n%d" % number, formats.buffer(b"") + formats.i64(-1) + formats.stat())
     with listener.accept()[0] as accepted:
         accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         link = LeaderLink(ensemble, accepted)
         with link.attended():
-            observer.wait_until_answers()
+            observer.wait_until_serving()
             reading = socket.create_connection(observer.address)
             load.open_sessions([reading])
             first_zxid = ensemble.zxid + 1

@@ -167,7 +167,7 @@ def main(arguments: Sequence[str]) -> int:
             RunningServer(zkstore(), options.home or work, settings=settings) as server,
             sync_playwright() as playwright,
         ):
-            server.wait_until_answers()
+            server.wait_until_serving()
             load.fill(server.address, Nodes(options.znodes, _PARENTS), _VALUE_BYTES)
             browser = playwright.chromium.launch(executable_path=chromium, args=["--disable-background-networking"])
             address = f"http://127.0.0.1:{port}/"

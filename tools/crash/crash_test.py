@@ -32,7 +32,7 @@ from tools.crash.nemesis import report
 from tools.crash.nemesis.case import NemesisCase, read_case
 from tools.crash.nemesis.parallel_runs import ParallelRuns, ParallelRunsError
 from tools.harness.command_line import clean_up_on_sigterm
-from tools.harness.real_runs.faults import KINDS, OF_A_PROCESS, FaultPace, kinds_in, refuse_unknown
+from tools.harness.real_runs.faults import KINDS, PROCESS_KINDS, FaultPace, kinds_in, refuse_unknown
 from zkstore.errors import ConfigError
 
 _INTERRUPTED = 128 + signal.SIGINT
@@ -97,7 +97,7 @@ def _parser() -> argparse.ArgumentParser:
         default="",
         metavar="F,...",
         help=f"any of {', '.join(KINDS)}; or {_ALL} (default {','.join(_STANDALONE_KINDS)}; for an ensemble"
-        f" {','.join(OF_A_PROCESS)})",
+        f" {','.join(PROCESS_KINDS)})",
     )
     parser.add_argument("--minutes", type=float, default=1.0, metavar="M", help="total duration (default 1)")
     parser.add_argument("--seconds", type=float, default=30.0, metavar="S", help="duration of each run (default 30)")
@@ -120,7 +120,7 @@ def _first_case(options: argparse.Namespace) -> NemesisCase:
     if kinds == (_ALL,):
         kinds = ()
     elif not kinds:
-        kinds = _STANDALONE_KINDS if options.servers == 1 else OF_A_PROCESS
+        kinds = _STANDALONE_KINDS if options.servers == 1 else PROCESS_KINDS
     refuse_unknown(kinds)
     if options.parallel < 1 or options.seconds <= 0 or options.minutes < 0 or options.clients < 1:
         raise ConfigError("--parallel, --seconds, --clients and --minutes must be positive")

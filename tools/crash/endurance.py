@@ -29,7 +29,7 @@ from typing import Final
 from tools.harness import load
 from tools.harness.load_requests import create_request, delete_request, set_request
 from tools.harness.servers import under_test
-from tools.harness.servers.under_test import ContestantError, RunningServer, scratch
+from tools.harness.servers.under_test import RunningServer, ServerUnderTestError, scratch
 from zkstore.server.config.value_parsers import byte_count
 from zkstore.storage.durable_files import disk_usage_bytes
 
@@ -243,8 +243,8 @@ def main(arguments: Sequence[str]) -> int:
         with scratch(options.work_dir) as home:
             settings = {"zkstore.historyBytesMax": str(options.history)}
             with RunningServer(under_test.zkstore(), home, snap_count=CHECKPOINT_TXNS, settings=settings) as server:
-                server.wait_until_answers()
-                with load.caller(server.address) as caller:
+                server.wait_until_serving()
+                with load.setup_session(server.address) as caller:
                     caller.create_all(iter([_ROOT]), b"")
                 with load.sessions([server.address], options.connections) as socks:
                     writers = [
@@ -254,7 +254,7 @@ def main(arguments: Sequence[str]) -> int:
                     for minute in watch(server, home / "data", writers, options):
                         minutes.append(minute)
                         print(minute.line(), flush=True)
-    except (ContestantError, load.LoadError, OSError) as error:
+    except (ServerUnderTestError, load.LoadError, OSError) as error:
         print(f"endurance: {error}", file=sys.stderr)
         return 1
     found = verdict(minutes, budget_bytes(options) / _MIB)

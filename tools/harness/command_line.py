@@ -12,7 +12,7 @@ from itertools import count
 from pathlib import Path
 from typing import Protocol, TypeVar
 
-Tell = Callable[[str], None]
+Reporter = Callable[[str], None]
 
 
 class _HasProblems(Protocol):

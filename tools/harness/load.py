@@ -66,7 +66,7 @@ FILL_CHUNK = 500
 
 RECEIVE_BYTES = 1 << 18
 EVENTS_PER_POLL = 256
-PATIENCE_S = 30.0
+REPLY_TIMEOUT_S = 30.0
 """How long to wait for a single reply."""
 
 NODE_EXISTS, NO_NODE = -110, -101
@@ -168,7 +168,9 @@ def sessions(addresses: Sequence[Address], count: int) -> Iterator[list[socket.s
         socks = []
         for first in range(0, count, CONNECT_CHUNK):
             chunk = [
-                stack.enter_context(socket.create_connection(addresses[number % len(addresses)], timeout=PATIENCE_S))
+                stack.enter_context(
+                    socket.create_connection(addresses[number % len(addresses)], timeout=REPLY_TIMEOUT_S)
+                )
                 for number in range(first, min(first + CONNECT_CHUNK, count))
             ]
             open_sessions(chunk)
@@ -192,14 +194,14 @@ def open_sessions(socks: Sequence[socket.socket]) -> None:
 def close_sessions(socks: Sequence[socket.socket]) -> None:
     """Close the session of every connection, and then wait for the replies."""
     for sock in socks:
-        sock.settimeout(PATIENCE_S)
+        sock.settimeout(REPLY_TIMEOUT_S)
         sock.sendall(request(1, CLOSE_SESSION))
     for sock in socks:
         receive_exactly(sock, REPLY_HEADER_BYTES)
 
 
 @contextmanager
-def caller(address: Address) -> Iterator[UnmeasuredSession]:
+def setup_session(address: Address) -> Iterator[UnmeasuredSession]:
     """Open a separate session for requests that are not measured."""
     with sessions([address], 1) as [sock], sock.makefile("rb") as replies:
         yield UnmeasuredSession(sock, replies)
@@ -256,7 +258,7 @@ class UnmeasuredSession:
 
 def fill(address: Address, nodes: Nodes, size: int) -> None:
     """Create the znodes that the loads need, unless the last ones already exist."""
-    with caller(address) as client:
+    with setup_session(address) as client:
         if client.lacks(nodes.path(nodes.count - 1)):
             client.create_all(iter([b"/benchc", *nodes.ancestors()]), b"")
             client.create_all(map(nodes.path, range(nodes.count)), b"x" * size)
@@ -270,7 +272,7 @@ def verify(address: Address, ring: Ring, count: int) -> None:
 
     A sync comes first, because this server may lag behind the one that was filled.
     """
-    with caller(address) as client:
+    with setup_session(address) as client:
         client.call(sync_request(1, b"/"))
         for number in range(count):
             frame = bytes(ring.requests[ring.request_offsets[number] : ring.request_offsets[number + 1]])
@@ -385,7 +387,7 @@ def drain(cursors: Sequence[RingCursor], ring: Ring, depth: int) -> int:
     longest_us = 0
     for cursor in cursors:
         due = ring.reply_offsets[cursor.position + depth] - cursor.received
-        cursor.sock.settimeout(PATIENCE_S)
+        cursor.sock.settimeout(REPLY_TIMEOUT_S)
         receive_exactly(cursor.sock, due)
         longest_us = max(longest_us, int((perf_counter() - cursor.batches[0][0]) * 1e6))
     return longest_us

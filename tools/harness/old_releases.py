@@ -57,7 +57,7 @@ def code_of(release: str, kept: Path) -> Path:
     return home
 
 
-def importing(code: Path) -> dict[str, str]:
+def environment_for(code: Path) -> dict[str, str]:
     """Return an environment that imports zkstore from `code`, not the working directory, and `tools` from here."""
     found = {**environment.for_servers(), "PYTHONPATH": f"{code}{os.pathsep}{ROOT}", "PYTHONSAFEPATH": "1"}
     if not any((code / "zkstore" / name).is_dir() for name in _EXTENSION_PACKAGES):

@@ -45,7 +45,9 @@ def get_data(xid: int, path: bytes, *, watch: bool = False) -> bytes:
     return request(xid, Opcode.GET_DATA, PathWatchRequest(path, watch).encode())
 
 
-def greeting(timeout_ms: int = 10_000, session_id: int = 0, password: bytes = bytes(16), last_zxid: int = 0) -> bytes:
+def connect_request(
+    timeout_ms: int = 10_000, session_id: int = 0, password: bytes = bytes(16), last_zxid: int = 0
+) -> bytes:
     """Build a ConnectRequest frame."""
     return frame(ConnectRequest(0, last_zxid, timeout_ms, session_id, password, False).encode())
 
@@ -85,9 +87,9 @@ class RawClient:
         self.password = bytes(16)
         self._received = bytearray()
 
-    def hello(self, timeout_ms: int = TIMEOUT_S * 1000) -> ConnectResponse:
+    def handshake(self, timeout_ms: int = TIMEOUT_S * 1000) -> ConnectResponse:
         """Open a new session, or resume the one in `session_id`."""
-        self.send(greeting(timeout_ms, self.session_id, self.password))
+        self.send(connect_request(timeout_ms, self.session_id, self.password))
         payload = self.receive_frame()
         assert payload is not None, "the server closed the connection during the handshake"
         response = ConnectResponse.decode(Reader(payload))
@@ -124,7 +126,7 @@ class RawClient:
         xid, zxid, code = _REPLY.unpack_from(payload)
         return Reply(xid, zxid, code, payload[_REPLY.size :])
 
-    def ask(self, sent: bytes) -> Reply:
+    def call(self, sent: bytes) -> Reply:
         """Send one request, and return the next reply."""
         self.send(sent)
         reply = self.reply()
@@ -132,15 +134,15 @@ class RawClient:
         return reply
 
     def ping(self) -> Reply:
-        return self.ask(request(XID_PING, Opcode.PING))
+        return self.call(request(XID_PING, Opcode.PING))
 
     def get(self, path: bytes) -> bytes | None:
         """Return a znode's data, or None if the read fails."""
-        reply = self.ask(get_data(1, path))
+        reply = self.call(get_data(1, path))
         return None if reply.code else DataResponse.decode(Reader(reply.body)).data
 
     def children(self, path: bytes) -> set[bytes]:
-        reply = self.ask(request(1, Opcode.GET_CHILDREN, PathWatchRequest(path, False).encode()))
+        reply = self.call(request(1, Opcode.GET_CHILDREN, PathWatchRequest(path, False).encode()))
         assert reply.code == 0, f"getChildren of {path!r} gave {reply.code}"
         return set(ChildrenResponse.decode(Reader(reply.body)).children)
 

@@ -57,7 +57,7 @@ class LoadRow:
         """Return whether the goal is met."""
         return self.goal.reached(median_or_zero([r.requests_per_s for r in self.ours]), self.ratio())
 
-    def figures(self) -> dict[str, object]:
+    def to_json(self) -> dict[str, object]:
         """Return the results of all rounds as a JSON object."""
         ours, theirs = ([asdict(result) for result in results] for results in (self.ours, self.theirs))
         judged = {"goal": self.goal.text(), "ratio": self.ratio(), "reached": self.reached()}
@@ -82,7 +82,7 @@ class ValueRow:
         """Return whether the goal is met, or None if there is no goal."""
         return self.goal.reached(median_or_zero(self.ours), self.ratio()) if self.goal else None
 
-    def figures(self) -> dict[str, object]:
+    def to_json(self) -> dict[str, object]:
         """Return the values of all rounds as a JSON object."""
         goal = self.goal.text(self.unit) if self.goal else None
         judged = {"goal": goal, "ratio": self.ratio(), "reached": self.reached()}

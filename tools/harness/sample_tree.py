@@ -17,7 +17,7 @@ from zkstore.protocol.opcodes import CreateMode, Opcode
 from zkstore.protocol.records import CreateRequest, CreateTtlRequest
 
 
-class Seen(NamedTuple):
+class SeenZnode(NamedTuple):
     """A znode as clients see it."""
 
     data: bytes
@@ -75,22 +75,22 @@ def fill(client: KazooClient, raw: RawClient) -> None:
         ),
         1,
     ):
-        assert raw.ask(request(number, opcode, body)).code == 0
+        assert raw.call(request(number, opcode, body)).code == 0
     client.create("/container/child", b"")
 
 
-def everything(hosts: str) -> dict[str, Seen]:
+def read_tree(hosts: str) -> dict[str, SeenZnode]:
     """Read all znodes of a server as the super user."""
     client = KazooClient(hosts, timeout=20)
     client.start(timeout=TIMEOUT_S)
     try:
         client.add_auth("digest", SUPER_CREDENTIAL.decode())
-        found: dict[str, Seen] = {}
+        found: dict[str, SeenZnode] = {}
         paths = ["/"]
         while paths:
             path = paths.pop()
             data, stat = client.get(path)
-            found[path] = Seen(data, stat, client.get_acls(path)[0])
+            found[path] = SeenZnode(data, stat, client.get_acls(path)[0])
             paths += [f"{path.rstrip('/')}/{name}" for name in client.get_children(path)]
         return found
     finally:
@@ -98,7 +98,7 @@ def everything(hosts: str) -> dict[str, Seen]:
         client.close()
 
 
-def as_json(znode: Seen) -> dict[str, Any]:
+def as_json(znode: SeenZnode) -> dict[str, Any]:
     """Return a znode in the format of the samples' JSON files."""
     return {
         "data": None if znode.data is None else b64encode(znode.data).decode(),

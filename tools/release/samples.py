@@ -18,7 +18,7 @@ from kazoo.client import KazooClient
 
 from tools.harness.old_releases import SAMPLES
 from tools.harness.raw_client import RawClient
-from tools.harness.sample_tree import as_json, everything, fill
+from tools.harness.sample_tree import as_json, fill, read_tree
 from tools.release.surface import surface
 from zkstore.cli.main import main as zkstore
 from zkstore.testing.servers import Ensemble, Server
@@ -77,7 +77,7 @@ def fill_and_record(servers: Sequence[Server], seen: Path, crash: Callable[[], N
     client = KazooClient(servers[0].address, timeout=20)
     client.start()
     with RawClient(servers[-1].port) as raw:
-        raw.hello(40_000)
+        raw.handshake(40_000)
         fill(client, raw)
         record_tree(servers, seen)
         crash()
@@ -87,7 +87,7 @@ def fill_and_record(servers: Sequence[Server], seen: Path, crash: Callable[[], N
 
 def record_tree(servers: Sequence[Server], seen: Path) -> None:
     """Save the znodes and sessions that clients see as a JSON file."""
-    znodes = {path: as_json(znode) for path, znode in sorted(everything(servers[0].address).items())}
+    znodes = {path: as_json(znode) for path, znode in sorted(read_tree(servers[0].address).items())}
     text = ",\n".join(f"{json.dumps(path)}: {json.dumps(znode)}" for path, znode in znodes.items())
     sessions = json.dumps(servers[0].sessions)
     seen.write_text(f'{{"znodes": {{\n{text}\n}},\n"sessions": {sessions}}}\n')

@@ -232,4 +232,4 @@ CONFIGURATION: Final = (
         "The name suggests that protection.",
     ),
 )
-"""Settings that zkstore reads differently. For those without effect see `server.config.foreign_settings`."""
+"""Settings that zkstore reads differently. For those without effect see `server.config.unsupported_settings`."""

@@ -83,14 +83,14 @@ class Service:
         ports: its client ports.
         token: the token that authenticates its owner.
         cluster: its connections to the other servers.
-        clean_note: the clean-shutdown marker for the data directory; None until a graceful shutdown has finished.
+        shutdown_marker: the clean-shutdown marker for the data directory; None until a graceful shutdown has finished.
     """
 
     def __init__(
         self, config: Config, auth: Authentication, store: Store, recovered: Recovered, words_of: WordsFactory
     ) -> None:
         config = after_takeover(config, store, recovered)
-        self.clean_note: ShutdownMarker | None = None
+        self.shutdown_marker: ShutdownMarker | None = None
         self.token = owner_token.new()
         self._store = store
         self._stopping = trio.Event()
@@ -161,11 +161,11 @@ class Service:
 
             self.history = HistoryService(self.replica, config.data_dir, config.data_log_dir, self.port.settle)
             self.replica.mirrors.key = secrets.token_bytes(16)
-        self.forgetting = ForgetWorker(self.replica, store, self.checkpoints, is_standalone=config.ensemble is None)
+        self.forget_worker = ForgetWorker(self.replica, store, self.checkpoints, is_standalone=config.ensemble is None)
         self._mirror_catch_up = MirrorCatchUp(self.replica, config.data_dir, config.data_log_dir, self.port.settle)
-        self.forgetting.readers.append(self._mirror_catch_up.invalidate)
+        self.forget_worker.readers.append(self._mirror_catch_up.invalidate)
         if self.history is not None:
-            self.forgetting.readers.append(self.history.invalidate)
+            self.forget_worker.readers.append(self.history.invalidate)
         plain, secure = self.ports.plain, self.ports.secure
         self._bound = replace(config, client_port=plain and plain[1], secure_client_port=secure and secure[1])
         self.view: ServerView = ServerView(
@@ -213,7 +213,7 @@ class Service:
                 nursery.start_soon(self.port.run)
                 nursery.start_soon(self._tick)
                 nursery.start_soon(self.checkpoints.run)
-                nursery.start_soon(self.forgetting.run)
+                nursery.start_soon(self.forget_worker.run)
                 nursery.start_soon(self._mirror_catch_up.run)
                 if self.history is not None:
                     nursery.start_soon(self.history.run)
@@ -253,7 +253,7 @@ class Service:
         with contextlib.suppress(DiskFullError):  # The next start records it.
             boot.record_version(self._store, self.member, is_ending=True)
         failpoints.hit("service.before_note")
-        self.clean_note = ShutdownMarker(tree.zxid, tree.digest, wall_ms())
+        self.shutdown_marker = ShutdownMarker(tree.zxid, tree.digest, wall_ms())
 
     def _dispatch(self, event: Callable[[], None]) -> None:
         """Run a member event that happened outside the client port's loop."""
@@ -356,7 +356,7 @@ async def open_service(config: Config, words_of: WordsFactory) -> AsyncIterator[
             crash_dump.save(broken, store, at_start[0].tree, None)
         raise
     finally:
-        _close(store, None if service is None else service.clean_note)
+        _close(store, None if service is None else service.shutdown_marker)
 
 
 def _close(store: Store, marker: ShutdownMarker | None) -> None:

@@ -102,7 +102,7 @@ class WebApp:
     def __init__(self, name: str, trees: TreeHistory, visitors: WebUsers, live: LiveServer | None) -> None:
         self.name = name
         self.trees = trees
-        self.visitors = visitors
+        self.users = visitors
         self.live = live
         self.streams: dict[str, ChangeStream] = {}
         self._readers = trio.CapacityLimiter(_READERS_MAX)
@@ -122,7 +122,7 @@ class WebApp:
     def rights(self, request: Request) -> HttpRights:
         """Return the caller's rights on a running server."""
         assert self.live is not None, "files are for their owner alone"
-        user = self.visitors.of(request)
+        user = self.users.of(request)
         return HttpRights(self.live.view, request, () if user is None else user.identities)
 
     def reader(self, request: Request) -> UserView:
@@ -170,11 +170,11 @@ class WebApp:
         if self.live is None or not (rights := self.rights(request)).may_write:
             raise NoAuthError
         await rights.check_host_name()
-        user, new = self.visitors.of(request), None
+        user, new = self.users.of(request), None
         if user is None and sets_cookie and not rights.authenticated:
-            user = new = self.visitors.create()
+            user = new = self.users.create()
         elif user is None or (rights.authenticated and not user.identities):
-            user = self.visitors.shared(request.acl_address, rights.authenticated)
+            user = self.users.shared(request.acl_address, rights.authenticated)
         return await self.live.sessions.client(user, (request.acl_address, request.port or 1)), new
 
     def keep_session_open(self, client: Client) -> AbstractContextManager[None]:
@@ -197,7 +197,7 @@ class WebApp:
     async def plan_undo(self, request: Request, given: Mapping[str, Any]) -> Undo:
         """Plan the undo that the request's parameters describe."""
         reader, moment = self.reader(request), parameters.text(given, "at")
-        undo = LiveUndo(self.trees, reader.asker, parameters.valid_path(parameters.text(given, "path", "/")))
+        undo = LiveUndo(self.trees, reader.access, parameters.valid_path(parameters.text(given, "path", "/")))
         plans = {"txn": undo.of_txn, "since": undo.since, "gone": undo.of_deletion}
         plan = plans[parameters.choice(given, "what", plans)]
         return await self.read(lambda: plan(moment), is_past=True)

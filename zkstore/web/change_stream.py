@@ -104,7 +104,7 @@ class ChangeStream:
         return [(path, what) for path, what in found.items() if what and self._may_read(self._records.get(path))]
 
     def _may_read(self, record: bytes | None) -> bool:
-        return record is None or self._reader.asker.has_permission(acls.READ, records_.acl_of(record))
+        return record is None or self._reader.access.has_permission(acls.READ, records_.acl_of(record))
 
 
 def _difference(before: KnownStat, after: KnownStat) -> str:

@@ -38,7 +38,7 @@ def gone(reader: UserView, below: bytes, before: str) -> dict[str, Any]:
 
     Ephemeral znodes that ended with their sessions are omitted. Raises NoAuthError unless the reader is super.
     """
-    if not reader.asker.is_super:
+    if not reader.access.is_super:
         raise NoAuthError(below)
     walk = BackwardScan(reader.trees, before, _SCANNED_MAX)
     until = walk.last - 1

@@ -26,7 +26,7 @@ class WebUiHost(Protocol):
 
     replica: Replica
     port: ClientPort
-    forgetting: ForgetWorker
+    forget_worker: ForgetWorker
 
     @property
     def view(self) -> ServerView:
@@ -36,7 +36,7 @@ class WebUiHost(Protocol):
 class WebUi(NamedTuple):
     """A web UI and its routes. For a running server, `run` must be running too."""
 
-    page: WebApp
+    app: WebApp
     routes: list[Route]
     sessions: UserSessions | None
 
@@ -51,7 +51,7 @@ def for_server(server: WebUiHost) -> WebUi:
     replica, config = server.replica, server.view.config()
     settings = replica.settings
     trees = TreeHistory(config.data_dir, config.data_log_dir, lambda: replica.tree, memory.guard)
-    server.forgetting.readers.append(trees.invalidate)
+    server.forget_worker.readers.append(trees.invalidate)
     sessions = UserSessions(server.port.adopt, descriptors.http_bounds().sessions)
     live = LiveServer(server.view, replica, sessions, history_enabled=config.history_enabled)
     number = config.client_port or config.secure_client_port

@@ -95,7 +95,7 @@ def _tick_ms(source: Source, zxid: int) -> int:
 
 def versions(reader: UserView, path: bytes) -> dict[str, Any]:
     """Return a znode's versions, newest first. Raises NoAuthError, or NoNodeError if it has none and does not exist."""
-    trees, access = reader.trees, reader.asker
+    trees, access = reader.trees, reader.access
     today = trees.current_record(path)
     access.check_readable(path, today)
     source = trees.source()
@@ -146,7 +146,7 @@ def txns(reader: UserView, below: bytes, before: str, count: int, after: str = "
     """
     back = walk.BackwardScan(reader.trees, before, _TXNS_SCANNED_MAX)
     until, after_zxid = back.last - 1, reader.trees.resolve(after) if after else 0
-    hearing = None if reader.asker.is_super else walk.BackwardEventFilter(reader.asker, reader.trees, until)
+    hearing = None if reader.access.is_super else walk.BackwardEventFilter(reader.access, reader.trees, until)
     found: list[dict[str, Any]] = []
     wanted: list[tuple[int, Txn, list[tuple[Txn, bytes]]]] = []
     is_all, left = False, _CHANGES_LISTED_MAX
@@ -189,7 +189,7 @@ def txns(reader: UserView, below: bytes, before: str, count: int, after: str = "
 
 def changes(reader: UserView, below: bytes, since: str, until: str) -> dict[str, Any]:
     """Return the znodes at or below a path that differ between two points in time, found from the txns in between."""
-    trees, access = reader.trees, reader.asker
+    trees, access = reader.trees, reader.access
     before, after = trees.at(since), trees.at(until)
     if before.zxid > after.zxid:
         before, after = after, before

@@ -90,7 +90,7 @@ class ReadApi:
 
     async def _about(self, request: Request) -> dict[str, Any]:
         app = self._app
-        user = app.visitors.of(request)
+        user = app.users.of(request)
         identities = () if user is None else user.identities
         return {
             "name": app.name,
@@ -243,7 +243,7 @@ class ReadApi:
     async def _live(self, request: Request) -> Response:
         app, number = self._app, parameters.required(request, "id")
         assert app.live is not None
-        user = app.visitors.of(request)
+        user = app.users.of(request)
         stream = app.streams[number] = ChangeStream(app.reader(request), self._facts)
         while len(app.streams) > _STREAMS_MAX:
             del app.streams[next(iter(app.streams))]

@@ -31,16 +31,16 @@ class UserView(NamedTuple):
     """
 
     trees: TreeHistory
-    asker: HistoryAccess
+    access: HistoryAccess
     sees_sessions: bool = False
 
     def record(self, tree: TreeAt, path: bytes) -> bytes:
         """Return a znode's record. Raises NoNodeError, or NoAuthError if the user may not read it."""
-        return self.asker.read_record(tree, path, self.trees.current_record)
+        return self.access.read_record(tree, path, self.trees.current_record)
 
     def acl(self, tree: TreeAt, path: bytes, record: bytes) -> tuple[acls.Acl, ...]:
         """Return the ACL in `record`, with digests redacted unless the user may see them."""
-        return self.asker.visible_acl(record, record if tree.is_now else self.trees.current_record(path))
+        return self.access.visible_acl(record, record if tree.is_now else self.trees.current_record(path))
 
 
 def znode(reader: UserView, path: bytes, moment: str) -> dict[str, Any]:
@@ -60,9 +60,9 @@ def znode(reader: UserView, path: bytes, moment: str) -> dict[str, Any]:
 
 def _rights(reader: UserView, tree: TreeAt, path: bytes, acl: tuple[acls.Acl, ...]) -> list[str]:
     """Return the reader's permissions on a znode. The permission to delete it comes from its parent's ACL."""
-    found = [name for name, bit in values.PERMISSIONS if name != "delete" and reader.asker.has_permission(bit, acl)]
+    found = [name for name, bit in values.PERMISSIONS if name != "delete" and reader.access.has_permission(bit, acl)]
     parent = None if path in PROTECTED else tree.get(parent_of(path))
-    if parent is not None and reader.asker.has_permission(acls.DELETE, records_.acl_of(parent)):
+    if parent is not None and reader.access.has_permission(acls.DELETE, records_.acl_of(parent)):
         found.append("delete")
     return found
 
@@ -87,9 +87,9 @@ def children(reader: UserView, path: bytes, moment: str, which: ChildrenQuery) -
     tree = reader.trees.partial_at(moment)
     names = tree.names(path)  # before the record, so that a past tree finds both in one scan
     record = reader.record(tree, path)
-    if not tree.is_now and not reader.asker.is_super:
+    if not tree.is_now and not reader.access.is_super:
         today = reader.trees.current_record
-        names = [name for name in names if reader.asker.may_list_child(tree.zxid, today(join(path, name)))]
+        names = [name for name in names if reader.access.may_list_child(tree.zxid, today(join(path, name)))]
     total = len(names)
     if wanted:
         matches = matcher(wanted)
@@ -151,7 +151,7 @@ def subtree(reader: UserView, path: bytes, moment: str, count_max: int) -> Subtr
             except NoAuthError:
                 is_whole = False
                 continue
-            if reader.asker.may_discover(tree, each, reader.trees.current_record, parents):
+            if reader.access.may_discover(tree, each, reader.trees.current_record, parents):
                 found.append((each, _redacted(reader, tree, each, record)))
             else:
                 is_whole = False
@@ -177,7 +177,7 @@ def search(reader: UserView, wanted: str, below: bytes, moment: str, *, in_value
     If `wanted` contains a slash, it is matched against whole paths. Only znodes that the reader could find by listing
     are searched and counted. Raises NoNodeError or NoAuthError for `below`.
     """
-    tree, access = reader.trees.at(moment), reader.asker
+    tree, access = reader.trees.at(moment), reader.access
     reader.record(tree, below)
     matches = matcher(wanted)
     is_path, sees_all = "/" in wanted, access.is_super

@@ -55,7 +55,7 @@ class _ReaderView:
         names = every = tree.names(path)
         if not tree.is_now:
             today = reader.trees.current_record
-            names = [name for name in every if reader.asker.may_list_child(tree.zxid, today(join(path, name)))]
+            names = [name for name in every if reader.access.may_list_child(tree.zxid, today(join(path, name)))]
             self.has_gaps |= len(names) < len(every)
         return [values.text(name) for name in names]
 
@@ -96,7 +96,7 @@ def below(reader: UserView, top: bytes, moment: str, addresses: Mapping[int, str
             if path == top or parent in tried or not detection.may_be_participant(values.text(path), record):
                 continue
             tried.add(parent)
-            if not reader.asker.may_discover(tree, parent, reader.trees.current_record, open_parents, top):
+            if not reader.access.may_discover(tree, parent, reader.trees.current_record, open_parents, top):
                 continue
             if use := _recipe_at(reader, tree, parent, _ROWS_IN_LIST, addresses):
                 if is_cut := len(uses) == _FOUND_MAX:

@@ -57,23 +57,23 @@ class WriteApi:
         app, given = self._app, await parameters.body(request)
         log_in = LogIn(*(parameters.text(given, name) for name in LogIn._fields))
         try:
-            identities = app.visitors.authenticate(request, log_in)
+            identities = app.users.authenticate(request, log_in)
             app.require_sufficient_identities(request, identities)
         except AuthFailedError:
             await trio.sleep(_WRONG_PASSWORD_S)
             raise
-        user = app.visitors.of(request)
+        user = app.users.of(request)
         if user is not None:
-            app.visitors.remove(user)
-        user = app.visitors.create()
+            app.users.remove(user)
+        user = app.users.create()
         user.identities = tuple(dict.fromkeys(identities))
-        headers = app.visitors.headers(request, user)
+        headers = app.users.headers(request, user)
         return Response(content=b"{}", content_type=json_text.JSON, headers=headers)
 
     async def _log_out(self, request: Request) -> Response:
-        user = self._app.visitors.of(request)
+        user = self._app.users.of(request)
         if user is not None:
-            self._app.visitors.remove(user)
+            self._app.users.remove(user)
             if self._app.live is not None:
                 self._app.live.sessions.close(user)
         # An owner that has logged in as another user goes back to being the owner.
@@ -86,7 +86,7 @@ class WriteApi:
         stream = self._app.streams.get(parameters.text(given, "id"))
         if stream is None:
             raise HttpError(410, "this page's connection has ended; reload the page")
-        if (user := self._app.visitors.of(request)) is not None:
+        if (user := self._app.users.of(request)) is not None:
             stream.belong_to(user)
         stream.show(parameters.shown_znodes(given), parameters.integer(given, "turn", default=0))
         return {}
@@ -177,11 +177,11 @@ class WriteApi:
         return path
 
     def _acl_of(self, given: Mapping[str, Any]) -> tuple[Acl, ...]:
-        return self._app.visitors.with_hashes(parameters.acl_of(given))
+        return self._app.users.with_hashes(parameters.acl_of(given))
 
     def _done(self, request: Request, user: Any, value: dict[str, Any], warnings: Sequence[str] = ()) -> Response:
         value |= {"warnings": warnings} if warnings else {}
-        headers = {} if user is None else self._app.visitors.headers(request, user)
+        headers = {} if user is None else self._app.users.headers(request, user)
         return Response(content=json.dumps(value).encode(), content_type=json_text.JSON, headers=headers)
 
     async def _undo(self, request: Request) -> Any:

@@ -16,7 +16,7 @@ from trio.testing import MockClock
 
 from tests.admin.recorded_server import RecordedServer
 from tests.admin.route_calls import ask
-from tests.storage.backup.held import loaded
+from tests.storage.backup.trees import loaded
 from tests.waiting import DEADLINE_S
 from tools.harness.servers.apache_data import TreeContent
 from zkstore.admin.commands.transfers import RateLimit, RestoreCommand

@@ -48,7 +48,8 @@ def test_alerts_query_existing_metrics() -> None:
 def test_the_manual_gets_the_meaning_and_the_remedy_of_every_alert() -> None:
     [group] = yaml.safe_load((FILES / "alerts.yml").read_text())["groups"]
     notes = {rule["alert"]: rule["annotations"] for rule in group["rules"]}
-    assert alerts() == [(name, each["description"], each["action"]) for name, each in notes.items()]
+    rows = [(name, each["description"], each["action"]) for name, each in notes.items()]
+    assert manual_tables.table(("alert", "what it means", "what to do"), rows) in manual.page("monitoring")
 
 
 def check(tmp_path: Path, rules: str, causes: dict[str, dict[str, str]]) -> None:

@@ -15,7 +15,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.admin.metrics.names import DRAWN, FURTHER, OF_BEANS
 from tests.server.test_view import World
-from tools.harness.raw_client import RawClient, create, get_data, greeting, set_data
+from tools.harness.raw_client import RawClient, connect_request, create, get_data, set_data
 from zkstore.admin.metrics.exposition import text
 from zkstore.admin.metrics.process import ProcessMetrics
 from zkstore.common.summary import QUANTILES
@@ -107,7 +107,7 @@ def test_a_summary_has_quantiles_count_and_sum_and_is_nan_when_empty(world: Worl
 
 def test_what_clients_do_is_counted(world: World) -> None:
     with RawClient(world.client_port) as client:
-        client.send(greeting())
+        client.send(connect_request())
         world.turn()
         client.send(create(1, b"/app", b"12345"))
         client.send(set_data(2, b"/app", b"54321"))

@@ -129,7 +129,7 @@ def work(port: int, number: int, is_over: threading.Event) -> None:
     path = b"/load-%d" % number
     with RawClient(port) as client:
         try:
-            client.hello()
+            client.handshake()
             client.send(create(1, path))
             client.reply()
             xid = 1

@@ -410,7 +410,7 @@ def test_a_mirror_that_was_away_for_longer_than_the_log_reaches_compares_and_say
             changes = mirror.changes()
             await dialler.cut()
             await writer.delete("/gone")
-            while server.run(lambda service: service.forgetting._store.log.start.zxid) <= mirror.zxid:
+            while server.run(lambda service: service.forget_worker._store.log.start.zxid) <= mirror.zxid:
                 await write_much(writer, 10)
             dialler.mend()
             await mirror.sync()

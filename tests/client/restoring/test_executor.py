@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import pytest
 import trio
 
-from tests.web.pages import OWNER, Live, live_page
+from tests.web.in_process import OWNER, LiveWebUi, live_web_ui
 from zkstore.admin.commands import transfers
 from zkstore.cli import restore, undo
 from zkstore.client import Acl, Client, connect
@@ -61,7 +61,7 @@ async def all_three(client: Client) -> None:
         await fill(client)
 
 
-def seen(live: Live, top: str) -> dict[bytes, object]:
+def seen(live: LiveWebUi, top: str) -> dict[bytes, object]:
     """Return the data, ACL and next sequence number of every znode."""
     return {
         path[len(top) :]: (records_.data_of(record), acl_of(record), records_.children_ever(record))
@@ -70,7 +70,7 @@ def seen(live: Live, top: str) -> dict[bytes, object]:
     }
 
 
-async def delete_all(live: Live) -> None:
+async def delete_all(live: LiveWebUi) -> None:
     paths = sorted(path.decode() for path in live.view.records() if (path + b"/").startswith(b"/t/"))
     for path in paths:
         await live.client.set_acl(path, acls.OPEN_ACL)
@@ -86,7 +86,7 @@ class Way(NamedTuple):
     run: Callable[[], Awaitable[bool]]
 
 
-def command(main: Callable[[list[str]], int], live: Live, *words: str) -> Callable[[], Awaitable[bool]]:
+def command(main: Callable[[list[str]], int], live: LiveWebUi, *words: str) -> Callable[[], Awaitable[bool]]:
     async def run() -> bool:
         arguments = [str(live.view.config().data_dir), *words, "--to", f"127.0.0.1:{live.port}"]
         return await trio.to_thread.run_sync(main, arguments) == 0
@@ -94,17 +94,17 @@ def command(main: Callable[[list[str]], int], live: Live, *words: str) -> Callab
     return run
 
 
-async def by_undo(live: Live) -> Way:
+async def by_undo(live: LiveWebUi) -> Way:
     before = hex(live.view.overview().zxid)
     await delete_all(live)
     return Way("/t", command(undo.main, live, "--subtree", "/t", "--since", before, "--apply"))
 
 
-async def by_restore(live: Live) -> Way:
+async def by_restore(live: LiveWebUi) -> Way:
     return Way("/copy", command(restore.main, live, "--subtree", "/t", "--as", "/copy"))
 
 
-async def on_page(live: Live, what: str) -> Way:
+async def on_page(live: LiveWebUi, what: str) -> Way:
     which, browser = {"what": what, "path": "/t", "at": hex(live.view.overview().zxid)}, live.browser()
     await delete_all(live)
     await browser.order("login", **OWNER)
@@ -116,14 +116,14 @@ async def on_page(live: Live, what: str) -> Way:
     return Way("/t", run)
 
 
-async def by_copy(live: Live, *, moves: bool = False) -> Way:
+async def by_copy(live: LiveWebUi, *, moves: bool = False) -> Way:
     async def run() -> bool:
         return "error" not in await live.browser().order("copy", path="/t", target="/copy", moves=moves)
 
     return Way("/copy", run)
 
 
-async def by_import(live: Live) -> Way:
+async def by_import(live: LiveWebUi) -> Way:
     export: Any = await live.browser().send("GET", "/api/export", {"path": "/t"}, b"")
     file = b"".join(export.content)
 
@@ -133,7 +133,7 @@ async def by_import(live: Live) -> Way:
     return Way("/copy", run)
 
 
-async def by_admin_port(live: Live) -> Way:
+async def by_admin_port(live: LiveWebUi) -> Way:
     routes = Routes(transfers.routes(live.view, ""))
 
     async def ask(method: str, path: str, body: bytes) -> Any:
@@ -157,7 +157,7 @@ async def by_admin_port(live: Live) -> Way:
     return Way("/t", run)
 
 
-WAYS: dict[str, Callable[[Live], Awaitable[Way]]] = {
+WAYS: dict[str, Callable[[LiveWebUi], Awaitable[Way]]] = {
     "undo": by_undo,
     "restore": by_restore,
     "page undo": lambda live: on_page(live, "since"),
@@ -175,7 +175,7 @@ WAYS: dict[str, Callable[[Live], Awaitable[Way]]] = {
 async def test_a_subtree_arrives_with_data_acls_and_counters(
     fill: Callable[[Client], Awaitable[None]], way: str, tmp_path: Path
 ) -> None:
-    async with live_page(tmp_path / "data", frame_bytes_max=LIMIT) as live:
+    async with live_web_ui(tmp_path / "data", frame_bytes_max=LIMIT) as live:
         await live.client.create("/t")
         await fill(live.client)
         expected = seen(live, "/t")
@@ -198,7 +198,7 @@ async def test_a_run_that_is_cut_off_after_every_transaction_is_finished_by_the_
         await send(client, steps)
         made.append(steps)
 
-    async with live_page(tmp_path / "data", frame_bytes_max=LIMIT, admin_command_interval_ms=0) as live:
+    async with live_web_ui(tmp_path / "data", frame_bytes_max=LIMIT, admin_command_interval_ms=0) as live:
         await live.client.create("/t")
         await all_three(live.client)
         expected = seen(live, "/t")
@@ -216,7 +216,7 @@ async def test_a_run_that_is_cut_off_after_every_transaction_is_finished_by_the_
 
 @pytest.mark.parametrize("way", ["undo", "restore", "page undo"])
 async def test_children_come_back_below_a_parent_that_has_stayed_closed(way: str, tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/t")
         await closed(live.client)
         before, browser = hex(live.view.overview().zxid), live.browser()
@@ -233,7 +233,7 @@ async def test_children_come_back_below_a_parent_that_has_stayed_closed(way: str
 
 
 async def test_the_undo_of_one_txn_goes_on_where_it_was_cut_off(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.transaction().create("/t").create("/t/a", b"1").create("/t/b", b"2").commit()
         expected = seen(live, "/t")
         await live.client.transaction().delete("/t/a").delete("/t/b").delete("/t").commit()
@@ -261,7 +261,7 @@ def new(**znodes: bytes) -> planner.Plan:
 @pytest.mark.parametrize("user", [None, b"me:secret"])
 async def test_another_users_znode_is_opened_only_to_the_writer(user: bytes | None, tmp_path: Path) -> None:
     theirs = (Acl(acls.ALL, "digest", acls.digest_id(b"other:secret")),)
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         if user:
             await live.client.add_auth("digest", user)
         meanwhile = []
@@ -273,7 +273,7 @@ async def test_another_users_znode_is_opened_only_to_the_writer(user: bytes | No
 
 
 async def test_a_closed_parent_is_opened_only_if_it_is_part_of_the_subtree(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/a", acl=READERS)
         with pytest.raises(NoAuthError):
             await executor.execute(live.client, new(a_b=znode()))
@@ -284,7 +284,7 @@ async def test_a_closed_parent_is_opened_only_if_it_is_part_of_the_subtree(tmp_p
 
 
 async def test_a_counter_that_is_too_far_behind_is_named(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         [warning] = await executor.execute(live.client, new(a=znode(counter=11), b=znode(counter=10)), advance_max=10)
         assert warning.startswith("sequential names below /a do not continue at 11: that takes 11 creates and deletes")
         assert await live.client.create("/b/", sequential=True) == "/b/0000000010"
@@ -292,7 +292,10 @@ async def test_a_counter_that_is_too_far_behind_is_named(tmp_path: Path) -> None
 
 @pytest.mark.thorough
 async def test_a_znode_that_no_request_can_carry_is_named_with_what_was_done(tmp_path: Path) -> None:
-    async with live_page(tmp_path / "data", frame_bytes_max=LIMIT) as live, connect(f"127.0.0.1:{live.port}") as client:
+    async with (
+        live_web_ui(tmp_path / "data", frame_bytes_max=LIMIT) as live,
+        connect(f"127.0.0.1:{live.port}") as client,
+    ):
         with pytest.raises(ZkStoreError, match=r"at the write of /a/b, which has about 30,0.* Raise jute") as failed:
             await executor.execute(client, new(a=znode(), a_b=znode(data=b"x" * 30_000)))
         assert "(at least 1 of 2). Run it again" in failed.value.__notes__[0]
@@ -308,7 +311,7 @@ async def test_a_transaction_whose_reply_is_lost_is_not_applied_twice(
         raise ConnectionLossError("lost")
 
     monkeypatch.setattr(executor, "_send", lose_reply)
-    async with live_page(tmp_path / "data") as live:
+    async with live_web_ui(tmp_path / "data") as live:
         await executor.execute(live.client, new(a=znode(), a_b=znode()))
         assert await live.client.children("/a") == ["b"]
 

@@ -15,7 +15,7 @@ import pytest
 from tests.waiting import DEADLINE_S
 
 HERE = Path(__file__).parent
-ROOT = HERE.parents[1]
+ROOT = HERE.parents[2]
 
 NAMES = re.compile(
     r"epoll|EPOLL\w+|kqueue|eventfd\w*|EFD_\w+|memfd_create|MFD_\w+|fdatasync|fsync|F_FULLFSYNC|O_(DIRECT|PATH|TMPFILE)"

@@ -11,7 +11,7 @@ import pytest
 
 from tests.net.conftest import Caller, MakeWorld, World
 from tests.waiting import wait_until
-from tools.harness.raw_client import create, greeting, request
+from tools.harness.raw_client import connect_request, create, request
 from zkstore.net import tcp_state
 from zkstore.protocol.opcodes import XID_PING, Opcode
 
@@ -97,7 +97,7 @@ def test_vanished_clients_are_detected_when_a_new_one_waits(world: World) -> Non
     wait_until(are_found)
     newcomers = [world.call(), world.call()]
     for newcomer in newcomers:
-        newcomer.say(greeting())
+        newcomer.say(connect_request())
         assert len(newcomer.frames()) == 1
     assert is_served(callers[2])
 

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from tests.net.conftest import Caller, MakeWorld, World
-from tools.harness.raw_client import create, get_data, greeting, request, set_data
+from tools.harness.raw_client import connect_request, create, get_data, request, set_data
 from zkstore import limits
 from zkstore.protocol.multi import MultiRequest, Op
 from zkstore.protocol.opcodes import XID_NOTIFICATION, XID_PING, Opcode
@@ -424,7 +424,7 @@ def test_repeated_handshake_failures_are_logged_once_a_second(
     caplog.set_level(logging.INFO)
     world = make_world()
     for _ in range(3):
-        world.call().say(greeting(last_zxid=99))
+        world.call().say(connect_request(last_zxid=99))
     joined = world.join()
     joined.say(b"\0\0\0\1")
     assert [message.partition("closed: ")[2] for message in caplog.messages] == [
@@ -457,7 +457,7 @@ def test_without_descriptors_accepting_pauses_and_existing_clients_are_served(
     inside = world.join()
     listener.is_exhausted = True
     waiting = world.call()
-    waiting.say(greeting())
+    waiting.say(connect_request())
     assert "raise the limit on open files (ulimit -n)" in caplog.text
     inside.say(request(XID_PING, Opcode.PING))
     assert len(inside.replies()) == 1
@@ -574,7 +574,7 @@ def test_a_half_closed_client_gets_the_replies_to_all_its_requests(world: World)
     caller = world.call()
     world.holds_disk = True
     caller.socket.sendall(
-        greeting() + create(1, b"/n", b"data") + get_data(2, b"/n") + request(3, Opcode.CLOSE_SESSION)
+        connect_request() + create(1, b"/n", b"data") + get_data(2, b"/n") + request(3, Opcode.CLOSE_SESSION)
     )
     caller.socket.shutdown(socket.SHUT_WR)
     for _ in range(3):
@@ -614,14 +614,14 @@ def test_a_broken_frame_ends_the_connection_with_one_line(world: World, caplog: 
 
 def test_a_session_that_comes_back_closes_the_older_connection(world: World) -> None:
     old, new = world.join(), world.call()
-    new.say(greeting(session_id=old.session_id, password=b"p" * 16))
+    new.say(connect_request(session_id=old.session_id, password=b"p" * 16))
     assert old.is_hung_up_on
     assert len(new.frames()) == 1
 
 
 def test_a_session_that_moves_with_requests_outstanding_continues_on_the_new_connection(world: World) -> None:
     old, new, bystander = world.join(), world.call(), world.join()
-    new.socket.sendall(greeting(session_id=old.session_id, password=b"p" * 16))
+    new.socket.sendall(connect_request(session_id=old.session_id, password=b"p" * 16))
     old.socket.sendall(create(1, b"/late"))
     bystander.socket.sendall(get_data(2, b"/"))
     world.turn()

@@ -13,7 +13,7 @@ import pytest
 
 from tests.authority import ORGANIZATION, Authority
 from tests.net.conftest import Caller, World
-from tools.harness.raw_client import create, get_data, greeting, request, set_data
+from tools.harness.raw_client import connect_request, create, get_data, request, set_data
 from zkstore.net.clients.client_socket import PortSettings
 from zkstore.net.listeners import ClientAuth, Encryption
 from zkstore.net.tls.certificates import Certificates, TlsSettings
@@ -85,7 +85,7 @@ class SecureCaller(Caller):
 
     def join(self) -> SecureCaller:
         self.shake_hands()
-        self.say(greeting(timeout_ms=20_000))
+        self.say(connect_request(timeout_ms=20_000))
         assert len(self.frames()) == 1
         return self
 
@@ -275,7 +275,7 @@ def test_a_revoked_certificate_is_refused(
 def test_a_plain_client_is_disconnected_from_a_tls_port(secure_world: World, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     caller = secure_world.call()
-    caller.say(greeting())
+    caller.say(connect_request())
     caller.read()
     assert caller.is_hung_up_on
     assert "the client does not speak TLS" in caplog.text
@@ -299,7 +299,7 @@ def test_a_unified_port_decides_by_the_first_byte(make_secure_world: MakeSecureW
         caller.say(get_data(1, b"/"))
         assert [reply.code for reply in caller.replies()] == [0]
     word = world.call()
-    word.say(greeting()[:3])
+    word.say(connect_request()[:3])
     assert not word.is_hung_up_on
 
 

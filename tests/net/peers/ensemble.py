@@ -107,7 +107,7 @@ class Ensemble:
 
     def __init__(self, servers: Iterable[Server], nursery: trio.Nursery) -> None:
         self.servers = {server.server_id: server for server in servers}
-        self.strangers: list[Stranger] = []
+        self.strangers: list[RawPeer] = []
         self._nursery = nursery
 
     def __getitem__(self, server_id: int) -> Server:
@@ -214,7 +214,7 @@ def warnings_in(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
 
 
-class Stranger:
+class RawPeer:
     """A raw, non-blocking connection to a peer port."""
 
     def __init__(self, ensemble: Ensemble, to: int) -> None:
@@ -224,20 +224,20 @@ class Stranger:
         self.socket.setblocking(False)
         ensemble.strangers.append(self)
 
-    async def say(self, data: bytes) -> Stranger:
+    async def say(self, data: bytes) -> RawPeer:
         """Send data, and let the servers process it."""
         with contextlib.suppress(ConnectionError):
             self.socket.send(data)
         await self._ensemble.settle()
         return self
 
-    async def hello(self, sender: int, to: int, purpose: str = LINK) -> Stranger:
+    async def hello(self, sender: int, to: int, purpose: str = LINK) -> RawPeer:
         """Send a server's Hello, and return the reply."""
         await self.say(b"".join(frames_of(encode_hello(Hello(VERSION, purpose, sender, to, b"")))))
         assert len(self.hear()) == 1
         return self
 
-    async def speak(self, *what: messages.Message) -> Stranger:
+    async def speak(self, *what: messages.Message) -> RawPeer:
         """Send messages in frames."""
         return await self.say(b"".join(frame for each in what for frame in frames_of(message_codec.encode(each))))
 

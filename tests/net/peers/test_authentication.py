@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from trio.testing import MockClock
 
-from tests.net.peers.ensemble import Ensemble, Server, Stranger, commit, ensemble_of, join, vote, warnings_in
+from tests.net.peers.ensemble import Ensemble, RawPeer, Server, commit, ensemble_of, join, vote, warnings_in
 from tests.waiting import DEADLINE_S
 from zkstore import limits
 from zkstore.net.peers.authentication import DIALLED, WAS_DIALLED, EnsembleSecret
@@ -127,7 +127,7 @@ async def test_an_unauthenticated_peer_does_not_learn_whether_it_could_be_a_memb
                 encode_hello(Hello(VERSION, LINK, sender, 1, b"e" * 16, (), {})),
                 encode_hello(Hello(VERSION, LINK, sender, 1, b"e" * 16, (), {"nonce": b"short"})),
             ):
-                stranger = await Stranger(ensemble, 1).say(framed(said, message_codec.encode(join(sender))))
+                stranger = await RawPeer(ensemble, 1).say(framed(said, message_codec.encode(join(sender))))
                 [reply] = stranger.hear()
                 assert "gives no proof that it belongs to this ensemble" in decode_hello_reply(reply).refusal
                 assert stranger.is_hung_up_on()
@@ -152,7 +152,7 @@ async def test_an_unauthenticated_peer_does_not_learn_whether_it_could_be_a_memb
 )
 async def test_a_peer_without_the_secret_gets_no_further(mock_clock: MockClock, second: bytes) -> None:
     async with ensemble_of(server(1, *SECRET.texts), server(2, *SECRET.texts)) as ensemble:
-        stranger = await Stranger(ensemble, 1).say(framed(hello_of(2)))
+        stranger = await RawPeer(ensemble, 1).say(framed(hello_of(2)))
         [reply] = stranger.hear()
         assert decode_hello_reply(reply).refusal == ""
         await stranger.say(framed(second, message_codec.encode(join(2))))
@@ -166,7 +166,7 @@ async def test_a_peer_without_the_secret_gets_no_further(mock_clock: MockClock, 
 async def _eavesdrop(ensemble: Ensemble) -> tuple[bytes, bytes]:
     """Record what a server that knows the secret sends during a successful handshake."""
     hello = hello_of(2)
-    member = await Stranger(ensemble, 1).say(framed(hello))
+    member = await RawPeer(ensemble, 1).say(framed(hello))
     [reply] = member.hear()
     proofs = encode_fields({"proofs": SECRET.prove(DIALLED, hello, reply)})
     await member.say(framed(proofs))
@@ -183,7 +183,7 @@ async def test_a_recorded_handshake_cannot_be_replayed(mock_clock: MockClock) ->
     async with ensemble_of(server(1, *SECRET.texts), server(2, *SECRET.texts)) as ensemble:
         hello, proofs = await _eavesdrop(ensemble)
         before = len(ensemble[1].links)
-        stranger = await Stranger(ensemble, 1).say(framed(hello, proofs))
+        stranger = await RawPeer(ensemble, 1).say(framed(hello, proofs))
         assert "a different secret" in decode_fields(stranger.hear()[-1])["refusal"]
         assert len(ensemble[1].links) == before
         stranger.close()
@@ -245,7 +245,7 @@ async def test_a_servers_proof_cannot_be_reflected_back_to_it(
 async def test_a_server_does_not_solve_its_own_challenge_for_others(mock_clock: MockClock) -> None:
     async with ensemble_of(server(1, *SECRET.texts)) as ensemble:
         impostor = Impostor()
-        mirror = await Stranger(ensemble, 1).say(framed(await _be_dialled(ensemble, impostor)))
+        mirror = await RawPeer(ensemble, 1).say(framed(await _be_dialled(ensemble, impostor)))
         [challenge] = mirror.hear()
         impostor.say(challenge)
         await ensemble.settle()
@@ -275,8 +275,8 @@ async def test_a_peer_that_falls_silent_before_the_proof_is_disconnected(
 ) -> None:
     async with ensemble_of(server(1, *SECRET.texts), server(2, *SECRET.texts)) as ensemble:
         halves = framed(encode_fields({"proofs": [bytes(32)]}))[:9]
-        silent = await Stranger(ensemble, 1).say(framed(hello_of(2, purpose=GOSSIP)))
-        slow = await Stranger(ensemble, 1).say(framed(hello_of(2)) + halves)
+        silent = await RawPeer(ensemble, 1).say(framed(hello_of(2, purpose=GOSSIP)))
+        slow = await RawPeer(ensemble, 1).say(framed(hello_of(2)) + halves)
         mock_clock.jump(limits.PEER_HANDSHAKE_TIMEOUT_MS / 1000 + 0.2)
         await ensemble.settle()
         for stranger in (silent, slow):
@@ -287,7 +287,7 @@ async def test_a_peer_that_falls_silent_before_the_proof_is_disconnected(
 
 async def test_unauthenticated_connections_are_evicted_for_new_ones(mock_clock: MockClock) -> None:
     async with ensemble_of(server(1, *SECRET.texts), server(2, *SECRET.texts)) as ensemble:
-        crowd = [Stranger(ensemble, 1) for _ in range(limits.PEER_PENDING_HANDSHAKES_MAX + 1)]
+        crowd = [RawPeer(ensemble, 1) for _ in range(limits.PEER_PENDING_HANDSHAKES_MAX + 1)]
         for stranger in crowd:
             await stranger.say(framed(hello_of(2)))
         assert crowd[0].is_hung_up_on()

@@ -219,14 +219,14 @@ async def test_a_paused_link_is_not_read_and_then_goes_on(three: Ensemble) -> No
 async def test_a_sender_waits_for_space_in_the_queue(three: Ensemble) -> None:
     accepted = await three.link(2, 1)
     port = three[1].port
-    assert port.room(accepted) == limits.PEER_BULK_BYTES
+    assert port.queue_space(accepted) == limits.PEER_BULK_BYTES
     three[2].port.pause(-1, True)
-    while port.room(accepted):
+    while port.queue_space(accepted):
         three.say(1, accepted, Propose(PROPOSE, bytes(500_000), 0, ()))
     found: list[bool] = []
 
     async def wait() -> None:
-        found.append(await port.wait_for_room(accepted))
+        found.append(await port.wait_for_queue_space(accepted))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(wait)
@@ -240,12 +240,12 @@ async def test_a_sender_waits_for_space_in_the_queue(three: Ensemble) -> None:
 async def test_a_sender_that_waits_for_space_learns_that_the_link_broke(three: Ensemble) -> None:
     accepted = await three.link(2, 1)
     three[2].port.pause(-1, True)
-    while three[1].port.room(accepted):
+    while three[1].port.queue_space(accepted):
         three.say(1, accepted, Propose(PROPOSE, bytes(500_000), 0, ()))
     found: list[bool] = []
 
     async def wait() -> None:
-        found.append(await three[1].port.wait_for_room(accepted))
+        found.append(await three[1].port.wait_for_queue_space(accepted))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(wait)
@@ -254,7 +254,7 @@ async def test_a_sender_that_waits_for_space_learns_that_the_link_broke(three: E
         three[2].port.flush()
         await three.settle()
     assert found == [False]
-    assert three[1].port.room(accepted) == 0
+    assert three[1].port.queue_space(accepted) == 0
 
 
 # --- the loop -------------------------------------------------------------------------------------

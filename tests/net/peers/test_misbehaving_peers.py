@@ -10,7 +10,7 @@ import struct
 import pytest
 from trio.testing import MockClock
 
-from tests.net.peers.ensemble import Ensemble, Server, Stranger, commit, ensemble_of, join, vote, warnings_in
+from tests.net.peers.ensemble import Ensemble, RawPeer, Server, commit, ensemble_of, join, vote, warnings_in
 from zkstore import limits
 from zkstore.net.peers.connection import PeerConnection
 from zkstore.net.peers.frames import GOSSIP, LINK, Hello, decode_hello_reply, encode_hello, frames_of, urgent_frame
@@ -48,7 +48,7 @@ async def test_an_unknown_peer_is_disconnected_with_one_line(
     three: Ensemble, caplog: pytest.LogCaptureFixture, said: bytes, complaint: str
 ) -> None:
     three[1].port.admission.ensemble_id = b"e" * 16
-    stranger = await Stranger(three, 1).say(said)
+    stranger = await RawPeer(three, 1).say(said)
     assert stranger.is_hung_up_on()
     [line] = warnings_in(caplog)
     assert line.startswith("a connection from 127.0.0.1:")
@@ -61,7 +61,7 @@ async def test_an_unknown_peer_is_disconnected_with_one_line(
 
 
 async def test_a_refused_peer_is_told_why(three: Ensemble) -> None:
-    stranger = await Stranger(three, 1).say(_hello(sender=9))
+    stranger = await RawPeer(three, 1).say(_hello(sender=9))
     [reply] = stranger.hear()
     assert decode_hello_reply(reply).refusal == "server 9 is not a member of this ensemble"
     stranger.close()
@@ -69,13 +69,13 @@ async def test_a_refused_peer_is_told_why(three: Ensemble) -> None:
 
 async def test_a_guest_is_admitted_where_that_is_configured(three: Ensemble) -> None:
     three[1].port.admission.admits = lambda server_id: server_id == 9
-    guest = await Stranger(three, 1).hello(9, 1)
+    guest = await RawPeer(three, 1).hello(9, 1)
     assert three[1].links == [("accepted", 1, 9)]
     guest.close()
 
 
 async def test_a_port_check_causes_no_warning(three: Ensemble, caplog: pytest.LogCaptureFixture) -> None:
-    Stranger(three, 1).close()
+    RawPeer(three, 1).close()
     await three.settle()
     assert warnings_in(caplog) == []
 
@@ -84,7 +84,7 @@ async def test_a_port_check_causes_no_warning(three: Ensemble, caplog: pytest.Lo
 async def test_a_peer_that_sends_no_hello_is_disconnected(
     three: Ensemble, mock_clock: MockClock, caplog: pytest.LogCaptureFixture, said: bytes
 ) -> None:
-    stranger = await Stranger(three, 1).say(said)
+    stranger = await RawPeer(three, 1).say(said)
     mock_clock.jump(limits.PEER_HANDSHAKE_TIMEOUT_MS / 1000 - 0.1)
     await three.settle()
     assert not stranger.is_hung_up_on(0)
@@ -98,7 +98,7 @@ async def test_a_peer_that_sends_no_hello_is_disconnected(
 async def test_a_silent_link_is_closed(
     three: Ensemble, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    silent = await Stranger(three, 1).hello(2, 1)
+    silent = await RawPeer(three, 1).hello(2, 1)
     mock_clock.jump(limits.PEER_HANDSHAKE_TIMEOUT_MS / 1000 + 0.2)
     await three.settle()
     assert three[1].links == [("accepted", 1, 2), ("broke", 1, 2)]
@@ -131,7 +131,7 @@ async def test_a_peer_that_breaks_the_protocol_is_disconnected_with_one_line(
     complaint: str,
 ) -> None:
     monkeypatch.setattr(limits, "PEER_MESSAGE_BYTES_MAX", 1_000_000)  # the real bound takes seconds to send
-    peer = await Stranger(three, 1).hello(2, 1, purpose)
+    peer = await RawPeer(three, 1).hello(2, 1, purpose)
     rest = b"".join(said)
     while rest and not peer.is_hung_up_on(0):
         await peer.say(rest[:100_000])
@@ -146,7 +146,7 @@ async def test_a_peer_that_breaks_the_protocol_is_disconnected_with_one_line(
 
 
 async def test_a_priority_message_may_come_between_the_parts_of_another_message(three: Ensemble) -> None:
-    peer = await (await Stranger(three, 1).hello(2, 1)).speak(join(2))
+    peer = await (await RawPeer(three, 1).hello(2, 1)).speak(join(2))
     large = Propose(PROPOSE, os.urandom(200_000), 0, ())
     first, *others = frames_of(message_codec.encode(large))
     await peer.say(first + urgent_frame(message_codec.encode(Pong(PONG, 1, 0, ()))) + b"".join(others))
@@ -155,7 +155,7 @@ async def test_a_priority_message_may_come_between_the_parts_of_another_message(
 
 
 async def test_a_flood_of_unknown_peers_keeps_no_member_out(three: Ensemble, caplog: pytest.LogCaptureFixture) -> None:
-    crowd = [Stranger(three, 1) for _ in range(limits.PEER_PENDING_HANDSHAKES_MAX + 5)]
+    crowd = [RawPeer(three, 1) for _ in range(limits.PEER_PENDING_HANDSHAKES_MAX + 5)]
     await three.settle()
     assert all(stranger.is_hung_up_on() for stranger in crowd[:5])
     assert not any(stranger.is_hung_up_on(0) for stranger in crowd[5:])
@@ -195,7 +195,7 @@ async def test_no_bytes_of_a_member_raise_anything(three: Ensemble, purpose: str
     chance = random.Random(3769)
     good = b"".join(frames_of(message_codec.encode(vote(2) if purpose == GOSSIP else commit(1))))
     for _ in range(40):
-        peer = await Stranger(three, 1).hello(2, 1, purpose)
+        peer = await RawPeer(three, 1).hello(2, 1, purpose)
         damaged = bytearray(good * 3)
         for _ in range(chance.randint(1, 4)):
             damaged[chance.randrange(len(damaged))] = chance.randrange(256)

@@ -75,7 +75,7 @@ async def test_no_more_is_read_than_the_link_takes_and_heartbeats_go_through(thr
         nursery.start_soon(transfer.run)
         await transfer.settle()
         assert 0 < taken < 200, "the learner does not read: what the system buffers, and a little more"
-        assert three[1].port.room(accepted) == 0
+        assert three[1].port.queue_space(accepted) == 0
         three.say(1, accepted, Ping(PING, 1, 7))
         three[2].port.pause(-1, False)
         while not transfer.results:

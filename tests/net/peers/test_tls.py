@@ -11,7 +11,7 @@ import trio
 from trio.testing import MockClock
 
 from tests.authority import Authority
-from tests.net.peers.ensemble import Ensemble, Server, Stranger, commit, ensemble_of, vote, warnings_in
+from tests.net.peers.ensemble import Ensemble, RawPeer, Server, commit, ensemble_of, vote, warnings_in
 from zkstore import limits
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import Encryption
@@ -111,7 +111,7 @@ async def test_a_peer_without_a_certificate_is_refused(
     authority: Authority, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with ensemble_of(server(1, certificates(authority))) as ensemble:
-        stranger = Stranger(ensemble, 1)
+        stranger = RawPeer(ensemble, 1)
         incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         tls = authority.client_context().wrap_bio(incoming, outgoing, server_hostname="localhost")
         for _ in range(2):
@@ -153,7 +153,7 @@ async def test_a_peer_that_stalls_in_the_handshake_is_disconnected(
     authority: Authority, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with ensemble_of(server(1, certificates(authority))) as ensemble:
-        stranger = await Stranger(ensemble, 1).say(b"\x16\x03\x01")
+        stranger = await RawPeer(ensemble, 1).say(b"\x16\x03\x01")
         mock_clock.jump(limits.PEER_HANDSHAKE_TIMEOUT_MS / 1000 + 0.2)
         await ensemble.settle()
         assert stranger.is_hung_up_on()

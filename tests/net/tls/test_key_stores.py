@@ -24,7 +24,7 @@ from pyasn1.codec.der import decoder, encoder
 from pyasn1_modules import rfc5208
 
 from tests.authority import Authority, parts
-from tools.harness.servers.under_test import BRIEF_JAVA
+from tools.harness.servers.under_test import FAST_START_JAVA_OPTIONS
 from zkstore.errors import ConfigError
 from zkstore.net.tls.key_stores import AUTHORITY, REVOCATIONS, KeyFile, PemKind, load_identity, load_trust
 
@@ -48,7 +48,7 @@ def named(path: Path, password: str | None = PASSWORD) -> KeyFile:
 
 
 def keytool(*arguments: str | Path) -> None:
-    words, brief = [str(word) for word in arguments], [f"-J{option}" for option in BRIEF_JAVA]
+    words, brief = [str(word) for word in arguments], [f"-J{option}" for option in FAST_START_JAVA_OPTIONS]
     subprocess.run(["keytool", *brief, *words, "-noprompt", "-storepass", PASSWORD], check=True, capture_output=True)
 
 

@@ -22,7 +22,7 @@ def test_a_server_writes_who_changed_what_from_its_start_to_its_stop(tmp_path: P
     server = Server(tmp_path / "data", lines=["audit.enable=true", "zkstore.auditFile=logs/audit.log"])
     server.start()
     with RawClient(server.port) as client:
-        client.hello()
+        client.handshake()
         client.send(create(1, b"/a", flags=1) + set_data(2, b"/a", b"1"))
         assert [client.reply() is not None for _ in range(2)] == [True, True]
     server.stop()

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from tests.waiting import wait_until
-from tools.harness.fake_apache import written
+from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.ensemble import Ensemble
 from tools.harness.fake_apache.leader import Leader
-from tools.harness.fake_apache.server import copied
+from tools.harness.fake_apache.server import copy_tree
 from zkstore.apache import conversion
 from zkstore.errors import DiskFullError
 from zkstore.net.peers.dialler import Backoff
@@ -72,9 +72,9 @@ class Voter:
                 data = connection.recv(1 << 16)
                 if not data:
                     return
-                leader.hear(data)
+                leader.receive(data)
             with self.lock:
-                if self.turns_away and leader.answer:
+                if self.turns_away and leader.sync_kind:
                     return
                 if self.hangs_up:
                     self.hangs_up = False
@@ -83,7 +83,7 @@ class Voter:
                 if time.monotonic() >= ping_at_s:
                     ping_at_s = time.monotonic() + _PING_EVERY_S
                     leader.ping()
-                connection.sendall(leader.say())
+                connection.sendall(leader.take_output())
 
     def close(self) -> None:
         self.is_open = False
@@ -108,7 +108,7 @@ def records(server: Server) -> dict[bytes, bytes]:
 
 
 def is_same(server: Server, ensemble: Ensemble) -> bool:
-    return records(server) == dict(conversion.records(copied(ensemble.trees[-1]), lambda _: None))
+    return records(server) == dict(conversion.records(copy_tree(ensemble.trees[-1]), lambda _: None))
 
 
 def forget_stat(service: Service, path: bytes) -> None:
@@ -229,8 +229,8 @@ def test_voters_that_came_later_are_found_by_what_the_ensemble_says(voter: Voter
     host, _, port = later.address.rpartition(":")
     config = f"server.1=127.0.0.9:1:2\nserver.4={host}:{port}:2:participant\nversion=100000001"
     with voter.lock:
-        record = written.set_data("/zookeeper/config", config.encode(), -1)
-        voter.ensemble.append(written.RECONFIG, record, 0)
+        record = formats.set_data("/zookeeper/config", config.encode(), -1)
+        voter.ensemble.append(formats.RECONFIG, record, 0)
     with Server(tmp_path, observe=voter.address.replace("127.0.0.1", "localhost")) as server:
         wait_until(lambda: records(server)[b"/zookeeper/config"].find(b"server.4") > 0)
         voter.close()
@@ -248,7 +248,7 @@ def test_a_malformed_membership_from_the_ensemble_is_tolerated(tmp_path: Path, t
     if text is None:
         ensemble.trees[-1].remove(b"/zookeeper/config")
     else:
-        ensemble.append(written.RECONFIG, written.set_data("/zookeeper/config", text, -1), 0)
+        ensemble.append(formats.RECONFIG, formats.set_data("/zookeeper/config", text, -1), 0)
     voter = Voter(ensemble)
     try:
         with Server(tmp_path, observe=voter.address) as server:
@@ -324,8 +324,8 @@ def test_an_unusable_tree_is_reported_and_does_not_stop_the_server(
     voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Old versions of ZooKeeper have left znodes that refer to a missing ACL."""
-    whole = written.snapshot
-    monkeypatch.setattr(written, "snapshot", lambda nodes, **parts: whole(nodes, **{**parts, "acls": {}}))
+    whole = formats.snapshot
+    monkeypatch.setattr(formats, "snapshot", lambda nodes, **parts: whole(nodes, **{**parts, "acls": {}}))
     server = Server(tmp_path, observe=voter.address)
     server.start(is_waiting=False)
     wait_until(lambda: "which the files do not hold" in caplog.text or not server.is_running)

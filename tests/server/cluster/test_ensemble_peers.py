@@ -18,8 +18,8 @@ from tests.net.peers.ensemble import Ensemble, Server, ensemble_of
 from tests.server.test_service import Client
 from tests.storage.histories import History, flip
 from tests.waiting import DEADLINE_S, until
+from tools.harness.raw_client import connect_request as greet
 from tools.harness.raw_client import create, get_data, request, set_data
-from tools.harness.raw_client import greeting as greet
 from zkstore import limits
 from zkstore.consensus.effects import Follow, LogLine, Look
 from zkstore.consensus.membership import Membership, parse_member
@@ -116,8 +116,8 @@ async def test_an_acknowledged_write_is_on_all_disks_after_a_clean_shutdown(conf
         digests = {service.replica.tree.digest for service in services.values()}
         assert len(digests) == 1
     for service in services.values():
-        assert service.clean_note is not None
-        assert service.clean_note.zxid >= end
+        assert service.shutdown_marker is not None
+        assert service.shutdown_marker.zxid >= end
     async with running(configs) as again:
         for service in again.values():
             async with client_of(service) as client:

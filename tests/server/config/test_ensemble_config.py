@@ -347,7 +347,7 @@ def test_a_secret_satisfies_the_requirement_for_peer_authentication(tmp_path: Pa
     lines = ("quorum.auth.enableSasl=true", "quorum.auth.serverRequireSasl=true", "quorum.auth.learnerRequireSasl=true")
     secret = f"zkstore.ensembleSecret={'s' * 20}"
     config, warnings = load(write_cfg(tmp_path, *THREE, *lines, secret), {}, {})
-    assert config.ensemble is not None and config.ensemble.has_proof
+    assert config.ensemble is not None and config.ensemble.authenticates_peers
     assert warnings == []
     with pytest.raises(ConfigError, match="servers use a secret"):
         load(write_cfg(tmp_path, *THREE, *lines, secret, "zkstore.ensembleSecretOptional=true"), {}, {})

@@ -12,7 +12,7 @@ from typing import Any, cast
 import pytest
 
 from tests.waiting import DEADLINE_S
-from tools.harness.raw_client import Reply, create, greeting
+from tools.harness.raw_client import Reply, connect_request, create
 from zkstore.errors import DiskFullError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.protocol.segment import Segment
@@ -83,7 +83,7 @@ class World:
         checkpoints = SimpleNamespace(lock=threading.Lock(), resume=lambda tree: None)
         self.host = Host(member, cast(Store, cast(Any, self.disk)), cast(Checkpoints, checkpoints), NoPeers())
         self.client = self.replica.open_connection(("127.0.0.1", 1))
-        self.replica.receive(self.client, greeting())
+        self.replica.receive(self.client, connect_request())
         self.write_out()
         self.codes()
 

@@ -17,7 +17,7 @@ from kazoo.client import KazooClient
 from tests.storage.backup.apache_server import ApacheServer
 from tests.waiting import DEADLINE_S
 from tools.harness.raw_client import RawClient
-from tools.harness.sample_tree import Seen, as_json, everything, fill
+from tools.harness.sample_tree import SeenZnode, as_json, fill, read_tree
 from zkstore.testing.ports import free_ports
 
 SAMPLES = Path(__file__).parents[3] / "data" / "samples" / "apache-3.8.0"
@@ -33,7 +33,7 @@ def main() -> None:
         keep("ensemble", *member(home / "ensemble"))
 
 
-def standalone(home: Path, method: str) -> tuple[Path, dict[str, Seen]]:
+def standalone(home: Path, method: str) -> tuple[Path, dict[str, SeenZnode]]:
     """Run a standalone server, kill it, restart it so that it writes a snapshot, write some more, and kill it again."""
     server = ApacheServer(home, settings={**SMALL, "snapshot.compression.method": method} if method else SMALL)
     server.start()
@@ -43,7 +43,7 @@ def standalone(home: Path, method: str) -> tuple[Path, dict[str, Seen]]:
     return server.data_dir, finished([server])
 
 
-def member(home: Path) -> tuple[Path, dict[str, Seen]]:
+def member(home: Path) -> tuple[Path, dict[str, SeenZnode]]:
     """Make a sample from one member of an ensemble of three."""
     ports = [tuple(free_ports(2)) for _ in range(3)]
     lines = {f"server.{number}": f"127.0.0.1:{quorum}:{vote}" for number, (quorum, vote) in enumerate(ports, 1)}
@@ -67,24 +67,24 @@ def fill_at(hosts: str, port: int) -> None:
     client = KazooClient(hosts, timeout=20)
     client.start(timeout=DEADLINE_S)
     with RawClient(port) as raw:
-        raw.hello(40_000)
+        raw.handshake(40_000)
         fill(client, raw)
     client.stop()
 
 
-def finished(servers: list[ApacheServer]) -> dict[str, Seen]:
+def finished(servers: list[ApacheServer]) -> dict[str, SeenZnode]:
     """Return the final state of the tree, after all clients have gone."""
     client = KazooClient(servers[0].hosts, timeout=20)
     client.start(timeout=DEADLINE_S)
     client.set("/app", b"three")
     client.stop()
-    seen = everything(servers[0].hosts)
+    seen = read_tree(servers[0].hosts)
     for server in servers:
         server.kill()
     return seen
 
 
-def keep(name: str, data_dir: Path, seen: dict[str, Seen]) -> None:
+def keep(name: str, data_dir: Path, seen: dict[str, SeenZnode]) -> None:
     """Save a sample."""
     shutil.rmtree(SAMPLES / name, ignore_errors=True)
     shutil.copytree(data_dir, SAMPLES / name / "data")

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.storage.backup.held import loaded
+from tests.storage.backup.trees import loaded
 from tests.trials import trials
 from tools.harness.servers.apache_data import TreeContent
 from zkstore.errors import DamageError, FormatTooNewError, StorageError

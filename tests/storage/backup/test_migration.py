@@ -24,7 +24,7 @@ from tests.waiting import DEADLINE_S, wait_until
 from tools.apache.differential import cli
 from tools.apache.differential.run import SETTINGS, Pair
 from tools.harness.raw_client import RawClient, request
-from tools.harness.sample_tree import everything, fill
+from tools.harness.sample_tree import fill, read_tree
 from tools.harness.servers import under_test
 from zkstore.apache.conversion import password_of
 from zkstore.protocol.opcodes import Opcode
@@ -71,10 +71,10 @@ def assert_goes_on(port: int, session_id: int, password: bytes) -> None:
     """Assert that the session can be resumed with its password."""
     with RawClient(port) as stranger:
         stranger.session_id, stranger.password = session_id, bytes(16)
-        assert stranger.hello(40_000).session_id == 0
+        assert stranger.handshake(40_000).session_id == 0
     with RawClient(port) as owner:
         owner.session_id, owner.password = session_id, password
-        assert owner.hello(40_000).session_id == session_id
+        assert owner.handshake(40_000).session_id == session_id
 
 
 def assert_digests_fit(server: ApacheServer) -> None:
@@ -107,7 +107,7 @@ def test_a_server_that_was_killed_is_replaced_under_its_clients_and_replaces_in_
     apaches.append(apache)
     apache.start()
     with RawClient(apache.port) as raw, connected(apache.hosts) as client:
-        raw.hello(40_000)
+        raw.handshake(40_000)
         raw_session = raw.session_id, raw.password
         fill(client, raw)
     apache.kill()
@@ -118,7 +118,7 @@ def test_a_server_that_was_killed_is_replaced_under_its_clients_and_replaces_in_
         session = client.client_id
         client.set("/app", b"three")
         client.create("/app/mine", b"", ephemeral=True)
-        before = everything(apache.hosts)
+        before = read_tree(apache.hosts)
         apache.kill()
 
         run("import", apache.data_dir, tmp_path / "imported")
@@ -126,10 +126,10 @@ def test_a_server_that_was_killed_is_replaced_under_its_clients_and_replaces_in_
         wait_until(lambda: states[-1:] == [KazooState.CONNECTED])
         assert (client.client_id, KazooState.LOST in states) == (session, False)
         assert_goes_on(zkstore.port, *raw_session)
-        assert everything(zkstore.hosts) == before
+        assert read_tree(zkstore.hosts) == before
         client.create("/app/job-", b"", sequence=True)
         client.set_acls("/app/binary", before["/secret"].acl)
-        after = everything(zkstore.hosts)
+        after = read_tree(zkstore.hosts)
         assert {"/raw-mine", "/app/mine"} < set(after)
         zkstore.kill()
 
@@ -139,7 +139,7 @@ def test_a_server_that_was_killed_is_replaced_under_its_clients_and_replaces_in_
         again.start()
         for session_id, password in (session, raw_session):
             assert_goes_on(again.port, session_id, password)
-        assert everything(again.hosts) == after
+        assert read_tree(again.hosts) == after
         assert_digests_fit(again)
 
 
@@ -148,9 +148,9 @@ def test_what_was_imported_and_exported_is_the_same_for_apache(tmp_path: Path, a
     apaches.append(first)
     first.start()
     with RawClient(first.port) as raw, connected(first.hosts) as client:
-        raw.hello(40_000)
+        raw.handshake(40_000)
         fill(client, raw)
-        before = everything(first.hosts)
+        before = read_tree(first.hosts)
         first.kill()
     run("import", first.data_dir, tmp_path / "imported")
     found = run("export", "--format", "apache", tmp_path / "imported", tmp_path / "second" / "data")
@@ -162,7 +162,7 @@ def test_what_was_imported_and_exported_is_the_same_for_apache(tmp_path: Path, a
     second = ApacheServer(tmp_path / "second")
     apaches.append(second)
     second.start()
-    assert everything(second.hosts) == before
+    assert read_tree(second.hosts) == before
     assert_digests_fit(second)
 
 
@@ -196,7 +196,7 @@ def test_snapshots_taken_under_load_become_the_exact_tree(
         digests.add((found["digest"], found["zxid"]))
     assert len(digests) == 1
     apache.start()
-    assert everything(served(zkstores, tmp_path / "imported-0").hosts) == everything(apache.hosts)
+    assert read_tree(served(zkstores, tmp_path / "imported-0").hosts) == read_tree(apache.hosts)
 
 
 def fire(hosts: str, number: int, is_enough: Callable[[], bool]) -> None:
@@ -234,7 +234,7 @@ def test_an_ensemble_goes_on_where_the_apache_one_was(tmp_path: Path) -> None:
         for number in (1, 2, 3):
             run("import", samples / "data", tmp_path / str(number))
         ensemble.start()
-        seen = everything(ensemble.hosts)
+        seen = read_tree(ensemble.hosts)
         assert set(json.loads((samples / "seen.json").read_text())) == set(seen)
         assert seen["/app"].data == b"three"
         assert b"server.1=127.0.0.1:" in seen["/zookeeper/config"].data
@@ -242,7 +242,7 @@ def test_an_ensemble_goes_on_where_the_apache_one_was(tmp_path: Path) -> None:
         with RawClient(ensemble.servers[1].port) as raw:
             raw.session_id = seen["/raw-mine"].stat.ephemeralOwner
             raw.password = password_of(raw.session_id)
-            assert raw.hello(40_000).session_id == seen["/raw-mine"].stat.ephemeralOwner
+            assert raw.handshake(40_000).session_id == seen["/raw-mine"].stat.ephemeralOwner
     finally:
         for server in ensemble.servers.values():
             server.close()
@@ -251,9 +251,9 @@ def test_an_ensemble_goes_on_where_the_apache_one_was(tmp_path: Path) -> None:
 def test_json_lines_hold_everything(tmp_path: Path, zkstores: list[ServerProcess]) -> None:
     server = served(zkstores, tmp_path / "first")
     with RawClient(server.port) as raw, connected(server.hosts) as client:
-        raw.hello(40_000)
+        raw.handshake(40_000)
         fill(client, raw)
-        before = everything(server.hosts)
+        before = read_tree(server.hosts)
         server.kill()
     exported = run("export", "--format", "jsonl", tmp_path / "first", tmp_path / "tree.jsonl")
     imported = run("import", tmp_path / "tree.jsonl", tmp_path / "second")
@@ -262,7 +262,7 @@ def test_json_lines_hold_everything(tmp_path: Path, zkstores: list[ServerProcess
     ]
     again = served(zkstores, tmp_path / "second")
     assert_goes_on(again.port, raw.session_id, raw.password)
-    assert everything(again.hosts) == before
+    assert read_tree(again.hosts) == before
 
 
 def test_apache_and_the_server_imported_from_it_reply_alike(
@@ -275,10 +275,10 @@ def test_apache_and_the_server_imported_from_it_reply_alike(
     apaches.append(apache)
     apache.start()
     with RawClient(apache.port) as raw, connected(apache.hosts) as client:
-        raw.hello(40_000)
+        raw.handshake(40_000)
         fill(client, raw)
         # Otherwise it would expire during the scripts, and probably at a different step on each server.
-        assert raw.ask(request(99, Opcode.CLOSE_SESSION)).code == 0
+        assert raw.call(request(99, Opcode.CLOSE_SESSION)).code == 0
     apache.kill()
     shutil.copytree(apache.data_dir, tmp_path / "copy")
     run("import", tmp_path / "copy", tmp_path / "zkstore" / "data")

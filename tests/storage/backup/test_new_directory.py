@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.storage.backup.held import loaded
+from tests.storage.backup.trees import loaded
 from zkstore.errors import DamageError, DirectoryUnusableError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.acl import Acl

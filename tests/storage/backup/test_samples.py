@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.storage.backup.held import check_znodes
+from tests.storage.backup.trees import check_znodes
 from zkstore.apache.conversion import password_of
 from zkstore.model.paths import CONFIG
 from zkstore.model.tree import Tree

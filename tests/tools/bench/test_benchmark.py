@@ -41,7 +41,7 @@ def test_the_picture_must_be_svg() -> None:
 def test_quick_is_one_short_round_and_single_settings_override_it() -> None:
     plan = make_plan(read_options(["--quick", "--seconds", "3", "--no-apache", "--only", "get"]))
     assert (plan.seconds, plan.rounds, plan.big_nodes, plan.only) == (3.0, 1, 100_000, ("get",))
-    assert [program.name for program in plan.contenders()] == ["zkstore"]
+    assert [program.name for program in plan.programs()] == ["zkstore"]
 
 
 def test_the_default_measures_everything_three_times() -> None:
@@ -147,9 +147,9 @@ def test_a_release_runs_its_own_code(tmp_path: Path) -> None:
     (release.code / "zkstore" / "__main__.py").write_text("raise SystemExit('this is the release')")
     with (
         under_test.RunningServer(release, tmp_path / "home") as server,
-        pytest.raises(under_test.ContestantError, match="this is the release"),
+        pytest.raises(under_test.ServerUnderTestError, match="this is the release"),
     ):
-        server.wait_until_answers()
+        server.wait_until_serving()
 
 
 def test_recovery_is_measured_on_a_killed_server_whose_log_has_every_write(

@@ -13,7 +13,7 @@ from tools.bench.measures.three_servers import LOADS, write_many, zxid_of
 from tools.harness.load import Address, parse_addresses
 from tools.harness.load_requests import MODES
 from tools.harness.servers import under_test
-from tools.harness.servers.ensemble_under_test import ContestingEnsemble
+from tools.harness.servers.ensemble_under_test import EnsembleUnderTest
 from tools.harness.servers.under_test import CHECKOUT
 
 
@@ -37,14 +37,14 @@ def test_addresses_are_listed_with_commas() -> None:
 @pytest.mark.heavy
 @pytest.mark.interop
 def test_three_servers_elect_take_writes_and_lose_their_leader(tmp_path: Path) -> None:
-    with ContestingEnsemble(under_test.zkstore(), tmp_path) as ensemble:
+    with EnsembleUnderTest(under_test.zkstore(), tmp_path) as ensemble:
         leader = ensemble.wait_until_serving()
         assert write_many(ensemble.addresses[leader], 1500) >= 1500
         follower = (leader + 1) % 3
         assert zxid_of(ensemble, follower) > 0
         ensemble.kill(leader, signal.SIGKILL)
         ensemble.wait_for_a_write(but=leader)
-        ensemble.wait_for_end(leader)
+        ensemble.wait_for_exit(leader)
         ensemble.start(leader)
         ensemble.wait_until_serving()
         assert ensemble.memory().resident_mib > 0

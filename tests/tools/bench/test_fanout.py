@@ -22,7 +22,7 @@ from tools.harness.servers.under_test import RunningServer, four_letter_word
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningServer]:
     with RunningServer(under_test.zkstore(), tmp_path_factory.mktemp("fanout")) as running:
-        running.wait_until_answers()
+        running.wait_until_serving()
         yield running
 
 
@@ -44,7 +44,7 @@ def test_a_watcher_that_is_not_notified_fails_the_measurement(
     server: RunningServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(fanout, "watch", lambda socks: None)
-    monkeypatch.setattr(fanout, "PATIENCE_S", 0.05)
+    monkeypatch.setattr(fanout, "REPLY_TIMEOUT_S", 0.05)
     with pytest.raises(LoadError, match="3 connections were not notified"):
         fanout.run(server.address, 3, 1)
 

@@ -26,12 +26,12 @@ def play(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Play:
 
         def upgrade(
             root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]], tell: object
-        ) -> rolling_upgrade.Upgraded:
+        ) -> rolling_upgrade.UpgradeResult:
             played.append(rounds)
             (root / "1.log").write_text("said")
             timeline = Timeline(outages=list(outages))
             outcome = NemesisOutcome(NemesisCase(seed), (), findings=list(findings), late_us=7_000, timeline=timeline)
-            return rolling_upgrade.Upgraded(outcome, [])
+            return rolling_upgrade.UpgradeResult(outcome, [])
 
         monkeypatch.setattr(old_releases, "code_of", lambda release, kept: kept)
         monkeypatch.setattr(rolling_upgrade, "upgrade", upgrade)

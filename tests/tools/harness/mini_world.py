@@ -6,14 +6,14 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from tools.harness.checkers.check import Allowances
+from tools.harness.checkers.check import Tolerances
 from tools.harness.checkers.history import RunHistory
 from tools.harness.clients import reconfig
 from tools.harness.clients.workloads import Workload
-from tools.sim.world.client_network import Doors
-from tools.sim.world.client_port import Guests
-from tools.sim.world.clock import EPOCH_MS, Agenda
-from tools.sim.world.history_reads import Recollection, Remembering
+from tools.sim.world.client_network import ClientNetwork
+from tools.sim.world.client_port import SimulatedClientPort
+from tools.sim.world.clock import EPOCH_MS, Scheduler
+from tools.sim.world.history_reads import HistoryReadQueue, SimulatedHistoryStore
 from zkstore.model.acl import digest_id
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
@@ -23,12 +23,12 @@ from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 
 TICK_MS = 1_000
-ALLOWANCES = Allowances(tick_us=TICK_MS * 1000, settle_us=2_000_000, behind_us=100_000, serve_us=5_000_000)
+ALLOWANCES = Tolerances(tick_us=TICK_MS * 1000, settle_us=2_000_000, behind_us=100_000, serve_us=5_000_000)
 SERVERS = (1, 2, 3)
 """All of these ids lead to the same server."""
 
 
-class Porch:
+class Listener:
     """The listener at one of the server's addresses."""
 
     is_up = has_power = True
@@ -43,13 +43,13 @@ class Porch:
         return self._world.life
 
     def client_accepted(self, life: int, door: int) -> None:
-        self._world.do(lambda: self._world.guests.accepted(door))
+        self._world.do(lambda: self._world.guests.on_accepted(door))
 
     def client_came(self, life: int, door: int, data: bytes) -> None:
-        self._world.do(lambda: self._world.guests.came(door, data))
+        self._world.do(lambda: self._world.guests.on_data(door, data))
 
     def client_broke(self, life: int, door: int) -> None:
-        self._world.do(lambda: self._world.guests.broke(door))
+        self._world.do(lambda: self._world.guests.on_closed(door))
 
 
 class MiniWorld:
@@ -57,17 +57,17 @@ class MiniWorld:
 
     def __init__(self, seed: int) -> None:
         self.random = Random(seed)
-        self.agenda = Agenda()
-        self.doors = Doors(self.agenda, self.random)
+        self.agenda = Scheduler()
+        self.doors = ClientNetwork(self.agenda, self.random)
         self.attending = 0
         self.life = 0
         self.history = RunHistory(report_us=TICK_MS * 1000)
-        self.recollection = Recollection(self.history)
+        self.recollection = SimulatedHistoryStore(self.history)
         self.segments: list[Segment] = []
         self._writing = False
         self._passwords = iter(range(1, 1 << 32))
         for server_id in SERVERS:
-            self.doors.join(Porch(self, server_id))
+            self.doors.join(Listener(self, server_id))
         self._boot()
         self._tick()
 
@@ -91,8 +91,8 @@ class MiniWorld:
             make_password=lambda: next(self._passwords).to_bytes(16, "big"),
         )
         self.leading = self.replica.lead()
-        self.guests = Guests(self.doors, self.replica)
-        self.remembering = Remembering(self.replica, self.recollection)
+        self.guests = SimulatedClientPort(self.doors, self.replica)
+        self.remembering = HistoryReadQueue(self.replica, self.recollection)
 
     # --- the server -------------------------------------------------------------------------------
 
@@ -138,7 +138,7 @@ class MiniWorld:
         self.history.disturbed(self.agenda.now_us)
         is_power = self.random.random() < 0.5
         for server_id in SERVERS:
-            self.doors.end_life(server_id, self.life, is_power=is_power)
+            self.doors.on_server_crash(server_id, self.life, is_power=is_power)
         self._boot()
 
     def cut(self) -> None:
@@ -174,7 +174,7 @@ def play(seed: int, *, for_s: int, clients: int, faults: int, **changes: Any) ->
     world.run(for_s * 1_000_000)
     workload.rest()
     world.run(20_000_000)
-    world.attending = workload.look_once_more()
+    world.attending = workload.final_read()
     world.run(1_000_000)
     world.history.final(1, world.replica.tree.zxid, world.replica.tree.digest)
     world.history.ended(world.agenda.now_us)

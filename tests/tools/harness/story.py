@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from tools.harness.checkers.check import Allowances, check
+from tools.harness.checkers.check import Tolerances, check
 from tools.harness.checkers.expected_replies import expected_read_reply, plan
-from tools.harness.checkers.history import Call, Channel, RequestRecord, RunHistory
+from tools.harness.checkers.history import Call, RecordedConnection, RequestRecord, RunHistory
 from tools.harness.checkers.verdict import Verdict
-from tools.sim.world.history_reads import Recollection
+from tools.sim.world.history_reads import SimulatedHistoryStore
 from zkstore.history.access import HistoryAccess
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.apply import apply, delete
@@ -41,7 +41,7 @@ from zkstore.server.history.reader import HistoryQuery, HistoryReader
 
 TICK_US = 1_000_000
 TIMEOUT_US = 4_000_000
-ALLOWANCES = Allowances(tick_us=TICK_US, behind_us=20_000_000, serve_us=10 * TIMEOUT_US)
+ALLOWANCES = Tolerances(tick_us=TICK_US, behind_us=20_000_000, serve_us=10 * TIMEOUT_US)
 
 
 class Story:
@@ -58,15 +58,15 @@ class Story:
         self.now_us += us
         return self.now_us
 
-    def session(self, server_id: int = 1) -> Teller:
+    def session(self, server_id: int = 1) -> StoryClient:
         """Return a client with a new session."""
         self._sessions += 1
         session_id, password = self._sessions, bytes([self._sessions]) * 16
         asked_us = self.pass_time()
-        self.history.session_asked()
+        self.history.session_requested()
         self.commit(CreateSessionTxn(CREATE_SESSION, session_id, 0, 0, TIMEOUT_US // 1000, password))
-        channel = self.history.welcomed(session_id, TIMEOUT_US, password, server_id, asked_us, self.pass_time())
-        return Teller(self, channel)
+        channel = self.history.connected(session_id, TIMEOUT_US, password, server_id, asked_us, self.pass_time())
+        return StoryClient(self, channel)
 
     def commit(self, txn: Txn, *, server_id: int = 1, digest: int | None = None) -> int:
         """Apply a txn on all servers, and return its zxid."""
@@ -98,10 +98,10 @@ class Story:
         return check(self.history, ALLOWANCES)
 
 
-class Teller:
+class StoryClient:
     """One client in a story. Each operation records its request, its txn and its reply."""
 
-    def __init__(self, story: Story, channel: Channel) -> None:
+    def __init__(self, story: Story, channel: RecordedConnection) -> None:
         self.story = story
         self.history = story.history
         self.channel = channel
@@ -114,7 +114,7 @@ class Teller:
         story, life = self.story, self.life
         self.channel.closed_us = story.now_us
         asked_us = story.pass_time()
-        self.channel = self.history.welcomed(
+        self.channel = self.history.connected(
             self.session_id, TIMEOUT_US, life.password, server_id, asked_us, story.pass_time()
         )
 
@@ -125,11 +125,11 @@ class Teller:
         return self.history.called(self.channel, self._xid, opcode, record, self.story.pass_time())
 
     def answer(self, call: Call, zxid: int, code: int = 0, body: bytes = b"") -> Call:
-        self.history.answered(call, zxid, code, body, self.story.pass_time())
+        self.history.replied(call, zxid, code, body, self.story.pass_time())
         return call
 
     def told(self, event_type: int, path: bytes, zxid: int | None = None) -> None:
-        self.history.told(
+        self.history.notified(
             self.channel, self.story.tree.zxid if zxid is None else zxid, event_type, path, self.story.pass_time()
         )
 
@@ -191,7 +191,7 @@ class Teller:
     def look_back(self, kind: Kind, zxid: int, path: bytes) -> Call:
         """Record a history request, with the reply that a server would send."""
         request, tree = HistoryRequest(kind, zxid, path), self.story.tree
-        past = HistoryReader(Recollection(self.history), lambda: tree)
+        past = HistoryReader(SimulatedHistoryStore(self.history), lambda: tree)
         asked = HistoryQuery(request, HistoryAccess(self.channel.identities), tree.zxid)
         return self.answer(self.ask(HISTORY, request), tree.zxid, *past.execute(asked))
 

@@ -20,7 +20,12 @@ def test_a_process_runs_the_released_package_and_the_current_tools(
     question = "import tools, zkstore; print(zkstore.__file__, tools.__file__)"
     command = [sys.executable, "-c", question]
     found = subprocess.run(
-        command, env=old_releases.importing(code), cwd=old_releases.ROOT, capture_output=True, text=True, check=True
+        command,
+        env=old_releases.environment_for(code),
+        cwd=old_releases.ROOT,
+        capture_output=True,
+        text=True,
+        check=True,
     )
     assert found.stdout.split() == [
         str(code / "zkstore" / "__init__.py"),

@@ -88,7 +88,7 @@ def test_values_show_their_unit_and_a_missed_goal() -> None:
 
 
 def test_the_json_output_keeps_every_round() -> None:
-    figures = load_row((30, 10), (20, 10)).figures()
+    figures = load_row((30, 10), (20, 10)).to_json()
     assert (figures["load"], figures["ratio"], figures["reached"]) == ("get 16x1", 2.5, True)
     assert isinstance(figures["ours"], list)
     assert [one["requests_per_s"] for one in figures["ours"]] == [30, 20]

@@ -12,7 +12,7 @@ import pytest
 
 import tools.image
 from tests.authority import Authority
-from tools.harness.fake_apache import written
+from tools.harness.fake_apache import formats
 from tools.image import zk_server as program
 from zkstore.cli.main import main as zkstore
 from zkstore.server.access.owner_token import IN_IMAGE
@@ -46,9 +46,9 @@ def started(monkeypatch: pytest.MonkeyPatch) -> Commands:
 @pytest.fixture
 def old_volumes(tmp_path: Path) -> dict[str, str]:
     """Create the official image's snapshot and log volumes, and return the variables that name them."""
-    body = written.body(1, written.CREATE, written.create("/a", b"x", written.OPEN, 1))
-    written.place(tmp_path / "data", {"snapshot.0": written.snapshot()})
-    written.place(tmp_path / "datalog", {"log.1": written.log([body])})
+    body = formats.body(1, formats.CREATE, formats.create("/a", b"x", formats.OPEN, 1))
+    formats.place(tmp_path / "data", {"snapshot.0": formats.snapshot()})
+    formats.place(tmp_path / "datalog", {"log.1": formats.log([body])})
     (tmp_path / "data" / "myid").write_text("3\n")
     return {
         "ZOO_DATA_DIR": str(tmp_path / "data"),

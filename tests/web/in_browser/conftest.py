@@ -10,7 +10,7 @@ from kazoo.client import KazooClient
 from playwright.sync_api import Browser, expect
 
 from tests.waiting import DEADLINE_MS, DEADLINE_S
-from tests.web.browsers import PageServer, chromium
+from tests.web.browsers import WebUiServer, chromium
 
 expect.set_options(timeout=DEADLINE_MS)
 
@@ -32,16 +32,16 @@ def closed_pages(browser: Browser) -> Iterator[None]:
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PageServer]:
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WebUiServer]:
     data_dir = tmp_path_factory.mktemp("page") / "data"
-    server = PageServer(data_dir, "--auth-providers", "sasl", environment={"ZKSTORE_SASL_PASSWORDS": "bob=secret"})
+    server = WebUiServer(data_dir, "--auth-providers", "sasl", environment={"ZKSTORE_SASL_PASSWORDS": "bob=secret"})
     server.start()
     yield server
     server.close()
 
 
 @pytest.fixture
-def client(server: PageServer) -> Iterator[KazooClient]:
+def client(server: WebUiServer) -> Iterator[KazooClient]:
     client = KazooClient(server.hosts)
     client.start(DEADLINE_S)
     for name in client.get_children("/"):

@@ -9,14 +9,14 @@ import pytest
 from kazoo.client import KazooClient
 from playwright.sync_api import Browser, Page, expect
 
-from tests.web.browsers import PageServer, open_page, record
+from tests.web.browsers import WebUiServer, open_page, record
 
 pytestmark = pytest.mark.heavy
 
 DATABASE = {"host": "db1.example", "pool": {"max": 20}, "id": 12345678901234567890}
 
 
-def test_a_value_is_found_read_and_edited(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_a_value_is_found_read_and_edited(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     page = open_page(browser, server.address)
     expect(page.get_by_text("standalone")).to_be_visible()  # The first rows are there before the page's script is.
     page.get_by_role("treeitem", name="app").dblclick()
@@ -32,7 +32,7 @@ def test_a_value_is_found_read_and_edited(browser: Browser, server: PageServer, 
 
 
 def test_json_of_one_line_is_edited_in_lines_and_escape_loses_nothing(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     client.set("/app/database", b'{"a":"x, y: z","id":12345678901234567890}\n')
     page = open_page(browser, f"{server.address}#/tree/app/database")
@@ -60,7 +60,7 @@ def test_json_of_one_line_is_edited_in_lines_and_escape_loses_nothing(
 
 
 def test_an_edit_leaves_line_ends_and_a_byte_order_mark_as_they_were(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     bom = "\ufeff".encode()
     for before, typed, after in (
@@ -82,7 +82,7 @@ def test_an_edit_leaves_line_ends_and_a_byte_order_mark_as_they_were(
 
 
 def test_two_users_who_edit_one_znode_are_notified_of_each_other(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     pages = [open_page(browser, f"{server.address}#/tree/app/database") for _ in range(2)]
     for number, page in enumerate(pages):
@@ -99,7 +99,7 @@ def test_two_users_who_edit_one_znode_are_notified_of_each_other(
     assert client.get("/app/database")[0] == b"mine 1"
 
 
-def test_a_znode_of_each_kind_is_made(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_a_znode_of_each_kind_is_made(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     page = open_page(browser, f"{server.address}#/tree/app")
     for kind, tag in (("ephemeral", "ephemeral of 0x"), ("container", "container"), ("ttl", "TTL 60 min")):
         page.get_by_role("button", name="New").click()
@@ -117,7 +117,7 @@ def test_a_znode_of_each_kind_is_made(browser: Browser, server: PageServer, clie
 
 
 def test_you_can_go_on_writing_after_you_cancel_a_review(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     page = open_page(browser, f"{server.address}#/tree/app/database")
     page.get_by_role("button", name="Edit").click()
@@ -135,7 +135,7 @@ def test_you_can_go_on_writing_after_you_cancel_a_review(
     assert client.get("/app/database")[0] == b"theirs"
 
 
-def test_a_new_znode_is_named_by_a_whole_path_too(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_a_new_znode_is_named_by_a_whole_path_too(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     page = open_page(browser, f"{server.address}#/tree/app")
     page.get_by_role("button", name="New").click()
     page.get_by_role("button", name="Create").click()
@@ -150,7 +150,7 @@ def test_a_new_znode_is_named_by_a_whole_path_too(browser: Browser, server: Page
 
 
 def test_a_ttl_that_is_not_asked_for_holds_up_nothing(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     page = open_page(browser, f"{server.address}#/tree/app")
     page.get_by_role("button", name="New").click()
@@ -164,7 +164,7 @@ def test_a_ttl_that_is_not_asked_for_holds_up_nothing(
     expect(page.get_by_role("heading", name="new")).to_be_visible()
 
 
-def test_null_stays_null_when_nothing_is_written(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_null_stays_null_when_nothing_is_written(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     client.set("/app/database", None)
     page = open_page(browser, f"{server.address}#/tree/app/database")
     page.get_by_role("button", name="Edit").click()
@@ -172,7 +172,7 @@ def test_null_stays_null_when_nothing_is_written(browser: Browser, server: PageS
     expect(page.get_by_role("alert")).to_have_text("You have not changed anything yet.")
 
 
-def test_an_acl_is_changed_for_all_znodes_below(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_an_acl_is_changed_for_all_znodes_below(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     page = open_page(browser, f"{server.address}#/tree/app?tab=access")
     page.get_by_role("button", name="Change").click()
     entry = page.get_by_role("group").first
@@ -192,7 +192,7 @@ def test_an_acl_is_changed_for_all_znodes_below(browser: Browser, server: PageSe
         ]
 
 
-def test_a_subtree_is_copied_and_moved(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_a_subtree_is_copied_and_moved(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     page = open_page(browser, f"{server.address}#/tree/app")
     for item, target in (("Copy to …", "/copied"), ("Move to …", "/moved")):
         page.get_by_role("button", name="More").click()
@@ -217,7 +217,7 @@ def export_and_choose_for_import(page: Page, folder: Path) -> Path:
 
 
 def test_an_export_is_imported_elsewhere(
-    browser: Browser, server: PageServer, client: KazooClient, tmp_path: Path
+    browser: Browser, server: WebUiServer, client: KazooClient, tmp_path: Path
 ) -> None:
     page = open_page(browser, f"{server.address}#/tree/app")
     file = export_and_choose_for_import(page, tmp_path)
@@ -228,7 +228,7 @@ def test_an_export_is_imported_elsewhere(
 
 
 def test_a_change_is_announced_after_an_import_that_left_the_shown_znode_alone(
-    browser: Browser, server: PageServer, client: KazooClient, tmp_path: Path
+    browser: Browser, server: WebUiServer, client: KazooClient, tmp_path: Path
 ) -> None:
     page = open_page(browser, f"{server.address}#/tree/app/database")
     export_and_choose_for_import(page, tmp_path)

@@ -11,7 +11,7 @@ import pytest
 from kazoo.client import KazooClient
 from playwright.sync_api import Browser, expect
 
-from tests.web.browsers import PageServer, open_page, record
+from tests.web.browsers import WebUiServer, open_page, record
 from zkstore.web import assets
 
 pytestmark = pytest.mark.heavy
@@ -21,7 +21,7 @@ ZONE = timezone(timedelta(hours=9))
 DATABASE = {"host": "db1.example", "pool": {"max": 20}, "id": 12345678901234567890}
 
 
-def test_the_last_hour_below_a_path_is_undone(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_the_last_hour_below_a_path_is_undone(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     then = client.exists("/app/database").czxid
     client.create("/elsewhere")
     client.set("/app/database", b"wrong")
@@ -37,7 +37,7 @@ def test_the_last_hour_below_a_path_is_undone(browser: Browser, server: PageServ
     assert client.exists("/elsewhere")
 
 
-def test_your_own_undo_is_announced_once(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_your_own_undo_is_announced_once(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     client.set("/app/database", b"wrong")
     page = open_page(browser, f"{server.address}#/tree/app/database?tab=history")
     expect(page.get_by_text("standalone")).to_be_visible()
@@ -54,7 +54,7 @@ def test_your_own_undo_is_announced_once(browser: Browser, server: PageServer, c
 
 
 def test_your_own_undo_is_no_news_however_slowly_it_is_read(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     client.set("/app/database", b"wrong")
     page = open_page(browser, f"{server.address}#/tree/app/database?tab=history")
@@ -72,7 +72,7 @@ def test_your_own_undo_is_no_news_however_slowly_it_is_read(
     assert [note["text"] for note in notes()] == ["Undone with 1 write"]
 
 
-def test_what_was_deleted_is_brought_back(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_what_was_deleted_is_brought_back(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     page = open_page(browser, f"{server.address}#/tree/app")
     page.get_by_role("button", name="More").click()
     page.get_by_role("button", name="Delete").click()
@@ -88,7 +88,7 @@ def test_what_was_deleted_is_brought_back(browser: Browser, server: PageServer, 
 
 
 def test_a_super_user_sees_the_history_of_a_znode_that_is_gone(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     for life in (b"first life", b"second life"):
         client.create("/lives", life)
@@ -100,7 +100,7 @@ def test_a_super_user_sees_the_history_of_a_znode_that_is_gone(
     expect(page.locator(".compared")).to_contain_text("first life")
 
 
-def test_the_slider_leads_back_and_to_now_again(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_the_slider_leads_back_and_to_now_again(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     client.create("/later")
     page = open_page(browser, f"{server.address}#/tree/app/database?at={hex(client.exists('/app/database').czxid)}")
     expect(page.locator("body")).to_have_class("is-past")
@@ -143,7 +143,7 @@ def test_times_are_parsed_as_people_write_them_in_their_own_zone(browser: Browse
 
 
 def test_a_time_that_cannot_be_shown_leaves_the_page_where_it_is(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     page = open_page(browser, f"{server.address}#/tree/app", width=360)
     exact = page.get_by_label("Go to a time or zxid")
@@ -162,7 +162,7 @@ def test_a_time_that_cannot_be_shown_leaves_the_page_where_it_is(
     expect(page).to_have_url(f"{server.address}#/tree/app")
 
 
-def test_one_znode_differs_and_two_differ(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_one_znode_differs_and_two_differ(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     page = open_page(browser, f"{server.address}#/changes/app?at={hex(client.exists('/app/database').czxid)}")
     for name, words in (("one", "1 znode differs from"), ("two", "2 znodes differ from")):
         client.create(f"/app/{name}")
@@ -171,7 +171,7 @@ def test_one_znode_differs_and_two_differ(browser: Browser, server: PageServer, 
 
 
 def test_what_is_open_stays_open_over_a_time_when_it_was_not_there(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     page = open_page(browser, server.address)
     expect(page.get_by_text("standalone")).to_be_visible()  # The first rows are there before the page's script is.
@@ -185,7 +185,7 @@ def test_what_is_open_stays_open_over_a_time_when_it_was_not_there(
 
 
 def test_a_backup_is_shown_with_nothing_running(
-    browser: Browser, server: PageServer, client: KazooClient, tmp_path: Path
+    browser: Browser, server: WebUiServer, client: KazooClient, tmp_path: Path
 ) -> None:
     from tests.interop.processes import run_zkstore
     from tests.web.files_page import files_page
@@ -203,7 +203,7 @@ def test_a_backup_is_shown_with_nothing_running(
 
 
 def test_an_undo_names_each_znode_in_full_however_long_its_path(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     client.create(f"/app/{'long' * 50}")
     page = open_page(browser, f"{server.address}#/changes", width=360)

@@ -9,7 +9,7 @@ from kazoo.client import KazooClient
 from playwright.sync_api import Browser, Request, expect
 
 from tests.waiting import DEADLINE_MS
-from tests.web.browsers import PageServer, open_page, record
+from tests.web.browsers import WebUiServer, open_page, record
 from zkstore.testing.servers.ensemble import Ensemble
 
 pytestmark = pytest.mark.heavy
@@ -22,7 +22,7 @@ HIDE = """(isHidden) => {
 
 
 def test_sessions_changes_and_what_is_deleted_come_by_themselves(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     client.create("/news")
     page = open_page(browser, f"{server.address}#/sessions")
@@ -52,7 +52,7 @@ def test_sessions_changes_and_what_is_deleted_come_by_themselves(
 
 
 def test_a_znode_whose_children_change_keeps_its_place(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     page = open_page(browser, server.address)
     expect(page.get_by_role("treeitem", name="app")).to_be_visible()
@@ -63,7 +63,7 @@ def test_a_znode_whose_children_change_keeps_its_place(
 
 
 def test_changes_appear_by_themselves_also_after_the_server_was_killed(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     page = open_page(browser, f"{server.address}#/tree/app/database")
     expect(page.locator("pre.value")).to_contain_text("db1.example")
@@ -79,7 +79,7 @@ def test_changes_appear_by_themselves_also_after_the_server_was_killed(
 
 
 def test_what_came_to_a_long_list_elsewhere_is_there_when_somebody_comes_back(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     transaction = client.transaction()
     for number in range(1200):
@@ -96,7 +96,7 @@ def test_what_came_to_a_long_list_elsewhere_is_there_when_somebody_comes_back(
     expect(page.get_by_role("treeitem", name="n1099-new")).to_be_visible()
 
 
-def test_a_znode_that_is_made_again_is_shown_again(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_a_znode_that_is_made_again_is_shown_again(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     page = open_page(browser, f"{server.address}#/tree/app/worker")
     for data in (b"first", b"second"):
         expect(page.get_by_role("heading", name="There is no such znode")).to_be_visible()
@@ -106,7 +106,7 @@ def test_a_znode_that_is_made_again_is_shown_again(browser: Browser, server: Pag
 
 
 def test_children_that_come_are_counted_and_listed_as_they_were_filtered(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     page = open_page(browser, f"{server.address}#/tree/app?tab=children")
     page.get_by_role("searchbox", name="Filter").fill("new")
@@ -126,7 +126,7 @@ def marks_in(sent: Request, path: str) -> list[int]:
 
 
 def test_what_somebody_looks_at_stays_when_the_znode_changes(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     client.create("/app/looked-at")
     client.set("/app/looked-at", b"one")
@@ -143,7 +143,7 @@ def test_what_somebody_looks_at_stays_when_the_znode_changes(
 
 
 def test_a_change_behind_a_dialog_is_announced_once_and_shown_after_it(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     page = open_page(browser, f"{server.address}#/tree/app/database")
     expect(page.get_by_text("standalone")).to_be_visible()
@@ -158,7 +158,7 @@ def test_a_change_behind_a_dialog_is_announced_once_and_shown_after_it(
 
 
 def test_what_was_asked_while_the_server_was_away_is_shown_when_it_is_back(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     page = open_page(browser, server.address)
     expect(page.get_by_role("button", name="super", exact=True)).to_be_visible()
@@ -177,7 +177,7 @@ def test_what_was_asked_while_the_server_was_away_is_shown_when_it_is_back(
     expect(page.get_by_role("slider")).to_have_count(0)
 
 
-def test_any_number_of_tabs_can_be_open(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_any_number_of_tabs_can_be_open(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     first = open_page(browser, f"{server.address}#/tree/app/database")
     expect(first.get_by_text("standalone")).to_be_visible()
     first.evaluate(HIDE, True)
@@ -192,7 +192,7 @@ def test_any_number_of_tabs_can_be_open(browser: Browser, server: PageServer, cl
 
 
 def test_more_windows_are_seen_at_once_than_a_browser_has_connections(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     pages = [open_page(browser, f"{server.address}#/tree/app/database")]
     for _ in range(8):
@@ -220,7 +220,7 @@ def test_a_page_goes_on_while_its_ensemble_changes_its_leader(browser: Browser, 
         expect(page.get_by_role("treeitem", name="after")).to_be_visible()
 
 
-def test_a_lock_shows_who_holds_it_as_that_changes(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_a_lock_shows_who_holds_it_as_that_changes(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     client.create("/lock")
     page = open_page(browser, f"{server.address}#/tree/lock")
     expect(page.get_by_role("heading", name="lock")).to_be_visible()

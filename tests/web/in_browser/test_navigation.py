@@ -6,13 +6,13 @@ import pytest
 from kazoo.client import KazooClient
 from playwright.sync_api import Browser, Route, expect
 
-from tests.web.browsers import PageServer, open_page
+from tests.web.browsers import WebUiServer, open_page
 
 pytestmark = pytest.mark.heavy
 
 
 def test_the_root_is_shown_as_it_is_after_a_start_elsewhere(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     page = open_page(browser, f"{server.address}#/tree/app/database")
     expect(page.get_by_text("standalone")).to_be_visible()
@@ -24,7 +24,7 @@ def test_the_root_is_shown_as_it_is_after_a_start_elsewhere(
 
 
 def test_a_screen_reader_hears_where_the_keys_lead_in_the_tree(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     page = open_page(browser, server.address)
     expect(page.get_by_role("treeitem", name="app")).to_be_visible()
@@ -34,7 +34,7 @@ def test_a_screen_reader_hears_where_the_keys_lead_in_the_tree(
 
 
 def test_going_back_closes_a_dialog_unless_it_holds_typed_text(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     page = open_page(browser, f"{server.address}#/tree/app")
     page.goto(f"{server.address}#/tree/app/database")
@@ -51,7 +51,7 @@ def test_going_back_closes_a_dialog_unless_it_holds_typed_text(
     expect(page.get_by_label("Data", exact=True)).to_have_value("new")
 
 
-def test_the_keyboard_does_it_all(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_the_keyboard_does_it_all(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     page = open_page(browser, server.address)
     expect(page.get_by_role("treeitem", name="app")).to_be_visible()
     page.get_by_role("tree").focus()
@@ -76,7 +76,7 @@ def test_the_keyboard_does_it_all(browser: Browser, server: PageServer, client: 
     expect(page).to_have_url(f"{server.address}#/tree/app/database")
 
 
-def test_a_phone_shows_the_tree_or_the_znode(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_a_phone_shows_the_tree_or_the_znode(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     page = open_page(browser, server.address, width=360)
     page.get_by_role("treeitem", name="app").click()
     expect(page.get_by_role("heading", name="app")).to_be_visible()
@@ -92,7 +92,7 @@ def test_a_phone_shows_the_tree_or_the_znode(browser: Browser, server: PageServe
     expect(page.get_by_role("tree")).to_be_visible()
 
 
-def test_the_first_view_takes_one_response(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_the_first_view_takes_one_response(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     page = browser.new_page()
     page.route("**/api/**", lambda route: route.abort())
     page.goto(server.address)
@@ -101,7 +101,7 @@ def test_the_first_view_takes_one_response(browser: Browser, server: PageServer,
 
 
 def test_the_tree_is_there_before_the_script_and_moves_no_more(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     for width in (1280, 360):
         places = []
@@ -116,7 +116,7 @@ def test_the_tree_is_there_before_the_script_and_moves_no_more(
         assert places[0] == places[1] is not None
 
 
-def test_a_click_before_the_script_is_there_counts(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_a_click_before_the_script_is_there_counts(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     page = browser.new_context().new_page()
     held: list[Route] = []
     page.route("**/web/page.js*", held.append)
@@ -128,7 +128,7 @@ def test_a_click_before_the_script_is_there_counts(browser: Browser, server: Pag
     expect(page.get_by_role("treeitem", name="database")).to_be_visible()
 
 
-def test_the_choice_of_dark_is_remembered(browser: Browser, server: PageServer) -> None:
+def test_the_choice_of_dark_is_remembered(browser: Browser, server: WebUiServer) -> None:
     page = open_page(browser, server.address)
     for light in ("dark", "light"):
         page.get_by_role("button", name="Light or dark").click()

@@ -9,14 +9,14 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl
 from playwright.sync_api import Browser, expect
 
-from tests.web.browsers import PageServer, open_page
+from tests.web.browsers import WebUiServer, open_page
 from zkstore.web import assets
 
 pytestmark = pytest.mark.heavy
 
 
 def test_a_broken_gzip_shows_what_there_is_or_says_so(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     packed = gzip.compress(b'{"id": 12345678901234567890}')
     for data, words in (
@@ -30,7 +30,7 @@ def test_a_broken_gzip_shows_what_there_is_or_says_so(
         page.context.close()
 
 
-def test_a_sasl_user_reads_its_own_znodes(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_a_sasl_user_reads_its_own_znodes(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     client.create("/bobs", b"for bob", acl=[make_acl("sasl", "bob", all=True)])
     page = open_page(browser, f"{server.address}#/tree/bobs", is_owner=False)
     expect(page.get_by_role("heading", name="Log in to see this znode")).to_be_visible()
@@ -48,7 +48,7 @@ def test_a_sasl_user_reads_its_own_znodes(browser: Browser, server: PageServer, 
     client.delete("/bobs")
 
 
-def test_an_ephemeral_znode_leads_to_its_session(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_an_ephemeral_znode_leads_to_its_session(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     client.create("/app/worker", ephemeral=True)
     client.get_children("/app", watch=print)
     page = open_page(browser, f"{server.address}#/tree/app/worker")
@@ -61,7 +61,7 @@ def test_an_ephemeral_znode_leads_to_its_session(browser: Browser, server: PageS
     expect(page.get_by_role("link", name="1 session")).to_be_visible()
 
 
-def test_text_of_users_stays_text(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_text_of_users_stays_text(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     names = ["<img src=x onerror=alert(1)>", '"onload=alert(1)', "Größe 日本語"]
     for name in names:
         client.create(f"/{name}", b"<script>alert(1)</script>")
@@ -74,7 +74,7 @@ def test_text_of_users_stays_text(browser: Browser, server: PageServer, client: 
     expect(page.locator(".hit")).to_have_count(3)
 
 
-def test_a_hundred_thousand_children_stay_quick(browser: Browser, server: PageServer, client: KazooClient) -> None:
+def test_a_hundred_thousand_children_stay_quick(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     client.create("/many")
     for first in range(0, 100_000, 2000):
         transaction = client.transaction()
@@ -140,7 +140,7 @@ def test_a_difference_holds_both_texts(browser: Browser) -> None:
 
 
 def test_a_user_is_told_of_the_link_which_makes_the_owner_super_until_a_logout(
-    browser: Browser, server: PageServer, client: KazooClient
+    browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
     page = open_page(browser, f"{server.address}#/gone", is_owner=False)
     expect(page.get_by_text("open the link that zkstore link prints")).to_be_visible()

@@ -31,7 +31,7 @@ from tools.apache.differential.replies import describe as describe_seen
 from tools.apache.differential.run import Divergence, Pair, reference, servers, shrink
 from tools.apache.differential.script import Step, describe
 from tools.harness.servers import under_test
-from tools.harness.servers.under_test import ContestantError
+from tools.harness.servers.under_test import ServerUnderTestError
 
 IN_MEMORY = Path("/dev/shm")
 """Syncs cost nothing here. If it is missing, the default temporary directory is used."""
@@ -54,7 +54,7 @@ def main(arguments: Sequence[str]) -> int:
                 return compare(
                     Pair(addresses), range(options.seed, options.seed + options.scripts), options.steps, kept
                 )
-        except ContestantError as error:
+        except ServerUnderTestError as error:
             print(f"differential: {error}", file=sys.stderr)
             return 2
 
@@ -69,11 +69,11 @@ def compare(pair: Pair, seeds: range, count: int, kept: Sequence[int] | None = N
         try:
             found = pair.play([script[index] for index in indexes])
         except (NoReplyError, ConnectionError) as error:
-            raise ContestantError(f"the script of seed {seed} brought a server down: {error}") from error
+            raise ServerUnderTestError(f"the script of seed {seed} brought a server down: {error}") from error
         if found is not None:
             differing += 1
             print(reduced(pair, seed, count, script, indexes[: found.step + 1]), flush=True)
-    print(summary(pair.answers, len(seeds), differing, time.monotonic() - began))
+    print(summary(pair.reply_counts, len(seeds), differing, time.monotonic() - began))
     return int(differing > 0)
 
 

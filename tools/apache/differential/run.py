@@ -17,7 +17,7 @@ from tools.apache.differential.lockstep import Log, ServerDriver
 from tools.apache.differential.replies import SeenEvent, SeenReply, results_of
 from tools.apache.differential.script import Connect, Frame, SendRequest, Step, name_of
 from tools.harness.servers import under_test
-from tools.harness.servers.under_test import SUPER_CREDENTIAL, Contestant, RunningServer
+from tools.harness.servers.under_test import SUPER_CREDENTIAL, RunningServer, ServerUnderTest
 from zkstore.protocol.opcodes import Opcode
 
 T = TypeVar("T")
@@ -52,7 +52,7 @@ class Pair:
 
     def __init__(self, addresses: dict[str, Address]) -> None:
         self._addresses = addresses
-        self.answers: Counter[tuple[str, int]] = Counter()
+        self.reply_counts: Counter[tuple[str, int]] = Counter()
         """Coverage: counts by request and result code. Watch events are counted under "event" and their type."""
 
     def play(self, script: Sequence[Step]) -> Divergence | None:
@@ -78,9 +78,9 @@ class Pair:
         for seen in itertools.chain.from_iterable(log.values()):
             if isinstance(seen, SeenReply):
                 undone = any(result.opcode == Opcode.ERROR for result in results_of(seen))
-                self.answers[name_of(seen.opcode) + ", undone" * undone, seen.code] += 1
+                self.reply_counts[name_of(seen.opcode) + ", undone" * undone, seen.code] += 1
             elif isinstance(seen, SeenEvent):
-                self.answers["event", seen.type] += 1
+                self.reply_counts["event", seen.type] += 1
 
 
 def _merge(sides: Sequence[ServerDriver], steps: Sequence[Step]) -> list[Log]:
@@ -126,18 +126,18 @@ def shrink(items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> list[T]:
     return kept
 
 
-def reference() -> Contestant | None:
+def reference() -> ServerUnderTest | None:
     """Return Apache ZooKeeper with fsync off, as no test here cuts the power. Return None if it is not installed."""
     apache = under_test.apache()
     if apache is None:
         return None
     java, *options = apache.command
     settings = {**apache.settings, "forceSync": "no"}
-    return replace(apache, command=[java, *under_test.BRIEF_JAVA, *options], settings=settings)
+    return replace(apache, command=[java, *under_test.FAST_START_JAVA_OPTIONS, *options], settings=settings)
 
 
 @contextmanager
-def servers(programs: Sequence[Contestant], home: Path) -> Iterator[dict[str, Address]]:
+def servers(programs: Sequence[ServerUnderTest], home: Path) -> Iterator[dict[str, Address]]:
     """Start the servers below `home`, and yield their addresses by name."""
     with ExitStack() as stack:
         started = {}
@@ -147,5 +147,5 @@ def servers(programs: Sequence[Contestant], home: Path) -> Iterator[dict[str, Ad
             told = replace(contestant, settings={**SETTINGS, **contestant.settings})
             started[contestant.name] = stack.enter_context(RunningServer(told, place))
         for server in started.values():
-            server.wait_until_answers()
+            server.wait_until_serving()
         yield {name: server.address for name, server in started.items()}

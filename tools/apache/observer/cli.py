@@ -23,7 +23,7 @@ import trio
 from tools.apache.observer.run import ObservationOutcome, run
 from tools.harness.command_line import in_new_directory
 from tools.harness.servers.apache_ensemble import add_version_command
-from tools.harness.servers.under_test import ContestantError
+from tools.harness.servers.under_test import ServerUnderTestError
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -36,7 +36,7 @@ def main(arguments: Sequence[str]) -> int:
             options.output,
             lambda home: trio.run(run, home, options.seed, options.seconds, options.version_command, tell),
         )
-    except ContestantError as error:
+    except ServerUnderTestError as error:
         print(f"observing: {error}", file=sys.stderr)
         return 2
     tell(report(outcome))

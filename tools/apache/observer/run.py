@@ -16,16 +16,16 @@ from typing import Final
 import trio
 
 from tools.apache.observer import history
-from tools.harness.command_line import Tell
+from tools.harness.command_line import Reporter
 from tools.harness.load import Address
 from tools.harness.real_runs import tree_comparison
-from tools.harness.real_runs.faults import KINDS, OF_A_PROCESS, strike
+from tools.harness.real_runs.faults import KINDS, PROCESS_KINDS, inject
 from tools.harness.real_runs.loads import ClientLoad, hosts, prepare
 from tools.harness.real_runs.tree_comparison import SeenZnode
 from tools.harness.servers import apache_ensemble
-from tools.harness.servers.ensemble_under_test import SERVERS, ContestingEnsemble, ContestingServer
-from tools.harness.servers.process import ASK_AGAIN_S, START_S_MAX, ServerProcess, records
-from tools.harness.servers.under_test import ContestantError, four_letter_word
+from tools.harness.servers.ensemble_under_test import SERVERS, EnsembleMember, EnsembleUnderTest
+from tools.harness.servers.process import POLL_INTERVAL_S, START_S_MAX, ServerProcess, records
+from tools.harness.servers.under_test import ServerUnderTestError, four_letter_word
 from zkstore.testing.ports import free_ports
 
 _RECEIVE_BYTES: Final = 1 << 18
@@ -109,13 +109,13 @@ class ObservingServer(ServerProcess):
     def wait_until_serving(self) -> dict[str, str]:
         """Wait until it serves clients, and return its stats. Raise an error if it exits or times out."""
         give_up_s = time.monotonic() + START_S_MAX
-        while not (figures := self.figures()):
+        while not (figures := self.stats()):
             if not self.is_running or time.monotonic() > give_up_s:
-                raise ContestantError(f"the observer does not serve; its log ends with:\n{self.last_words()}")
-            time.sleep(ASK_AGAIN_S)
+                raise ServerUnderTestError(f"the observer does not serve; its log ends with:\n{self.log_tail()}")
+            time.sleep(POLL_INTERVAL_S)
         return figures
 
-    def figures(self) -> dict[str, str]:
+    def stats(self) -> dict[str, str]:
         """Return its reply to `mntr`, or an empty dict if it does not reply."""
         try:
             reply = four_letter_word(self.address, b"mntr").decode()
@@ -123,13 +123,13 @@ class ObservingServer(ServerProcess):
             return {}
         return dict(re.findall(r"^(\S+)\t(.*)$", reply, re.MULTILINE))
 
-    def complaints(self) -> list[str]:
+    def logged_errors(self) -> list[str]:
         """Return the errors and tracebacks in its log."""
         content = self.log(self._forgotten_bytes)
         found = [str(record["message"]) for record in records(content) if record["level"] in ("error", "critical")]
         return found + [line.decode(errors="replace") for line in content.splitlines() if line.startswith(b"Traceback")]
 
-    def forget_complaints(self) -> None:
+    def ignore_logged_errors(self) -> None:
         """Ignore the errors logged so far, which the ensemble caused."""
         self._forgotten_bytes = self.log_path.stat().st_size
 
@@ -186,13 +186,13 @@ class ObservationOutcome:
 class RunContext:
     """The servers and the proxy of a run, and its result so far."""
 
-    ensemble: ContestingEnsemble
+    ensemble: EnsembleUnderTest
     observer: ObservingServer
     proxy: QuorumProxy
     outcome: ObservationOutcome
 
 
-async def run(home: Path, seed: int, seconds: float, command: str | None, tell: Tell) -> ObservationOutcome:
+async def run(home: Path, seed: int, seconds: float, command: str | None, tell: Reporter) -> ObservationOutcome:
     """Perform a run with all files below `home`. Raise an error if the ensemble does not come up."""
     outcome, random = ObservationOutcome(), Random(seed)
     settings = {"snapCount": str(random.choice(_SNAP_COUNTS))}
@@ -210,7 +210,7 @@ async def run(home: Path, seed: int, seconds: float, command: str | None, tell: 
     return outcome
 
 
-async def _rounds(context: RunContext, load: ClientLoad, random: Random, seconds: float, tell: Tell) -> None:
+async def _rounds(context: RunContext, load: ClientLoad, random: Random, seconds: float, tell: Reporter) -> None:
     """Alternate faults and comparisons until the time is up or a problem is found."""
     outcome, until_s = context.outcome, trio.current_time() + seconds
 
@@ -239,8 +239,8 @@ async def _inject_into_ensemble(context: RunContext, rng: Random, for_s: float) 
     """Inject a fault into one Apache server, usually the leader, so that a quorum remains. Return its description."""
     leader = await trio.to_thread.run_sync(context.ensemble.wait_until_serving)
     number = leader if rng.random() < 0.75 else (leader + 1) % SERVERS
-    kind = rng.choice(OF_A_PROCESS)
-    await strike(ContestingServer(context.ensemble, number), kind, for_s)
+    kind = rng.choice(PROCESS_KINDS)
+    await inject(EnsembleMember(context.ensemble, number), kind, for_s)
     return f"{'leader' if number == leader else 'follower'} {KINDS[kind].word}"
 
 
@@ -248,11 +248,11 @@ async def _inject_into_observer(context: RunContext, rng: Random, for_s: float) 
     """Inject a fault into the observer or its connections. Return its description."""
     if rng.random() < _SERVING_FIRST:
         with trio.move_on_after(_SERVING_S_MAX):
-            while not await trio.to_thread.run_sync(context.observer.figures):
-                await trio.sleep(ASK_AGAIN_S)
-    kind = rng.choice((*OF_A_PROCESS, "cut off", "reset"))
+            while not await trio.to_thread.run_sync(context.observer.stats):
+                await trio.sleep(POLL_INTERVAL_S)
+    kind = rng.choice((*PROCESS_KINDS, "cut off", "reset"))
     if kind in KINDS:
-        await strike(context.observer, kind, for_s)
+        await inject(context.observer, kind, for_s)
         return f"observer {KINDS[kind].word}"
     if kind == "reset":
         context.proxy.hang_up()
@@ -268,13 +268,13 @@ async def _compare(context: RunContext) -> None:
     outcome, observer = context.outcome, context.observer
     servers = [*context.ensemble.addresses, observer.address]
     with trio.move_on_after(AT_REST_S_MAX) as waiting:
-        *theirs, ours = await tree_comparison.seen_at_rest(servers)
+        *theirs, ours = await tree_comparison.read_stable_trees(servers)
     if observer.exit_code is not None:
         outcome.problems.append(f"the observer exited unexpectedly with code {observer.exit_code}")
     if waiting.cancelled_caught:
         at = ", ".join(map(str, await tree_comparison.zxids(servers)))
         outcome.problems.append(f"not in sync after {AT_REST_S_MAX:.0f} s; zxids (the observer's is last): {at}")
-        outcome.problems += observer.complaints()[:_SHOWN_MAX]
+        outcome.problems += observer.logged_errors()[:_SHOWN_MAX]
         return
     odd = await trio.to_thread.run_sync(_diverged, context.ensemble, theirs)
     if ours not in theirs or not odd:
@@ -286,7 +286,7 @@ async def _compare(context: RunContext) -> None:
     committed, kept = await trio.to_thread.run_sync(history.both, directories, observer.data_dir)
     outcome.problems += [*kept.troubles, *islice(history.differences(committed, kept), _SHOWN_MAX)]
     if not odd:  # Otherwise the observer correctly logs that its leader's tree has changed.
-        outcome.problems += observer.complaints()[:_SHOWN_MAX]
+        outcome.problems += observer.logged_errors()[:_SHOWN_MAX]
     outcome.txns, outcome.kept = len(committed.txns), len(kept.txns)
     figures = await trio.to_thread.run_sync(observer.wait_until_serving)
     outcome.digests = int(figures["zk_digests_compared"])
@@ -297,7 +297,7 @@ async def _compare(context: RunContext) -> None:
         await _resync(context, odd)
 
 
-def _diverged(ensemble: ContestingEnsemble, trees: Sequence[Mapping[str, SeenZnode]]) -> set[int]:
+def _diverged(ensemble: EnsembleUnderTest, trees: Sequence[Mapping[str, SeenZnode]]) -> set[int]:
     """Return the servers whose tree differs from their leader's."""
     leader = ensemble.wait_until_serving()
     return {number for number, tree in enumerate(trees) if tree != trees[leader]}
@@ -307,10 +307,10 @@ async def _resync(context: RunContext, odd: Iterable[int]) -> None:
     """Make these servers resync from their leader, as an operator would, and restart the observer."""
     for number in odd:
         context.ensemble.kill(number, signal.SIGTERM)
-        await trio.to_thread.run_sync(context.ensemble.wait_for_end, number)
+        await trio.to_thread.run_sync(context.ensemble.wait_for_exit, number)
         history.set_aside(context.ensemble.data_dir(number))
         context.ensemble.start(number)  # Not in a worker thread: the server would die when that thread exits.
     await trio.to_thread.run_sync(context.ensemble.wait_until_serving)
     await trio.to_thread.run_sync(context.observer.stop)
-    context.observer.forget_complaints()
+    context.observer.ignore_logged_errors()
     context.observer.start()

@@ -28,8 +28,8 @@ import trio
 from tools.apache.takeover.run import Attempt, TakeoverRound, run_round
 from tools.harness.command_line import in_new_directory
 from tools.harness.servers.apache_ensemble import add_version_command
-from tools.harness.servers.fork_server import Nursery
-from tools.harness.servers.under_test import ContestantError
+from tools.harness.servers.fork_server import ForkServer
+from tools.harness.servers.under_test import ServerUnderTestError
 
 _USUAL_S: Final = 1.0
 """The assumed duration of a takeover, until one has been measured."""
@@ -43,16 +43,16 @@ def main(arguments: Sequence[str]) -> int:
     # trio delivers SIGINT at a safe point, so SIGTERM is turned into it. Shells make background jobs ignore SIGINT.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
-    nursery = Nursery()
+    fork_server = ForkServer()
     try:
         for number in range(options.first_round, options.first_round + options.rounds):
-            rounds.append(_round(number, rounds, options, nursery))
+            rounds.append(_round(number, rounds, options, fork_server))
     except* KeyboardInterrupt:
         pass
-    except* ContestantError as errors:
+    except* ServerUnderTestError as errors:
         failures += map(str, errors.exceptions)
     finally:
-        nursery.close()
+        fork_server.close()
     if failures:
         print(f"takeovers: {failures[0]}", file=sys.stderr)
         return 2
@@ -61,7 +61,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def _round(
-    number: int, before: Sequence[TakeoverRound], options: argparse.Namespace, nursery: Nursery
+    number: int, before: Sequence[TakeoverRound], options: argparse.Namespace, fork_server: ForkServer
 ) -> TakeoverRound:
     """Run one round and print its result. Its files are kept if it found a problem."""
     usual_s = _usual_s(before) if number % 2 else None
@@ -69,7 +69,7 @@ def _round(
     outcome, home = in_new_directory(
         "takeover",
         options.output,
-        lambda home: trio.run(run_round, home, random, options.version_command, usual_s, nursery),
+        lambda home: trio.run(run_round, home, random, options.version_command, usual_s, fork_server),
     )
     print(f"round {number}: {line(outcome)}", flush=True)
     for problem in outcome.problems:

@@ -35,14 +35,14 @@ from tools.harness.real_runs.tree_comparison import SeenZnode
 from tools.harness.servers import apache_ensemble
 from tools.harness.servers.ensemble_under_test import (
     SERVERS,
-    ContestingEnsemble,
-    ContestingServer,
+    EnsembleMember,
+    EnsembleUnderTest,
+    accepts_write,
     srvr_line,
-    takes_a_write,
 )
-from tools.harness.servers.fork_server import Nursery
-from tools.harness.servers.process import ASK_AGAIN_S, ENDS_WITH_PARENT, ServerProcess
-from tools.harness.servers.under_test import Contestant, ContestantError
+from tools.harness.servers.fork_server import ForkServer
+from tools.harness.servers.process import ENDS_WITH_PARENT, POLL_INTERVAL_S, ServerProcess
+from tools.harness.servers.under_test import ServerUnderTest, ServerUnderTestError
 from zkstore.server.takeover.coordinator import Step
 
 _TIMES: Final = {"tickTime": str(apache_ensemble.TICK_MS), "initLimit": "40", "syncLimit": "20"}
@@ -81,7 +81,7 @@ _FAULTS: Final = {
 """Each fault's target, and its kind from `faults.KINDS`. With None, an old server is killed and stays down."""
 
 
-def new_ensemble(home: Path, old: ContestingEnsemble) -> ContestingEnsemble:
+def new_ensemble(home: Path, old: EnsembleUnderTest) -> EnsembleUnderTest:
     """Return an ensemble of three zkstore servers that follow the `old` ones, with their data below `home`."""
     settings = {
         **_TIMES,
@@ -89,34 +89,34 @@ def new_ensemble(home: Path, old: ContestingEnsemble) -> ContestingEnsemble:
         "admin.enableServer": "false",
         "zkstore.observe": hosts(old.quorum_addresses),
     }
-    return ContestingEnsemble(Contestant("zkstore", [*ENDS_WITH_PARENT, *_SERVE], settings), home)
+    return EnsembleUnderTest(ServerUnderTest("zkstore", [*ENDS_WITH_PARENT, *_SERVE], settings), home)
 
 
-def modes(servers: ContestingEnsemble) -> list[str | None]:
+def modes(servers: EnsembleUnderTest) -> list[str | None]:
     """Return each server's mode as `srvr` reports it, or None for a server that does not serve."""
     return [srvr_line(address, "Mode") for address in servers.addresses]
 
 
-async def wait_until_serving(new: ContestingEnsemble) -> None:
+async def wait_until_serving(new: EnsembleUnderTest) -> None:
     """Wait until all of these servers serve clients. Raise an error on timeout."""
     with trio.move_on_after(_FOLLOW_S_MAX):
         while None in await trio.to_thread.run_sync(modes, new):
-            await trio.sleep(ASK_AGAIN_S)
+            await trio.sleep(POLL_INTERVAL_S)
         return
-    raise ContestantError(f"the new servers do not serve after {_FOLLOW_S_MAX:.0f} s")
+    raise ServerUnderTestError(f"the new servers do not serve after {_FOLLOW_S_MAX:.0f} s")
 
 
 class TakeoverCommand(ServerProcess):
     """A `zkstore takeover start` process, which finds the old servers through pid files."""
 
-    def __init__(self, home: Path, old: ContestingEnsemble, new: ContestingEnsemble, nursery: Nursery) -> None:
+    def __init__(self, home: Path, old: EnsembleUnderTest, new: EnsembleUnderTest, fork_server: ForkServer) -> None:
         self._old = old
         self._pids = pids = home / "pids"
         pids.mkdir(exist_ok=True)
         for number in range(SERVERS):
             self.note_pid(number)
         arguments = ["takeover", "start", hosts(new.addresses), "--run", "sh -c", "--pid-file", f"{pids}/{{id}}"]
-        super().__init__(arguments, home / "takeover.log", nursery=nursery)
+        super().__init__(arguments, home / "takeover.log", fork_server=fork_server)
 
     def note_pid(self, number: int) -> None:
         """Write the pid file of one old server."""
@@ -137,13 +137,13 @@ class TakeoverFault:
         ended: the old server that stays down, if any.
     """
 
-    def __init__(self, random: Random, old: ContestingEnsemble, new: ContestingEnsemble, usual_s: float) -> None:
+    def __init__(self, random: Random, old: EnsembleUnderTest, new: EnsembleUnderTest, usual_s: float) -> None:
         """`usual_s` is the duration of a takeover without a fault."""
         self._random, self._old, self._new = random, old, new
         self._name = random.choice(list(_FAULTS))
         self._after_s = random.uniform(0, 1.1 * usual_s)
         self.what = f"{self._name} after {self._after_s:.2f} s"
-        self.ended: ContestingServer | None = None
+        self.ended: EnsembleMember | None = None
         self._leader = old.leader() or 0
 
     async def inject(self, command: TakeoverCommand) -> None:
@@ -154,12 +154,12 @@ class TakeoverFault:
         if target == "command":
             command.send(signal.SIGKILL)
         elif kind is None:
-            self.ended = ContestingServer(self._old, number)
+            self.ended = EnsembleMember(self._old, number)
             self.ended.send(signal.SIGKILL)
         elif target == "new":
-            await faults.strike(ContestingServer(self._new, self._random.randrange(SERVERS)), kind, for_s)
+            await faults.inject(EnsembleMember(self._new, self._random.randrange(SERVERS)), kind, for_s)
         else:  # Restart it, as a service manager that knows nothing of the takeover would.
-            await faults.strike(ContestingServer(self._old, number), kind, for_s)
+            await faults.inject(EnsembleMember(self._old, number), kind, for_s)
             command.note_pid(number)
 
     async def revive(self) -> None:
@@ -203,9 +203,9 @@ class _RoundContext:
     """The servers and clients of a round."""
 
     home: Path
-    old: ContestingEnsemble
-    new: ContestingEnsemble
-    nursery: Nursery
+    old: EnsembleUnderTest
+    new: EnsembleUnderTest
+    fork_server: ForkServer
     load: ClientLoad
 
     def connections(self) -> list[int]:
@@ -214,7 +214,7 @@ class _RoundContext:
 
 
 async def run_round(
-    home: Path, random: Random, command: str | None, usual_s: float | None, nursery: Nursery
+    home: Path, random: Random, command: str | None, usual_s: float | None, fork_server: ForkServer
 ) -> TakeoverRound:
     """Run one round with all files below `home`. If `usual_s`, a takeover's usual duration, is given, inject a fault.
 
@@ -227,7 +227,7 @@ async def run_round(
         await prepare(old.addresses)
         new = stack.enter_context(new_ensemble(home / "new", old))
         await wait_until_serving(new)
-        context = _RoundContext(home, old, new, nursery, ClientLoad([*old.addresses, *new.addresses]))
+        context = _RoundContext(home, old, new, fork_server, ClientLoad([*old.addresses, *new.addresses]))
         async with trio.open_nursery() as tasks:
             await context.load.start(tasks, random, writes=3, counter=2, lock=3, watch=1)
             await trio.sleep(_BEFORE_S)
@@ -239,7 +239,7 @@ async def run_round(
                 if attempt.standstill_s > OUTAGE_S_MAX:
                     outcome.problems.append(f"no write was acknowledged for {attempt.standstill_s:.1f} s")
             outcome.problems += await _check(context, outcome.attempts[-1])
-            outcome.answers = len(context.load.record.answered_s)
+            outcome.answers = len(context.load.record.acknowledged_s)
             tasks.cancel_scope.cancel()
     return outcome
 
@@ -262,22 +262,22 @@ async def _attempt(context: _RoundContext, fault: TakeoverFault | None) -> Attem
     """Run the takeover command, and wait until writes are acknowledged again."""
     before, began_s = context.connections(), trio.current_time()
     attempt = Attempt("" if fault is None else fault.what)
-    command = TakeoverCommand(context.home, context.old, context.new, context.nursery)
+    command = TakeoverCommand(context.home, context.old, context.new, context.fork_server)
     command.start()
     with trio.move_on_after(_TIMEOUT_S):
         async with trio.open_nursery() as both:
             if fault is not None:
                 both.start_soon(fault.inject, command)
             while command.is_running:
-                await trio.sleep(ASK_AGAIN_S)
+                await trio.sleep(POLL_INTERVAL_S)
             attempt.took_s = trio.current_time() - began_s
         if fault is not None and command.is_called_off:
             await fault.revive()
         since_s = trio.current_time()
-        while not context.load.record.answered_s or context.load.record.answered_s[-1] < since_s + _AFTER_S:
+        while not context.load.record.acknowledged_s or context.load.record.acknowledged_s[-1] < since_s + _AFTER_S:
             await trio.sleep(0.01)
     attempt.has_taken_over = "leader" in await trio.to_thread.run_sync(modes, context.new)
-    attempt.standstill_s = context.load.record.standstill_s(began_s, trio.current_time())
+    attempt.standstill_s = context.load.record.longest_gap_s(began_s, trio.current_time())
     attempt.reconnections = [after - earlier for after, earlier in zip(context.connections(), before, strict=True)]
     return attempt
 
@@ -295,7 +295,7 @@ async def _check(context: _RoundContext, last: Attempt) -> list[str]:
         problems += await _check_old_servers(context.old)
     serving = [context.new] if last.has_taken_over else [context.old, context.new]
     with trio.move_on_after(_TIMEOUT_S) as reading:
-        seen = await tree_comparison.seen_at_rest(await _serving_addresses(serving))
+        seen = await tree_comparison.read_stable_trees(await _serving_addresses(serving))
         problems += violations(context.load.record, seen)
         problems += await _check_watchers(context.load.clients, seen[0][COUNTER].stat.version)
     if reading.cancelled_caught:
@@ -303,13 +303,13 @@ async def _check(context: _RoundContext, last: Attempt) -> list[str]:
     return problems
 
 
-async def _check_old_servers(old: ContestingEnsemble) -> list[str]:
+async def _check_old_servers(old: EnsembleUnderTest) -> list[str]:
     """Check that Apache's servers accept no writes after zkstore has taken over."""
-    takes = [await trio.to_thread.run_sync(takes_a_write, address) for address in old.addresses]
+    takes = [await trio.to_thread.run_sync(accepts_write, address) for address in old.addresses]
     return ["zkstore has taken over, but Apache's servers still accept writes"] if any(takes) else []
 
 
-async def _serving_addresses(ensembles: Sequence[ContestingEnsemble]) -> list[Address]:
+async def _serving_addresses(ensembles: Sequence[EnsembleUnderTest]) -> list[Address]:
     """Return the addresses of the servers that serve, after waiting for the new servers to come back."""
     await wait_until_serving(ensembles[-1])
     found: list[Address] = []
@@ -334,7 +334,7 @@ async def _check_watchers(clients: Sequence[LoadClient], version: int) -> list[s
 def violations(record: AcknowledgedWrites, seen: Sequence[Mapping[str, SeenZnode]]) -> list[str]:
     """Return one message per violated guarantee. `seen` holds the tree of each serving server."""
     first, *others = seen
-    found = [*islice(record.problems, _SHOWN_MAX), *record.contested()]
+    found = [*islice(record.problems, _SHOWN_MAX), *record.overlapping_holds()]
     for judge in (_written, _ephemerals, _counted):
         found += islice(judge(record, first), _SHOWN_MAX)
     for other in others:
@@ -343,12 +343,12 @@ def violations(record: AcknowledgedWrites, seen: Sequence[Mapping[str, SeenZnode
 
 
 def _written(record: AcknowledgedWrites, tree: Mapping[str, SeenZnode]) -> Iterator[str]:
-    for path, values in record.may_hold.items():
+    for path, values in record.possible_values.items():
         found = tree[path].data if path in tree else None
         if found not in values:
             yield f"{path} is {_shown(found)}, but its acknowledged value is {' or '.join(map(_shown, values))}"
     yield from (
-        f"{path} was not written by any client" for path in _below(WRITTEN, tree) if path not in record.may_hold
+        f"{path} was not written by any client" for path in _below(WRITTEN, tree) if path not in record.possible_values
     )
 
 

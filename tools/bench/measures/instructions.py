@@ -25,7 +25,7 @@ from tools.bench.measures.plan import NODES, SIZE, MeasurePlan, load_name, progr
 from tools.harness import load
 from tools.harness.load_requests import Ring, build_ring
 from tools.harness.report import LoadRow, ValueRow
-from tools.harness.servers.under_test import Contestant, ContestantError, RunningServer
+from tools.harness.servers.under_test import RunningServer, ServerUnderTest, ServerUnderTestError
 
 REQUESTS = 2_000
 """The target number of requests per load. The number of steps is clamped to the bounds below."""
@@ -37,16 +37,16 @@ IDLE_S = 3.0
 def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
     """Count the instructions of the selected loads on every zkstore server in the plan."""
     if shutil.which("callgrind_control") is None:
-        raise ContestantError("--instructions needs valgrind; install it, on Debian with `apt install valgrind`")
+        raise ServerUnderTestError("--instructions needs valgrind; install it, on Debian with `apt install valgrind`")
     loads = chosen_loads(plan)
     if not loads:
-        raise ContestantError("--instructions counts loads; give --only some of get,set,mix,create")
+        raise ServerUnderTestError("--instructions counts loads; give --only some of get,set,mix,create")
     rows = [ValueRow(load_name(*entry[:3]), "instructions") for entry in loads]
     for index, program in enumerate(plan.zkstores()):
         home = work / f"counted-{program.name}"
         with RunningServer(under_callgrind(program, home), home) as server:
             progress(f"{program.name}: start under callgrind")
-            server.wait_until_answers(poll_s=0.5)
+            server.wait_until_serving(poll_s=0.5)
             load.fill(server.address, NODES, SIZE)
             server.wait_until_idle()
             control(server, "--instr=on")
@@ -58,7 +58,7 @@ def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
     return [*rows]
 
 
-def under_callgrind(program: Contestant, home: Path) -> Contestant:
+def under_callgrind(program: ServerUnderTest, home: Path) -> ServerUnderTest:
     """Wrap the server in callgrind, with counting off. A fixed hash seed makes dict collisions repeatable."""
     callgrind = ["valgrind", "-q", "--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file={home}/counts"]
     environment = {**program.environment, "PYTHONHASHSEED": "1"}
@@ -120,5 +120,5 @@ def total_of(dump: str) -> int:
     """Return the total instruction count in a callgrind dump."""
     total = re.search(r"^(?:summary|totals): (\d+)", dump, re.MULTILINE)
     if total is None:
-        raise ContestantError("callgrind's file has no total")
+        raise ServerUnderTestError("callgrind's file has no total")
     return int(total[1])

@@ -81,9 +81,9 @@ def measure_chosen_loads(plan: MeasurePlan, work: Path) -> list[LoadRow]:
     if not chosen:
         return []
     with ExitStack() as stack:
-        servers = [stack.enter_context(RunningServer(c, work / f"loads-{c.name}")) for c in plan.contenders()]
+        servers = [stack.enter_context(RunningServer(c, work / f"loads-{c.name}")) for c in plan.programs()]
         for server in servers:
-            server.wait_until_answers()
+            server.wait_until_serving()
         return measure_loads(plan, servers, chosen)
 
 
@@ -93,9 +93,9 @@ def measure_fanout(plan: MeasurePlan, work: Path) -> list[ValueRow]:
         return []
     rows = []
     with ExitStack() as stack:
-        servers = [stack.enter_context(RunningServer(c, work / f"fanout-{c.name}")) for c in plan.contenders()]
+        servers = [stack.enter_context(RunningServer(c, work / f"fanout-{c.name}")) for c in plan.programs()]
         for server in servers:
-            server.wait_until_answers()
+            server.wait_until_serving()
         for conns in FANOUTS:
             row = ValueRow(f"last of {conns:,} watchers is told", "ms", FANOUT)
             progress(row.name)
@@ -114,11 +114,11 @@ def measure_watches(plan: MeasurePlan, work: Path) -> list[ValueRow]:
     progress(row.name)
     for program in plan.zkstores():
         with RunningServer(program, work / f"watches-{program.name}") as server:
-            server.wait_until_answers()
+            server.wait_until_serving()
             load.fill(server.address, nodes, SIZE)
     for index, program in alternating(plan.zkstores(), plan.rounds):
         with RunningServer(program, work / f"watches-{program.name}") as server:
-            server.wait_until_answers(nodes.path(nodes.count - 1))
+            server.wait_until_serving(nodes.path(nodes.count - 1))
             server.wait_until_idle()
             with load.sessions([server.address], WATCHERS) as socks:
                 fanout.read_all(socks, nodes, SIZE, watch=False)  # so that buffers have the size that reading takes
@@ -136,9 +136,9 @@ def measure_empty_start(plan: MeasurePlan, work: Path) -> list[ValueRow]:
     progress("start with an empty directory")
     row, command = ValueRow("start, empty", "s", EMPTY_START), ValueRow("zkstore shell get /", "s", ONE_COMMAND)
     processor, memory = ValueRow("processor time until it is idle", "s"), ValueRow("memory, empty", "MiB")
-    for number, (index, program) in enumerate(alternating(plan.contenders(), plan.rounds)):
+    for number, (index, program) in enumerate(alternating(plan.programs(), plan.rounds)):
         with RunningServer(program, work / f"empty-{number}-{program.name}") as server:
-            values_of(row, index).append(server.wait_until_answers())
+            values_of(row, index).append(server.wait_until_serving())
             server.wait_until_idle()
             values_of(processor, index).append(server.processor_s())
             values_of(memory, index).append(server.memory().resident_mib)
@@ -165,7 +165,7 @@ def measure_big_tree(plan: MeasurePlan, work: Path) -> list[ValueRow]:
     if not {"big", "recovery", "stall"} & set(plan.only):
         return []
     nodes = Nodes(plan.big_nodes, PARENTS)
-    homes = [work / f"big-{program.name}" for program in plan.contenders()]
+    homes = [work / f"big-{program.name}" for program in plan.programs()]
     rows = fill_big_tree(plan, homes, nodes)
     if "big" in plan.only:
         rows += measure_big_start(plan, homes, nodes)
@@ -184,11 +184,11 @@ def fill_big_tree(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> lis
     resident = ValueRow(f"memory, {nodes.count:,} znodes", "MiB", MEMORY)
     anonymous = ValueRow("  of it anonymous", "MiB")
     is_compared = plan.theirs_is_release and "big" in plan.only  # Filling Apache even once takes minutes.
-    for index, program in alternating(plan.contenders(), plan.rounds if is_compared else 1):
+    for index, program in alternating(plan.programs(), plan.rounds if is_compared else 1):
         progress(f"{program.name}: create {nodes.count:,} znodes")
         shutil.rmtree(homes[index], ignore_errors=True)
         with RunningServer(program, homes[index]) as server:
-            server.wait_until_answers()
+            server.wait_until_serving()
             began = time.perf_counter()
             load.fill(server.address, nodes, SIZE)
             values_of(filling, index).append(time.perf_counter() - began)
@@ -204,9 +204,9 @@ def measure_big_start(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) ->
     start = ValueRow(f"start, {nodes.count:,} znodes", "s", BIG_START)
     resident = ValueRow("memory after that start", "MiB", MEMORY)
     anonymous = ValueRow("  of it anonymous", "MiB")
-    for index, program in alternating(plan.contenders(), plan.rounds):
+    for index, program in alternating(plan.programs(), plan.rounds):
         with RunningServer(program, homes[index]) as server:
-            values_of(start, index).append(server.wait_until_answers(nodes.path(nodes.count - 1)))
+            values_of(start, index).append(server.wait_until_serving(nodes.path(nodes.count - 1)))
             server.wait_until_idle()
             memory = server.memory()
             values_of(resident, index).append(memory.resident_mib)
@@ -218,15 +218,15 @@ def measure_recovery(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> 
     """Time startup after kill -9 with the longest possible log to replay, until the last znode can be read."""
     row = ValueRow(f"recovery, {nodes.count:,} znodes and {RECOVERY_TXNS:,} txns", "s", RECOVERY)
     written = [nodes.path(number * 7919 % nodes.count) for number in range(RECOVERY_TXNS)]
-    for index, program in alternating(plan.contenders(), plan.rounds):
+    for index, program in alternating(plan.programs(), plan.rounds):
         progress(f"{program.name}: recovery after kill -9")
         with RunningServer(program, homes[index], snap_count=SNAP_COUNT_NEVER) as server:
-            server.wait_until_answers()
-            with load.caller(server.address) as client:
+            server.wait_until_serving()
+            with load.setup_session(server.address) as client:
                 client.set_all(iter(written), b"z" * SIZE)
             server.kill()
         with RunningServer(program, homes[index], snap_count=SNAP_COUNT_OFTEN) as server:
-            values_of(row, index).append(server.wait_until_answers(nodes.path(nodes.count - 1)))
+            values_of(row, index).append(server.wait_until_serving(nodes.path(nodes.count - 1)))
             # The server now writes a checkpoint. Stopping would abort it, and leave these txns to the next round.
             time.sleep(CHECKPOINT_BEGINS_S)
             server.wait_until_idle()
@@ -240,12 +240,12 @@ def measure_stalls(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> li
     factor = ValueRow("  p99 with ÷ without", "×")
     longest = ValueRow("  longest stall with checkpoints", "ms")
     longest_without = ValueRow("  longest stall without", "ms")
-    for index, (program, home) in enumerate(zip(plan.contenders(), homes, strict=True)):
+    for index, (program, home) in enumerate(zip(plan.programs(), homes, strict=True)):
         results = []
         for snap_count in (SNAP_COUNT_OFTEN, SNAP_COUNT_NEVER):
             progress(f"{program.name}: set on the filled tree, snapCount={snap_count}")
             with RunningServer(program, home, snap_count=snap_count) as server:
-                server.wait_until_answers()
+                server.wait_until_serving()
                 run_load(server, "set", 100, 4, 3.0, nodes)
                 results.append(run_load(server, "set", 100, 4, plan.stall_seconds, nodes))
         often, never = results

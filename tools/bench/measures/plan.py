@@ -13,8 +13,8 @@ from typing import Any, TypeVar
 from tools.harness import load
 from tools.harness.load_requests import Nodes
 from tools.harness.report import BoundKind, Goal, LoadRow, ValueRow
-from tools.harness.servers.ensemble_under_test import ContestingEnsemble
-from tools.harness.servers.under_test import CHECKOUT, Contestant, ContestantError, Match, RunningServer
+from tools.harness.servers.ensemble_under_test import EnsembleUnderTest
+from tools.harness.servers.under_test import CHECKOUT, RunningServer, ServerPair, ServerUnderTest, ServerUnderTestError
 
 SIZE = 100
 NODES = Nodes(1000)
@@ -28,7 +28,7 @@ Loads = Sequence[tuple[str, int, int, float]]
 
 
 @dataclass(frozen=True, slots=True)
-class MeasurePlan(Match):
+class MeasurePlan(ServerPair):
     """What to measure, for how long and how often."""
 
     only: tuple[str, ...]
@@ -40,9 +40,9 @@ class MeasurePlan(Match):
     big_nodes: int
     theirs_is_release: bool = False
 
-    def zkstores(self) -> list[Contestant]:
+    def zkstores(self) -> list[ServerUnderTest]:
         """Return the servers for a measurement that does not apply to Apache. This checkout comes first."""
-        return self.contenders() if self.theirs_is_release else [self.ours]
+        return self.programs() if self.theirs_is_release else [self.ours]
 
 
 def alternating(subjects: Sequence[T], rounds: int) -> Iterator[tuple[int, T]]:
@@ -68,7 +68,7 @@ def values_of(row: ValueRow, index: int) -> list[float]:
 
 
 def run_load(
-    subject: RunningServer | ContestingEnsemble, mode: str, conns: int, depth: int, seconds: float, nodes: Nodes = NODES
+    subject: RunningServer | EnsembleUnderTest, mode: str, conns: int, depth: int, seconds: float, nodes: Nodes = NODES
 ) -> load.LoadResult:
     """Run one load in a separate process."""
     settings = ["--size", str(SIZE), "--nodes", str(nodes.count), "--parents", str(nodes.parents)]
@@ -76,7 +76,7 @@ def run_load(
 
 
 def run_round(
-    subject: RunningServer | ContestingEnsemble, mode: str, conns: int, depth: int, seconds: float
+    subject: RunningServer | EnsembleUnderTest, mode: str, conns: int, depth: int, seconds: float
 ) -> load.LoadResult:
     """Run one load. After many writes, wait for any checkpoint to finish, so that it cannot slow the other server."""
     result = run_load(subject, mode, conns, depth, seconds)
@@ -85,19 +85,19 @@ def run_round(
     return result
 
 
-def run_program(subject: RunningServer | ContestingEnsemble, program: str, *arguments: str) -> dict[str, Any]:
+def run_program(subject: RunningServer | EnsembleUnderTest, program: str, *arguments: str) -> dict[str, Any]:
     """Run a load generator, and return its JSON output. Raise ServerUnderTestError if it fails."""
     addresses = ",".join(f"{host}:{port}" for host, port in subject.addresses)
     command = [sys.executable, str(CHECKOUT / "tools" / program), addresses, *arguments, "--json"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise ContestantError(f"{subject.program.name}: {' '.join(arguments)} failed: {done.stderr.strip()}")
+        raise ServerUnderTestError(f"{subject.program.name}: {' '.join(arguments)} failed: {done.stderr.strip()}")
     figures: dict[str, Any] = json.loads(done.stdout)
     return figures
 
 
 def measure_loads(
-    plan: MeasurePlan, subjects: Sequence[RunningServer | ContestingEnsemble], loads: Loads
+    plan: MeasurePlan, subjects: Sequence[RunningServer | EnsembleUnderTest], loads: Loads
 ) -> list[LoadRow]:
     """Run every load on each server, after a short run that warms up connections, caches and the JVM's compiler."""
     rows = []

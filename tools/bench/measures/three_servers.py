@@ -23,8 +23,8 @@ from tools.bench.measures.plan import (
 from tools.harness import load, report
 from tools.harness.load_requests import Nodes, set_request
 from tools.harness.report import BoundKind, Goal, LoadRow, ValueRow
-from tools.harness.servers.ensemble_under_test import ASK_AGAIN_S, ContestingEnsemble
-from tools.harness.servers.under_test import RESPONSE_TIMEOUT_S, ContestantError
+from tools.harness.servers.ensemble_under_test import POLL_INTERVAL_S, EnsembleUnderTest
+from tools.harness.servers.under_test import RESPONSE_TIMEOUT_S, ServerUnderTestError
 
 LOADS: Loads = (
     ("set", 1, 1, 1.0),
@@ -66,7 +66,7 @@ def measure_all_loads(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]
     """Run all loads, and measure the servers' memory afterwards."""
     memory = ValueRow("memory of the three after these loads", "MiB", MEMORY)
     with ExitStack() as stack:
-        ensembles = [stack.enter_context(ContestingEnsemble(c, work / f"loads-{c.name}")) for c in plan.contenders()]
+        ensembles = [stack.enter_context(EnsembleUnderTest(c, work / f"loads-{c.name}")) for c in plan.programs()]
         for ensemble in ensembles:
             ensemble.wait_until_serving()
         rows = measure_loads(plan, ensembles, LOADS)
@@ -80,9 +80,9 @@ def measure_failover(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
     killed = ValueRow("leader killed: until a new connection's first write", "s", KILLED)
     in_seconds = ValueRow("  the same, in seconds", "s", KILLED_S)
     stopped = ValueRow("leader stopped in order: longest time without a write", "s", STOPPED_S)
-    for index, program in enumerate(plan.contenders()):
+    for index, program in enumerate(plan.programs()):
         progress(f"{program.name}: lose the leader {2 * plan.losses} times")
-        with ContestingEnsemble(program, work / f"failover-{program.name}") as ensemble:
+        with EnsembleUnderTest(program, work / f"failover-{program.name}") as ensemble:
             for _ in range(plan.losses):
                 values_of(killed, index).append(time_to_write_after_kill(ensemble))
                 values_of(stopped, index).append(gap_of_a_clean_shutdown(ensemble))
@@ -90,7 +90,7 @@ def measure_failover(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
     return [killed, in_seconds, stopped]
 
 
-def time_to_write_after_kill(ensemble: ContestingEnsemble) -> float:
+def time_to_write_after_kill(ensemble: EnsembleUnderTest) -> float:
     """Return the seconds from kill -9 of the leader until another server acknowledges a write on a new connection."""
     leader = ensemble.wait_until_serving()
     time.sleep(SETTLE_S)
@@ -98,12 +98,12 @@ def time_to_write_after_kill(ensemble: ContestingEnsemble) -> float:
     ensemble.kill(leader, signal.SIGKILL)
     ensemble.wait_for_a_write(but=leader)
     seconds = time.perf_counter() - began
-    ensemble.wait_for_end(leader)
+    ensemble.wait_for_exit(leader)
     ensemble.start(leader)
     return seconds
 
 
-def gap_of_a_clean_shutdown(ensemble: ContestingEnsemble) -> float:
+def gap_of_a_clean_shutdown(ensemble: EnsembleUnderTest) -> float:
     """Send the leader SIGTERM while a client writes to each follower. Return the longest gap between replies."""
     leader = ensemble.wait_until_serving()
     time.sleep(SETTLE_S)
@@ -119,7 +119,7 @@ def gap_of_a_clean_shutdown(ensemble: ContestingEnsemble) -> float:
     time.sleep(SETTLE_S)
     began = time.perf_counter()
     ensemble.kill(leader, signal.SIGTERM)
-    ensemble.wait_for_end(leader)
+    ensemble.wait_for_exit(leader)
     ensemble.wait_for_a_write(but=leader)
     time.sleep(SETTLE_S)
     is_over.set()
@@ -135,8 +135,8 @@ def write_in_loop(address: load.Address, answered: list[float], is_over: threadi
     while not is_over.is_set():
         try:
             load.fill(address, Nodes(1, listed=1), SIZE)
-            with load.caller(address) as client:
-                client.sock.settimeout(load.PATIENCE_S)
+            with load.setup_session(address) as client:
+                client.sock.settimeout(load.REPLY_TIMEOUT_S)
                 while not is_over.is_set():
                     error, _ = client.call(set_request(1, NODES.path(0), b"x"))
                     if not error:
@@ -152,10 +152,10 @@ def measure_catch_up(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
     """
     row = ValueRow(f"a follower {plan.behind_txns:,} txns behind, until in step", "s", CATCH_UP)
     slowed = ValueRow("  a write at the leader meanwhile ÷ before, median", "×", SLOWED)
-    turns = alternating(plan.contenders(), plan.rounds if plan.theirs_is_release else 1)
+    turns = alternating(plan.programs(), plan.rounds if plan.theirs_is_release else 1)
     for number, (index, program) in enumerate(turns):
         progress(f"{program.name}: leave a follower {plan.behind_txns:,} txns behind, twice")
-        with ContestingEnsemble(program, work / f"catchup-{number}-{program.name}") as ensemble:
+        with EnsembleUnderTest(program, work / f"catchup-{number}-{program.name}") as ensemble:
             leader, follower = leave_behind(ensemble, plan.behind_txns)
             values_of(row, index).append(catch_up(ensemble, leader, follower))
             leader, follower = leave_behind(ensemble, plan.behind_txns // 4)
@@ -163,27 +163,27 @@ def measure_catch_up(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
     return [row, slowed]
 
 
-def leave_behind(ensemble: ContestingEnsemble, count: int) -> tuple[int, int]:
+def leave_behind(ensemble: EnsembleUnderTest, count: int) -> tuple[int, int]:
     """Stop one follower and commit `count` txns without it. Return the leader and that follower."""
     leader = ensemble.wait_until_serving()
     follower = (leader + 1) % len(ensemble.addresses)
     ensemble.kill(follower, signal.SIGTERM)
-    ensemble.wait_for_end(follower)
+    ensemble.wait_for_exit(follower)
     write_many(ensemble.addresses[leader], count)
     return leader, follower
 
 
-def catch_up(ensemble: ContestingEnsemble, leader: int, follower: int) -> float:
+def catch_up(ensemble: EnsembleUnderTest, leader: int, follower: int) -> float:
     """Start the follower, and return the seconds until it has reached the leader's current zxid."""
     target = zxid_of(ensemble, leader)
     began = time.perf_counter()
     ensemble.start(follower)
-    while (ensemble.ask(follower, "Mode") or "") != "follower" or zxid_of(ensemble, follower) < target:
-        time.sleep(ASK_AGAIN_S)
+    while (ensemble.srvr_field(follower, "Mode") or "") != "follower" or zxid_of(ensemble, follower) < target:
+        time.sleep(POLL_INTERVAL_S)
     return time.perf_counter() - began
 
 
-def slowdown(ensemble: ContestingEnsemble, leader: int, follower: int) -> float:
+def slowdown(ensemble: EnsembleUnderTest, leader: int, follower: int) -> float:
     """Return a client's median write latency while the follower catches up, divided by the median before."""
     answered: list[float] = []
     is_over = threading.Event()
@@ -204,7 +204,7 @@ def write_many(address: load.Address, count: int) -> int:
     """Commit at least `count` setData requests, and return the exact number."""
     load.fill(address, NODES, SIZE)
     done = 0
-    with load.caller(address) as client:
+    with load.setup_session(address) as client:
         frames = [set_request(1, NODES.path(number), b"y" * SIZE) for number in range(NODES.count)]
         chunk = b"".join(frames)
         client.sock.sendall(chunk)
@@ -212,16 +212,16 @@ def write_many(address: load.Address, count: int) -> int:
             client.sock.sendall(chunk)
             for _ in frames:
                 if client.receive()[1]:
-                    raise ContestantError("a set failed")
+                    raise ServerUnderTestError("a set failed")
             done += len(frames)
         for _ in frames:
             client.receive()
     return done + len(frames)
 
 
-def zxid_of(ensemble: ContestingEnsemble, number: int) -> int:
+def zxid_of(ensemble: EnsembleUnderTest, number: int) -> int:
     """Return the last zxid that a server has applied, or -1 if it is not serving."""
-    return int(ensemble.ask(number, "Zxid", RESPONSE_TIMEOUT_S) or "-1", 16)
+    return int(ensemble.srvr_field(number, "Zxid", RESPONSE_TIMEOUT_S) or "-1", 16)
 
 
 def measure_big(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
@@ -231,7 +231,7 @@ def measure_big(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
         medians = []
         for count in (NODES.count, plan.big_nodes):
             progress(f"{program.name}: lose the leader {plan.losses} times with {count:,} znodes")
-            with ContestingEnsemble(program, work / f"big-{count}-{program.name}") as ensemble:
+            with EnsembleUnderTest(program, work / f"big-{count}-{program.name}") as ensemble:
                 leader = ensemble.wait_until_serving()
                 load.fill(ensemble.addresses[leader], Nodes(count, PARENTS if count > NODES.count else 0), SIZE)
                 medians.append(report.median_or_zero([time_to_write_after_kill(ensemble) for _ in range(plan.losses)]))

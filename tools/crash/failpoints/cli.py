@@ -24,7 +24,7 @@ from typing import Final
 
 from tools.crash.failpoints.loads import Load
 from tools.crash.failpoints.trial import Trial, TrialOutcome, trials
-from tools.harness.servers.fork_server import Nursery
+from tools.harness.servers.fork_server import ForkServer
 from zkstore.common.failpoints import FAILPOINTS
 
 _PARALLEL: Final = 2
@@ -52,22 +52,22 @@ def sweep(
     chosen: Sequence[tuple[str, str, Load]], output: Path, parallel: int, tell: Callable[[str], None]
 ) -> list[TrialOutcome]:
     """Run these trials. The files of failed trials are kept below `output`."""
-    nurseries = [Nursery() for _ in range(parallel)]
+    nurseries = [ForkServer() for _ in range(parallel)]
     idle = nurseries.copy()
 
     def run(trial: tuple[str, str, Load]) -> TrialOutcome:
-        nursery = idle.pop()
+        fork_server = idle.pop()
         try:
-            return _one(trial, output, tell, nursery)
+            return _one(trial, output, tell, fork_server)
         finally:
-            idle.append(nursery)
+            idle.append(fork_server)
 
     try:
         with ThreadPoolExecutor(parallel) as pool:
             return list(pool.map(run, chosen))
     finally:
-        for nursery in nurseries:
-            nursery.close()
+        for fork_server in nurseries:
+            fork_server.close()
 
 
 def summary(outcomes: Sequence[TrialOutcome]) -> list[str]:
@@ -84,10 +84,12 @@ def summary(outcomes: Sequence[TrialOutcome]) -> list[str]:
     return lines + [f"FAILED     {one.name}={one.action} in {one.load}: {one.problems[0]}" for one in failed]
 
 
-def _one(trial: tuple[str, str, Load], output: Path, tell: Callable[[str], None], nursery: Nursery) -> TrialOutcome:
+def _one(
+    trial: tuple[str, str, Load], output: Path, tell: Callable[[str], None], fork_server: ForkServer
+) -> TrialOutcome:
     name, action, load = trial
     with tempfile.TemporaryDirectory(prefix="zkstore-sweep-") as root:
-        outcome = Trial(name, action, load, Path(root), nursery).run()
+        outcome = Trial(name, action, load, Path(root), fork_server).run()
         verdict = "WRONG" if outcome.problems else "ok"
         tell(f"{verdict:<5} {name}={action} in {load.__name__}: {outcome.answered} replies, {outcome.took_s} s")
         for problem in outcome.problems[:5]:

@@ -12,11 +12,11 @@ from signal import SIGKILL, SIGTERM
 from typing import Any, Final
 
 from tools.crash.failpoints.loads import FailpointFiredError, Load, loads_of, servers_of
-from tools.harness.checkers.check import Allowances
+from tools.harness.checkers.check import Tolerances
 from tools.harness.clients.workloads import Workload
 from tools.harness.real_runs.run import RecordedRun
 from tools.harness.servers.ensemble import SYNC_LIMIT, EnsembleServer, RealEnsemble
-from tools.harness.servers.fork_server import Nursery
+from tools.harness.servers.fork_server import ForkServer
 from zkstore.common.failpoints import FAILPOINTS
 from zkstore.storage.directory import locate
 
@@ -75,7 +75,7 @@ def trials(name: str) -> list[tuple[str, str, Load]]:
 class Trial(RecordedRun):
     """One trial, with its files below an empty directory. The fork server starts its servers."""
 
-    def __init__(self, name: str, action: str, load: Load, root: Path, nursery: Nursery) -> None:
+    def __init__(self, name: str, action: str, load: Load, root: Path, fork_server: ForkServer) -> None:
         self.outcome = TrialOutcome(name, action, load.__name__)
         self._name = name
         self._armed = f"{name}={action}"
@@ -84,7 +84,7 @@ class Trial(RecordedRun):
         self._load = load
         count = servers_of(load)
         flags = {server_id: self._flags(server_id, count) for server_id in range(1, count + 1)}
-        super().__init__(RealEnsemble(root, count, flags, tick_ms=_TICK_MS, nursery=nursery))
+        super().__init__(RealEnsemble(root, count, flags, tick_ms=_TICK_MS, fork_server=fork_server))
         self._served_us = 0
         self._workload = Workload(
             self._sockets,
@@ -145,9 +145,9 @@ class Trial(RecordedRun):
 
     def work(self, for_s: float, answers: int = 0) -> None:
         """Return silently if the replies do not arrive in time."""
-        wanted = self._answers() + answers
+        wanted = self._reply_count() + answers
         self._load_until(int(for_s * 1_000_000), lambda: False)
-        self._load_until(_SERVE_US_MAX, lambda: self._answers() >= wanted)
+        self._load_until(_SERVE_US_MAX, lambda: self._reply_count() >= wanted)
 
     def stop(self, *ids: int) -> None:
         """If a server does not exit in time, kill it and record a problem."""
@@ -178,20 +178,20 @@ class Trial(RecordedRun):
 
         The others must recover by themselves, even if it fired in them. From now on, all history is kept.
         """
-        self._go_on(_AFTER_US)
+        self._run_for(_AFTER_US)
         self._restart_ended()
         for server in self.servers.values():
             if not self._is_harmless(server):
                 server.kill()
                 self._restart_ended()
-        self._go_on_until(_SERVE_US_MAX, self._are_ready)
+        self._run_until(_SERVE_US_MAX, self._are_ready)
         self._served_us = self._sockets.now_us
-        before = self._answers()
-        self._go_on_until(_SERVE_US_MAX, lambda: self._answers() > before)
-        self._go_on(_AGAIN_US)
+        before = self._reply_count()
+        self._run_until(_SERVE_US_MAX, lambda: self._reply_count() > before)
+        self._run_for(_AGAIN_US)
         if not self._is_served():
             self.outcome.problems.append("no quorum serves after the recovery")
-        elif self._answers() == before:
+        elif self._reply_count() == before:
             self.outcome.problems.append("no client gets a reply after the recovery")
 
     def _are_ready(self) -> bool:
@@ -222,7 +222,7 @@ class Trial(RecordedRun):
                 text = _bad_end(server, may_refuse=False) or f"server {server.server_id} has ended by itself"
                 self.outcome.problems.append(text)
             server.send(SIGTERM)
-        self._go_on_until(_STOP_US_MAX, lambda: self._have_ended(*self.servers))
+        self._run_until(_STOP_US_MAX, lambda: self._have_ended(*self.servers))
         for server in self.servers.values():
             if server.exit_code != 0:
                 self.outcome.problems.append(f"server {server.server_id} ended with {server.exit_code} after SIGTERM")
@@ -230,7 +230,7 @@ class Trial(RecordedRun):
     def _check(self) -> None:
         self._read_disks()
         self._history.led(max(self._history.calm_us, self._served_us))
-        allowances = Allowances(
+        allowances = Tolerances(
             tick_us=self._tick_us,
             clock_error=0.05,
             settle_us=5_000_000,
@@ -240,7 +240,7 @@ class Trial(RecordedRun):
         )
         verdict, findings = self._verdict(allowances)
         self.outcome.problems += [*findings, *map(str, verdict.violations)]
-        self.outcome.answered = self._answers()
+        self.outcome.answered = self._reply_count()
 
     # --- helpers ----------------------------------------------------------------------------------------
 
@@ -265,7 +265,7 @@ class Trial(RecordedRun):
 
     def _load_until(self, at_most_us: int, holds: Callable[[], bool]) -> None:
         """Run until `holds` is true or no server runs. Raise FailpointFiredError as soon as the failpoint has fired."""
-        self._go_on_until(at_most_us, lambda: holds() or self._has_fired() or self._have_ended(*self.servers))
+        self._run_until(at_most_us, lambda: holds() or self._has_fired() or self._have_ended(*self.servers))
         if self._has_fired():
             self._disturbed()
             raise FailpointFiredError

@@ -142,7 +142,7 @@ class NemesisOutcome:
             "dropped_zxid": self.dropped_zxid,
             "judged": self.is_judged,
             "checks": verdict.counts if verdict is not None else {},
-            "never_checked": verdict.never() if verdict is not None else [],
+            "never_checked": verdict.unchecked_rules() if verdict is not None else [],
             "first_answer_ms": verdict.served_us // 1000 if verdict is not None else -1,
             "behind_ms": verdict.behind_us // 1000 if verdict is not None else 0,
             "seen": dict(verdict.seen) if verdict is not None else {},

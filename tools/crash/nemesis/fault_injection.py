@@ -14,7 +14,7 @@ from tools.crash.nemesis.network import CLIENTS, Namespaces
 from tools.crash.nemesis.reconfig_client import OBSERVER, VOTER, ReconfigClient
 from tools.crash.nemesis.sandbox import Sandbox
 from tools.crash.nemesis.timeline import InjectedFault
-from tools.harness.command_line import Tell
+from tools.harness.command_line import Reporter
 from tools.harness.plans.faults import LEADER, Flap, Pause
 from tools.harness.real_runs.faults import (
     BOTH,
@@ -73,7 +73,7 @@ class FaultContext:
     is_served: Callable[[int], bool]
     ended: Callable[[EnsembleServer], None]
     damage: Callable[[EnsembleServer, bool, int], None]
-    tell: Tell
+    tell: Reporter
     findings: list[str] = field(default_factory=list)
     is_over: bool = False
 
@@ -114,7 +114,7 @@ class ProcessControl:
     def kill(self, servers: Sequence[EnsembleServer], down_ms: int, *, with_power: bool = False) -> None:
         """Kill several servers at once with SIGKILL. If `with_power`, cut their disks' power too."""
         for server in servers:
-            server.is_wanted = False
+            server.is_expected_up = False
             server.send(signal.SIGKILL)
         for server in servers:
             server.kill()
@@ -124,7 +124,7 @@ class ProcessControl:
         def start() -> None:
             """Start the servers, except those that already run again or are no longer meant to run."""
             for server in servers:
-                if not server.is_wanted and server.is_meant:
+                if not server.is_expected_up and server.should_run:
                     self.start(server)
 
         if down_ms:
@@ -144,7 +144,7 @@ class ProcessControl:
         self._damaged = server
         server.kill()
         damage()
-        self._context.until(down_ms, lambda: None if server.is_wanted else self.start(server))
+        self._context.until(down_ms, lambda: None if server.is_expected_up else self.start(server))
         return True
 
     def pause(self, server: EnsembleServer, for_ms: int) -> None:
@@ -167,26 +167,26 @@ class ProcessControl:
         """Start a server that was stopped or killed, as soon as its process has ended."""
         context = self._context
         since_us = context.sockets.now_us if since_us < 0 else since_us
-        if server.is_wanted:
+        if server.is_expected_up:
             return
         if not server.is_running:
-            allowed = (0, -signal.SIGKILL, None, *((-signal.SIGTERM,) if server.may_break_off else ()))
+            allowed = (0, -signal.SIGKILL, None, *((-signal.SIGTERM,) if server.may_die_of_sigterm else ()))
             if server.exit_code not in allowed:
-                text = f"{server.exit_code} when it was told to stop:\n{server.last_words()}"
+                text = f"{server.exit_code} when it was told to stop:\n{server.log_tail()}"
                 context.find(f"server {server.server_id} ended with {text}")
             context.disturbed()
-            if server.is_meant:
+            if server.should_run:
                 self.start(server)
             return
         if context.sockets.now_us > since_us + _STOP_MS_MAX * 1000:
-            context.find(f"server {server.server_id} does not stop within {_STOP_MS_MAX} ms:\n{server.last_words()}")
+            context.find(f"server {server.server_id} does not stop within {_STOP_MS_MAX} ms:\n{server.log_tail()}")
             server.kill()
         context.later(_POLL_MS, lambda: self.start_again(server, since_us))
 
     def roll(self, servers: list[EnsembleServer], gap_ms: int) -> None:
         """Restart the servers one after another."""
         server = servers.pop(0)
-        if server.is_running and server.is_wanted:
+        if server.is_running and server.is_expected_up:
             self.restart(server)
         if servers:
             self._context.until(gap_ms, lambda: self.roll(servers, gap_ms))
@@ -204,7 +204,7 @@ class ProcessControl:
             self._tracers.pop().close()
         for server in self._context.ensemble.servers.values():
             server.send(signal.SIGCONT)
-            if not server.is_wanted and server.is_meant:
+            if not server.is_expected_up and server.should_run:
                 self.start_again(server)
 
 
@@ -263,7 +263,7 @@ class FaultInjector:
             if self._finds_no_space(server):
                 self._processes.start(server)
                 continue
-            text = f"ended by itself with {server.exit_code}:\n{server.last_words()}"
+            text = f"ended by itself with {server.exit_code}:\n{server.log_tail()}"
             self._context.find(f"server {server.server_id} {text}")
             self._processes.start(server)
         self._context.later(_POLL_MS, self.watch)
@@ -271,7 +271,7 @@ class FaultInjector:
     def _finds_no_space(self, server: EnsembleServer) -> bool:
         """Return whether the server exited because it was started on the full disk. That is allowed and retried."""
         disk = self._context.sandbox.small_disk
-        return disk is not None and disk.is_full and server.exit_code == 1 and _NO_SPACE in server.last_words()
+        return disk is not None and disk.is_full and server.exit_code == 1 and _NO_SPACE in server.log_tail()
 
     def _crashed(self, server: EnsembleServer) -> None:
         """Record that a server crashed at its failpoint, and restart it."""
@@ -339,7 +339,7 @@ class FaultInjector:
         if isinstance(fault, Visit):
             return self._add_spare(fault.for_ms)
         server = leader if fault.server == LEADER else self._ensemble.servers[fault.server]
-        if server is None or not server.is_wanted or not server.is_running:
+        if server is None or not server.is_expected_up or not server.is_running:
             return None
         return [server] if self._hit_one(fault, server) else None
 
@@ -401,7 +401,7 @@ class FaultInjector:
         """Add the spare server for `for_ms`, first as an observer and then as a voter, unless it is already in use."""
         reconfig_client = self._reconfig_client
         assert reconfig_client is not None, "membership faults need a reconfig client"
-        (spare,) = self._ensemble.visitors()
+        (spare,) = self._ensemble.non_voters()
         if self._has_spare or spare.is_running:
             return None
         self._has_spare = True
@@ -413,8 +413,8 @@ class FaultInjector:
 
     def stop_spare(self) -> None:
         """Stop the spare server permanently."""
-        for spare in self._ensemble.visitors():
-            spare.is_meant = False
+        for spare in self._ensemble.non_voters():
+            spare.should_run = False
             self._processes.stop(spare)
 
     def _remove_spare(self, spare: EnsembleServer) -> None:
@@ -425,7 +425,7 @@ class FaultInjector:
         if reconfig_client.is_member(spare.server_id) or not reconfig_client.is_at_target:
             self._context.until(_POLL_MS, lambda: self._remove_spare(spare))
             return
-        self._has_spare = spare.is_meant = False
+        self._has_spare = spare.should_run = False
         self._processes.stop(spare)
         self._processes.start_again(spare)
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from tools.harness.checkers.history import Call, RunHistory
 from tools.harness.clients import reconfig
-from tools.harness.clients.client import CheckedClient, ClientWorld
+from tools.harness.clients.client import ClientWorld, RecordingClient
 from zkstore.consensus import membership
 from zkstore.consensus.membership import Membership
 from zkstore.model.paths import CONFIG
@@ -52,8 +52,8 @@ class ReconfigClient:
         self._turn = 0
         self._client = self._make_client()
 
-    def _make_client(self) -> CheckedClient:
-        return CheckedClient(
+    def _make_client(self) -> RecordingClient:
+        return RecordingClient(
             self._world,
             self._history,
             self._random,
@@ -91,7 +91,7 @@ class ReconfigClient:
         self._turn += 1
         self._poll(self._turn)
 
-    def answered(self, call: Call) -> None:
+    def replied(self, call: Call) -> None:
         """Request the next change, or schedule the next poll."""
         if call.opcode == Opcode.GET_DATA and not call.code:
             text = Reader(call.body).buffer()
@@ -105,7 +105,7 @@ class ReconfigClient:
         turn = self._turn
         self._world.call_at(self._world.now_us + _POLL_US, lambda: self._poll(turn))
 
-    def told(self, event_type: int, path: bytes) -> None:
+    def notified(self, event_type: int, path: bytes) -> None:
         """Do nothing, as this client sets no watches."""
 
     def lost(self) -> None:
@@ -123,7 +123,7 @@ class ReconfigClient:
         self._client.start()
 
     def _poll(self, turn: int) -> None:
-        if turn == self._turn and self._client.is_at_work and not self._is_resting:
+        if turn == self._turn and self._client.is_connected and not self._is_resting:
             self._client.request(Opcode.GET_DATA, PathWatchRequest(CONFIG, False))
 
     # --- one change -------------------------------------------------------------------------------

@@ -15,7 +15,7 @@ from tools.crash.nemesis.case import NemesisCase, NemesisOutcome
 from tools.crash.nemesis.run import Run, ensemble_of
 from tools.crash.nemesis.sandbox import Sandbox
 from tools.harness import old_releases
-from tools.harness.command_line import Tell
+from tools.harness.command_line import Reporter
 from tools.harness.real_runs.faults import Restart
 from tools.harness.servers.ensemble import EnsembleServer
 
@@ -32,7 +32,7 @@ class TwoReleaseServer(EnsembleServer):
 
     def environ(self) -> dict[str, str]:
         """Return an environment that imports the release or this checkout, alternating with each start."""
-        return old_releases.importing(self.released if self.starts % 2 == 0 else old_releases.ROOT)
+        return old_releases.environment_for(self.released if self.starts % 2 == 0 else old_releases.ROOT)
 
     def terminate(self, now_us: int) -> None:
         """Send SIGKILL to a leader, and SIGTERM to any other server."""
@@ -44,7 +44,7 @@ class TwoReleaseServer(EnsembleServer):
             super().terminate(now_us)
 
 
-class Upgraded(NamedTuple):
+class UpgradeResult(NamedTuple):
     """The result of an upgrade run, and its stopped servers."""
 
     outcome: NemesisOutcome
@@ -61,7 +61,7 @@ class Upgraded(NamedTuple):
         return max((outage.until_us - outage.from_us for outage in self.outcome.timeline.outages), default=0)
 
 
-def upgrade(root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]], tell: Tell) -> Upgraded:
+def upgrade(root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]], tell: Reporter) -> UpgradeResult:
     """Start three servers on a release's `code`, and in each round replace them in that round's order.
 
     Their files go below `root`, which must be empty.
@@ -77,7 +77,9 @@ def upgrade(root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]], 
         run = _UpgradeRun(case, ensemble, sandbox, tell)
         run.order = [server_id for each in rounds for server_id in each]
         outcome = run.play()
-    return Upgraded(outcome, [server for server in ensemble.servers.values() if isinstance(server, TwoReleaseServer)])
+    return UpgradeResult(
+        outcome, [server for server in ensemble.servers.values() if isinstance(server, TwoReleaseServer)]
+    )
 
 
 class _UpgradeRun(Run):
@@ -98,7 +100,7 @@ class _UpgradeRun(Run):
         def all_serve() -> bool:
             return sum(server.starts for server in servers) == starts and all(server.serves for server in servers)
 
-        self._go_on_until(_TIMEOUT_US, all_serve)
+        self._run_until(_TIMEOUT_US, all_serve)
         if not all_serve():
             self._context.find(f"not all servers serve after {starts} starts")
-        self._go_on(_WORK_US)
+        self._run_for(_WORK_US)

@@ -16,15 +16,15 @@ from tools.crash.nemesis.case import NemesisCase, NemesisOutcome, write_case
 from tools.crash.nemesis.fault_injection import FaultContext, FaultInjector
 from tools.crash.nemesis.reconfig_client import ReconfigClient
 from tools.crash.nemesis.sandbox import Sandbox
-from tools.harness.checkers.check import Allowances
+from tools.harness.checkers.check import Tolerances
 from tools.harness.checkers.history import Call
 from tools.harness.clients import reconfig
 from tools.harness.clients.workloads import Workload
-from tools.harness.command_line import Tell
+from tools.harness.command_line import Reporter
 from tools.harness.real_runs.run import RecordedRun
 from tools.harness.servers.ensemble import SYNC_LIMIT, EnsembleServer, RealEnsemble
 from tools.harness.servers.ensemble_under_test import srvr_line
-from tools.harness.servers.fork_server import Nursery
+from tools.harness.servers.fork_server import ForkServer
 from zkstore.model.acl import digest_id
 
 _TICK_MS: Final = 300
@@ -72,7 +72,7 @@ class RunResult(NamedTuple):
 
 
 def run_and_keep(
-    case: NemesisCase, output: Path, name: str, tell: Tell, on_progress: ProgressCallback | None = None
+    case: NemesisCase, output: Path, name: str, tell: Reporter, on_progress: ProgressCallback | None = None
 ) -> RunResult:
     """Run a case, and keep its files in `output` if it fails. Raise ConfigError for unavailable kinds of faults."""
     directory, case_file = output / f"{name}-{case.seed}", output / f"{name}-{case.seed}.json"
@@ -88,7 +88,11 @@ def run_and_keep(
 
 
 def run(
-    case: NemesisCase, root: Path, tell: Tell, keep: Callable[[], object], on_progress: ProgressCallback | None = None
+    case: NemesisCase,
+    root: Path,
+    tell: Reporter,
+    keep: Callable[[], object],
+    on_progress: ProgressCallback | None = None,
 ) -> NemesisOutcome:
     """Run a case in the empty directory `root`. Raise ConfigError for unavailable kinds of faults.
 
@@ -124,7 +128,7 @@ def ensemble_of(
         settings=_SETTINGS + settings,
         network=sandbox.namespaces,
         directories=sandbox.directories,
-        nursery=stack.enter_context(closing(Nursery())) if case.forks else None,
+        fork_server=stack.enter_context(closing(ForkServer())) if case.forks else None,
         kind=kind,
     )
     stack.callback(ensemble.kill)
@@ -139,7 +143,7 @@ class Run(RecordedRun):
         case: NemesisCase,
         ensemble: RealEnsemble,
         sandbox: Sandbox,
-        tell: Tell,
+        tell: Reporter,
         on_progress: ProgressCallback | None = None,
     ) -> None:
         super().__init__(ensemble, local_sessions=case.local_sessions, upgrades=case.upgrades_sessions)
@@ -173,7 +177,7 @@ class Run(RecordedRun):
 
     def _is_served(self, since_us: int) -> bool:
         """Return whether any client got a reply since `since_us`."""
-        newest = self._history.channels[-2 * self._case.clients :]
+        newest = self._history.connections[-2 * self._case.clients :]
         return any(
             isinstance(item, Call) and item.returned_us > since_us
             for channel in newest
@@ -185,7 +189,7 @@ class Run(RecordedRun):
         resets.
         """
         self._take(server)
-        self._shelf.put_away(server.server_id)
+        self._logs.archive(server.server_id)
         disk.damage(server.directory, of_log, place_permille)
 
     def play(self) -> NemesisOutcome:
@@ -194,9 +198,9 @@ class Run(RecordedRun):
         try:
             for voter in self._ensemble.voters:
                 self.servers[voter].start()
-            self._go_on_until(_START_US_MAX, lambda: self._is_led() or bool(self._ensemble.unexpected_ends()))
+            self._run_until(_START_US_MAX, lambda: self._is_led() or bool(self._ensemble.unexpected_ends()))
             for server in self._ensemble.unexpected_ends():
-                context.findings.append(f"server {server.server_id} does not start:\n{server.last_words()}")
+                context.findings.append(f"server {server.server_id} does not start:\n{server.log_tail()}")
             if not context.findings and not self._is_led():
                 context.findings.append(f"no leader within {_START_US_MAX // 1_000_000} s of the start")
             if context.findings:
@@ -222,11 +226,11 @@ class Run(RecordedRun):
         self._inject_faults(began_us)
         self._injector.heal()
         self._tell(f"{self._sockets.now_us / 1e6:8.3f} s  all faults healed")
-        self._go_on(self._case.calm_ms * 1000)
-        self._go_on_until(_SERVED_US_MAX, self._workload.is_everybody_served)
+        self._run_for(self._case.calm_ms * 1000)
+        self._run_until(_SERVED_US_MAX, self._workload.are_all_connected)
         reconfig_client = self._reconfig_client
         if reconfig_client is not None:
-            self._go_on_until(_MEMBERS_US_MAX, lambda: reconfig_client.is_at_target)
+            self._run_until(_MEMBERS_US_MAX, lambda: reconfig_client.is_at_target)
             if not reconfig_client.is_at_target:
                 self._context.find(
                     f"the members do not become {reconfig_client.wanted}; they are {reconfig_client.found}"
@@ -247,7 +251,7 @@ class Run(RecordedRun):
         if self._reconfig_client is not None:
             self._reconfig_client.rest()
         self._let_clients_rest(max(self._case.timeouts_ms), _SERVED_US_MAX)
-        self._go_on_until(_CONVERGE_US_MAX, lambda: _have_converged(self._zxids()))
+        self._run_until(_CONVERGE_US_MAX, lambda: _have_converged(self._zxids()))
         zxids = self._zxids()
         if not _have_converged(zxids):
             self._context.findings.append(f"the servers' final zxids differ: {zxids}")
@@ -258,35 +262,35 @@ class Run(RecordedRun):
         outcome.findings += self._context.findings
         outcome.late_us = self._sockets.late_us
         outcome.calls = history.calls_count
-        outcome.answers = self._answers()
+        outcome.answers = self._reply_count()
         outcome.starts = sum(server.starts for server in servers.values())
         outcome.epochs = len(self._ensemble.leaders()) if self._case.servers > 1 else outcome.starts
         for server in servers.values():
             for role in server.roles:
                 if role.epoch:  # Each new leader restarts the session timeouts.
                     history.led(max(history.calm_us, role.time_us))
-        if began_anew := sum(server.began_anew for server in servers.values()):
+        if began_anew := sum(server.set_aside_count for server in servers.values()):
             outcome.struck["BeganAnew"] = began_anew
         self._read_disks()
-        outcome.dropped_zxid = self._shelf.dropped_zxid
-        outcome.is_judged = not self._shelf.has_gap
+        outcome.dropped_zxid = self._logs.dropped_zxid
+        outcome.is_judged = not self._logs.has_gap
         if not outcome.is_judged:
-            outcome.findings += self._shelf.findings
+            outcome.findings += self._logs.findings
             return
         outcome.verdict, found = self._verdict(self._allowances())
         outcome.findings += found
         outcome.txns = len(history.txns)
 
-    def _allowances(self) -> Allowances:
+    def _allowances(self) -> Tolerances:
         slack_us = _SLACK * self._sockets.late_us
-        return Allowances(
+        return Tolerances(
             tick_us=self._tick_us,
             clock_error=0.02,
             settle_us=self._case.calm_ms * 1000 + slack_us,
             quiet_us=(SYNC_LIMIT + 3) * self._tick_us + slack_us,
             behind_us=20_000_000 + slack_us,
             serve_us=20_000_000 + slack_us,
-            answer_us=5_000_000 + slack_us,
+            reply_us=5_000_000 + slack_us,
         )
 
     # --- querying the servers ---------------------------------------------------------------------
@@ -309,7 +313,7 @@ class Run(RecordedRun):
 
     def _tell_progress(self) -> None:
         history = self._history
-        at_work = sum(actor.client.is_at_work for actor in self._workload.actors)
+        at_work = sum(actor.client.is_connected for actor in self._workload.actors)
         leader = self._ensemble.leader()
         self._tell(
             f"{self._sockets.now_us / 1e6:8.3f} s  {history.calls_count} requests, {at_work} of"

@@ -14,7 +14,7 @@ from typing import Final
 from tools.crash.nemesis.case import NemesisCase
 from tools.crash.nemesis.disk import PoweredDisk, SmallFileSystem, require_tracing
 from tools.crash.nemesis.network import Namespaces
-from tools.harness.real_runs.faults import KINDS, OF_SEVERAL, OF_THE_NETWORK, refuse_unknown
+from tools.harness.real_runs.faults import ENSEMBLE_KINDS, KINDS, NETWORK_KINDS, refuse_unknown
 from zkstore.errors import ConfigError
 
 _ONLY_AS_ROOT: Final = "run as root, or omit this kind"
@@ -43,11 +43,11 @@ class Sandbox:
         self.powered: dict[int, PoweredDisk] = {}
         self.directories = {server_id: root / str(server_id) for server_id in ids}
         if case.servers == 1:
-            for kind in sorted(OF_SEVERAL):
+            for kind in sorted(ENSEMBLE_KINDS):
                 self._lacking[kind] = "this needs several servers"
                 if kind in case.kinds:
                     raise ConfigError(f"{kind}: {self._lacking[kind]}; omit this kind")
-        self._try(OF_THE_NETWORK, self._make_network)
+        self._try(NETWORK_KINDS, self._make_network)
         self._try({"full-disk"}, self._make_small_disk)
         self._try({"power"}, self._make_powered_disks)
         self._try({"slow-disk"}, require_tracing)

@@ -95,7 +95,7 @@ def from_history(history: RunHistory, injected: Sequence[InjectedFault], began_u
     """Compute the timeline of a run whose clients were active from `began_us` to `ended_us`."""
     calls = [
         call
-        for channel in history.channels
+        for channel in history.connections
         for call in channel.calls
         if call.returned_us >= 0 and began_us <= call.called_us < ended_us
     ]

@@ -120,7 +120,7 @@ def _port(server: ServerProcess) -> int:
     """Wait for the server's client port. Raise RecordingError if it does not start serving."""
     port = server.wait_for_port()
     if port is None:
-        raise RecordingError(f"a server does not serve: {server.last_words()}")
+        raise RecordingError(f"a server does not serve: {server.log_tail()}")
     return port
 
 
@@ -201,7 +201,7 @@ def query(root: Path, about: Mapping[str, Any], expected: Tree) -> str | None:
     with tempfile.NamedTemporaryFile() as log, ServerProcess(arguments, Path(log.name)) as server:
         port = server.wait_for_port()
         if port is None:
-            return f"the server did not start serving: {server.last_words()}"
+            return f"the server did not start serving: {server.log_tail()}"
         return trio.run(_compare, port, expected)
 
 

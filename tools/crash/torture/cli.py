@@ -31,7 +31,7 @@ from tools.crash.torture.worker import KAZOO, STYLES
 from tools.harness.command_line import clean_up_on_sigterm, in_new_directory
 from tools.harness.real_runs.faults import kinds_in
 from tools.harness.servers import apache_ensemble, under_test
-from tools.harness.servers.under_test import ContestantError
+from tools.harness.servers.under_test import ServerUnderTestError
 
 _SHOWN_MAX: Final = 3
 
@@ -44,7 +44,7 @@ def main(arguments: Sequence[str]) -> int:
     try:
         play = partial(run, _case(options), tell=partial(print, file=sys.stderr, flush=True))
         outcome, home = in_new_directory("torture", options.output, play)
-    except ContestantError as error:
+    except ServerUnderTestError as error:
         print(f"torture: {error}", *getattr(error, "__notes__", ()), sep="\n", file=sys.stderr)
         return 2
     print(*_report(outcome), f"took {time.monotonic() - began_s:.0f} s", sep="\n")
@@ -94,9 +94,9 @@ def _some_of(names: Collection[str]) -> Callable[[str], tuple[str, ...]]:
 
 def _case(options: argparse.Namespace) -> TortureCase:
     is_apache = options.apache or options.version_command
-    program = apache_ensemble.contestant(options.version_command) if is_apache else under_test.zkstore()
+    program = apache_ensemble.server_program(options.version_command) if is_apache else under_test.zkstore()
     if program is None:
-        raise ContestantError("Apache ZooKeeper is not installed; Debian's package zookeeper has it")
+        raise ServerUnderTestError("Apache ZooKeeper is not installed; Debian's package zookeeper has it")
     return TortureCase(
         program,
         seed=options.seed,

@@ -16,7 +16,7 @@ from tools.crash.torture.actor import STOP, stall_file
 from tools.crash.torture.proxy import REPLIES, REQUESTS, Proxy
 from tools.crash.torture.servers import TortureServers
 from tools.crash.torture.worker import clock_file
-from tools.harness.real_runs.faults import strike
+from tools.harness.real_runs.faults import inject
 from tools.harness.servers import clock
 from tools.harness.servers.process import ServerProcess
 from zkstore.client import Client, connect
@@ -85,7 +85,7 @@ def _disrupt(attribute: str, draw: Callable[[FaultContext], object]) -> Callable
 
 
 async def _pause(context: FaultContext) -> bool:
-    await strike(context.worker.process, "pause", context.for_s)
+    await inject(context.worker.process, "pause", context.for_s)
     return True
 
 
@@ -135,7 +135,7 @@ async def _delete(context: FaultContext) -> bool:
 def _hit_server(kind: str) -> Callable[[FaultContext], Awaitable[bool]]:
     async def hit(context: FaultContext) -> bool:
         server = context.random.choice(list(context.cluster.servers.values()))
-        await strike(server, kind, context.for_s if kind == "pause" else context.for_s / 4)
+        await inject(server, kind, context.for_s if kind == "pause" else context.for_s / 4)
         return True
 
     return hit

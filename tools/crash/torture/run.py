@@ -24,11 +24,11 @@ from tools.crash.torture.proxy import REPLIES, REQUESTS, Proxy
 from tools.crash.torture.registry import RECIPES, recipe_at
 from tools.crash.torture.servers import TortureServers
 from tools.crash.torture.worker import STYLES, WorkerConfig, clock_file
-from tools.harness.command_line import Tell
+from tools.harness.command_line import Reporter
 from tools.harness.servers import clock
-from tools.harness.servers.fork_server import Nursery
+from tools.harness.servers.fork_server import ForkServer
 from tools.harness.servers.process import ServerProcess
-from tools.harness.servers.under_test import Contestant
+from tools.harness.servers.under_test import ServerUnderTest
 
 _PRELOADED: Final = ("tools.crash.torture.registry", "zkstore.client.client", "asyncio", "trio")
 _SILENCE_S_MAX: Final = 30
@@ -52,7 +52,7 @@ class TortureCase:
         turns_a_round: the minimum number of turns between two rounds of faults.
     """
 
-    program: Contestant
+    program: ServerUnderTest
     seed: int = 0
     servers: int = 3
     workers: int = 6
@@ -93,13 +93,13 @@ class TortureOutcome:
         return [f"{kind}: {text}" for kind, text in self.violations]
 
 
-def run(case: TortureCase, home: Path, tell: Tell) -> TortureOutcome:
+def run(case: TortureCase, home: Path, tell: Reporter) -> TortureOutcome:
     """Run a case with all its files in `home`. Raise an error if the servers do not serve."""
     with ExitStack() as stack:
         cluster = TortureServers(case.program, case.servers, case.timeout_ms, home, stack)
-        nursery = stack.enter_context(closing(Nursery(preloaded=_PRELOADED)))
+        fork_server = stack.enter_context(closing(ForkServer(preloaded=_PRELOADED)))
         journal = stack.enter_context(closing(Journal(home / "journal")))
-        torture = _Torture(case, home, cluster, nursery, journal, tell)
+        torture = _Torture(case, home, cluster, fork_server, journal, tell)
         try:
             trio.run(torture.play)
         except BaseExceptionGroup as group:
@@ -125,7 +125,13 @@ def _check(
 
 class _Torture:
     def __init__(
-        self, case: TortureCase, home: Path, cluster: TortureServers, nursery: Nursery, journal: Journal, tell: Tell
+        self,
+        case: TortureCase,
+        home: Path,
+        cluster: TortureServers,
+        fork_server: ForkServer,
+        journal: Journal,
+        tell: Reporter,
     ) -> None:
         self._case, self._home, self._cluster, self._journal, self._tell = case, home, cluster, journal, tell
         self._random = Random(f"torture {case.seed}")
@@ -140,18 +146,18 @@ class _Torture:
             for seat in range(min(recipe_at(place).seats, case.workers)):
                 seats[next(numbers)][place] = seat
         self._actors = {(place, number) for number, places in seats.items() for place in places}
-        self._workers = [self._make_worker(number, places, nursery) for number, places in seats.items()]
+        self._workers = [self._make_worker(number, places, fork_server) for number, places in seats.items()]
         self._last_s: dict[tuple[str, str, int], float] = {}
         self._heard_s: dict[tuple[str, int], float] = {}
 
-    def _make_worker(self, number: int, seats: dict[str, int], nursery: Nursery) -> Worker:
+    def _make_worker(self, number: int, seats: dict[str, int], fork_server: ForkServer) -> Worker:
         case = self._case
         proxy = Proxy([server.address for server in self._cluster.servers.values()], Random(f"{case.seed} {number}"))
         style = case.styles[number % len(case.styles)]
         config = WorkerConfig(number, style, proxy.servers, case.timeout_ms, seats, str(self._home), case.seed)
         clock.write(clock_file(self._home, number), 0)
         log_path = self._home / f"worker-{number}.log"
-        process = ServerProcess([json.dumps(config)], log_path, program=worker.__name__, nursery=nursery)
+        process = ServerProcess([json.dumps(config)], log_path, program=worker.__name__, fork_server=fork_server)
         return Worker(number, process, proxy)
 
     def _shuffled(self, kinds: list[str]) -> Iterator[str]:
@@ -187,7 +193,7 @@ class _Torture:
             stats["replies dropped"] += one.proxy.disrupted[REPLIES]
             stats["requests forwarded late"] += one.proxy.disrupted[REQUESTS]
             if one.process.tracebacks() or not one.process.is_running:
-                said = "".join(one.process.tracebacks()) or one.process.last_words()
+                said = "".join(one.process.tracebacks()) or one.process.log_tail()
                 self.outcome.violations.append(Violation("worker failed", f"worker {one.number}: {said}"))
 
     async def _inject_faults(self) -> None:

@@ -16,7 +16,7 @@ from tools.crash.torture.evidence import LoggedChange, ServerLog
 from tools.harness.servers.ensemble import ServerNetwork
 from tools.harness.servers.ensemble_under_test import SERVING_S_MAX, srvr_line
 from tools.harness.servers.process import ENDS_WITH_PARENT
-from tools.harness.servers.under_test import Contestant, ContestantError, RunningServer
+from tools.harness.servers.under_test import RunningServer, ServerUnderTest, ServerUnderTestError
 
 _TICKS_A_TIMEOUT: Final = 10
 _SETTINGS: Final = {
@@ -32,7 +32,9 @@ _WHOLE_LOG: Final = {"snapshotSizeFactor": "1000000", "commitLogCount": "20000"}
 class TortureServer:
     """One server, with the methods that fault injection needs."""
 
-    def __init__(self, program: Contestant, home: Path, address: tuple[str, int], settings: dict[str, str]) -> None:
+    def __init__(
+        self, program: ServerUnderTest, home: Path, address: tuple[str, int], settings: dict[str, str]
+    ) -> None:
         self.address = address
         self.directory = home / "data"
         self._program = program
@@ -66,7 +68,7 @@ class TortureServers:
         namespaces: their network, if it can be partitioned. That needs several servers and network namespaces.
     """
 
-    def __init__(self, program: Contestant, count: int, timeout_ms: int, home: Path, stack: ExitStack) -> None:
+    def __init__(self, program: ServerUnderTest, count: int, timeout_ms: int, home: Path, stack: ExitStack) -> None:
         ids = range(1, count + 1)
         self._is_apache = program.name == "Apache"
         self.namespaces: Namespaces | None = None
@@ -102,7 +104,7 @@ class TortureServers:
         give_up_s = time.monotonic() + SERVING_S_MAX
         while not all((modes := await self.modes()).values()):
             if time.monotonic() > give_up_s:
-                raise ContestantError(f"the servers are {modes} after {SERVING_S_MAX:.0f} s")
+                raise ServerUnderTestError(f"the servers are {modes} after {SERVING_S_MAX:.0f} s")
             await trio.sleep(0.1)
 
     def changes(self) -> list[LoggedChange]:
@@ -112,5 +114,7 @@ class TortureServers:
             (log.read_apache if self._is_apache else log.read_zkstore)(server.directory)
         whole = [log.changes for log in logs if not log.has_gap]
         if not whole:
-            raise ContestantError("no server has a log without gaps, so the run cannot be judged; try another seed")
+            raise ServerUnderTestError(
+                "no server has a log without gaps, so the run cannot be judged; try another seed"
+            )
         return max(whole, key=len)

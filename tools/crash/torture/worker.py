@@ -115,7 +115,7 @@ def _in_threads(config: WorkerConfig) -> None:
 
 def main(config: WorkerConfig) -> None:
     """Run the actors until the process is killed."""
-    clock.wear(clock_file(Path(config.home), config.number))
+    clock.patch_wall_clock(clock_file(Path(config.home), config.number))
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(name)s %(message)s")
     if config.style in (THREADS, KAZOO):
         _in_threads(config)

@@ -10,7 +10,7 @@ from bisect import bisect_right
 from dataclasses import dataclass
 
 from tools.harness.checkers.comparison import SYSTEM_FAILURE
-from tools.harness.checkers.history import WRITES, Call, Channel, ClientSession, Closing, RunHistory
+from tools.harness.checkers.history import WRITES, Call, ClientSession, RecordedConnection, RunHistory, SessionClose
 from tools.harness.checkers.local_sessions import check_local_refusal, check_local_sessions
 from tools.harness.checkers.replay import Replay
 from tools.harness.checkers.verdict import Verdict
@@ -18,7 +18,7 @@ from zkstore.protocol.opcodes import Opcode
 
 
 @dataclass(frozen=True, slots=True)
-class Allowances:
+class Tolerances:
     """The timing tolerances of a run, which follow from its settings.
 
     Attributes:
@@ -28,7 +28,7 @@ class Allowances:
         quiet_us: how long after the last fault the leader may still miss sessions that other servers heard from.
         behind_us: how stale a server may be and still serve reads.
         serve_us: how soon after the last fault writes must be served.
-        answer_us: how long a reply may take at the end of a run.
+        reply_us: how long a reply may take at the end of a run.
     """
 
     tick_us: int
@@ -37,19 +37,19 @@ class Allowances:
     quiet_us: int = 0
     behind_us: int = 60_000_000
     serve_us: int = 60_000_000
-    answer_us: int = 5_000_000
+    reply_us: int = 5_000_000
 
 
-def check(history: RunHistory, tolerances: Allowances) -> Verdict:
+def check(history: RunHistory, tolerances: Tolerances) -> Verdict:
     """Check a finished run, and return the verdict."""
     verdict = Verdict()
-    for complaint in history.complaints:
+    for complaint in history.violations:
         verdict.violate(complaint.rule, complaint.zxid, complaint.text)
     for rule, count in history.counts.items():
         verdict.counts[rule] += count
     replay = Replay(history, verdict)
     replay.run()
-    for session in history.lives.values():
+    for session in history.sessions.values():
         _check_order(session, replay.applied, verdict)
         _check_monotonic_reads(session, verdict)
     _check_syncs(history, verdict)
@@ -72,7 +72,7 @@ def check(history: RunHistory, tolerances: Allowances) -> Verdict:
 def _check_order(session: ClientSession, applied: dict[tuple[int, int], tuple[int, int]], verdict: Verdict) -> None:
     """Check that a session's writes are applied in request order, with no gaps within a connection."""
     last: tuple[int, Call] | None = None
-    for channel in session.channels:
+    for channel in session.connections:
         left_out: Call | None = None
         for call in channel.calls:
             if call.opcode not in WRITES:
@@ -95,8 +95,8 @@ def _check_order(session: ClientSession, applied: dict[tuple[int, int], tuple[in
 def _check_monotonic_reads(session: ClientSession, verdict: Verdict) -> None:
     """Check that a session's zxids never decrease. Across connections, only replies count, not events or pings."""
     answered_zxid = 0
-    previous: Channel | None = None
-    for channel in session.channels:
+    previous: RecordedConnection | None = None
+    for channel in session.connections:
         seen_zxid, rule = answered_zxid, "monotonic reads"
         if previous is not None and previous.server_id != channel.server_id and channel.received:
             rule = "monotonic over servers"
@@ -114,7 +114,7 @@ def _check_monotonic_reads(session: ClientSession, verdict: Verdict) -> None:
 
 
 def _check_syncs(history: RunHistory, verdict: Verdict) -> None:
-    for channel in history.channels:
+    for channel in history.connections:
         for item in channel.received:
             if isinstance(item, Call) and item.opcode == Opcode.SYNC and item.code == 0:
                 verdict.counts["sync"] += 1
@@ -125,15 +125,15 @@ def _check_syncs(history: RunHistory, verdict: Verdict) -> None:
 # --- session expiry -------------------------------------------------------------------------------
 
 
-def _check_expiry(history: RunHistory, tolerances: Allowances, verdict: Verdict) -> None:
-    over: dict[int, Closing] = {}
+def _check_expiry(history: RunHistory, tolerances: Tolerances, verdict: Verdict) -> None:
+    over: dict[int, SessionClose] = {}
     for closing in history.closings:
         if closing.session_id in over:
             continue
         over[closing.session_id] = closing
         if closing.cxid == 0:
-            _check_not_early(history, history.lives[closing.session_id], closing, tolerances, verdict)
-    for session in history.lives.values():
+            _check_not_early(history, history.sessions[closing.session_id], closing, tolerances, verdict)
+    for session in history.sessions.values():
         if session.is_local or session.refused_us < session.created_us:
             check_local_refusal(history, session, tolerances.clock_error, verdict)
         elif session.refused_us >= 0:
@@ -144,7 +144,7 @@ def _check_expiry(history: RunHistory, tolerances: Allowances, verdict: Verdict)
 
 
 def _check_not_early(
-    history: RunHistory, session: ClientSession, closing: Closing, tolerances: Allowances, verdict: Verdict
+    history: RunHistory, session: ClientSession, closing: SessionClose, tolerances: Tolerances, verdict: Verdict
 ) -> None:
     """Check that the leader heard nothing from an expired session for its whole timeout.
 
@@ -165,9 +165,11 @@ def _check_not_early(
         )
 
 
-def _check_refusal(session: ClientSession, closing: Closing | None, tolerances: Allowances, verdict: Verdict) -> None:
+def _check_refusal(
+    session: ClientSession, closing: SessionClose | None, tolerances: Tolerances, verdict: Verdict
+) -> None:
     """Check that a reconnect was refused only after the session had closed or its timeout had passed."""
-    if any(call.opcode == Opcode.CLOSE_SESSION for channel in session.channels for call in channel.calls):
+    if any(call.opcode == Opcode.CLOSE_SESSION for channel in session.connections for call in channel.calls):
         return  # The client closed the session, and may have missed the reply.
     verdict.counts["expiry not early"] += 1
     timeout_us = int(session.timeout_us * (1 - tolerances.clock_error))
@@ -182,7 +184,7 @@ def _check_refusal(session: ClientSession, closing: Closing | None, tolerances: 
 
 
 def _check_eventual_expiry(
-    history: RunHistory, session: ClientSession, closing: Closing | None, tolerances: Allowances, verdict: Verdict
+    history: RunHistory, session: ClientSession, closing: SessionClose | None, tolerances: Tolerances, verdict: Verdict
 ) -> None:
     """Check that an abandoned session expires in time, counting from the last fault at the earliest."""
     if session.silent_us < 0:
@@ -203,11 +205,11 @@ def _check_eventual_expiry(
 # --- staleness and liveness -----------------------------------------------------------------------
 
 
-def _check_timeliness(history: RunHistory, tolerances: Allowances, verdict: Verdict) -> None:
+def _check_timeliness(history: RunHistory, tolerances: Tolerances, verdict: Verdict) -> None:
     """Check that no read is staler than `Tolerances.behind_us`."""
     ends = history.segment_ends
     first_zxids = [history.txns[start][0] for start in [0, *ends][:-1]] if ends else []
-    for channel in history.channels:
+    for channel in history.connections:
         for item in channel.received:
             if not isinstance(item, Call) or item.opcode in WRITES:
                 continue
@@ -221,13 +223,13 @@ def _check_timeliness(history: RunHistory, tolerances: Allowances, verdict: Verd
                 verdict.violate("timeliness", item.zxid, f"{item!r}: it is {behind_us} us stale")
 
 
-def _check_service(history: RunHistory, tolerances: Allowances, verdict: Verdict) -> None:
+def _check_service(history: RunHistory, tolerances: Tolerances, verdict: Verdict) -> None:
     """Check that some write gets a reply soon after the last fault."""
     asked_until_us = history.ended_us if history.rested_us < 0 else history.rested_us
     since_us = history.healed_us
     answered = [
         item.returned_us
-        for channel in history.channels
+        for channel in history.connections
         for item in channel.received
         if isinstance(item, Call) and item.opcode in WRITES and item.called_us >= since_us
     ]
@@ -241,13 +243,13 @@ def _check_service(history: RunHistory, tolerances: Allowances, verdict: Verdict
         )
 
 
-def _check_outstanding_requests(history: RunHistory, tolerances: Allowances, verdict: Verdict) -> None:
+def _check_outstanding_requests(history: RunHistory, tolerances: Tolerances, verdict: Verdict) -> None:
     """Check that no connection that is open at the end still waits for an old request's reply."""
-    for channel in history.channels:
+    for channel in history.connections:
         if channel.closed_us >= 0:
             continue
         verdict.counts["answers at last"] += 1
         for call in channel.calls:
-            if call.returned_us < 0 and call.called_us < history.ended_us - tolerances.answer_us:
+            if call.returned_us < 0 and call.called_us < history.ended_us - tolerances.reply_us:
                 verdict.violate("answers at last", 0, f"{call!r} at {history.ended_us} us")
                 break

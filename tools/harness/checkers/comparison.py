@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from tools.harness.checkers.expected_replies import expected_read_reply, sort_names
-from tools.harness.checkers.history import WRITES, Call, Channel, RunHistory, SeenNotification, name_of
+from tools.harness.checkers.history import WRITES, Call, RecordedConnection, RunHistory, SeenNotification, name_of
 from tools.harness.checkers.history_reads import HistoryReadChecker
 from tools.harness.checkers.verdict import Verdict
 from tools.harness.checkers.watches import WatchModel
@@ -29,7 +29,7 @@ class _Reader:
 
     __slots__ = ("channel", "next", "restored", "watcher")
 
-    def __init__(self, channel: Channel) -> None:
+    def __init__(self, channel: RecordedConnection) -> None:
         self.channel = channel
         self.next = 0
         self.watcher = WatchModel(channel.identities)
@@ -41,7 +41,7 @@ class Comparison:
 
     Attributes:
         applied: maps (session id, xid) of each request replayed so far to (zxid, error code).
-        answers: the expected reply, as code and body, of each applied write.
+        expected_replies: the expected reply, as code and body, of each applied write.
         begun: the sessions that a txn has created.
         ended: the closed sessions. A lagging server may serve a session before it has applied its creation.
     """
@@ -50,18 +50,18 @@ class Comparison:
         self._verdict = verdict
         self._tree: Tree = history.base
         self.applied: dict[tuple[int, int], tuple[int, int]] = {}
-        self.answers: dict[Call, tuple[int, bytes]] = {}
+        self.expected_replies: dict[Call, tuple[int, bytes]] = {}
         self.begun: set[int] = set()
         self.ended: set[int] = set()
         self._due: dict[int, list[_Reader]] = {}
         self._watching: dict[_Reader, None] = {}
-        reads_history = any(call.opcode == HISTORY for channel in history.channels for call in channel.calls)
+        reads_history = any(call.opcode == HISTORY for channel in history.connections for call in channel.calls)
         self._past = HistoryReadChecker(history) if reads_history else None
         known = {zxid for zxid, _ in history.txns} | {self._tree.zxid}
-        for channel in history.channels:
+        for channel in history.connections:
             self._schedule(channel, known)
 
-    def _schedule(self, channel: Channel, known: set[int]) -> None:
+    def _schedule(self, channel: RecordedConnection, known: set[int]) -> None:
         reader = _Reader(channel)
         last_zxid = None
         for item in channel.received:
@@ -90,7 +90,7 @@ class Comparison:
 
     # --- replies and events ---------------------------------------------------------------------------
 
-    def read(self, zxid: int) -> None:
+    def check_at(self, zxid: int) -> None:
         """Check all replies and events with this zxid. The tree must be at that zxid."""
         for reader in self._due.pop(zxid, ()):
             received = reader.channel.received
@@ -137,7 +137,7 @@ class Comparison:
             self._compare_write(call)
             return
         verdict.counts["reads"] += 1
-        if call.channel.session.session_id in self.ended:
+        if call.connection.session.session_id in self.ended:
             verdict.violate("sessions", call.zxid, f"{call!r} was answered after the end of its session")
         if call.opcode == HISTORY:
             self._compare_history_read(call)
@@ -157,19 +157,19 @@ class Comparison:
 
     def _compare_write(self, call: Call) -> None:
         verdict = self._verdict
-        key = call.channel.session.session_id, call.xid
+        key = call.connection.session.session_id, call.xid
         applied = self.applied.get(key)
         if call.code == SYSTEM_FAILURE and applied is None:
             verdict.seen["writes that did not happen"] += 1
             return
-        if call.opcode == Opcode.CLOSE_SESSION and call.channel.session.began_local and key[0] not in self.begun:
+        if call.opcode == Opcode.CLOSE_SESSION and call.connection.session.began_local and key[0] not in self.begun:
             verdict.seen["local sessions that were closed"] += 1
             return
         verdict.counts["survival"] += 1
         if applied is None or applied[0] != call.zxid:
             verdict.violate("survival", call.zxid, f"{call!r}: the history has it at {applied and hex(applied[0])}")
             return
-        expected = self.answers.pop(call, None)
+        expected = self.expected_replies.pop(call, None)
         if expected is not None and (call.code, call.body) != expected:
             rule = "multi" if call.opcode == Opcode.MULTI else "writes"
             verdict.violate(rule, call.zxid, f"{call!r} with {call.body!r}; expected {expected!r}")

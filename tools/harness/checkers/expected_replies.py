@@ -101,9 +101,9 @@ class _View:
     def __init__(self, tree: Tree, call: Call, time_ms: int, overflows: bool) -> None:
         self._tree = tree
         self._changed: dict[bytes, _ExpectedZnode | None] = {}
-        self._identities = call.channel.identities
-        self._session_id = call.channel.session.session_id
-        self._is_local = call.channel.session.began_local and self._session_id not in tree.sessions
+        self._identities = call.connection.identities
+        self._session_id = call.connection.session.session_id
+        self._is_local = call.connection.session.began_local and self._session_id not in tree.sessions
         self._xid = call.xid
         self._time_ms = time_ms
         self._overflows = overflows
@@ -280,14 +280,14 @@ def expected_read_reply(tree: Tree, call: Call) -> tuple[int, bytes]:
     if opcode == Opcode.SYNC:
         return 0, jute.buffer(path)
     if opcode == Opcode.GET_EPHEMERALS:
-        session_id, prefix = call.channel.session.session_id, path or b""
+        session_id, prefix = call.connection.session.session_id, path or b""
         owned = tree.ephemerals.get(session_id, ())
         return 0, jute.buffers(sorted(path for path in owned if path.startswith(prefix)))
-    return read_path(tree, opcode, path or b"/", call.channel.identities)
+    return read_path(tree, opcode, path or b"/", call.connection.identities)
 
 
 def _multi_read_result(tree: Tree, call: Call, opcode: int, path: bytes | None) -> bytes:
-    code, body = read_path(tree, opcode, path or b"/", call.channel.identities)
+    code, body = read_path(tree, opcode, path or b"/", call.connection.identities)
     return encode_error(code) if code else encode_result(opcode, body)
 
 

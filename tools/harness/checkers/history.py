@@ -58,12 +58,18 @@ class Call:
         zxid, code, body: the fields of the reply.
     """
 
-    __slots__ = ("body", "called_us", "channel", "code", "floor", "opcode", "request", "returned_us", "xid", "zxid")
+    __slots__ = ("body", "called_us", "code", "connection", "floor", "opcode", "request", "returned_us", "xid", "zxid")
 
     def __init__(
-        self, channel: Channel, xid: int, opcode: int, request: RequestRecord | None, called_us: int, floor: int
+        self,
+        channel: RecordedConnection,
+        xid: int,
+        opcode: int,
+        request: RequestRecord | None,
+        called_us: int,
+        floor: int,
     ) -> None:
-        self.channel = channel
+        self.connection = channel
         self.xid = xid
         self.opcode = opcode
         self.request = request
@@ -79,7 +85,7 @@ class Call:
         end = "no answer" if self.returned_us < 0 else f"zxid {self.zxid:#x}, code {self.code}, at {self.returned_us}"
         asked = repr(self.request)
         asked = asked if len(asked) < 300 else f"{asked[:300]}..."
-        return f"{self.channel!r} xid {self.xid} {name} {asked} asked at {self.called_us} us: {end}"
+        return f"{self.connection!r} xid {self.xid} {name} {asked} asked at {self.called_us} us: {end}"
 
 
 class SeenNotification(NamedTuple):
@@ -88,20 +94,20 @@ class SeenNotification(NamedTuple):
     zxid: int
     event_type: int
     path: bytes
-    told_us: int
+    received_us: int
 
 
-class Channel:
+class RecordedConnection:
     """One connection of a session, recorded from its successful handshake on.
 
     Attributes:
-        asked_us: when the client started to connect.
+        requested_us: when the client started to connect.
         calls: the requests, in the order sent.
         received: the replies and events, in the order received.
         closed_us: when the client noticed that the connection had closed, or -1 while it is open.
     """
 
-    __slots__ = ("asked_us", "calls", "closed_us", "identities", "number", "received", "server_id", "session")
+    __slots__ = ("calls", "closed_us", "identities", "number", "received", "requested_us", "server_id", "session")
 
     def __init__(
         self, number: int, session: ClientSession, server_id: int, identities: tuple[Identity, ...], asked_us: int
@@ -110,7 +116,7 @@ class Channel:
         self.session = session
         self.server_id = server_id
         self.identities = identities
-        self.asked_us = asked_us
+        self.requested_us = asked_us
         self.closed_us = -1
         self.calls: list[Call] = []
         self.received: list[Call | SeenNotification] = []
@@ -132,7 +138,7 @@ class ClientSession:
 
     __slots__ = (
         "began_local",
-        "channels",
+        "connections",
         "created_us",
         "heard_us",
         "is_local",
@@ -158,10 +164,10 @@ class ClientSession:
         self.heard_us: deque[int] = deque([asked_us], maxlen=_CONTACTS_KEPT)
         self.silent_us = -1
         self.refused_us = -1
-        self.channels: list[Channel] = []
+        self.connections: list[RecordedConnection] = []
 
 
-class Closing(NamedTuple):
+class SessionClose(NamedTuple):
     """A session's closeSession txn as first applied on any server, and the session's last activity before it.
 
     `cxid` is the xid of the client's closeSession, or 0 if the session expired. `leader_us` and `heard_us` are as in
@@ -191,7 +197,7 @@ class RunHistory:
         base: the tree before the first segment.
         txns: every committed txn with its zxid, in order.
         segment_ends: the index in `txns` after each segment's last txn.
-        lives: the sessions by id.
+        sessions: the sessions by id.
         shown_zxid: the highest zxid that any client has seen.
         segment_ends_us: when each segment was first applied.
         calm_us: the time of the last fault or leader change. Session timers have run undisturbed since then.
@@ -199,7 +205,7 @@ class RunHistory:
         rested_us: when the clients stopped sending requests, or -1.
         report_us: how long a server may take to report session activity to the leader.
         local_sessions: whether new sessions are local. With `upgrades`, they become global to own an ephemeral.
-        forgotten_us: when each server was stopped, and so lost its local sessions.
+        stopped_us: when each server was stopped, and so lost its local sessions.
         serving_us: when each server last started to serve.
         left_local: the local sessions that remain at the end, for each serving server.
         digests: the servers' digest at each zxid.
@@ -213,7 +219,7 @@ class RunHistory:
         self.report_us = report_us
         self.local_sessions = local_sessions
         self.upgrades = upgrades
-        self.forgotten_us: dict[int, list[int]] = {}
+        self.stopped_us: dict[int, list[int]] = {}
         self.serving_us: dict[int, int] = {}
         self.left_local: dict[int, tuple[int, ...]] = {}
         self.base = base or Tree.new()
@@ -221,9 +227,9 @@ class RunHistory:
         self.segment_ends: list[int] = []
         self.segment_ends_us: list[int] = []
         self.last_zxid = self.base.zxid
-        self.lives: dict[int, ClientSession] = {}
-        self.channels: list[Channel] = []
-        self.closings: list[Closing] = []
+        self.sessions: dict[int, ClientSession] = {}
+        self.connections: list[RecordedConnection] = []
+        self.closings: list[SessionClose] = []
         self.calls_count = 0
         self.session_requests = 0
         self.sessions_created: Counter[int] = Counter()  # by epoch
@@ -234,70 +240,72 @@ class RunHistory:
         self.digests: dict[int, int] = {}
         self.finals: dict[int, tuple[int, int]] = {}
         self.longest: dict[str, tuple[int, int]] = {}
-        self.complaints: list[RecordedViolation] = []
+        self.violations: list[RecordedViolation] = []
         self.counts: dict[str, int] = dict.fromkeys(("agreement", "digests", "bounds", "answer order"), 0)
         self._crcs: dict[int, int] = {}
 
-    def complain(self, rule: str, zxid: int, text: str) -> None:
+    def violate(self, rule: str, zxid: int, text: str) -> None:
         """Record a violation. Their number is capped, because one bug may break a rule a million times."""
-        if len(self.complaints) < _VIOLATIONS_MAX:
-            self.complaints.append(RecordedViolation(rule, zxid, text))
+        if len(self.violations) < _VIOLATIONS_MAX:
+            self.violations.append(RecordedViolation(rule, zxid, text))
 
     # --- recorded by clients --------------------------------------------------------------------------
 
-    def session_asked(self) -> None:
+    def session_requested(self) -> None:
         """Record that a client requests a new session."""
         self.session_requests += 1
 
-    def welcomed(
+    def connected(
         self, session_id: int, timeout_us: int, password: bytes, server_id: int, asked_us: int, now_us: int
-    ) -> Channel:
-        """Record a successful handshake for a new or resumed session. The caller then sets `Channel.identities`.
+    ) -> RecordedConnection:
+        """Record a successful handshake for a new or resumed session. The caller then sets `RecordedConnection.identities`.
 
         `now_us` is for subclasses that check only after the run whether the session was allowed to move.
         """
-        session = self.lives.get(session_id)
+        session = self.sessions.get(session_id)
         if session is None:
             session = ClientSession(session_id, timeout_us, password, asked_us, is_local=self.local_sessions)
-            self.lives[session_id] = session
-        elif session.is_local and session.channels[0].server_id != server_id:
-            self.complain("sessions", 0, f"server {server_id} resumed another server's local session {session_id:#x}")
+            self.sessions[session_id] = session
+        elif session.is_local and session.connections[0].server_id != server_id:
+            self.violate("sessions", 0, f"server {server_id} resumed another server's local session {session_id:#x}")
         if session.password != password:
-            self.complain("sessions", 0, f"two clients were given session {session_id:#x}, or its password changed")
+            self.violate("sessions", 0, f"two clients were given session {session_id:#x}, or its password changed")
         session.timeout_us = timeout_us
         # This does not update `leader_us`: a deposed leader that has not noticed yet may still accept a reconnect.
         session.heard_us.append(asked_us)
-        channel = Channel(len(self.channels), session, server_id, (), asked_us)
-        self.channels.append(channel)
-        session.channels.append(channel)
+        channel = RecordedConnection(len(self.connections), session, server_id, (), asked_us)
+        self.connections.append(channel)
+        session.connections.append(channel)
         return channel
 
     def refused(self, session_id: int, now_us: int, server_id: int = 0) -> None:
         """Record that a reconnect was refused because the session had expired."""
-        session = self.lives[session_id]
+        session = self.sessions[session_id]
         session.refused_us, session.refused_by = now_us, server_id
         self.silenced(session_id, now_us)
 
     def silenced(self, session_id: int, now_us: int) -> None:
         """Record that the session's client has stopped for good."""
-        session = self.lives[session_id]
+        session = self.sessions[session_id]
         if session.silent_us < 0:
             session.silent_us = now_us
 
-    def called(self, channel: Channel, xid: int, opcode: int, request: RequestRecord | None, now_us: int) -> Call:
+    def called(
+        self, channel: RecordedConnection, xid: int, opcode: int, request: RequestRecord | None, now_us: int
+    ) -> Call:
         """Record that a client sends a request."""
         call = Call(channel, xid, opcode, request, now_us, self.shown_zxid)
         self.calls_count += 1
         channel.calls.append(call)
         return call
 
-    def answered(self, call: Call, zxid: int, code: int, body: bytes, now_us: int) -> None:
+    def replied(self, call: Call, zxid: int, code: int, body: bytes, now_us: int) -> None:
         """Record the reply to a request."""
         call.returned_us = now_us
         call.zxid = zxid
         call.code = code
         call.body = body
-        channel = call.channel
+        channel = call.connection
         channel.received.append(call)
         session = channel.session
         session.heard_us.append(call.called_us)
@@ -306,7 +314,7 @@ class RunHistory:
         if zxid > self.shown_zxid:
             self.shown_zxid = zxid
 
-    def told(self, channel: Channel, zxid: int, event_type: int, path: bytes, now_us: int) -> None:
+    def notified(self, channel: RecordedConnection, zxid: int, event_type: int, path: bytes, now_us: int) -> None:
         """Record a watch event."""
         channel.received.append(SeenNotification(zxid, event_type, path, now_us))
         if zxid > self.shown_zxid:
@@ -320,12 +328,10 @@ class RunHistory:
         known = self._crcs.get(segment.first_zxid)
         if known is not None:
             if known != segment.crc:
-                self.complain(
-                    "agreement", segment.first_zxid, f"server {server_id} applied another segment than others"
-                )
+                self.violate("agreement", segment.first_zxid, f"server {server_id} applied another segment than others")
             return
         if segment.prev_zxid != self.last_zxid or segment.first_zxid <= self.last_zxid:
-            self.complain(
+            self.violate(
                 "agreement",
                 segment.first_zxid,
                 f"server {server_id} applied a segment after {segment.prev_zxid:#x},"
@@ -342,22 +348,22 @@ class RunHistory:
         self.txns.append((zxid, txn))
         self.last_zxid = zxid
         if isinstance(txn, CloseSessionTxn):
-            session = self.lives.get(txn.session_id)
+            session = self.sessions.get(txn.session_id)
             if session is None:
                 return  # Its client never received the session.
             heard = [heard_us for heard_us in session.heard_us if heard_us <= now_us - self.report_us]
             self.closings.append(
-                Closing(txn.session_id, zxid, now_us, txn.cxid, session.leader_us, max(heard, default=-1))
+                SessionClose(txn.session_id, zxid, now_us, txn.cxid, session.leader_us, max(heard, default=-1))
             )
         elif isinstance(txn, CreateSessionTxn):
             self.sessions_created[zxid >> 32] += 1
-            session = self.lives.get(txn.session_id)
+            session = self.sessions.get(txn.session_id)
             if session is not None:
                 session.is_local, session.created_us = False, now_us
 
-    def forgot(self, server_id: int, now_us: int) -> None:
+    def server_stopped(self, server_id: int, now_us: int) -> None:
         """Record that a server was stopped, which ends its local sessions."""
-        self.forgotten_us.setdefault(server_id, []).append(now_us)
+        self.stopped_us.setdefault(server_id, []).append(now_us)
 
     def serves(self, server_id: int, now_us: int) -> None:
         """Record that a server leads or is in sync with a leader, which restarts the timers of its local sessions."""
@@ -367,7 +373,7 @@ class RunHistory:
         """Record a server's digest at the end of a segment, and compare it with the other servers' (I15)."""
         self.counts["digests"] += 1
         if self.digests.setdefault(zxid, digest) != digest:
-            self.complain("digests", zxid, f"the digest of server {server_id} differs from another's")
+            self.violate("digests", zxid, f"the digest of server {server_id} differs from another's")
 
     def queued(self, server_id: int, what: str, length: int, length_max: int) -> None:
         """Record a queue's length, and check it against its bound."""
@@ -376,7 +382,7 @@ class RunHistory:
         if length >= longest:
             self.longest[what] = (length, length_max)
         if length > length_max:
-            self.complain("bounds", 0, f"server {server_id}: {length} in {what}, {length_max} are allowed")
+            self.violate("bounds", 0, f"server {server_id}: {length} in {what}, {length_max} are allowed")
 
     def disturbed(self, now_us: int) -> None:
         """Record that a fault starts or ends."""

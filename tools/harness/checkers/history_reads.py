@@ -14,7 +14,7 @@ import msgpack
 from tools.harness.checkers import reconfig as members_
 from tools.harness.checkers.expected_replies import NO_AUTH, NO_NODE
 from tools.harness.checkers.history import Call, RunHistory
-from tools.harness.checkers.tree_states import States, TreeState
+from tools.harness.checkers.tree_states import TreeState, TreeStates
 from zkstore.history.walk import EVENT_TYPES, touched
 from zkstore.model import acl as acls
 from zkstore.model import record as records
@@ -32,7 +32,7 @@ class HistoryReadChecker:
 
     def __init__(self, history: RunHistory) -> None:
         self._txns = history.txns
-        self._states = States(history.base)
+        self._states = TreeStates(history.base)
         for zxid, txn in history.txns:
             self._states.learn(zxid, txn)
 
@@ -40,7 +40,7 @@ class HistoryReadChecker:
         """Describe what is wrong with a reply that was sent when the tree was `today`, or return None."""
         request = call.request
         assert isinstance(request, HistoryRequest) and request.kind not in _UNUSED_KINDS, f"no workload sends {call!r}"
-        return _RequestCheck(self._states, self._txns, request, call.channel.identities, today).problem(call)
+        return _RequestCheck(self._states, self._txns, request, call.connection.identities, today).problem(call)
 
 
 class _RequestCheck:
@@ -48,7 +48,7 @@ class _RequestCheck:
 
     def __init__(
         self,
-        states: States,
+        states: TreeStates,
         txns: list[tuple[int, Any]],
         request: HistoryRequest,
         identities: tuple[Identity, ...],

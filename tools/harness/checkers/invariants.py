@@ -64,7 +64,7 @@ class DiskState(Protocol):
         """The segments in the server's log."""
 
 
-class Observer:
+class InvariantChecker:
     """Checks the invariants as the servers' steps are reported to it.
 
     Attributes:
@@ -164,7 +164,7 @@ class Observer:
 
     # --- messages -------------------------------------------------------------------------------------
 
-    def said(self, server_id: int, message: LinkMessage | Vote) -> None:
+    def sent(self, server_id: int, message: LinkMessage | Vote) -> None:
         """Check that what a server claims in a message is durable on its disk."""
         disk = self.disks[server_id]
         kind = type(message)
@@ -209,7 +209,7 @@ class Observer:
         if len(self.disks) == 1 or (self.config.voters == {server_id} and self.disks[server_id].adopted_epoch < epoch):
             # A sole voter may reuse an epoch that never reached its disk, because no peer saw it. I2 checks the disk.
             self.leaders[epoch] = server_id
-            self.took_back(server_id, epoch, self.disks[server_id].log.end[0])
+            self.rolled_back(server_id, epoch, self.disks[server_id].log.end[0])
             return
         known = self.leaders.setdefault(epoch, server_id)
         self._check("I1", known == server_id and epoch not in self._last_proposed, server_id, 0, f"epoch {epoch} again")
@@ -244,7 +244,7 @@ class Observer:
         if new_config is not None:
             self._configs[segment.last_zxid, segment.crc] = new_config
 
-    def took_back(self, server_id: int, epoch: int, zxid: int) -> None:
+    def rolled_back(self, server_id: int, epoch: int, zxid: int) -> None:
         """Check a leader that rolls its proposals back to `zxid`, as it does when its disk is full.
 
         The later zxids may be reused only if no other server has them. A server that receives one afterwards is
@@ -313,7 +313,7 @@ class Observer:
         self._check("I4", index > 0, server_id, zxid, "a client saw an uncommitted write")
         self._acknowledged = max(self._acknowledged, index)
 
-    def confirm_asked(self, server_id: int, life: int, ticket: int) -> None:
+    def confirm_requested(self, server_id: int, life: int, ticket: int) -> None:
         """Record that a leader asks a quorum to confirm its leadership."""
         self._pending_confirms[server_id, life, ticket] = self._acknowledged
 
@@ -325,7 +325,7 @@ class Observer:
             holds = self._position[server_id] >= floor or self.committed[floor][0] <= learned_zxid
             self._check("R17", holds, server_id, self.committed[floor][0], text)
 
-    def forget_asked(self, server_id: int) -> None:
+    def discard_confirms(self, server_id: int) -> None:
         """Discard a server's pending confirmations when its role ends."""
         for key in [key for key in self._pending_confirms if key[0] == server_id]:
             del self._pending_confirms[key]

@@ -21,12 +21,12 @@ def check_local_refusal(history: RunHistory, session: ClientSession, clock_error
     if session.refused_us < 0:
         return
     verdict.counts["expiry not early"] += 1
-    home = session.channels[0].server_id
+    home = session.connections[0].server_id
     if session.refused_by != home or _closed_or_upgraded(session, history.upgrades):
         return
     # Count from the connect request, because a server may stop while its response is in flight.
-    asked_us = session.channels[0].asked_us
-    if any(asked_us <= forgotten_us <= session.refused_us for forgotten_us in history.forgotten_us.get(home, ())):
+    asked_us = session.connections[0].requested_us
+    if any(asked_us <= forgotten_us <= session.refused_us for forgotten_us in history.stopped_us.get(home, ())):
         return
     heard_us = max(session.heard_us)
     if session.refused_us < heard_us + int(session.timeout_us * (1 - clock_error)):
@@ -40,7 +40,7 @@ def check_local_refusal(history: RunHistory, session: ClientSession, clock_error
 
 def _closed_or_upgraded(session: ClientSession, upgrades: bool) -> bool:
     """Return whether the client tried to close the session, or sent a request that upgrades it."""
-    calls = [call for channel in session.channels for call in channel.calls]
+    calls = [call for channel in session.connections for call in channel.calls]
     return any(call.opcode == Opcode.CLOSE_SESSION or (upgrades and _needs_owner(call.request)) for call in calls)
 
 
@@ -57,7 +57,7 @@ def check_local_sessions(history: RunHistory, clock_error: float, late_us: int, 
     for server_id, session_ids in history.left_local.items():
         since_us = max(history.calm_us, history.serving_us[server_id])
         for session_id in session_ids:
-            session = history.lives.get(session_id)
+            session = history.sessions.get(session_id)
             if session is None or session.silent_us < 0:
                 continue
             verdict.counts["expiry at last"] += 1

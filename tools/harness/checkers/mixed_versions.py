@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from tools.harness.checkers.history import RunHistory
-from tools.harness.checkers.invariants import Observer
+from tools.harness.checkers.invariants import InvariantChecker
 from tools.harness.checkers.outages import outages, waited_us
 from zkstore.consensus.log_reader import LogPosition
 from zkstore.model.tree import Tree
@@ -19,17 +19,17 @@ from zkstore.protocol import segment as segments
 from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import FIRST, OVERFLOWING
 
-STANDSTILL_US_MAX: Final = 1_000_000
+OUTAGE_US_MAX: Final = 1_000_000
 
 
-class Releases:
+class VersionChecker:
     """Checks the versions on the servers' disks, and reports to an `InvariantChecker`."""
 
-    def __init__(self, observer: Observer) -> None:
+    def __init__(self, observer: InvariantChecker) -> None:
         self._observer = observer
         self._versions: dict[LogPosition, int] = {}
 
-    def takes_part(self, server_id: int, ensemble_version: int, most: int) -> None:
+    def check_member(self, server_id: int, ensemble_version: int, most: int) -> None:
         """Check that a member, which supports versions up to `most`, supports its ensemble's version."""
         text = f"the ensemble has switched to version {ensemble_version}, and this server supports {most}"
         self._check("V1", ensemble_version <= most, server_id, 0, text)
@@ -41,22 +41,22 @@ class Releases:
         self._check("V2", version <= noted, server_id, segment.last_zxid, text)
         self._known(server_id, segment, most)
 
-    def found(self, server_id: int, left: Iterable[Segment], most: int) -> None:
+    def check_replay(self, server_id: int, left: Iterable[Segment], most: int) -> None:
         """Check the segments that a starting server must replay after its checkpoint."""
         for segment in left:
             self._known(server_id, segment, most)
 
-    def holds(self, server_id: int, tree: Tree, most: int) -> None:
+    def check_tree(self, server_id: int, tree: Tree, most: int) -> None:
         """Check that a server supports the version that its tree needs."""
         version = OVERFLOWING if tree.overflowed else FIRST
         self._check("V3", version <= most, server_id, tree.zxid, f"a tree of version {version}, and it supports {most}")
 
-    def went_on(self, history: RunHistory, began_us: int, ended_us: int) -> None:
+    def check_outages(self, history: RunHistory, began_us: int, ended_us: int) -> None:
         """Check that writes never stalled for long during a rolling restart without other faults."""
-        calls = [call for channel in history.channels for call in channel.calls]
+        calls = [call for channel in history.connections for call in channel.calls]
         for outage in outages(calls, began_us, ended_us):
             text = f"no write was answered from {outage.from_us} us to {outage.until_us} us"
-            is_short = outage.lasted_us <= STANDSTILL_US_MAX or waited_us(calls, outage) <= STANDSTILL_US_MAX
+            is_short = outage.lasted_us <= OUTAGE_US_MAX or waited_us(calls, outage) <= OUTAGE_US_MAX
             self._check("V4", is_short, 0, 0, text)
 
     def _known(self, server_id: int, segment: Segment, most: int) -> None:

@@ -15,7 +15,7 @@ IDENTITY: Final = Identity("digest", digest_id(CREDENTIAL))
 """The identity of a connection that has sent that credential."""
 
 
-def unlike(members: Membership, request: object) -> str:
+def mismatch(members: Membership, request: object) -> str:
     """Describe how `members` differs from what a successful reconfig requested. Return "" if it matches."""
     assert isinstance(request, ReconfigRequest), "nothing else changes members"
     lines = set(members.lines())

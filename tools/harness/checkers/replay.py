@@ -64,7 +64,7 @@ class Replay:
         self._owned: dict[int, set[bytes]] = {}
         self._owners: dict[bytes, int] = {}
         self._sequences: dict[tuple[bytes, int], int] = {}
-        for channel in history.channels:
+        for channel in history.connections:
             for call in channel.calls:
                 if call.opcode in WRITES:
                     self._requests[channel.session.session_id, call.xid] = call
@@ -73,14 +73,14 @@ class Replay:
         """Replay and check the whole history."""
         ends = iter([*self._history.segment_ends, -1])
         end = next(ends)
-        self._comparison.read(self._tree.zxid)
+        self._comparison.check_at(self._tree.zxid)
         for index, (zxid, txn) in enumerate(self._history.txns, 1):
             try:
                 self._step(zxid, txn)
             except LookupError as error:
                 self._verdict.violate("writes", zxid, f"{txn!r} does not fit the tree: {error!r} is not there")
                 return
-            self._comparison.read(zxid)
+            self._comparison.check_at(zxid)
             if index == end:
                 end = next(ends)
                 self._tree.seal()
@@ -123,7 +123,7 @@ class Replay:
         if isinstance(txn, CloseSessionTxn):
             self._close(zxid, txn)
             if call is not None:
-                self._comparison.answers[call] = 0, b""
+                self._comparison.expected_replies[call] = 0, b""
             return
         changes = self._changes_of(zxid, txn)
         if call is None:
@@ -164,7 +164,7 @@ class Replay:
             verdict.violate("real time", zxid, f"{call!r}: {call.floor:#x} had been seen before it was sent")
         if not code and not isinstance(txn, CloseSessionTxn):  # Closing twice is harmless.
             verdict.counts["sessions"] += 1
-            is_local = call.channel.session.began_local and txn.session_id not in self._comparison.begun
+            is_local = call.connection.session.began_local and txn.session_id not in self._comparison.begun
             if txn.session_id not in self._tree.sessions and not is_local:
                 verdict.violate("sessions", zxid, f"{call!r} was applied after the end of its session")
         return call
@@ -178,12 +178,12 @@ class Replay:
             verdict.seen[f"refused with {txn.code}"] += 1
             if txn.code == SESSION_EXPIRED and txn.session_id in self._tree.sessions:
                 verdict.violate("sessions", zxid, f"{call!r} was refused as expired while its session was alive")
-            self._comparison.answers[call] = txn.code, b""
+            self._comparison.expected_replies[call] = txn.code, b""
             return
         if call.opcode == Opcode.RECONFIG:
             self._check_reconfig(zxid, txn, call)
             image = self._tree.records[_CONFIG]
-            self._comparison.answers[call] = (
+            self._comparison.expected_replies[call] = (
                 (txn.code, b"") if isinstance(txn, ErrorTxn) else (0, image[: records.image_end(image)])
             )
             return
@@ -201,12 +201,12 @@ class Replay:
         made = [self._change(zxid, change) for change in changes]
         self._count_sequences(zxid, call, changes)
         if planned.changes == changes:
-            self._comparison.answers[call] = expected_write_reply(call, planned, made)
+            self._comparison.expected_replies[call] = expected_write_reply(call, planned, made)
 
     def _check_reconfig(self, zxid: int, txn: Txn, call: Call) -> None:
         """Check that a reconfig, which is already applied, was authorized and produced the requested members."""
         verdict = self._verdict
-        is_super = members_.IDENTITY in call.channel.identities
+        is_super = members_.IDENTITY in call.connection.identities
         if isinstance(txn, ErrorTxn):
             verdict.seen[f"reconfig refused with {txn.code}"] += 1
             if txn.code == NO_AUTH and is_super:
@@ -216,7 +216,7 @@ class Replay:
         if not is_super:
             verdict.violate("writes", zxid, f"{call!r} was not denied: {txn!r}")
         members = memberships.parse(records.data_of(self._tree.records[_CONFIG]) or b"")
-        odd = members_.unlike(members, call.request)
+        odd = members_.mismatch(members, call.request)
         if odd or members.version != zxid:
             verdict.violate("writes", zxid, f"{call!r} made {members.format()!r}: {odd or 'another version'}")
 

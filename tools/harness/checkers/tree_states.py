@@ -26,7 +26,7 @@ class _Versions:
         return self.records[index - 1] if index else None
 
 
-class States:
+class TreeStates:
     """All states of a tree, starting from `base`, which is not modified."""
 
     def __init__(self, base: Tree) -> None:
@@ -88,7 +88,7 @@ class States:
 class TreeState:
     """The tree at one zxid. It implements `zkstore.server.history.copy_rights.FullTree`."""
 
-    def __init__(self, states: States, zxid: int) -> None:
+    def __init__(self, states: TreeStates, zxid: int) -> None:
         self._states = states
         self.zxid = zxid
         self.digest = states.digest(zxid)

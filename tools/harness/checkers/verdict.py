@@ -92,6 +92,6 @@ class Verdict:
         if len(self.violations) < _VIOLATIONS_MAX:
             self.violations.append(BrokenRule(rule, zxid, text))
 
-    def never(self) -> list[str]:
+    def unchecked_rules(self) -> list[str]:
         """Return the rules that were never checked."""
         return [rule for rule, count in self.counts.items() if not count]

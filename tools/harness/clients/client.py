@@ -19,7 +19,7 @@ from random import Random
 from struct import Struct
 from typing import Final, Protocol
 
-from tools.harness.checkers.history import Call, Channel, RequestRecord, RunHistory
+from tools.harness.checkers.history import Call, RecordedConnection, RequestRecord, RunHistory
 from zkstore.errors import ProtocolError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
@@ -130,7 +130,7 @@ class Transport(Protocol):
         """Close the connection. No more callbacks follow."""
 
 
-class Ear(Protocol):
+class ConnectionHandler(Protocol):
     """The callbacks of a `Transport`."""
 
     def received(self, data: bytes) -> None:
@@ -147,23 +147,23 @@ class ClientWorld(Protocol):
     def now_us(self) -> int:
         """The true time."""
 
-    def connect(self, server_id: int, handler: Ear) -> Transport:
+    def connect(self, server_id: int, handler: ConnectionHandler) -> Transport:
         """Start connecting to a server's client port."""
 
     def call_at(self, time_us: int, action: Callable[[], None]) -> None:
         """Schedule `action` to run at `time_us`."""
 
 
-class User(Protocol):
+class ClientListener(Protocol):
     """Receives a client's callbacks, and decides which requests it sends."""
 
     def connected(self) -> None:
         """Handle a new connection. Requests that were in flight on the previous one are lost."""
 
-    def answered(self, call: Call) -> None:
+    def replied(self, call: Call) -> None:
         """Handle a reply. Replies arrive in request order."""
 
-    def told(self, event_type: int, path: bytes) -> None:
+    def notified(self, event_type: int, path: bytes) -> None:
         """Handle a watch event."""
 
     def lost(self) -> None:
@@ -176,10 +176,10 @@ class User(Protocol):
 class ClientState(IntEnum):
     """A client's connection state; see the module's docstring."""
 
-    AWAY = 0
-    GREETING = 1
-    AT_WORK = 2
-    GONE = 3
+    DISCONNECTED = 0
+    CONNECTING = 1
+    CONNECTED = 2
+    CLOSED = 3
 
 
 class FrameLink:
@@ -187,12 +187,12 @@ class FrameLink:
 
     __slots__ = ("_client", "_inbox", "connection")
 
-    def __init__(self, client: CheckedClient) -> None:
-        self._client: CheckedClient | None = client
+    def __init__(self, client: RecordingClient) -> None:
+        self._client: RecordingClient | None = client
         self._inbox = b""
         self.connection: Transport | None = None
 
-    def forget(self) -> None:
+    def detach(self) -> None:
         """Stop passing frames to the client."""
         self._client = None
 
@@ -205,17 +205,17 @@ class FrameLink:
             stop = offset + 4 + length
             if stop > end:
                 break
-            self._client.take(data[offset + 4 : stop])
+            self._client.handle_frame(data[offset + 4 : stop])
             offset = stop
         self._inbox = data[offset:]
 
     def closed(self) -> None:
         """Make the client reconnect, because the connection has closed or broken."""
         if self._client is not None:
-            self._client.leave()
+            self._client.reconnect()
 
 
-class CheckedClient:
+class RecordingClient:
     """The client of one session, from its first connection to its end. It records everything in a `RunHistory`.
 
     `request` may be called only while `is_connected` is true.
@@ -227,7 +227,7 @@ class CheckedClient:
         history: RunHistory,
         random: Random,
         servers: Sequence[int],
-        user: User,
+        user: ClientListener,
         *,
         timeout_ms: int,
         credential: bytes | None = None,
@@ -244,14 +244,14 @@ class CheckedClient:
         self._timeout_ms = timeout_ms
         self._credential = credential
         self._identities = () if credential is None else (Identity("digest", acls.digest_id(credential)),)
-        self.state = ClientState.AWAY
+        self.state = ClientState.DISCONNECTED
         self.session_id = 0
         self.last_zxid = 0
         self._password = bytes(16)
         self._timeout_us = timeout_ms * 1000
         self._xid = 0
         self._link: FrameLink | None = None
-        self._channel: Channel | None = None
+        self._channel: RecordedConnection | None = None
         self._pending: deque[Call] = deque()
         self._pings: deque[Call] = deque()
         self._connect_sent_us = self._sent_us = self._received_us = 0
@@ -259,9 +259,9 @@ class CheckedClient:
         self._restoring: Call | None = None
 
     @property
-    def is_at_work(self) -> bool:
+    def is_connected(self) -> bool:
         """Whether requests may be sent."""
-        return self.state == ClientState.AT_WORK
+        return self.state == ClientState.CONNECTED
 
     @property
     def pending_count(self) -> int:
@@ -289,39 +289,39 @@ class CheckedClient:
         link = self._link
         if link is not None and quietly:
             link.connection = None
-        self.leave()
+        self.reconnect()
 
     def stop(self) -> None:
         """Stop without closing the session, so that it has to expire."""
         self._drop()
         if self.session_id:
             self._history.silenced(self.session_id, self._world.now_us)
-        self.state = ClientState.GONE
+        self.state = ClientState.CLOSED
 
     # --- connections ------------------------------------------------------------------------------
 
     def _connect(self) -> None:
         """Connect to the next server."""
-        if self.state != ClientState.AWAY:
+        if self.state != ClientState.DISCONNECTED:
             return
         if self._is_loyal and self.session_id and self._random.random() < _SAME_SERVER_PROBABILITY:
             self._servers.insert(0, self._servers.pop())
         server_id = self._servers.pop(0)
         self._servers.append(server_id)
-        self.state = ClientState.GREETING
+        self.state = ClientState.CONNECTING
         self._connect_sent_us = self._received_us = self._sent_us = self._world.now_us
         if not self.session_id:
-            self._history.session_asked()
+            self._history.session_requested()
         link = self._link = FrameLink(self)
         request = ConnectRequest(0, self.last_zxid, self._timeout_ms, self.session_id, self._password, False)
         link.connection = self._world.connect(server_id, link)
         link.connection.send(jute.buffer(request.encode()))
 
-    def leave(self) -> None:
+    def reconnect(self) -> None:
         """Drop the connection, and reconnect after a random delay."""
-        was_connected = self.state == ClientState.AT_WORK
+        was_connected = self.state == ClientState.CONNECTED
         self._drop()
-        self.state = ClientState.AWAY
+        self.state = ClientState.DISCONNECTED
         # A short delay makes it likely to reach a server that lags behind the previous one.
         away_us = self._random.choice((_FAST_RECONNECT_US_MAX, _RECONNECT_US_MAX))
         self._world.call_at(self._world.now_us + self._random.randrange(100, away_us), self._connect)
@@ -331,7 +331,7 @@ class CheckedClient:
     def _drop(self) -> None:
         link, self._link = self._link, None
         if link is not None:
-            link.forget()
+            link.detach()
             if link.connection is not None:
                 link.connection.close()
         if self._channel is not None:
@@ -345,14 +345,14 @@ class CheckedClient:
 
     def _check_timers(self) -> None:
         """Ping after a third of the timeout without a request, and reconnect after two thirds without a reply."""
-        if self.state == ClientState.GONE:
+        if self.state == ClientState.CLOSED:
             return
         now_us = self._world.now_us
-        if self.state == ClientState.GREETING and now_us - self._connect_sent_us > _CONNECT_TIMEOUT_US:
-            self.leave()
-        elif self.state == ClientState.AT_WORK:
+        if self.state == ClientState.CONNECTING and now_us - self._connect_sent_us > _CONNECT_TIMEOUT_US:
+            self.reconnect()
+        elif self.state == ClientState.CONNECTED:
             if now_us - self._received_us > self._timeout_us * 2 // 3:
-                self.leave()
+                self.reconnect()
             elif now_us - self._sent_us >= self._timeout_us // 3:
                 self.ping()
         self._arm()
@@ -370,11 +370,11 @@ class CheckedClient:
 
     # --- incoming frames ------------------------------------------------------------------------------
 
-    def take(self, frame: bytes) -> None:
+    def handle_frame(self, frame: bytes) -> None:
         """Handle one frame from the server."""
         self._received_us = self._world.now_us
         try:
-            if self.state == ClientState.GREETING:
+            if self.state == ClientState.CONNECTING:
                 self._handle_connect_response(ConnectResponse.decode(Reader(frame)))
                 return
             reader = Reader(frame)
@@ -391,8 +391,8 @@ class CheckedClient:
             self._violate(f"{frame[:64]!r}: {error}")
 
     def _violate(self, text: str) -> None:
-        self._history.complain("answer order", self.last_zxid, f"{self._channel!r}: {text}")
-        self.leave()
+        self._history.violate("answer order", self.last_zxid, f"{self._channel!r}: {text}")
+        self.reconnect()
 
     def _handle_connect_response(self, response: ConnectResponse) -> None:
         now_us = self._world.now_us
@@ -404,10 +404,10 @@ class CheckedClient:
         assert link is not None and password is not None
         self.session_id, self._password = response.session_id, password
         self._timeout_us = response.timeout_ms * 1000
-        self._channel = self._history.welcomed(
+        self._channel = self._history.connected(
             self.session_id, self._timeout_us, self._password, self._servers[-1], self._connect_sent_us, now_us
         )
-        self.state = ClientState.AT_WORK
+        self.state = ClientState.CONNECTED
         if self._credential is not None:
             self._channel.identities = self._identities
             self._send(XID_AUTH, Opcode.AUTH, AuthPacket(0, "digest", self._credential).encode())
@@ -417,7 +417,7 @@ class CheckedClient:
 
     def _end(self) -> None:
         self._drop()
-        self.state = ClientState.GONE
+        self.state = ClientState.CLOSED
         self._listener.expired()
 
     def _handle_reply(self, queue: deque[Call], xid: int, zxid: int, code: int, body: bytes) -> None:
@@ -426,7 +426,7 @@ class CheckedClient:
             self._violate(f"an answer to {xid}, expected was one to {queue[0] if queue else 'nothing'}")
             return
         call = queue.popleft()
-        self._history.answered(call, zxid, code, body, self._world.now_us)
+        self._history.replied(call, zxid, code, body, self._world.now_us)
         if xid == XID_PING:
             return
         self.last_zxid = max(self.last_zxid, zxid)
@@ -435,11 +435,11 @@ class CheckedClient:
             self._history.silenced(self.session_id, self._world.now_us)
             self._end()
         elif call is not self._restoring:
-            self._listener.answered(call)
+            self._listener.replied(call)
 
     def _handle_event(self, zxid: int, event: WatcherEvent) -> None:
         if self._channel is None or event.path is None:
             return
-        self._history.told(self._channel, zxid, event.type, event.path, self._world.now_us)
+        self._history.notified(self._channel, zxid, event.type, event.path, self._world.now_us)
         self._watches.fired(event.type, event.path)
-        self._listener.told(event.type, event.path)
+        self._listener.notified(event.type, event.path)

@@ -43,7 +43,7 @@ def regrouped(members: Membership, random: Random) -> str:
     return ",".join(lines)
 
 
-def operate(servers: Sequence[int], random: Random) -> Recipe:
+def random_reconfig(servers: Sequence[int], random: Random) -> Recipe:
     """Request one random reconfig. `servers` are the ids that may be members."""
     yield Wait(random.randrange(_PAUSE_US))
     (found,) = yield (get(Opcode.GET_DATA, _CONFIG),)

@@ -14,7 +14,7 @@ from typing import Any, Final
 from tools.harness.checkers.expected_replies import NODE_EXISTS
 from tools.harness.checkers.history import Call, RunHistory
 from tools.harness.clients import history_reads, reconfig
-from tools.harness.clients.client import CheckedClient, ClientState, ClientWorld
+from tools.harness.clients.client import ClientState, ClientWorld, RecordingClient
 from tools.harness.clients.recipes import (
     CREDENTIALS,
     RECIPES,
@@ -79,8 +79,8 @@ class Actor:
         self._resting = False
         self.client = self._make_client()
 
-    def _make_client(self) -> CheckedClient:
-        return CheckedClient(
+    def _make_client(self) -> RecordingClient:
+        return RecordingClient(
             self._world,
             self._history,
             self._random,
@@ -99,9 +99,9 @@ class Actor:
         """Start no more recipes, but keep the connection alive."""
         self._resting = True
 
-    def look_once_more(self) -> bool:
+    def final_read(self) -> bool:
         """Send a final sync and read, which flush all pending watch events. Return False if not connected."""
-        if not self.client.is_at_work:
+        if not self.client.is_connected:
             return False
         self._abandon()
         self._go(self._final_read())
@@ -117,7 +117,7 @@ class Actor:
         self._abandon()
         self._later(self._random.randrange(1_000, 1 + max(2_000, self._think_us)))
 
-    def answered(self, call: Call) -> None:
+    def replied(self, call: Call) -> None:
         """Resume the recipe once all its replies have arrived."""
         if self._recipe is None:
             return
@@ -126,7 +126,7 @@ class Actor:
             replies, self._replies = self._replies, []
             self._advance(replies)
 
-    def told(self, event_type: int, path: bytes) -> None:
+    def notified(self, event_type: int, path: bytes) -> None:
         """Resume the recipe if it is waiting for a watch event."""
         if self._awaits:
             self._turn += 1
@@ -162,7 +162,7 @@ class Actor:
         turn = self._turn
 
         def go_on() -> None:
-            if turn == self._turn and self.client.is_at_work:
+            if turn == self._turn and self.client.is_connected:
                 self._take_turn()
 
         self._world.call_at(self._world.now_us + delay_us, go_on)
@@ -239,7 +239,7 @@ class Operator(Actor):
     """An actor that only reconfigures the ensemble."""
 
     def _choose(self) -> Recipe:
-        return reconfig.operate(self._servers, self._random)
+        return reconfig.random_reconfig(self._servers, self._random)
 
 
 class HistoryProber(Actor):
@@ -250,12 +250,12 @@ class HistoryProber(Actor):
         self._is_super = settings["credential"] == reconfig.CREDENTIAL
         super().__init__(*arguments, **settings)
 
-    def answered(self, call: Call) -> None:
+    def replied(self, call: Call) -> None:
         """Remember the reply's zxid as a target for history reads."""
         if call.zxid > 0:
             self._zxids.append(call.zxid)
             del self._zxids[:-_ZXIDS_KEPT]
-        super().answered(call)
+        super().replied(call)
 
     def _choose(self) -> Recipe:
         if not self._is_super and self._random.random() < _PROBE_PROBABILITY:
@@ -352,16 +352,16 @@ class Workload:
         for actor in self.actors:
             actor.rest()
 
-    def is_everybody_served(self) -> bool:
+    def are_all_connected(self) -> bool:
         """Return whether every client with a live session is connected."""
-        return all(actor.client.state in (ClientState.AT_WORK, ClientState.GONE) for actor in self.actors)
+        return all(actor.client.state in (ClientState.CONNECTED, ClientState.CLOSED) for actor in self.actors)
 
-    def look_once_more(self) -> int:
+    def final_read(self) -> int:
         """Send a final sync and read from all clients, and return their number. Each live session must be connected."""
-        present = [actor.look_once_more() for actor in self.actors]
+        present = [actor.final_read() for actor in self.actors]
         for actor, is_there in zip(self.actors, present, strict=True):
             client = actor.client
-            if not is_there and client.state != ClientState.GONE:
+            if not is_there and client.state != ClientState.CLOSED:
                 text = f"the client of session {client.session_id:#x} finds no server"
-                self._history.complain("answers at last", client.last_zxid, text)
+                self._history.violate("answers at last", client.last_zxid, text)
         return sum(present)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from tools.harness.fake_apache import written
-from tools.harness.fake_apache.server import Server, copied
+from tools.harness.fake_apache import formats
+from tools.harness.fake_apache.server import Server, copy_tree
 from zkstore.apache import txns
 from zkstore.apache.tree import RawStat, split
 from zkstore.errors import (
@@ -77,7 +77,7 @@ class Ensemble(Server):
         self.learners: list[int] = []
         self.owners: dict[int, object] = {}
         key = self.trees[0].acl_key(acls.READ_ACL)
-        config = written.buffer(MEMBERS) + written.i64(key) + written.stat()
+        config = formats.buffer(MEMBERS) + formats.i64(key) + formats.stat()
         self.trees[0].load(b"/zookeeper/config", config)
 
     def elect(self, lost: int = 0) -> None:
@@ -89,9 +89,9 @@ class Ensemble(Server):
 
     def expire(self, session_id: int) -> None:
         """Expire a session."""
-        self.append(written.CLOSE_SESSION, self.closing(session_id), session_id, cxid=0)
+        self.append(formats.CLOSE_SESSION, self.closing(session_id), session_id, cxid=0)
 
-    def ask(
+    def submit(
         self,
         connection: object,
         session_id: int,
@@ -103,7 +103,7 @@ class Ensemble(Server):
         """Turn a request from `connection` into a txn. A failed request becomes an error txn."""
         try:
             if opcode == Opcode.CREATE_SESSION:
-                kind, record = written.CREATE_SESSION, body
+                kind, record = formats.CREATE_SESSION, body
                 self.owners[session_id] = connection
             else:
                 if session_id not in self.trees[-1].sessions:
@@ -111,14 +111,14 @@ class Ensemble(Server):
                 if self.owners.setdefault(session_id, connection) is not connection:
                     raise SessionMovedError
                 if opcode == Opcode.CLOSE_SESSION:
-                    kind, record = written.CLOSE_SESSION, self.closing(session_id)
+                    kind, record = formats.CLOSE_SESSION, self.closing(session_id)
                 elif identities is None:
                     raise MarshallingError
                 else:
                     requester = Requester(session_id, tuple(Identity(*each) for each in identities))
                     kind, record = self._write(requester, opcode, Reader(body))
         except RequestError as error:
-            kind, record = written.ERROR, written.i32(error.code)
+            kind, record = formats.ERROR, formats.i32(error.code)
         self.append(kind, record, session_id, cxid)
 
     def _write(self, requester: Requester, opcode: int, reader: Reader) -> tuple[int, bytes]:
@@ -126,21 +126,21 @@ class Ensemble(Server):
             return self._part(requester, opcode, _RECORDS[opcode](reader))
         parts: list[tuple[int, bytes]] = []
         has_failed = False
-        self.trees.append(copied(self.trees[-1]))  # each operation sees the effects of the earlier ones
+        self.trees.append(copy_tree(self.trees[-1]))  # each operation sees the effects of the earlier ones
         for op in MultiRequest.decode(reader).ops:
             if has_failed:
-                parts.append((written.ERROR, written.i32(-2)))
+                parts.append((formats.ERROR, formats.i32(-2)))
                 continue
             try:
                 part = self._part(requester, op.opcode, op.request)
             except RequestError as error:
-                part, has_failed = (written.ERROR, written.i32(error.code)), True
+                part, has_failed = (formats.ERROR, formats.i32(error.code)), True
             else:
-                bare = written.body(self.zxid + 1, *part, session_id=requester.session_id)
+                bare = formats.body(self.zxid + 1, *part, session_id=requester.session_id)
                 txns.apply(self.trees[-1], txns.header_of(bare), bare)
             parts.append(part)
         self.trees.pop()
-        return written.MULTI, written.multi(*parts)
+        return formats.MULTI, formats.multi(*parts)
 
     def _part(self, requester: Requester, opcode: int, request: Request) -> tuple[int, bytes]:
         """Return the type and record of one operation's txn. Raise RequestError if it fails."""
@@ -150,7 +150,7 @@ class Ensemble(Server):
         stat = self._stat_of(path)
         if isinstance(request, CheckVersionRequest):
             _demand(request.version, stat.version)
-            return written.CHECK, written.check(path, request.version)
+            return formats.CHECK, formats.check(path, request.version)
         if isinstance(request, DeleteRequest):
             if path == "/":
                 raise BadArgumentsError
@@ -158,15 +158,15 @@ class Ensemble(Server):
             _demand(request.version, stat.version)
             if any(other.startswith(path.encode() + b"/") for other in self.trees[-1].nodes):
                 raise NotEmptyError
-            return written.DELETE, written.delete(path)
+            return formats.DELETE, formats.delete(path)
         if isinstance(request, SetDataRequest):
             self._allow(acls.WRITE, requester, path)
             _demand(request.version, stat.version)
-            return written.SET_DATA, written.set_data(path, request.data, stat.version + 1)
+            return formats.SET_DATA, formats.set_data(path, request.data, stat.version + 1)
         assert isinstance(request, SetAclRequest)
         self._allow(acls.ADMIN, requester, path)
         _demand(request.version, stat.aversion)
-        return written.SET_ACL, written.set_acl(path, acls.fix_up(request.acl, requester.identities), stat.aversion + 1)
+        return formats.SET_ACL, formats.set_acl(path, acls.fix_up(request.acl, requester.identities), stat.aversion + 1)
 
     def _created(
         self, requester: Requester, opcode: int, request: CreateRequest | CreateTtlRequest, path: str
@@ -182,10 +182,10 @@ class Ensemble(Server):
             raise NoChildrenForEphemeralsError
         common = path, request.data, acls.fix_up(request.acl, requester.identities), above.created + 1
         if isinstance(request, CreateTtlRequest):
-            return written.CREATE_TTL, written.create_ttl(*common, request.ttl_ms)
+            return formats.CREATE_TTL, formats.create_ttl(*common, request.ttl_ms)
         if request.flags == CreateMode.CONTAINER:
-            return written.CREATE_CONTAINER, written.create_container(*common)
-        return opcode, written.create(*common, ephemeral=request.flags in EPHEMERAL_MODES)
+            return formats.CREATE_CONTAINER, formats.create_container(*common)
+        return opcode, formats.create(*common, ephemeral=request.flags in EPHEMERAL_MODES)
 
     def _stat_of(self, path: str) -> RawStat:
         raw = self.trees[-1].nodes.get(path.rstrip("/").encode())

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from struct import Struct
 from typing import Final
 
-from tools.harness.fake_apache import written
+from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.ensemble import Ensemble
 from zkstore.apache import packets, txns
 from zkstore.apache.packets import Packet, PacketStream
@@ -23,8 +23,8 @@ class Leader:
     The ensemble may commit txns at any time, and `take_output` then sends them.
 
     Attributes:
-        heard: the (session id, timeout in ms) pairs that the learner has reported in its replies to pings.
-        answer: the packet type that synchronised the learner: DIFF, TRUNC or SNAP.
+        reported_sessions: the (session id, timeout in ms) pairs that the learner has reported in its replies to pings.
+        sync_kind: the packet type that synchronised the learner: DIFF, TRUNC or SNAP.
         is_stopped: if set, proposals are not committed, as if the quorum were lost.
     """
 
@@ -44,8 +44,8 @@ class Leader:
         and what it has sent may be lost.
         """
         self.serves = serves
-        self.heard: list[tuple[int, int]] = []
-        self.answer = 0
+        self.reported_sessions: list[tuple[int, int]] = []
+        self.sync_kind = 0
         self.is_stopped = False
         self._ensemble = ensemble
         self._epoch = ensemble.epoch
@@ -62,20 +62,20 @@ class Leader:
         self._unconfirmed: list[int] = []
         self._uncommitted: list[int] = []
 
-    def hear(self, data: bytes) -> None:
+    def receive(self, data: bytes) -> None:
         """Process bytes from the learner."""
         self._received.feed(data)
         while (packet := self._received.take()) is not None:
             self._handle(packet)
 
-    def say(self) -> bytes:
+    def take_output(self) -> bytes:
         """Return the pending bytes for the learner. Once another server leads, always return b""."""
         if self._ensemble.epoch != self._epoch:
             return b""
         if self._has_acknowledged and self.serves and not self._is_up_to_date:
             self._is_up_to_date = True
             self._send(packets.UP_TO_DATE, -1)
-        if self.answer:
+        if self.sync_kind:
             self._inform()
             if not self.is_stopped:
                 self.commit()
@@ -84,9 +84,9 @@ class Leader:
 
     def ping(self) -> None:
         """Queue a ping, as Apache does every half tick."""
-        if self.answer:
+        if self.sync_kind:
             self._send(packets.PING, self._ensemble.zxid)
-            if self._is_up_to_date or self.answer != packets.SNAP:  # a learner that awaits a snapshot does not reply
+            if self._is_up_to_date or self.sync_kind != packets.SNAP:  # a learner that awaits a snapshot does not reply
                 self._pings.append(self._ensemble.zxid)
 
     def _send(self, kind: int, zxid: int, data: bytes | None = None) -> None:
@@ -114,20 +114,20 @@ class Leader:
         assert packet.data is not None and len(packet.data) == 20
         self._ensemble.learners.append(int.from_bytes(packet.data[:8]))
         self._follower = packet.kind == packets.FOLLOWER_INFO
-        self._send(packets.LEADER_INFO, self._epoch << 32, written.i32(packets.PROTOCOL_VERSION))
+        self._send(packets.LEADER_INFO, self._epoch << 32, formats.i32(packets.PROTOCOL_VERSION))
         self._handle = self._synchronise
 
     def _synchronise(self, packet: Packet) -> None:
-        assert packet.kind == packets.ACK_EPOCH and packet.data == written.i32(packets.NO_EPOCH)
+        assert packet.kind == packets.ACK_EPOCH and packet.data == formats.i32(packets.NO_EPOCH)
         began, last = len(self._ensemble.bodies), self._ensemble.zxid
-        self.answer, zxid, self._sent_count = self._choose(packet.zxid)
-        self._send(self.answer, zxid)
+        self.sync_kind, zxid, self._sent_count = self._choose(packet.zxid)
+        self._send(self.sync_kind, zxid)
         self._meanwhile()
-        if self.answer == packets.SNAP:
+        if self.sync_kind == packets.SNAP:
             snapshot = self._ensemble.snapshot(began, len(self._ensemble.bodies), digest=False)
-            self._outgoing.append(written.stream(snapshot))
+            self._outgoing.append(formats.stream(snapshot))
             self._sent_count = max(began - 1, 0)  # the last txn before the snapshot may be sent again
-        assert self.answer != packets.SNAP or zxid == last
+        assert self.sync_kind != packets.SNAP or zxid == last
         for body in self._ensemble.bodies[self._sent_count :]:
             txn_zxid = txns.header_of(body).zxid
             self._send(packets.PROPOSAL, txn_zxid, body)
@@ -174,7 +174,7 @@ class Leader:
             pass
         elif packet.kind == packets.PING:
             assert packet.data is not None and packet.zxid == self._pings.pop(0)
-            self.heard += _SESSION.iter_unpack(packet.data)
+            self.reported_sessions += _SESSION.iter_unpack(packet.data)
         elif packet.kind == packets.REVALIDATE:
             self._revalidate(packet.data or b"")
         else:
@@ -185,7 +185,7 @@ class Leader:
                 self._send(packets.SYNC, 0)
             else:
                 body = packet.data[_REQUEST.size :]
-                self._ensemble.ask(self, session_id, cxid, opcode, body, packet.identities)
+                self._ensemble.submit(self, session_id, cxid, opcode, body, packet.identities)
 
     def _revalidate(self, data: bytes) -> None:
         session_id, _ = _SESSION.unpack(data)
@@ -193,4 +193,4 @@ class Leader:
         if is_valid:
             self._ensemble.owners[session_id] = self
         self._inform()
-        self._send(packets.REVALIDATE, -1, written.i64(session_id) + bytes([is_valid]))
+        self._send(packets.REVALIDATE, -1, formats.i64(session_id) + bytes([is_valid]))

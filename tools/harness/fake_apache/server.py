@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from copy import copy
 from typing import Final
 
-from tools.harness.fake_apache import written
+from tools.harness.fake_apache import formats
 from zkstore.apache import txns
 from zkstore.apache.tree import ApacheTree, RawStat, split
 
 NAMES: Final = ("a", "b", "c")
-ACLS: Final = (written.OPEN, ((1, "world", "anyone"),), ((31, "digest", "u:h"), (1, "ip", "10.0.0.1")))
+ACLS: Final = (formats.OPEN, ((1, "world", "anyone"),), ((31, "digest", "u:h"), (1, "ip", "10.0.0.1")))
 SESSIONS: Final = (0x0100000000000001, 0x0100000000000002, 0x7F00000000000003)
 
 
@@ -54,21 +54,21 @@ class Server:
         kind, record = step(session_id)
         if self._random.random() < 0.25:
             if session_id not in self.trees[-1].sessions:
-                kind, record = written.CREATE_SESSION, written.i32(30_000)
+                kind, record = formats.CREATE_SESSION, formats.i32(30_000)
             else:
-                kind, record = written.CLOSE_SESSION, self.closing(session_id)
+                kind, record = formats.CLOSE_SESSION, self.closing(session_id)
         self.append(kind, record, session_id)
 
     def append(self, kind: int, record: bytes, session_id: int, cxid: int = 1) -> None:
         """Append one txn, with the digest of the resulting tree."""
-        zxid, time_ms = self.zxid + 1, written.NOW_MS + len(self.trees)
-        bare = written.body(zxid, kind, record, session_id=session_id, cxid=cxid, time_ms=time_ms)
-        tree = copied(self.trees[-1])
+        zxid, time_ms = self.zxid + 1, formats.NOW_MS + len(self.trees)
+        bare = formats.body(zxid, kind, record, session_id=session_id, cxid=cxid, time_ms=time_ms)
+        tree = copy_tree(self.trees[-1])
         txns.apply(tree, txns.header_of(bare), bare)
-        digest = tree.wrapped_digest if self._digests and kind != written.ERROR else None
+        digest = tree.wrapped_digest if self._digests and kind != formats.ERROR else None
         self.trees.append(tree)
         self.bodies.append(
-            written.body(zxid, kind, record, session_id=session_id, cxid=cxid, digest=digest, time_ms=time_ms)
+            formats.body(zxid, kind, record, session_id=session_id, cxid=cxid, digest=digest, time_ms=time_ms)
         )
 
     def closing(self, session_id: int) -> bytes:
@@ -76,7 +76,7 @@ class Server:
         if not self._lists_ephemerals:
             return b""
         nodes = self.trees[-1].nodes
-        return written.close_session([p.decode() for p, raw in nodes.items() if split(raw)[1].owner == session_id])
+        return formats.close_session([p.decode() for p, raw in nodes.items() if split(raw)[1].owner == session_id])
 
     def _create(self, session_id: int) -> tuple[int, bytes]:
         tree = self.trees[-1]
@@ -84,17 +84,17 @@ class Server:
         parent = self._random.choice(parents)
         path = (parent + b"/" + self._random.choice(NAMES).encode()).decode()
         if path.encode() in tree.nodes or path.count("/") > 3:
-            return written.ERROR, written.i32(-110)
+            return formats.ERROR, formats.i32(-110)
         created = self._stat(parent).created + 1
         acls = self._random.choice(ACLS)
         data = self._random.choice((None, b"", b"data %d" % len(self.bodies)))
-        kind = self._random.choice((written.CREATE, written.CREATE2, written.CREATE_TTL, written.CREATE_CONTAINER))
-        if kind == written.CREATE_TTL:
-            return kind, written.create_ttl(path, data, acls, created, 5000)
-        if kind == written.CREATE_CONTAINER:
-            return kind, written.create_container(path, data, acls, created)
+        kind = self._random.choice((formats.CREATE, formats.CREATE2, formats.CREATE_TTL, formats.CREATE_CONTAINER))
+        if kind == formats.CREATE_TTL:
+            return kind, formats.create_ttl(path, data, acls, created, 5000)
+        if kind == formats.CREATE_CONTAINER:
+            return kind, formats.create_container(path, data, acls, created)
         ephemeral = session_id in tree.sessions and self._random.random() < 0.5
-        return kind, written.create(path, data, acls, created, ephemeral=ephemeral)
+        return kind, formats.create(path, data, acls, created, ephemeral=ephemeral)
 
     def _stat(self, path: bytes) -> RawStat:
         return split(self.trees[-1].nodes[path])[1]
@@ -106,40 +106,40 @@ class Server:
     def _delete(self, _: int) -> tuple[int, bytes]:
         path = self._some()
         if path is None or any(each.startswith(path + b"/") for each in self.trees[-1].nodes):
-            return written.ERROR, written.i32(-111)
-        return self._random.choice((written.DELETE, written.DELETE_CONTAINER)), written.delete(path.decode())
+            return formats.ERROR, formats.i32(-111)
+        return self._random.choice((formats.DELETE, formats.DELETE_CONTAINER)), formats.delete(path.decode())
 
     def _check(self, _: int) -> tuple[int, bytes]:
         path = self._some()
-        return (written.ERROR, written.i32(-101)) if path is None else (written.CHECK, written.check(path.decode(), -1))
+        return (formats.ERROR, formats.i32(-101)) if path is None else (formats.CHECK, formats.check(path.decode(), -1))
 
     def _set(self, _: int) -> tuple[int, bytes]:
         path = self._some()
         if path is None:
-            return written.ERROR, written.i32(-101)
+            return formats.ERROR, formats.i32(-101)
         version = self._stat(path).version + 1
-        return written.SET_DATA, written.set_data(path.decode(), b"set %d" % len(self.bodies), version)
+        return formats.SET_DATA, formats.set_data(path.decode(), b"set %d" % len(self.bodies), version)
 
     def _acl(self, _: int) -> tuple[int, bytes]:
         path = self._some()
         if path is None:
-            return written.ERROR, written.i32(-101)
+            return formats.ERROR, formats.i32(-101)
         aversion = self._stat(path).aversion + 1
-        return written.SET_ACL, written.set_acl(path.decode(), self._random.choice(ACLS), aversion)
+        return formats.SET_ACL, formats.set_acl(path.decode(), self._random.choice(ACLS), aversion)
 
     def _multi(self, session_id: int) -> tuple[int, bytes]:
         """Generate a multi. Each operation sees the effects of the earlier ones, and none is tried after a failure."""
         parts: list[tuple[int, bytes]] = []
-        self.trees.append(copied(self.trees[-1]))
+        self.trees.append(copy_tree(self.trees[-1]))
         for _ in range(3):
             step = self._random.choice((self._create, self._set, self._delete, self._check))
-            part = step(session_id) if not parts or parts[-1][0] != written.ERROR else (written.ERROR, written.i32(-2))
-            if part[0] != written.ERROR:
-                bare = written.body(self.zxid + 1, *part, session_id=session_id)
+            part = step(session_id) if not parts or parts[-1][0] != formats.ERROR else (formats.ERROR, formats.i32(-2))
+            if part[0] != formats.ERROR:
+                bare = formats.body(self.zxid + 1, *part, session_id=session_id)
                 txns.apply(self.trees[-1], txns.header_of(bare), bare)
             parts.append(part)
         self.trees.pop()
-        return written.MULTI, written.multi(*parts)
+        return formats.MULTI, formats.multi(*parts)
 
     # --- snapshots ------------------------------------------------------------------------------------
 
@@ -151,10 +151,10 @@ class Server:
         # Apache numbers ACLs upwards from 1, but this tree numbers them downwards from -2.
         keys = {key: -1 - key for key in self.trees[-1].acls if key != -1}
         nodes = [
-            written.node(path.decode(), data, keys.get(key, -1), persisted)
+            formats.node(path.decode(), data, keys.get(key, -1), persisted)
             for path, data, key, persisted in self._visit(b"", moments)
         ]
-        return written.snapshot(
+        return formats.snapshot(
             nodes,
             sessions=sessions,
             acls={keys[key]: acl for key, acl in acls.items() if key != -1},
@@ -168,15 +168,15 @@ class Server:
         if raw is None:
             return
         content, stat = split(raw)
-        data = None if content == written.i32(-1) else content[4:]
-        yield path, data, stat.acl_key, stat.encode()[:-16] + written.i64(stat.pzxid)
+        data = None if content == formats.i32(-1) else content[4:]
+        yield path, data, stat.acl_key, stat.encode()[:-16] + formats.i64(stat.pzxid)
         children = [each for each in tree.nodes if each and each.rpartition(b"/")[0] == path]
         self._random.shuffle(children)
         for child in children:
             yield from self._visit(child, moments)
 
 
-def copied(tree: ApacheTree) -> ApacheTree:
+def copy_tree(tree: ApacheTree) -> ApacheTree:
     """Return an independent copy of the tree."""
     other = copy(tree)
     other.nodes = dict(tree.nodes)
@@ -188,7 +188,7 @@ def copied(tree: ApacheTree) -> ApacheTree:
     return other
 
 
-def shown(tree: ApacheTree) -> dict[bytes, tuple[bytes, object]]:
+def comparable_znodes(tree: ApacheTree) -> dict[bytes, tuple[bytes, object]]:
     """Return all znodes with their ACLs resolved, so that trees with different ACL keys compare equal."""
     return {
         path: (content + stat._replace(acl_or_lengths=0).encode(), tree.acls[stat.acl_key])

@@ -35,7 +35,7 @@ def mixed(case: Case, random: Random) -> tuple[Case, list[Fault]]:
     return case, planned
 
 
-def ordered(case: Case, random: Random) -> tuple[Case, list[Fault]]:
+def with_rolling_restarts(case: Case, random: Random) -> tuple[Case, list[Fault]]:
     """Return the case with rolling upgrades and downgrades that follow the manual, in alternating directions."""
     case = replace(case, children_created=random.choice((0, case.children_created)))
     is_later = bool(case.older) and random.random() < 0.5
@@ -50,7 +50,7 @@ ROLLING_ONLY: Final = "replaced in peace"
 """The name of the plan that has only rolling restarts. It checks how long they make clients wait."""
 
 
-def in_peace(case: Case, random: Random) -> Case:
+def rolling_only(case: Case, random: Random) -> Case:
     """Return a typical three-server case with a steady write load, a rolling upgrade and a rolling downgrade."""
     down_ms, crashes = random.choice((100, 700)), random.random() < 0.5
     return replace(
@@ -83,7 +83,7 @@ def in_peace(case: Case, random: Random) -> Case:
     )
 
 
-def is_peaceful(case: Case) -> bool:
+def is_rolling_only(case: Case) -> bool:
     """Return whether the case has rolling restarts and no other faults."""
     return case.plan == ROLLING_ONLY and all(isinstance(fault, Roll) for fault in case.faults)
 

@@ -86,7 +86,7 @@ def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Cas
         if random.random() < 0.2:
             case, replaced = mixed_versions.mixed(case, random)
             if random.random() < 0.5:
-                case, replaced = mixed_versions.ordered(case, random)
+                case, replaced = mixed_versions.with_rolling_restarts(case, random)
             planned += replaced
     random = Random(f"machines of case {seed}")
     if random.random() < 0.08 and not case.has_operator:
@@ -94,7 +94,7 @@ def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Cas
     case = replace(case, loses_servers=Random(f"losses of case {seed}").random() < 0.3)
     random = Random(f"peace of case {seed}")
     if not is_bare and random.random() < 0.03:
-        return mixed_versions.in_peace(case, random)
+        return mixed_versions.rolling_only(case, random)
     return replace(case, plan=name, faults=tuple(sorted(planned, key=lambda fault: fault.at_ms)))
 
 

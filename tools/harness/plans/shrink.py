@@ -44,7 +44,7 @@ def shrunk(case: Case, fails: Callable[[Case], bool], *, runs_max: int) -> Case:
     return case
 
 
-def thinned(parts: Sequence[Part], fails: Callable[[list[Part]], bool]) -> list[Part]:
+def minimize(parts: Sequence[Part], fails: Callable[[list[Part]], bool]) -> list[Part]:
     """Remove ever smaller chunks of `parts` as long as `fails` holds, and return the rest."""
     kept = list(parts)
     size = len(kept)
@@ -98,12 +98,12 @@ def _with_fewer_clients(case: Case, fails: Callable[[Case], bool]) -> Case:
 
 
 def _with_fewer_faults(case: Case, fails: Callable[[Case], bool]) -> Case:
-    kept = thinned(case.faults, lambda faults: fails(replace(case, faults=tuple(faults))))
+    kept = minimize(case.faults, lambda faults: fails(replace(case, faults=tuple(faults))))
     return replace(case, faults=tuple(kept))
 
 
 def _with_fewer_requests(case: Case, fails: Callable[[Case], bool]) -> Case:
-    kept = thinned(case.asks, lambda asks: fails(replace(case, asks=tuple(asks))))
+    kept = minimize(case.asks, lambda asks: fails(replace(case, asks=tuple(asks))))
     return replace(case, asks=tuple(kept))
 
 

@@ -307,9 +307,9 @@ KINDS: Final = {
     "members": FaultKind(_members),
 }
 
-OF_A_PROCESS: Final = tuple(name for name, kind in KINDS.items() if kind.by_signal)
-OF_THE_NETWORK: Final = frozenset({"partition", "flap", "slow"})
-OF_SEVERAL: Final = OF_THE_NETWORK | {"members", "damage"}
+PROCESS_KINDS: Final = tuple(name for name, kind in KINDS.items() if kind.by_signal)
+NETWORK_KINDS: Final = frozenset({"partition", "flap", "slow"})
+ENSEMBLE_KINDS: Final = NETWORK_KINDS | {"members", "damage"}
 """The kinds that need an ensemble."""
 
 
@@ -349,7 +349,7 @@ class FaultTarget(Protocol):
         """Restart the server."""
 
 
-async def strike(target: FaultTarget, kind: str, for_s: float) -> None:
+async def inject(target: FaultTarget, kind: str, for_s: float) -> None:
     """Inject a fault that a signal can cause, and resume or restart the server after `for_s`."""
     number = KINDS[kind].by_signal
     assert number is not None, f"no signal does {kind}"

@@ -74,50 +74,50 @@ class AcknowledgedWrites:
     """What the clients know about the tree from their replies.
 
     Attributes:
-        may_hold: each znode's possible values, where None means missing. There is one value if the last write was
+        possible_values: each znode's possible values, where None means missing. There is one value if the last write was
             acknowledged. If the connection was lost first, the previous value is possible too.
         counts: for each value of the counter, the client whose increment to it was acknowledged.
         ephemerals: the owner of each ephemeral znode that must exist while its client lives.
-        answered_s: when writes were acknowledged.
+        acknowledged_s: when writes were acknowledged.
         holds: the completed intervals in which the lock was held.
         problems: the anomalies that clients have seen.
     """
 
-    may_hold: dict[str, set[bytes | None]] = field(default_factory=dict)
+    possible_values: dict[str, set[bytes | None]] = field(default_factory=dict)
     counts: dict[int, str] = field(default_factory=dict)
     ephemerals: dict[str, int] = field(default_factory=dict)
-    answered_s: list[float] = field(default_factory=list)
+    acknowledged_s: list[float] = field(default_factory=list)
     holds: list[LockHold] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
 
     async def write(self, path: str, value: bytes | None, request: Awaitable[T]) -> T:
         """Await and record a write to a znode that has one writer. Until the reply, the old value is possible too."""
-        values = self.may_hold.setdefault(path, {None})
+        values = self.possible_values.setdefault(path, {None})
         values.add(value)
         reply = await request
-        self.may_hold[path] = {value}
-        self.answered()
+        self.possible_values[path] = {value}
+        self.acknowledged()
         return reply
 
-    def answered(self) -> None:
+    def acknowledged(self) -> None:
         """Record that a write was acknowledged."""
-        self.answered_s.append(trio.current_time())
+        self.acknowledged_s.append(trio.current_time())
 
     def counted(self, value: int, name: str) -> None:
         """Record that this client's write incremented the counter to `value`."""
-        self.answered()
+        self.acknowledged()
         if value in self.counts:
             self.problems.append(f"{self.counts[value]} and {name} were both told that they had counted to {value}")
         self.counts[value] = name
 
-    def standstill_s(self, since_s: float, until_s: float) -> float:
+    def longest_gap_s(self, since_s: float, until_s: float) -> float:
         """Return the longest gap between acknowledged writes that overlaps the given interval."""
-        times = [*sorted(self.answered_s), until_s]
+        times = [*sorted(self.acknowledged_s), until_s]
         return max(
             (later - earlier for earlier, later in pairwise(times) if later >= since_s), default=until_s - since_s
         )
 
-    def contested(self) -> list[str]:
+    def overlapping_holds(self) -> list[str]:
         """Describe the first few times that two clients held the lock at once."""
         return [
             f"{one.name} and {other.name} held the lock at once, for {1000 * (one.until_s - other.since_s):.1f} ms"
@@ -229,7 +229,7 @@ class LockingClient(LoadClient):
             self._since_s = None
         if not mine:
             await client.create(f"{_QUEUE}/{self.name}-", ephemeral=True, sequential=True)
-            self._record.answered()
+            self._record.acknowledged()
         elif mine[0] != line[0]:
             await self._wait_for(client, line[line.index(mine[0]) - 1])
         else:
@@ -238,11 +238,11 @@ class LockingClient(LoadClient):
     async def _hold(self, client: Client, place: str) -> None:
         self._since_s = self._since_s or trio.current_time()
         await client.set(_GUARDED, self.name.encode())
-        self._record.answered()
+        self._record.acknowledged()
         self._record.holds.append(LockHold(self._since_s, trio.current_time(), self.name))
         self._since_s = None
         await client.delete(f"{_QUEUE}/{place}")
-        self._record.answered()
+        self._record.acknowledged()
 
     async def _wait_for(self, client: Client, before: str) -> None:
         with Watch() as watch, trio.move_on_after(_LOCK_WAIT_S):
@@ -282,7 +282,7 @@ class MixedWriter(LoadClient):
         """Write until cancelled."""
         task_status.started()
         while True:
-            await self._load.goes_on.wait()
+            await self._load.unpaused.wait()
             servers = self._random.sample(self._load.servers, self._random.randint(1, len(self._load.servers)))
             if self._random.random() < 0.2:
                 await self._vanish(servers[0])
@@ -295,7 +295,7 @@ class MixedWriter(LoadClient):
         """Send a random number of requests one at a time, or fewer if the connection is lost."""
         writes = (self._create, self._create, self._set, self._set, self._delete, self._set_acl, self._transact)
         for _ in range(self._random.randrange(_SESSION_REQUESTS_MAX)):
-            await self._load.goes_on.wait()
+            await self._load.unpaused.wait()
             write: Callable[[Client], Awaitable[Any]] = self._random.choice(writes)
             try:
                 with trio.fail_after(_REQUEST_TIMEOUT_S):
@@ -396,7 +396,7 @@ class ClientLoad:
     Attributes:
         values: the number of writes of each "values" client.
         outcomes: counts the results of the "mixed" clients' requests, by error.
-        goes_on: the "mixed" clients start a request only while this is set.
+        unpaused: the "mixed" clients start a request only while this is set.
     """
 
     servers: Sequence[Address]
@@ -404,11 +404,11 @@ class ClientLoad:
     clients: list[LoadClient] = field(default_factory=list)
     record: AcknowledgedWrites = field(default_factory=AcknowledgedWrites)
     outcomes: Counter[str] = field(default_factory=Counter)
-    goes_on: trio.Event = field(default_factory=trio.Event)
+    unpaused: trio.Event = field(default_factory=trio.Event)
 
     async def start(self, tasks: trio.Nursery, random: Random, **counts: int) -> None:
         """Start clients. `counts` maps names in `LOADS` to their number of clients."""
-        self.goes_on.set()
+        self.unpaused.set()
         for name in Counter(counts).elements():
             self.clients.append(LOADS[name](f"{name}{len(self.clients) + 1}", self, Random(random.random())))
             await tasks.start(self.clients[-1].run)
@@ -416,9 +416,9 @@ class ClientLoad:
     @contextmanager
     def paused(self) -> Iterator[None]:
         """Pause the "mixed" clients during the block."""
-        self.goes_on = trio.Event()
+        self.unpaused = trio.Event()
         yield
-        self.goes_on.set()
+        self.unpaused.set()
 
 
 def hosts(servers: Sequence[Address]) -> str:

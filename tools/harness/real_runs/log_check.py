@@ -12,8 +12,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from tools.harness.checkers.check import Allowances, check
-from tools.harness.checkers.history import WRITES, Call, Channel, ClientSession, Closing, RunHistory
+from tools.harness.checkers.check import Tolerances, check
+from tools.harness.checkers.history import WRITES, Call, ClientSession, RecordedConnection, RunHistory, SessionClose
 from tools.harness.checkers.verdict import Verdict
 from tools.harness.servers.clock import ClockOffset
 from zkstore.errors import StorageError
@@ -41,27 +41,27 @@ class DeferredHistory(RunHistory):
         super().__init__(report_us=report_us, local_sessions=local_sessions, upgrades=upgrades)
         self._moves: list[SessionMove] = []
 
-    def welcomed(
+    def connected(
         self, session_id: int, timeout_us: int, password: bytes, server_id: int, asked_us: int, now_us: int
-    ) -> Channel:
+    ) -> RecordedConnection:
         """Record a handshake as `RunHistory` does, but defer the check of a moved session to `check_moves`."""
-        session = self.lives.get(session_id)
-        has_moved = session is not None and session.is_local and session.channels[0].server_id != server_id
+        session = self.sessions.get(session_id)
+        has_moved = session is not None and session.is_local and session.connections[0].server_id != server_id
         if session is not None and has_moved:
             self._moves.append(SessionMove(session_id, server_id, now_us))
             session.is_local = False
-        channel = super().welcomed(session_id, timeout_us, password, server_id, asked_us, now_us)
+        channel = super().connected(session_id, timeout_us, password, server_id, asked_us, now_us)
         if session is not None and has_moved:
             session.is_local = True
         return channel
 
-    def judge_moves(self, margin_us: int) -> None:
+    def check_moves(self, margin_us: int) -> None:
         """Check that each moved session had been upgraded by then, within a margin. All logs must be read first."""
         for move in self._moves:
-            session = self.lives[move.session_id]
+            session = self.sessions[move.session_id]
             if session.created_us < 0 or session.created_us > move.at_us + margin_us:
                 text = f"server {move.server_id} resumed the local session {move.session_id:#x} at {move.at_us} us"
-                self.complain("sessions", 0, text)
+                self.violate("sessions", 0, text)
 
 
 _SHOWN_MARGIN_US: Final = 50_000
@@ -75,7 +75,7 @@ class CollectedLogs:
         logs: each server's segments, oldest first.
         findings: the problems found in the logs.
         damaged: the servers whose files were corrupted on purpose. Corruption that was never read may remain.
-        earlier: the keys in `logs` of the archived logs.
+        archived: the keys in `logs` of the archived logs.
         has_gap: whether a server purged history before it was read, which makes the replies impossible to check.
         dropped_zxid: the highest zxid up to which any log had been purged when it was read.
     """
@@ -85,10 +85,10 @@ class CollectedLogs:
         self.findings: list[str] = []
         self.dropped_zxid = 0
         self.has_gap = False
-        self.earlier: list[int] = []
+        self.archived: list[int] = []
         self.damaged: set[int] = set()
 
-    def take(self, server_id: int, directory: Path) -> None:
+    def read_log(self, server_id: int, directory: Path) -> None:
         """Read the new part of a stopped server's log, and check that it continues the part read before."""
         if not (locate(directory).log / "data.mdb").exists():
             return  # The server was stopped before it created its log.
@@ -125,12 +125,12 @@ class CollectedLogs:
         finally:
             log.close()
 
-    def put_away(self, server_id: int) -> None:
+    def archive(self, server_id: int) -> None:
         """Archive a server's log under a negative key, because its files are about to be corrupted."""
         self.damaged.add(server_id)
         log = self.logs.pop(server_id, [])
-        self.logs[-1 - len(self.earlier)] = log
-        self.earlier.append(-1 - len(self.earlier))
+        self.logs[-1 - len(self.archived)] = log
+        self.archived.append(-1 - len(self.archived))
 
     def trim(self, server_id: int) -> None:
         """Drop the tail of this log that no other log has.
@@ -163,9 +163,9 @@ class _Times:
     def __init__(self, history: RunHistory, clocks: Clocks) -> None:
         self._clocks = clocks
         shown: list[tuple[int, int]] = []
-        for channel in history.channels:
+        for channel in history.connections:
             for item in channel.received:
-                shown.append((item.zxid, item.returned_us if isinstance(item, Call) else item.told_us))
+                shown.append((item.zxid, item.returned_us if isinstance(item, Call) else item.received_us))
         shown.sort()
         self._zxids = [zxid for zxid, _ in shown]
         self._times_us = [time_us for _, time_us in shown]
@@ -189,8 +189,8 @@ class _Times:
         return max((time_us for time_us in possible if time_us <= shown_us + _SHOWN_MARGIN_US), default=shown_us)
 
 
-def judge(
-    history: RunHistory, shelf: CollectedLogs, directories: Mapping[int, Path], clocks: Clocks, tolerances: Allowances
+def check_logs(
+    history: RunHistory, shelf: CollectedLogs, directories: Mapping[int, Path], clocks: Clocks, tolerances: Tolerances
 ) -> tuple[Verdict, list[str]]:
     """Return the checkers' verdict, and the problems in the data directories. All servers must be stopped.
 
@@ -205,14 +205,14 @@ def judge(
             findings += [f"server {server_id}, on disk: {finding.message}" for finding in found.findings]
         except StorageError as error:
             findings.append(f"server {server_id}: {error}")
-    for number in shelf.earlier:
+    for number in shelf.archived:
         shelf.trim(number)
     logs, times = shelf.logs, _Times(history, clocks)
     # Start with a server that has the whole history. Others may have received a snapshot instead of its beginning.
     for server_id in sorted(logs, key=lambda each: logs[each][0].prev_zxid if logs[each] else 1 << 63):
         _record_log(history, server_id, logs[server_id], times)
     if isinstance(history, DeferredHistory):
-        history.judge_moves(_SHOWN_MARGIN_US)
+        history.check_moves(_SHOWN_MARGIN_US)
     history.closings[:] = [_as_known_then(closing, history) for closing in history.closings]
     for server_id, directory in directories.items():
         try:
@@ -239,15 +239,15 @@ def _final(directory: Path) -> tuple[int, int]:
         store.close()
 
 
-def _as_known_then(closing: Closing, history: RunHistory) -> Closing:
+def _as_known_then(closing: SessionClose, history: RunHistory) -> SessionClose:
     """Recompute a closed session's last activity from the replies that its client had received before it closed.
 
     A reply with a later zxid came later, whatever the clocks say.
     """
-    session: ClientSession = history.lives[closing.session_id]
+    session: ClientSession = history.sessions[closing.session_id]
     until_us = closing.applied_us - _SHOWN_MARGIN_US
     leader_us, heard_us = -1, -1
-    for channel in session.channels:
+    for channel in session.connections:
         for call in channel.calls:
             if 0 <= call.returned_us <= until_us and call.zxid < closing.zxid:
                 if call.opcode in WRITES:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from tools.harness.checkers.check import Allowances
+from tools.harness.checkers.check import Tolerances
 from tools.harness.checkers.verdict import Verdict
 from tools.harness.clients.workloads import Workload
-from tools.harness.real_runs.log_check import Clocks, CollectedLogs, DeferredHistory, judge
+from tools.harness.real_runs.log_check import Clocks, CollectedLogs, DeferredHistory, check_logs
 from tools.harness.real_runs.sockets import Sockets
 from tools.harness.servers.ensemble import EnsembleServer, RealEnsemble
 
@@ -27,40 +27,40 @@ class RecordedRun:
         self._tick_us = ensemble.tick_ms * 1000
         self._sockets = Sockets({server_id: server.address for server_id, server in self.servers.items()})
         self._history = DeferredHistory(report_us=self._tick_us, local_sessions=local_sessions, upgrades=upgrades)
-        self._shelf = CollectedLogs()
+        self._logs = CollectedLogs()
 
     def _disturbed(self) -> None:
         self._history.disturbed(self._sockets.now_us)
 
     def _ended(self, server: EnsembleServer) -> None:
         """Call this before a server restarts. A standalone server may then purge history, so its log is read now."""
-        self._history.forgot(server.server_id, self._sockets.now_us)
+        self._history.server_stopped(server.server_id, self._sockets.now_us)
         if len(self.servers) == 1:
             self._take(server)
 
     def _take(self, server: EnsembleServer) -> None:
-        self._shelf.take(server.server_id, server.directory)
+        self._logs.read_log(server.server_id, server.directory)
 
-    def _answers(self) -> int:
-        return sum(call.returned_us >= 0 for channel in self._history.channels for call in channel.calls)
+    def _reply_count(self) -> int:
+        return sum(call.returned_us >= 0 for channel in self._history.connections for call in channel.calls)
 
-    def _go_on(self, for_us: int) -> None:
+    def _run_for(self, for_us: int) -> None:
         """Run the clients for `for_us`."""
         self._sockets.run(self._sockets.now_us + for_us)
         self._ensemble.follow_logs(self._sockets.now_us)
 
-    def _go_on_until(self, at_most_us: int, holds: Callable[[], bool]) -> None:
+    def _run_until(self, at_most_us: int, holds: Callable[[], bool]) -> None:
         until_us = self._sockets.now_us + at_most_us
         while self._sockets.now_us < until_us and not holds():
-            self._go_on(_STEP_US)
+            self._run_for(_STEP_US)
 
     def _let_clients_rest(self, timeout_ms: int, served_us_max: int) -> None:
         """End the recording: wait for abandoned sessions to expire, and send a final read from each client."""
         self._workload.rest()
-        self._go_on(2 * timeout_ms * 1000 + 4 * self._tick_us + 2 * self._sockets.late_us)
-        self._go_on_until(served_us_max, self._workload.is_everybody_served)
-        self._workload.look_once_more()
-        self._go_on(_FINAL_READ_US)
+        self._run_for(2 * timeout_ms * 1000 + 4 * self._tick_us + 2 * self._sockets.late_us)
+        self._run_until(served_us_max, self._workload.are_all_connected)
+        self._workload.final_read()
+        self._run_for(_FINAL_READ_US)
         self._history.ended(self._sockets.now_us)
 
     def _close(self) -> None:
@@ -72,12 +72,12 @@ class RecordedRun:
     def _read_disks(self) -> None:
         for server in self.servers.values():
             self._take(server)
-        for server in self._ensemble.visitors():
-            self._shelf.trim(server.server_id)
+        for server in self._ensemble.non_voters():
+            self._logs.trim(server.server_id)
 
-    def _verdict(self, tolerances: Allowances) -> tuple[Verdict, list[str]]:
+    def _verdict(self, tolerances: Tolerances) -> tuple[Verdict, list[str]]:
         """Return the checkers' verdict, and the problems in the voters' directories. Call `_read_disks` first."""
         directories = {voter: self.servers[voter].directory for voter in self._ensemble.voters}
         steps = {server_id: server.clock for server_id, server in self.servers.items()}
         clocks = Clocks(self._sockets.began_ms, self._ensemble.leaders(), steps)
-        return judge(self._history, self._shelf, directories, clocks, tolerances)
+        return check_logs(self._history, self._logs, directories, clocks, tolerances)

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from tools.harness.clients.client import Ear
+from tools.harness.clients.client import ConnectionHandler
 
 _RECEIVE_BYTES: Final = 1 << 18
 _UNSENT_BYTES_MAX: Final = 16 << 20
@@ -23,9 +23,9 @@ _UNSENT_BYTES_MAX: Final = 16 << 20
 class SocketTransport:
     """A non-blocking connection to a server. It implements `clients.client.Transport`."""
 
-    def __init__(self, sockets: Sockets, address: tuple[str, int], ear: Ear) -> None:
+    def __init__(self, sockets: Sockets, address: tuple[str, int], ear: ConnectionHandler) -> None:
         self._sockets = sockets
-        self.ear = ear
+        self.handler = ear
         self._unsent = bytearray()
         self._interest = selectors.EVENT_WRITE
         self.is_open = True
@@ -77,7 +77,7 @@ class SocketTransport:
         except OSError:
             data = b""
         if data:
-            self.ear.received(data)
+            self.handler.received(data)
         else:
             self._broke()
 
@@ -100,7 +100,7 @@ class SocketTransport:
         """Close the socket, and notify the client later, because it expects no callback from within `send`."""
         self._unsent.clear()
         self.close()
-        self._sockets.call_at(self._sockets.now_us, self.ear.closed)
+        self._sockets.call_at(self._sockets.now_us, self.handler.closed)
 
 
 class Sockets:
@@ -125,7 +125,7 @@ class Sockets:
         """The time since the loop was created."""
         return (time.monotonic_ns() - self._began_ns) // 1000
 
-    def connect(self, server_id: int, ear: Ear) -> SocketTransport:
+    def connect(self, server_id: int, ear: ConnectionHandler) -> SocketTransport:
         return SocketTransport(self, self._addresses[server_id], ear)
 
     def call_at(self, time_us: int, action: Callable[[], None]) -> None:

@@ -30,7 +30,7 @@ class SeenZnode(NamedTuple):
     stat: Stat
 
 
-async def seen_at_rest(servers: Sequence[Address]) -> list[dict[str, SeenZnode]]:
+async def read_stable_trees(servers: Sequence[Address]) -> list[dict[str, SeenZnode]]:
     """Return each server's tree, read while all servers stay at the same zxid. Retry until that succeeds."""
     while True:
         try:

@@ -25,14 +25,14 @@ from pathlib import Path
 from typing import Final
 
 from tools.harness.servers import under_test
-from tools.harness.servers.ensemble_under_test import ContestingEnsemble
-from tools.harness.servers.under_test import BRIEF_JAVA, Contestant, ContestantError, scratch
+from tools.harness.servers.ensemble_under_test import EnsembleUnderTest
+from tools.harness.servers.under_test import FAST_START_JAVA_OPTIONS, ServerUnderTest, ServerUnderTestError, scratch
 
 TICK_MS: Final = 500
 SYNC_LIMIT: Final = 4
 """In ticks, which makes 2 s. On a busy machine a JVM can pause for as long as a second."""
 
-_JAVA_OPTIONS: Final = (*BRIEF_JAVA, "-Xms16m", "-Dznode.container.checkIntervalMs=2000")
+_JAVA_OPTIONS: Final = (*FAST_START_JAVA_OPTIONS, "-Xms16m", "-Dznode.container.checkIntervalMs=2000")
 _HEAP_MIB: Final = 256
 
 _SETTINGS: Final = {
@@ -47,7 +47,7 @@ _SETTINGS: Final = {
 }
 
 
-def contestant(command: str | None = None, heap_mib: int = _HEAP_MIB) -> Contestant | None:
+def server_program(command: str | None = None, heap_mib: int = _HEAP_MIB) -> ServerUnderTest | None:
     """Return Debian's server, or the one that `command` starts with a zoo.cfg appended. None if there is neither."""
     if command is None:
         installed = under_test.apache()
@@ -57,17 +57,17 @@ def contestant(command: str | None = None, heap_mib: int = _HEAP_MIB) -> Contest
     options = f"JAVA_TOOL_OPTIONS={' '.join(_JAVA_OPTIONS)} -Xmx{heap_mib}m"
     # The kernel kills the servers if their parent process dies.
     guarded = ["setpriv", "--pdeathsig", "KILL", "--", "env", options, "sh", "-c", f'exec {command} "$0"']
-    return Contestant("Apache", guarded, _SETTINGS)
+    return ServerUnderTest("Apache", guarded, _SETTINGS)
 
 
 def ensemble(
     home: Path, command: str | None = None, settings: dict[str, str] | None = None, *, heap_mib: int = _HEAP_MIB
-) -> ContestingEnsemble:
+) -> EnsembleUnderTest:
     """Return a three-server ensemble with its data under `home`. Use it as a context manager."""
-    found = contestant(command, heap_mib)
+    found = server_program(command, heap_mib)
     if found is None:
-        raise ContestantError("Apache ZooKeeper is not installed; Debian's package zookeeper has it")
-    return ContestingEnsemble(found, home, settings)
+        raise ServerUnderTestError("Apache ZooKeeper is not installed; Debian's package zookeeper has it")
+    return EnsembleUnderTest(found, home, settings)
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -82,7 +82,7 @@ def main(arguments: Sequence[str]) -> int:
             for name, addresses in (("clients", servers.addresses), ("servers", servers.quorum_addresses)):
                 print(f"for {name}: {','.join(f'{host}:{port}' for host, port in addresses)}", flush=True)
             signal.pause()
-    except ContestantError as error:
+    except ServerUnderTestError as error:
         print(f"apaches: {error}", file=sys.stderr)
         return 2
     return 0

@@ -34,7 +34,7 @@ def write(path: Path, offset_ms: int) -> None:
         file.write(_OFFSET.pack(offset_ms * 1_000_000))
 
 
-def wear(path: Path) -> None:
+def patch_wall_clock(path: Path) -> None:
     """Patch this process's wall clock to follow the offset in the file."""
     with path.open("rb") as file:
         offset = mmap.mmap(file.fileno(), _OFFSET.size, prot=mmap.PROT_READ)
@@ -51,7 +51,7 @@ def wear(path: Path) -> None:
 def main(arguments: Sequence[str]) -> None:
     """Run zkstore's command line with the patched clock."""
     path, *rest = arguments
-    wear(Path(path))
+    patch_wall_clock(Path(path))
     sys.argv[1:] = rest
     runpy.run_module("zkstore", run_name="__main__", alter_sys=True)
 

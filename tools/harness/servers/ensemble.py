@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from tools.harness.servers import clock
 from tools.harness.servers.clock import ClockOffset
-from tools.harness.servers.fork_server import Nursery
+from tools.harness.servers.fork_server import ForkServer
 from tools.harness.servers.process import ServerProcess, records
 from zkstore.testing.ports import free_ports
 
@@ -69,10 +69,10 @@ class EnsembleServer(ServerProcess):
     Attributes:
         directory: its data directory.
         address: its client address.
-        is_wanted: it was started and the run has not stopped it since, so an exit is unexpected.
-        is_meant: it should be running, now or after a planned restart.
-        began_anew: how often it found its data corrupt and set it aside.
-        may_break_off: it got SIGTERM before it was certain to handle that signal.
+        is_expected_up: it was started and the run has not stopped it since, so an exit is unexpected.
+        should_run: it should be running, now or after a planned restart.
+        set_aside_count: how often it found its data corrupt and set it aside.
+        may_die_of_sigterm: it got SIGTERM before it was certain to handle that signal.
         roles: its role changes up to the last `follow_log`, oldest first.
         clock: the steps of its wall clock, oldest first.
     """
@@ -85,13 +85,13 @@ class EnsembleServer(ServerProcess):
         settings: str,
         flags: Sequence[str],
         network: ServerNetwork,
-        nursery: Nursery | None,
+        fork_server: ForkServer | None,
     ) -> None:
         self.server_id = server_id
         self.directory = directory
         self.address = host, port = network.hosts[server_id], network.ports[server_id].client
-        self.is_wanted = self.is_meant = self.may_break_off = False
-        self.began_anew = 0
+        self.is_expected_up = self.should_run = self.may_die_of_sigterm = False
+        self.set_aside_count = 0
         self.roles: list[RoleChange] = []
         self.clock = [ClockOffset(0, 0)]
         self._first_role_us, self._has_leader = -1, False
@@ -106,7 +106,7 @@ class EnsembleServer(ServerProcess):
             [str(self._clock_file), "serve", str(config), *place, *flags],
             root / f"{server_id}.log",
             program=clock.__name__,
-            nursery=None if prefix else nursery,
+            fork_server=None if prefix else fork_server,
             prefix=prefix,
         )
 
@@ -114,7 +114,7 @@ class EnsembleServer(ServerProcess):
         """Start the server. The roles that its previous process logged do not count for the new one."""
         self.follow_log(self._followed_us)
         super().start(armed, flags)
-        self.is_wanted = self.is_meant = True
+        self.is_expected_up = self.should_run = True
         self._first_role_us, self._has_leader = -1, False
 
     @property
@@ -124,13 +124,13 @@ class EnsembleServer(ServerProcess):
 
     def kill(self) -> None:
         """Send SIGKILL and wait. This exit is expected."""
-        self.is_wanted = False
+        self.is_expected_up = False
         super().kill()
 
     def terminate(self, now_us: int) -> None:
         """Send SIGTERM without waiting. This exit is expected."""
-        self.is_wanted = False
-        self.may_break_off = self._first_role_us < 0 or now_us < self._first_role_us + _HANDLES_SIGTERM_US
+        self.is_expected_up = False
+        self.may_die_of_sigterm = self._first_role_us < 0 or now_us < self._first_role_us + _HANDLES_SIGTERM_US
         self.send(signal.SIGTERM)
 
     def step_clock(self, by_ms: int, now_us: int) -> None:
@@ -150,7 +150,7 @@ class EnsembleServer(ServerProcess):
             elif message.startswith((*_STANDALONE, _LOOKING, *_FOLLOWS)):
                 epoch = int(message.startswith(_STANDALONE))
             else:
-                self.began_anew += _SET_ASIDE in message
+                self.set_aside_count += _SET_ASIDE in message
                 continue
             self.roles.append(RoleChange(now_us, epoch))
             self._has_leader = not message.startswith(_LOOKING)
@@ -171,7 +171,7 @@ class RealEnsemble:
         settings: str = "",
         network: ServerNetwork | None = None,
         directories: Mapping[int, Path] | None = None,
-        nursery: Nursery | None = None,
+        fork_server: ForkServer | None = None,
         kind: type[EnsembleServer] = EnsembleServer,
     ) -> None:
         """Create a server for each key of `flags`. Their data goes under `root`, unless `directories` is given."""
@@ -187,7 +187,7 @@ class RealEnsemble:
             my_id = ["--my-id", str(server_id)] if voters > 1 else []
             directory = directories[server_id] if directories else root / str(server_id)
             self.servers[server_id] = kind(
-                server_id, directory, root, settings + own_line, [*my_id, *own_flags], network, nursery
+                server_id, directory, root, settings + own_line, [*my_id, *own_flags], network, fork_server
             )
 
     def line(self, server_id: int, role: str) -> str:
@@ -195,7 +195,7 @@ class RealEnsemble:
         host, port = self.servers[server_id].address
         return f"{self.network.line(server_id)}:{role};{host}:{port}"
 
-    def visitors(self) -> list[EnsembleServer]:
+    def non_voters(self) -> list[EnsembleServer]:
         """Return the servers that are not voters at the start and at the end of a run."""
         return [server for server_id, server in self.servers.items() if server_id not in self.voters]
 
@@ -215,7 +215,7 @@ class RealEnsemble:
 
     def unexpected_ends(self) -> list[EnsembleServer]:
         """Return the servers that exited without being stopped."""
-        return [server for server in self.servers.values() if server.is_wanted and not server.is_running]
+        return [server for server in self.servers.values() if server.is_expected_up and not server.is_running]
 
     def kill(self) -> None:
         """Kill all servers, as close to simultaneously as possible."""

@@ -14,27 +14,27 @@ from tools.harness.load_requests import create_request
 from tools.harness.servers.under_test import (
     PROBE_S,
     RESPONSE_TIMEOUT_S,
-    Contestant,
-    ContestantError,
     Memory,
     RunningServer,
+    ServerUnderTest,
+    ServerUnderTestError,
     four_letter_word,
 )
 from zkstore.testing.ports import free_ports
 
 SERVERS = 3
 SERVING_S_MAX = 120.0
-ASK_AGAIN_S = 0.02
+POLL_INTERVAL_S = 0.02
 WRITE_S_MAX = 0.7
 """How long to wait for a write on a new connection before trying another server."""
 
 TRY_AGAIN_S = 0.005
 
 
-class ContestingEnsemble:
+class EnsembleUnderTest:
     """Three servers, numbered from 0. As a context manager, it starts them and kills them at the end."""
 
-    def __init__(self, program: Contestant, home: Path, settings: dict[str, str] | None = None) -> None:
+    def __init__(self, program: ServerUnderTest, home: Path, settings: dict[str, str] | None = None) -> None:
         self.program = program
         self._home = home
         ports = free_ports(3 * SERVERS)
@@ -46,7 +46,7 @@ class ContestingEnsemble:
         self._settings = {"initLimit": "10", "syncLimit": "5", **program.settings, **members, **(settings or {})}
         self._servers: dict[int, RunningServer] = {}
 
-    def __enter__(self) -> ContestingEnsemble:
+    def __enter__(self) -> EnsembleUnderTest:
         for number in range(SERVERS):
             self.start(number)
         return self
@@ -55,7 +55,7 @@ class ContestingEnsemble:
         for server in self._servers.values():
             server.kill(signal.SIGKILL)
         for number in list(self._servers):
-            self.wait_for_end(number)
+            self.wait_for_exit(number)
 
     @property
     def addresses(self) -> list[load.Address]:
@@ -87,13 +87,13 @@ class ContestingEnsemble:
         """Return the pid of a started server."""
         return self._servers[number].pid
 
-    def wait_for_end(self, number: int) -> None:
+    def wait_for_exit(self, number: int) -> None:
         """Wait for a server to exit after it was signalled."""
         self._servers.pop(number).stop()
 
     def leader(self) -> int | None:
         """Return the number of the server that reports itself as leader, or None."""
-        return next((number for number in range(SERVERS) if self.ask(number, "Mode") == "leader"), None)
+        return next((number for number in range(SERVERS) if self.srvr_field(number, "Mode") == "leader"), None)
 
     def memory(self) -> Memory:
         """Return the total memory of the three servers."""
@@ -104,18 +104,18 @@ class ContestingEnsemble:
         """Wait for one leader and two followers, and return the leader's number."""
         give_up_s = time.monotonic() + SERVING_S_MAX
         while time.monotonic() < give_up_s:
-            modes = [self.ask(number, "Mode") for number in range(SERVERS)]
+            modes = [self.srvr_field(number, "Mode") for number in range(SERVERS)]
             if modes.count("leader") == 1 and modes.count("follower") == SERVERS - 1:
                 return modes.index("leader")
-            time.sleep(ASK_AGAIN_S)
-        raise ContestantError(f"three servers of {self.program.name} are {modes} after {SERVING_S_MAX:.0f} s")
+            time.sleep(POLL_INTERVAL_S)
+        raise ServerUnderTestError(f"three servers of {self.program.name} are {modes} after {SERVING_S_MAX:.0f} s")
 
     def wait_until_idle(self) -> None:
         """Wait until all servers have finished their background work."""
         for server in self._servers.values():
             server.wait_until_idle()
 
-    def ask(self, number: int, name: str, timeout_s: float = PROBE_S) -> str | None:
+    def srvr_field(self, number: int, name: str, timeout_s: float = PROBE_S) -> str | None:
         """Return one field of a server's `srvr` output, or None if it is not serving."""
         return srvr_line(self.addresses[number], name, timeout_s)
 
@@ -124,23 +124,23 @@ class ContestingEnsemble:
         give_up_s = time.monotonic() + SERVING_S_MAX
         while time.monotonic() < give_up_s:
             for number, address in enumerate(self.addresses):
-                if number != but and takes_a_write(address):
+                if number != but and accepts_write(address):
                     return
             time.sleep(TRY_AGAIN_S)
-        raise ContestantError(f"{self.program.name} takes no write {SERVING_S_MAX:.0f} s after its leader is gone")
+        raise ServerUnderTestError(f"{self.program.name} takes no write {SERVING_S_MAX:.0f} s after its leader is gone")
 
 
-class ContestingServer(NamedTuple):
+class EnsembleMember(NamedTuple):
     """One server of the ensemble, with the methods that fault injection needs."""
 
-    ensemble: ContestingEnsemble
+    ensemble: EnsembleUnderTest
     number: int
 
     def send(self, number: signal.Signals) -> None:
         self.ensemble.kill(self.number, number)
 
     def wait(self) -> None:
-        self.ensemble.wait_for_end(self.number)
+        self.ensemble.wait_for_exit(self.number)
 
     def start(self) -> None:
         self.ensemble.start(self.number)
@@ -156,7 +156,7 @@ def srvr_line(address: load.Address, name: str, timeout_s: float = RESPONSE_TIME
     return line and line[1]
 
 
-def takes_a_write(address: load.Address) -> bool:
+def accepts_write(address: load.Address) -> bool:
     """Return whether the server promptly acknowledges a write in a new session."""
     try:
         with socket.create_connection(address, timeout=WRITE_S_MAX) as sock:

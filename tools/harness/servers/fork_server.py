@@ -32,21 +32,21 @@ from zkstore.testing import environment
 _PRELOADED: Final = ("zkstore.cli.main", "zkstore.cli.serve", "zkstore.cli.shell")
 
 
-class Child:
+class ForkedChild:
     """A child of the fork server, with the subset of `subprocess.Popen` that tests need."""
 
-    def __init__(self, fork_server: Nursery, pid: int) -> None:
+    def __init__(self, fork_server: ForkServer, pid: int) -> None:
         self._fork_server = fork_server
         self.pid = pid
         self.returncode: int | None = None
 
     def poll(self) -> int | None:
         """Return the exit code (negative for a signal), or None while the process runs."""
-        return self._fork_server.code_of(self)
+        return self._fork_server.exit_code(self)
 
     def wait(self) -> int:
         """Wait for the process to exit, and return its exit code."""
-        while (code := self._fork_server.code_of(self, waits=True)) is None:
+        while (code := self._fork_server.exit_code(self, waits=True)) is None:
             pass
         return code
 
@@ -57,7 +57,7 @@ class Child:
                 os.kill(self.pid, number)
 
 
-class Nursery:
+class ForkServer:
     """A handle to the fork server process. It is thread-safe, and must be closed."""
 
     def __init__(self, environ: Mapping[str, str] | None = None, preloaded: Sequence[str] = ()) -> None:
@@ -70,8 +70,8 @@ class Nursery:
         theirs.close()
         self._lock = threading.Lock()
         self._unread = b""
-        self._running: dict[int, Child] = {}  # by pid, which the system reuses once a child has exited
-        self._started: list[Child] = []
+        self._running: dict[int, ForkedChild] = {}  # by pid, which the system reuses once a child has exited
+        self._started: list[ForkedChild] = []
 
     def start(
         self,
@@ -83,7 +83,7 @@ class Nursery:
         stdin: Path = Path(os.devnull),
         stdout: Path | None = None,
         open_files_max: int | None = None,
-    ) -> Child:
+    ) -> ForkedChild:
         """Fork a process that runs `module`. Its output is appended to the log, unless `stdout` redirects stdout."""
         request = {
             "module": module,
@@ -100,7 +100,7 @@ class Nursery:
                 self._receive(waits=True)
             return self._started.pop()
 
-    def code_of(self, child: Child, *, waits: bool = False) -> int | None:
+    def exit_code(self, child: ForkedChild, *, waits: bool = False) -> int | None:
         """Return a child's exit code, or None while it runs. With `waits`, first block for the next message."""
         with self._lock:
             if child.returncode is None:
@@ -123,7 +123,7 @@ class Nursery:
         for line in lines:
             pid, code = json.loads(line)
             if code is None:
-                self._running[pid] = Child(self, pid)
+                self._running[pid] = ForkedChild(self, pid)
                 self._started.append(self._running[pid])
             else:
                 self._running.pop(pid).returncode = code

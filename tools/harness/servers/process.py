@@ -13,13 +13,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, Self
 
-from tools.harness.servers.fork_server import Child, Nursery
+from tools.harness.servers.fork_server import ForkedChild, ForkServer
 from zkstore.common.failpoints import VARIABLE
 from zkstore.testing import environment
 
 START_S_MAX: Final = 300.0
 _STOP_S_MAX: Final = 120.0
-ASK_AGAIN_S: Final = 0.05
+POLL_INTERVAL_S: Final = 0.05
 ENDS_WITH_PARENT: Final = ("setpriv", "--pdeathsig", "KILL", "--")
 """A command prefix: the kernel kills the process when the thread that started it ends."""
 
@@ -45,14 +45,14 @@ class ServerProcess:
         *,
         program: str | None = "zkstore",
         environ: Mapping[str, str] | None = None,
-        nursery: Nursery | None = None,
+        fork_server: ForkServer | None = None,
         prefix: Sequence[str] = ENDS_WITH_PARENT,
         cwd: Path | None = None,
         **fork_options: Any,
     ) -> None:
         """Prepare the process without starting it.
 
-        With a `nursery`, it is forked from that fork server, and `fork_options` go to `ForkServer.start`. Otherwise it
+        With a `fork_server`, it is forked from that fork server, and `fork_options` go to `ForkServer.start`. Otherwise it
         is executed in `cwd`, with `prefix` in front of its command line.
         """
         self.log_path = log_path
@@ -60,12 +60,12 @@ class ServerProcess:
         self.pid = self.starts = 0
         self.is_armed = False
         self._arguments = arguments
-        self._fork_server = nursery
+        self._fork_server = fork_server
         self._environ = environ
         self._prefix = prefix
         self._cwd = cwd
         self._fork_options = fork_options
-        self._process: subprocess.Popen[bytes] | Child | None = None
+        self._process: subprocess.Popen[bytes] | ForkedChild | None = None
         self._started_at_bytes = 0
 
     def __enter__(self) -> Self:
@@ -132,7 +132,7 @@ class ServerProcess:
         self.send(signal.SIGTERM)
         give_up_s = time.monotonic() + _STOP_S_MAX
         while self.is_running and time.monotonic() < give_up_s:
-            time.sleep(ASK_AGAIN_S)
+            time.sleep(POLL_INTERVAL_S)
         self.kill()
 
     def wait_for_port(self) -> int | None:
@@ -141,7 +141,7 @@ class ServerProcess:
         while (line := _PORT.search(self.log_since_start())) is None:
             if not self.is_running or time.monotonic() > give_up_s:
                 return None
-            time.sleep(ASK_AGAIN_S)
+            time.sleep(POLL_INTERVAL_S)
         return int(line[1])
 
     @property
@@ -161,7 +161,7 @@ class ServerProcess:
         """Return the output since the last start."""
         return self.log(self._started_at_bytes)
 
-    def last_words(self, lines: int = 5) -> str:
+    def log_tail(self, lines: int = 5) -> str:
         """Return the last lines of the log."""
         return "\n".join(self.log().decode(errors="replace").splitlines()[-lines:])
 

@@ -42,7 +42,7 @@ RESPONSE_TIMEOUT_S = 3.0
 IDLE_S, IDLE_SHARE, IDLE_CHECKS_MAX = 0.5, 0.1, 60
 """A server is idle once it has used less than IDLE_SHARE of a CPU for IDLE_S."""
 
-BRIEF_JAVA = (
+FAST_START_JAVA_OPTIONS = (
     *("-XX:-UsePerfData", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"),
     *("-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"),
     *("-XX:Tier3InvocationThreshold=1000", "-XX:Tier3MinInvocationThreshold=500", "-XX:Tier3CompileThreshold=6000"),
@@ -50,12 +50,12 @@ BRIEF_JAVA = (
 """JVM options for runs that are not measured. The JVM starts faster, and leaves nothing in /tmp when it is killed."""
 
 
-class ContestantError(Exception):
+class ServerUnderTestError(Exception):
     """A server under test did not start, or failed during a measurement."""
 
 
 @dataclass(frozen=True, slots=True)
-class Contestant:
+class ServerUnderTest:
     """A server program: its name in reports, its command (to which a zoo.cfg is appended), and its extra settings.
 
     `environment` holds extra variables, and `code` is the directory from which it imports zkstore.
@@ -69,13 +69,13 @@ class Contestant:
 
 
 @dataclass(frozen=True, slots=True)
-class Match:
+class ServerPair:
     """The two programs to compare. `theirs` is None if Apache ZooKeeper is not installed or not wanted."""
 
-    ours: Contestant
-    theirs: Contestant | None
+    ours: ServerUnderTest
+    theirs: ServerUnderTest | None
 
-    def contenders(self) -> list[Contestant]:
+    def programs(self) -> list[ServerUnderTest]:
         """Return the programs, with `ours` first."""
         return [self.ours, *([self.theirs] if self.theirs else [])]
 
@@ -88,27 +88,27 @@ class Memory:
     anonymous_mib: float
 
 
-def zkstore(command: list[str] | None = None, *, is_pure: bool = False) -> Contestant:
+def zkstore(command: list[str] | None = None, *, is_pure: bool = False) -> ServerUnderTest:
     """Return this checkout's server, or the one that `command` starts. `is_pure` disables the C extension."""
     environment = {"ZKSTORE_COMPILED": "false"} if is_pure else {}
-    return Contestant("zkstore", command or [sys.executable, "-m", "zkstore", "serve"], environment=environment)
+    return ServerUnderTest("zkstore", command or [sys.executable, "-m", "zkstore", "serve"], environment=environment)
 
 
-def release(commit: str, kept: Path) -> Contestant:
+def release(commit: str, kept: Path) -> ServerUnderTest:
     """Return an earlier commit's server, unpacked under `kept`, without the C extension. May raise NoHistoryError."""
     code = old_releases.code_of(commit, kept)
     compileall.compile_dir(code, quiet=1)  # Otherwise its first start would take more time and memory than a user's.
-    return Contestant("release", zkstore().command, code=code)
+    return ServerUnderTest("release", zkstore().command, code=code)
 
 
-def apache(command: str | None = None) -> Contestant | None:
+def apache(command: str | None = None) -> ServerUnderTest | None:
     """Return Debian's Apache ZooKeeper with its start script's JVM options, or None if it is not installed.
 
     If `command` is given, return the server that this shell command starts when a zoo.cfg is appended.
     """
     settings = {"admin.enableServer": "false"}
     if command is not None:
-        return Contestant("Apache", ["sh", "-c", f'exec {command} "$0"'], settings)
+        return ServerUnderTest("Apache", ["sh", "-c", f'exec {command} "$0"'], settings)
     if not APACHE_ENVIRONMENT.exists():
         return None
     script = '. "$0" && printf "%s\\n%s\\n" "$JAVA" "$CLASSPATH"'
@@ -118,7 +118,7 @@ def apache(command: str | None = None) -> Contestant | None:
         return None
     # zkServer.sh sets no heap size either: the JVM takes up to a quarter of the machine's memory.
     options = ["-XX:+HeapDumpOnOutOfMemoryError", "-XX:OnOutOfMemoryError=kill -9 %p"]
-    return Contestant("Apache", [java, *options, "-cp", classpath, APACHE_MAIN], settings)
+    return ServerUnderTest("Apache", [java, *options, "-cp", classpath, APACHE_MAIN], settings)
 
 
 def zoo_cfg(data_dir: Path, port: int, snap_count: int, settings: dict[str, str]) -> str:
@@ -178,7 +178,7 @@ class RunningServer:
 
     def __init__(
         self,
-        program: Contestant,
+        program: ServerUnderTest,
         home: Path,
         *,
         snap_count: int = 100_000,
@@ -212,7 +212,7 @@ class RunningServer:
     def __exit__(self, *_: object) -> None:
         self.stop()
 
-    def wait_until_answers(self, path: bytes = b"/", poll_s: float = POLL_S) -> float:
+    def wait_until_serving(self, path: bytes = b"/", poll_s: float = POLL_S) -> float:
         """Wait for the first reply to a getData of `path`, and return the seconds since the process started.
 
         A session is opened only once `srvr` reports a mode. An Apache server accepts connections before it serves, and
@@ -222,7 +222,7 @@ class RunningServer:
             try:
                 if not is_serving(self.address):
                     raise ConnectionRefusedError("not serving yet")
-                with load.caller(self.address) as client:
+                with load.setup_session(self.address) as client:
                     error, _ = client.call(read_request(1, GET_DATA, path))
                     seconds = time.perf_counter() - self._began
             except (OSError, load.LoadError):
@@ -230,7 +230,7 @@ class RunningServer:
                 time.sleep(poll_s)
                 continue
             if error:
-                raise ContestantError(f"{self.program.name} answers error {error} for {path.decode()}")
+                raise ServerUnderTestError(f"{self.program.name} answers error {error} for {path.decode()}")
             return seconds
 
     def wait_until_idle(self) -> None:
@@ -245,9 +245,11 @@ class RunningServer:
         status = self._process.exit_code
         if status is not None:
             tail = self._process.log().decode(errors="replace")[-2000:]
-            raise ContestantError(f"{self.program.name} ended with status {status} while starting; it said:\n{tail}")
+            raise ServerUnderTestError(
+                f"{self.program.name} ended with status {status} while starting; it said:\n{tail}"
+            )
         if time.perf_counter() - self._began > START_S_MAX:
-            raise ContestantError(f"{self.program.name} did not answer within {START_S_MAX:.0f} s")
+            raise ServerUnderTestError(f"{self.program.name} did not answer within {START_S_MAX:.0f} s")
 
     def memory(self) -> Memory:
         """Return the process's current memory."""

@@ -9,7 +9,7 @@ from typing import Final, Protocol
 import trio
 
 from tools.sim.recipes.process import SimulatedProcess
-from tools.sim.world.client_network import Doors
+from tools.sim.world.client_network import ClientNetwork
 from zkstore.client.connect_string import Address
 
 _HOST: Final = "server"
@@ -33,7 +33,7 @@ class Tap(Protocol):
 class Uplink:
     """All connections of one process. While it is down, bytes are delayed in both directions, as with TCP."""
 
-    def __init__(self, client_network: Doors, process: SimulatedProcess, tap: Tap) -> None:
+    def __init__(self, client_network: ClientNetwork, process: SimulatedProcess, tap: Tap) -> None:
         self.client_network = client_network
         self.process = process
         self.tap = tap

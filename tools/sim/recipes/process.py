@@ -19,7 +19,7 @@ import outcome
 import trio
 from trio._core import _run
 
-from tools.sim.world.clock import Agenda
+from tools.sim.world.clock import Scheduler
 
 _TRIO: Final[Any] = _run
 _STEPS_MAX: Final = 20_000
@@ -39,7 +39,7 @@ class SimulatedProcess(trio.abc.Clock):
 
     current: ClassVar[SimulatedProcess | None] = None
 
-    def __init__(self, scheduler: Agenda, random: Random, main: Callable[[], Awaitable[None]]) -> None:
+    def __init__(self, scheduler: Scheduler, random: Random, main: Callable[[], Awaitable[None]]) -> None:
         self.random = random
         self.error: BaseException | None = None
         self.is_done = False

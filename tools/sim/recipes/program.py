@@ -19,8 +19,8 @@ from tools.harness.plans.case import Case
 from tools.harness.plans.faults import Fault, Partition
 from tools.sim.recipes.dialer import Uplink, connect_string
 from tools.sim.recipes.process import SimulatedProcess
-from tools.sim.world.client_network import Doors
-from tools.sim.world.clock import Agenda
+from tools.sim.world.client_network import ClientNetwork
+from tools.sim.world.clock import Scheduler
 from zkstore.client import Client, connect, loops
 from zkstore.client.loops.trio_loop import TrioLoop
 from zkstore.errors import (
@@ -71,8 +71,8 @@ class ProgramContext(Protocol):
     """
 
     case: Case
-    scheduler: Agenda
-    client_network: Doors
+    scheduler: Scheduler
+    client_network: ClientNetwork
     tree: Tree
     counts: Counter[str]
     is_calm: bool

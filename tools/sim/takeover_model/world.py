@@ -296,7 +296,7 @@ class Transition:
         match verb:
             case TakeoverVerb.PREPARE:
                 link = self._old.links[self._voters + number]
-                order = frozen_logic.takeover(self._command)._order
+                order = frozen_logic.takeover(self._command)._request
                 return self._decide(number, "prepare", order, link.epoch if link else 0, self._clock)
             case TakeoverVerb.ASK:
                 return self._decide(number, "start_barrier", NAME, self._clock)

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from random import Random
 from typing import Final, Protocol
 
-from tools.harness.clients.client import Ear
-from tools.sim.world.clock import Agenda
+from tools.harness.clients.client import ConnectionHandler
+from tools.sim.world.clock import Scheduler
 
 _LATENCY_US: Final = 100
 _JITTER_US: Final = 1_500
@@ -67,7 +67,9 @@ class SimulatedSocket:
 
     __slots__ = ("_network", "down", "is_open", "life", "listener", "number", "server", "up")
 
-    def __init__(self, network: Doors, number: int, server: SimulatedListener, listener: Ear) -> None:
+    def __init__(
+        self, network: ClientNetwork, number: int, server: SimulatedListener, listener: ConnectionHandler
+    ) -> None:
         self._network = network
         self.number = number
         self.server = server
@@ -86,14 +88,14 @@ class SimulatedSocket:
         self._network.put(self, self.up, None)
 
 
-class Doors:
+class ClientNetwork:
     """All connections between clients and servers.
 
     Attributes:
         counts: the numbers of connections made, connections broken by `cut`, and chunks delivered to servers.
     """
 
-    def __init__(self, scheduler: Agenda, random: Random) -> None:
+    def __init__(self, scheduler: Scheduler, random: Random) -> None:
         self._scheduler = scheduler
         self._random = random
         self._servers: dict[int, SimulatedListener] = {}
@@ -107,7 +109,7 @@ class Doors:
         """The simulated time."""
         return self._scheduler.now_us
 
-    def connect(self, server_id: int, listener: Ear) -> SimulatedSocket:
+    def connect(self, server_id: int, listener: ConnectionHandler) -> SimulatedSocket:
         """Start to connect. The socket closes if no process listens, and hangs while the machine is unreachable."""
         self._number += 1
         self.counts["connections"] += 1
@@ -124,7 +126,7 @@ class Doors:
         """Register a server that clients can connect to, whether or not it is up."""
         self._servers[server.server_id] = server
 
-    def answer(self, socket_id: int, data: bytes) -> None:
+    def send_to_client(self, socket_id: int, data: bytes) -> None:
         """Send bytes to a client. They are dropped if it is gone."""
         found = self._sockets.get(socket_id)
         if found is not None:
@@ -137,7 +139,7 @@ class Doors:
             self.put(found, found.down, None)
             found.up.is_open = False
 
-    def end_life(self, server_id: int, life: int, *, is_power: bool) -> None:
+    def on_server_crash(self, server_id: int, life: int, *, is_power: bool) -> None:
         """Handle a server's crash. Its OS closes the connections, unless the machine lost power."""
         for socket in [
             socket for socket in self._sockets.values() if (socket.server.server_id, socket.life) == (server_id, life)

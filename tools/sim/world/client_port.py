@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tools.sim.world.client_network import Doors
+from tools.sim.world.client_network import ClientNetwork
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.replica import Replica
 from zkstore.replica.waiting import ConnectionState
@@ -13,7 +13,7 @@ _FIRST_PORT: Final = 1024
 _PORTS: Final = 60_000
 
 
-class Guests:
+class SimulatedClientPort:
     """The client connections of one server process, by socket number.
 
     Call `flush` after every event at the server, to send pending output and resume blocked connections.
@@ -22,7 +22,7 @@ class Guests:
         held_bytes_max: the most input that was ever buffered for one blocked client.
     """
 
-    def __init__(self, client_network: Doors, replica: Replica) -> None:
+    def __init__(self, client_network: ClientNetwork, replica: Replica) -> None:
         self._client_network = client_network
         self._replica = replica
         self._by_socket_id: dict[int, ClientConnection] = {}
@@ -34,17 +34,17 @@ class Guests:
         return len(self._by_socket_id)
 
     @property
-    def holds_up(self) -> bool:
+    def has_blocked_input(self) -> bool:
         """Whether input from a blocked client is buffered."""
         return bool(self._held)
 
-    def accepted(self, socket_id: int) -> None:
+    def on_accepted(self, socket_id: int) -> None:
         """Open a connection for a new client."""
         connection = self._replica.open_connection(("10.0.0.1", _FIRST_PORT + socket_id % _PORTS))
         self._by_socket_id[socket_id] = connection
         self._socket_id_of[connection] = socket_id
 
-    def came(self, socket_id: int, data: bytes) -> None:
+    def on_data(self, socket_id: int, data: bytes) -> None:
         """Feed a client's bytes to the replica, or buffer them while its connection is blocked."""
         connection = self._by_socket_id.get(socket_id)
         if connection is None:
@@ -57,7 +57,7 @@ class Guests:
         # A reply to an immediate read does not mark the connection ready. The caller must collect the output.
         self._replica.ready[connection] = None
 
-    def broke(self, socket_id: int) -> None:
+    def on_closed(self, socket_id: int) -> None:
         """Close the connection of a client that has gone."""
         connection = self._by_socket_id.pop(socket_id, None)
         if connection is not None:
@@ -99,4 +99,4 @@ class Guests:
             data = b"".join(connection.out)
             connection.out.clear()
             connection.out_bytes = 0
-            self._client_network.answer(socket_id, data)
+            self._client_network.send_to_client(socket_id, data)

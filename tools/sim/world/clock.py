@@ -14,7 +14,7 @@ EPOCH_MS: Final = 1_700_000_000_000
 """The wall-clock time at which a simulation starts."""
 
 
-class Agenda:
+class Scheduler:
     """The queue of future events.
 
     Attributes:
@@ -55,7 +55,7 @@ class Clock:
     `drift_ppm` is how fast they run, in parts per million. `offset_ms` is the monotonic clock's initial value.
     """
 
-    def __init__(self, scheduler: Agenda, drift_ppm: int, offset_ms: int) -> None:
+    def __init__(self, scheduler: Scheduler, drift_ppm: int, offset_ms: int) -> None:
         self._scheduler = scheduler
         self._rate = 1_000_000 + drift_ppm
         self._offset_ms = offset_ms

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, NamedTuple, Protocol
 
-from tools.sim.world.clock import Agenda
+from tools.sim.world.clock import Scheduler
 from zkstore.consensus.effects import (
     Adopt,
     Append,
@@ -200,7 +200,7 @@ class SimulatedDisk:
     """
 
     def __init__(
-        self, scheduler: Agenda, random: Random, condition: DiskCondition, images: ImageBuilder, owner: DiskOwner
+        self, scheduler: Scheduler, random: Random, condition: DiskCondition, images: ImageBuilder, owner: DiskOwner
     ) -> None:
         self.promised_epoch = 0
         self.adopted_epoch = 0

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Final, NoReturn, cast
 
 from tools.harness.checkers.history import RunHistory
-from tools.harness.checkers.tree_states import States, TreeState
+from tools.harness.checkers.tree_states import TreeState, TreeStates
 from tools.sim.world.disk import SimulatedDisk
 from zkstore.errors import DamageError, StorageError
 from zkstore.history import mirror_replay
@@ -30,12 +30,12 @@ from zkstore.server.history.reader import HistoryQuery, HistoryReader, decode_qu
 _SEGMENT_TXNS: Final = 50
 
 
-class Recollection:
+class SimulatedHistoryStore:
     """A `reader.HistoryStore` backed by the run's history. It builds past trees only on demand."""
 
     def __init__(self, history: RunHistory) -> None:
         self._history = history
-        self._states: States | None = None
+        self._states: TreeStates | None = None
         self._learned = 0
 
     def source_up_to(self, end_zxid: int) -> NoReturn:
@@ -44,7 +44,7 @@ class Recollection:
 
     def view(self, zxid: int) -> TreeState:
         if self._states is None:
-            self._states = States(self._history.base)
+            self._states = TreeStates(self._history.base)
         for known, txn in self._history.txns[self._learned :]:
             self._states.learn(known, txn)
         self._learned = len(self._history.txns)
@@ -78,7 +78,7 @@ class Recollection:
 class SimulatedFiles:
     """The part of `HistoryFiles` and `AclHistory` that resuming a mirror needs, backed by a simulated log."""
 
-    def __init__(self, disk: SimulatedDisk, history_store: Recollection) -> None:
+    def __init__(self, disk: SimulatedDisk, history_store: SimulatedHistoryStore) -> None:
         self._disk = disk
         self._history_store = history_store
 
@@ -100,17 +100,17 @@ class SimulatedFiles:
         """See `HistoryFiles`."""
         return [segment for segment in self._disk.log.all() if after_zxid < segment.last_zxid <= end_zxid]
 
-    def before(self, gap: Gap, today: object, may_read: object, path: bytes) -> tuple[Acl, ...]:
+    def acl_before(self, gap: Gap, today: object, may_read: object, path: bytes) -> tuple[Acl, ...]:
         """See `AclHistory`."""
         record = self._history_store.view(gap.after_zxid).get(path)
         assert record is not None, "only the ACLs of znodes that were there are asked for"
         return acl_of(record)
 
 
-class Remembering:
+class HistoryReadQueue:
     """One server process's pending history reads."""
 
-    def __init__(self, replica: Replica, history_store: Recollection) -> None:
+    def __init__(self, replica: Replica, history_store: SimulatedHistoryStore) -> None:
         self._reader = HistoryReader(history_store, lambda: replica.tree)
         self._waiting: deque[tuple[HistoryRead, HistoryQuery]] = deque()
         replica.read_history = lambda read: self._waiting.append((read, decode_query(replica, read)))

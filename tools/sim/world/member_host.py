@@ -10,11 +10,11 @@ from random import Random
 from typing import Final, NamedTuple
 
 from tools.harness.checkers.history import RunHistory
-from tools.harness.checkers.invariants import Observer
-from tools.sim.world.client_network import Doors
-from tools.sim.world.client_port import Guests
+from tools.harness.checkers.invariants import InvariantChecker
+from tools.sim.world.client_network import ClientNetwork
+from tools.sim.world.client_port import SimulatedClientPort
 from tools.sim.world.disk import CheckpointImage, Row, Sessions, SimulatedDisk
-from tools.sim.world.history_reads import Recollection, Remembering
+from tools.sim.world.history_reads import HistoryReadQueue, SimulatedHistoryStore
 from tools.sim.world.node import Node
 from zkstore.consensus.effects import Confirmed, DiskEffect, Effect, Follow, Install, Lead, Look
 from zkstore.consensus.log_reader import LogPosition
@@ -101,10 +101,10 @@ def tree_of(image: CheckpointImage) -> Tree:
 class HostContext:
     """A host's environment: the checkers that it reports to, its client network, and the initial image."""
 
-    observer: Observer
+    observer: InvariantChecker
     history: RunHistory
-    client_network: Doors
-    history_store: Recollection
+    client_network: ClientNetwork
+    history_store: SimulatedHistoryStore
     first: CheckpointImage
 
 
@@ -156,7 +156,7 @@ class ObservedStateMachine(StateMachine):
         """Report the start of a leadership confirmation."""
         ticket = super().confirm_leadership()
         if ticket:
-            self.context.observer.confirm_asked(self.replica.settings.server_id, self.life, ticket)
+            self.context.observer.confirm_requested(self.replica.settings.server_id, self.life, ticket)
         return ticket
 
     def _confirmed(self, effect: Confirmed) -> None:
@@ -173,13 +173,13 @@ class ObservedStateMachine(StateMachine):
         super()._follow(effect)
 
     def _look(self, effect: Look) -> None:
-        self.context.observer.forget_asked(self.replica.settings.server_id)
+        self.context.observer.discard_confirms(self.replica.settings.server_id)
         had_forwarded = isinstance(self.replica.role, LearnerRole)
         super()._look(effect)
         # The server will request sessions again for waiting clients, maybe from the same leader. The first ones expire.
         for request in self.replica.pending_connections.values():
             if had_forwarded and not request.session_id:
-                self.context.history.session_asked()
+                self.context.history.session_requested()
 
 
 class MemberHost:
@@ -231,8 +231,8 @@ class MemberHost:
         self.member = ObservedStateMachine(settings, config, state, disk.log, self.replica, tail)
         self.member.context = context
         self.member.life = life
-        self.client_port = Guests(context.client_network, self.replica)
-        self._history_reads = Remembering(self.replica, context.history_store)
+        self.client_port = SimulatedClientPort(context.client_network, self.replica)
+        self._history_reads = HistoryReadQueue(self.replica, context.history_store)
 
     @property
     def peer(self) -> Peer:
@@ -289,7 +289,7 @@ class MemberHost:
         self.member.on_disk_failed(effect, is_full, text)
         peer = self.member.peer
         if peer.role == LEADING:
-            self._context.observer.took_back(self.server_id, peer.epoch, peer.logged_zxid)
+            self._context.observer.rolled_back(self.server_id, peer.epoch, peer.logged_zxid)
 
     def disk_ok(self) -> None:
         self.member.on_disk_ok()
@@ -334,13 +334,13 @@ class MemberHost:
 
     def client_accepted(self, socket_id: int) -> None:
         """Handle a new connection. See `client_network.SimulatedListener`."""
-        self.client_port.accepted(socket_id)
+        self.client_port.on_accepted(socket_id)
 
     def client_came(self, socket_id: int, data: bytes) -> None:
-        self.client_port.came(socket_id, data)
+        self.client_port.on_data(socket_id, data)
 
     def client_broke(self, socket_id: int) -> None:
-        self.client_port.broke(socket_id)
+        self.client_port.on_closed(socket_id)
 
     # --- effects ----------------------------------------------------------------------------------
 
@@ -348,7 +348,7 @@ class MemberHost:
         """Send replies and propose pending writes, then return the effects that the world must carry out."""
         member, replica, client_port = self.member, self.replica, self.client_port
         while True:
-            if replica.ready or client_port.holds_up:
+            if replica.ready or client_port.has_blocked_input:
                 client_port.flush()
             member.flush()
             if not replica.ready:

@@ -10,7 +10,7 @@ from random import Random
 from typing import Any, Final
 
 from tools.harness.checkers.history import RunHistory
-from tools.harness.checkers.mixed_versions import Releases
+from tools.harness.checkers.mixed_versions import VersionChecker
 from tools.harness.plans import faults as fx
 from tools.sim.world.clock import Clock
 from tools.sim.world.host import SimulatedHost
@@ -47,7 +47,7 @@ class MixedNode(ServingNode):
         clock: Clock,
         random: Random,
         ability: VersionSupport,
-        releases: Releases,
+        releases: VersionChecker,
         history: RunHistory,
     ) -> None:
         super().__init__(world, server_id, clock, random)
@@ -74,7 +74,7 @@ class MixedNode(ServingNode):
         self._ensemble_version = 0
         if not disk.log.rotten:
             start = disk.checkpoint.zxid if disk.checkpoint is not None else 0
-            self._releases.found(self.server_id, (one for one in disk.log.all() if one.last_zxid > start), most)
+            self._releases.check_replay(self.server_id, (one for one in disk.log.all() if one.last_zxid > start), most)
         super().boot()
         self._record_version()
 
@@ -188,11 +188,11 @@ class MixedNode(ServingNode):
         if not isinstance(host, MemberHost):
             return
         if host.replica.tree.overflowed:
-            self._releases.holds(self.server_id, host.replica.tree, self.ability.versions.most)
+            self._releases.check_tree(self.server_id, host.replica.tree, self.ability.versions.most)
         if host.member.members.ensemble_version != self._ensemble_version:
             self._ensemble_version = host.member.members.ensemble_version
             self.world.counts[f"version {self._ensemble_version}"] += 1
-            self._releases.takes_part(self.server_id, self._ensemble_version, self.ability.versions.most)
+            self._releases.check_member(self.server_id, self._ensemble_version, self.ability.versions.most)
 
     def disk_changed(self, effect: DiskEffect, removed: list[Segment]) -> None:
         """See `DiskOwner`."""

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final, Protocol
 
-from tools.sim.world.clock import Agenda
+from tools.sim.world.clock import Scheduler
 
 _DIAL_TIMEOUT_US: Final = 1_000_000
 _RETRY_US: Final = 100_000
@@ -101,7 +101,7 @@ class Network:
     `timeout_us` is how long a sender retransmits before it gives up on a connection.
     """
 
-    def __init__(self, scheduler: Agenda, random: Random, timeout_us: int) -> None:
+    def __init__(self, scheduler: Scheduler, random: Random, timeout_us: int) -> None:
         self._scheduler = scheduler
         self._random = random
         self._timeout_us = timeout_us

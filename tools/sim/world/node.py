@@ -12,7 +12,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, Final, Protocol, get_args
 
-from tools.harness.checkers.invariants import Observer
+from tools.harness.checkers.invariants import InvariantChecker
 from tools.harness.plans.case import Case
 from tools.harness.plans.faults import (
     AFTER,
@@ -25,7 +25,7 @@ from tools.harness.plans.faults import (
     Replace,
     Roll,
 )
-from tools.sim.world.clock import Agenda, Clock
+from tools.sim.world.clock import Clock, Scheduler
 from tools.sim.world.disk import CheckpointImage, SimulatedDisk
 from tools.sim.world.host import HostImages, SimulatedHost
 from tools.sim.world.network import Network, SimulatedLink
@@ -74,9 +74,9 @@ class NodeWorld(Protocol):
     """The part of `world.World` that nodes and fault injection use."""
 
     case: Case
-    scheduler: Agenda
+    scheduler: Scheduler
     trace: Trace
-    observer: Observer
+    observer: InvariantChecker
     network: Network
     nodes: dict[int, Node]
     counts: Counter[str]
@@ -372,7 +372,7 @@ class Node:
                 self.is_paused = True  # Nothing may run between this effect and the crash.
             self.disk.ask(effect)
         elif isinstance(effect, Gossip):
-            world.observer.said(self.server_id, effect.vote)
+            world.observer.sent(self.server_id, effect.vote)
             other = world.nodes.get(effect.to)
             if world.site and other is not None and not (can_reach(self, other) or can_reach(other, self)):
                 return
@@ -409,7 +409,7 @@ class Node:
 
     def _send(self, link: int, message: LinkMessage) -> None:
         world = self.world
-        world.observer.said(self.server_id, message)
+        world.observer.sent(self.server_id, message)
         data = message_codec.encode(message)
         world.counts[_SENT[type(message)]] += 1
         if isinstance(message, Join) and link in self._dials:

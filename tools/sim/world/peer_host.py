@@ -9,7 +9,7 @@ from collections import deque
 from struct import Struct
 from typing import Final
 
-from tools.harness.checkers.invariants import Observer
+from tools.harness.checkers.invariants import InvariantChecker
 from tools.sim.world.disk import CheckpointImage, Row, Sessions, SimulatedDisk
 from zkstore.consensus import membership as memberships
 from zkstore.consensus.effects import (
@@ -95,7 +95,7 @@ class PeerHost:
         settings: PeerSettings,
         config: Membership,
         disk: SimulatedDisk,
-        observer: Observer,
+        observer: InvariantChecker,
         life: int,
         now_ms: int,
     ) -> None:
@@ -180,7 +180,7 @@ class PeerHost:
     def disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
         self.peer.on_disk_failed(effect, is_full, text)
         if self.peer.role == LEADING:
-            self._observer.took_back(self.server_id, self.peer.epoch, self.peer.logged_zxid)
+            self._observer.rolled_back(self.server_id, self.peer.epoch, self.peer.logged_zxid)
 
     def disk_ok(self) -> None:
         self.peer.on_disk_ok()
@@ -200,7 +200,7 @@ class PeerHost:
         """Start a leadership confirmation for the observer to check. Return False if this server does not lead."""
         if self.peer.role != LEADING:
             return False
-        self._observer.confirm_asked(self.server_id, self._life, self.peer.confirm())
+        self._observer.confirm_requested(self.server_id, self._life, self.peer.confirm())
         return True
 
     def reconfigure(self, joining: str | None, leaving: str | None, new_members: str | None = None) -> bool:
@@ -312,7 +312,7 @@ class PeerHost:
         elif isinstance(effect, Look):
             self._own.clear()
             self._waiting.clear()
-            observer.forget_asked(server_id)
+            observer.discard_confirms(server_id)
             return False
         else:
             return isinstance(effect, Relay)

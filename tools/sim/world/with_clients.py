@@ -10,18 +10,18 @@ from collections.abc import Callable
 from random import Random
 from typing import Final
 
-from tools.harness.checkers.check import Allowances, check
+from tools.harness.checkers.check import Tolerances, check
 from tools.harness.checkers.history import RunHistory
-from tools.harness.checkers.mixed_versions import Releases
+from tools.harness.checkers.mixed_versions import VersionChecker
 from tools.harness.checkers.verdict import Verdict
 from tools.harness.clients import reconfig
 from tools.harness.clients.workloads import Workload
 from tools.harness.plans.case import DRIFT_PPM_MAX, Case, LeaderRequest
 from tools.harness.plans.faults import ClientsBlocked, ClientsCut, Fault, Replace, Roll
-from tools.harness.plans.mixed_versions import is_peaceful
-from tools.sim.world.client_network import Doors
+from tools.harness.plans.mixed_versions import is_rolling_only
+from tools.sim.world.client_network import ClientNetwork
 from tools.sim.world.clock import Clock
-from tools.sim.world.history_reads import Recollection
+from tools.sim.world.history_reads import SimulatedHistoryStore
 from tools.sim.world.host import SimulatedHost
 from tools.sim.world.member_host import OUTSTANDING_MAX, HostContext, MemberHost, ServingNode, TreeImages
 from tools.sim.world.mixed_versions import NEWER, OLDER, MixedNode
@@ -65,7 +65,7 @@ class ServingWorld(World):
             local_sessions=case.local_sessions,
             upgrades=case.upgrades_sessions,
         )
-        self._history_store = Recollection(self.history)
+        self._history_store = SimulatedHistoryStore(self.history)
         self.verdict: Verdict | None = None
         self._asks = 0
         super().__init__(case, with_trace=with_trace)
@@ -88,8 +88,8 @@ class ServingWorld(World):
 
     def make_images(self) -> TreeImages:
         """Build the client network too, because this is the first hook that `World.__init__` calls."""
-        self.client_network = Doors(self.scheduler, Random(f"doors {self.case.seed}"))
-        self._releases = Releases(self.observer)
+        self.client_network = ClientNetwork(self.scheduler, Random(f"doors {self.case.seed}"))
+        self._releases = VersionChecker(self.observer)
         images = TreeImages(first_tree(self.case.children_created))
         self._first = images.blank(self.config)
         return images
@@ -151,8 +151,8 @@ class ServingWorld(World):
     def on_crash(self, node: Node) -> None:
         """See `World`."""
         self.history.disturbed(self.scheduler.now_us)
-        self.history.forgot(node.server_id, self.scheduler.now_us)
-        self.client_network.end_life(node.server_id, node.life, is_power=not node.has_power)
+        self.history.server_stopped(node.server_id, self.scheduler.now_us)
+        self.client_network.on_server_crash(node.server_id, node.life, is_power=not node.has_power)
 
     # --- faults -----------------------------------------------------------------------------------
 
@@ -211,7 +211,7 @@ class ServingWorld(World):
         self._run_for(_WORK_ON_US)
         self.workload.rest()
         self._run_for(2 * max(TIMEOUTS_MS) * 1000 + 4 * self.case.tick_ms * 1000)
-        self.workload.look_once_more()
+        self.workload.final_read()
         self._run_for(_FINAL_READS_US)
         for member in sorted(self.observer.config.by_id):
             host = self.nodes[member].host
@@ -221,11 +221,11 @@ class ServingWorld(World):
             if isinstance(node.host, MemberHost) and node.host.replica.role.is_serving:
                 self.history.left_local[node.server_id] = tuple(node.host.replica.local_sessions.timeouts())
         self.history.ended(self.scheduler.now_us)
-        if is_peaceful(self.case):
-            self._releases.went_on(self.history, self.case.faults[0].at_ms * 1000, self.case.calm_ms * 1000)
+        if is_rolling_only(self.case):
+            self._releases.check_outages(self.history, self.case.faults[0].at_ms * 1000, self.case.calm_ms * 1000)
         if not self.observer.violations:
             case = self.case
-            allowances = Allowances(
+            allowances = Tolerances(
                 tick_us=case.tick_ms * 1000,
                 clock_error=DRIFT_PPM_MAX / 1_000_000,
                 settle_us=SERVE_US_MAX // 2,

@@ -11,12 +11,12 @@ from collections.abc import Callable
 from random import Random
 from typing import Final
 
-from tools.harness.checkers.invariants import Observer
+from tools.harness.checkers.invariants import InvariantChecker
 from tools.harness.clients.reconfig import spec
 from tools.harness.plans.case import Case, LeaderRequest
 from tools.harness.plans.faults import LEADER, ClientsBlocked, ClientsCut, CrashAt, Fault, Replace, Roll
 from tools.sim.world import fault_injection
-from tools.sim.world.clock import Agenda, Clock
+from tools.sim.world.clock import Clock, Scheduler
 from tools.sim.world.disk import DiskCondition, SimulatedDisk
 from tools.sim.world.host import HostImages, SimulatedHost
 from tools.sim.world.network import Network, Route
@@ -51,10 +51,10 @@ class World:
 
     def __init__(self, case: Case, *, with_trace: bool = False) -> None:
         self.case = case
-        self.scheduler = Agenda()
+        self.scheduler = Scheduler()
         self.trace = Trace(is_on=with_trace)
         self.config = _membership(case, case.observers)
-        self.observer = Observer(self.config)
+        self.observer = InvariantChecker(self.config)
         self.images = self.make_images()
         self.network = Network(self.scheduler, Random(f"network {case.seed}"), 2_000 * case.tick_ms * case.sync_limit)
         self.nodes: dict[int, Node] = {}

@@ -212,14 +212,14 @@ class PeerLinks:
 
     # --- flow control -----------------------------------------------------------------------------
 
-    def room(self, link: int) -> int:
+    def queue_space(self, link: int) -> int:
         """Return how many more bytes of bulk data may be queued, or 0 if the queue is full or the link is gone."""
         connection = self._links.get(link)
         return 0 if connection is None else max(0, limits.PEER_BULK_BYTES - connection.unsent_bytes)
 
-    async def wait_for_room(self, link: int) -> bool:
+    async def wait_for_queue_space(self, link: int) -> bool:
         """Wait until the link's queue has room. Return False if the link is gone."""
-        while (connection := self._links.get(link)) is not None and not self.room(link):
+        while (connection := self._links.get(link)) is not None and not self.queue_space(link):
             connection.has_room = connection.has_room or trio.Event()
             await connection.has_room.wait()
         return connection is not None

@@ -30,7 +30,7 @@ async def send_snapshot(
     must then close the link. Return True if everything was queued, or False if the link broke.
     """
     links.send(link, begin)
-    while await links.wait_for_room(link):
+    while await links.wait_for_queue_space(link):
         batch = await trio.to_thread.run_sync(_next_batch, rows)
         if not batch:
             failpoints.hit("sync.tree.end")

@@ -41,7 +41,7 @@ from zkstore.protocol.messages import ENSEMBLE_ID_BYTES, FOLLOWING, LEADING, LOO
 from zkstore.replica.member import StateMachine
 from zkstore.server.cluster.leader_search import LeaderSearch
 from zkstore.server.config.ensemble_config import EnsembleConfig
-from zkstore.server.config.observed_ensemble import another_id
+from zkstore.server.config.observed_ensemble import unused_id
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.disk_tasks import MarkEpochSettled, Task
 from zkstore.server.member.peers import AttemptLog
@@ -246,7 +246,7 @@ class ApachePeers:
             return
         self._end(str(error))
         if isinstance(error, ServerIdTakenError) and self._interpreter is not None:
-            self._observer_id = another_id(self._interpreter.members)
+            self._observer_id = unused_id(self._interpreter.members)
         elif not isinstance(error, StaleLeaderError):
             self._wants_snapshot = True
 

@@ -45,7 +45,7 @@ class PeerAddresses:
         self._line: Member | None = None  # The last line that this server had.
         self._is_member = True
         self._was_committed = False  # Whether a committed configuration lists it, and not just its own server lines.
-        if config.is_lost:
+        if config.lacks_routable_address:
             links.admission.learn_line = self._learn_own_line
 
     def refresh(self) -> None:
@@ -81,7 +81,9 @@ class PeerAddresses:
     def _for_own_files(self, members: Membership) -> Membership:
         """Return the members for this server's files. If it cannot know its own address, its line stays as written."""
         config = self._config
-        return with_addresses(members, config.server_id, config.me.addresses) if config.is_lost else members
+        return (
+            with_addresses(members, config.server_id, config.me.addresses) if config.lacks_routable_address else members
+        )
 
     def _learn_own_line(self, line: str) -> None:
         """Record the address at which another server says that it reaches this one."""

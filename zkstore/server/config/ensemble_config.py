@@ -72,7 +72,7 @@ class EnsembleConfig:
         """The hosts of the other servers."""
         return [address.host for member in self.others for address in member.addresses]
 
-    def in_file(self, path: Path | None) -> EnsembleConfig:
+    def with_config_file(self, path: Path | None) -> EnsembleConfig:
         """Return a copy with `path` as the `config_file` of the ensemble that this server's own lines describe."""
         if self.successor is not None:
             return replace(self, successor=replace(self.successor, config_file=path))
@@ -86,13 +86,13 @@ class EnsembleConfig:
         no routable address, it listens on the ports of both that line and `me`, because a proxy or NAT may map one to
         the other.
         """
-        is_lost = self.is_lost
+        is_lost = self.lacks_routable_address
         is_everywhere = is_lost or self.listens_everywhere
         addresses = (*me.addresses, *self.me.addresses) if is_lost else me.addresses
         return sorted({(_ALL_INTERFACES if is_everywhere else each.host, each.peer_port) for each in addresses})
 
     @property
-    def has_proof(self) -> bool:
+    def authenticates_peers(self) -> bool:
         """Whether every peer must authenticate, with a certificate or with the ensemble secret."""
         return self.encryption is Encryption.TLS or (self.secret is not None and not self.secret.is_optional)
 
@@ -102,7 +102,7 @@ class EnsembleConfig:
         return {address.peer_port for address in self.me.addresses}
 
     @property
-    def is_lost(self) -> bool:
+    def lacks_routable_address(self) -> bool:
         """Whether this server's own line lacks an address at which its peers can reach it."""
         return wildcard_hosts.lacks_routable_address(self.membership, self.server_id)
 

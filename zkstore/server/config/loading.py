@@ -69,7 +69,7 @@ def load(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[st
             gathered.path is not None and place.source == str(gathered.path) and gathered.path.suffix.lower() != ".toml"
         )
         if config.reconfig_enabled and is_zoo_cfg and config.ensemble is not None:
-            config = replace(config, ensemble=config.ensemble.in_file(gathered.path))
+            config = replace(config, ensemble=config.ensemble.with_config_file(gathered.path))
     elif of_ensemble.peer_type == "observer":
         raise ConfigError(
             f"{describe(winners['peer_type'])}: this server is standalone, so it cannot be an observer; "
@@ -99,7 +99,7 @@ def _with_ensemble(
     ensemble = ensemble_config.build(membership, server_id, settings)
     if followed:
         ensemble = replace(ensemble, is_apaches=False)
-    if settings.ensemble_proof and not ensemble.has_proof:
+    if settings.ensemble_proof and not ensemble.authenticates_peers:
         raise ConfigError(
             f"{describe(winners['ensemble_proof'])}: zkstore servers use a secret or certificates, not SASL; give "
             "zkstore.ensembleSecretFile or sslQuorum=true, too"

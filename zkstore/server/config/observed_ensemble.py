@@ -99,7 +99,7 @@ def id_in_observed_ensemble(own_id: int) -> int:
     return _IDS[(own_id - 1) % len(_IDS)]
 
 
-def another_id(members: bytes) -> int:
+def unused_id(members: bytes) -> int:
     """Return an id that is not used in `members`, the data of /zookeeper/config."""
     taken = {int(number) for number in re.findall(rb"(?m)^server\.(\d+)=", members)}
     return secrets.choice([number for number in _IDS if number not in taken] or _IDS)

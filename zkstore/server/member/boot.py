@@ -259,7 +259,7 @@ def open_peer_port(ensemble: EnsembleConfig, me: Member, old: Sequence[Listener]
         try:
             listeners += listen_instead(old, host, port, None, ensemble.encryption)
         except OSError as error:
-            if ensemble.is_lost and port not in ensemble.own_ports:
+            if ensemble.lacks_routable_address and port not in ensemble.own_ports:
                 logger.info("port %d is left to the proxy that forwards other servers to this one", port)
                 continue
             for listener in listeners:

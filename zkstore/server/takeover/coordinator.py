@@ -122,7 +122,7 @@ class Coordinator:
         """`servers` are the new servers. `held` and `others` are Apache's, and `others` starts with the leader."""
         self.step = Step.PREPARING
         self.reason = ""
-        self._order = order
+        self._request = order
         self._held = tuple(held)
         self._others = tuple(others)
         self._reports: dict[int, ParticipantReport | None] = dict.fromkeys(servers)
@@ -147,14 +147,14 @@ class Coordinator:
     def reported(self, server: int, report: ParticipantReport) -> None:
         """Handle a new server's report, in reply to a request or a poll."""
         if self.step is Step.CALLED_OFF:
-            if report.stage is TakeoverStage.FOLLOWING or report.name != self._order.name:
+            if report.stage is TakeoverStage.FOLLOWING or report.name != self._request.name:
                 self._following.add(server)
                 self._release()
             return
         awaited = _AWAITED.get(self.step)
         if awaited is None:
             return
-        if report.stage is awaited and report.name == self._order.name:
+        if report.stage is awaited and report.name == self._request.name:
             self._reports[server] = report
         elif report.reason:
             self.fail(f"new server {server + 1} of your list: {report.reason}")

@@ -226,16 +226,16 @@ class TakeoverParticipant:
                 if state.needs_barrier and not self._has_sent_barrier:
                     self._dispatch(self.wake)
             nursery.cancel_scope.cancel()
-        assert state.founding is not None and state.order is not None, "a server that succeeds was armed"
-        await self._write(TakeoverRecord(state.founding, True, state.order))
+        assert state.founding is not None and state.request is not None, "a server that succeeds was armed"
+        await self._write(TakeoverRecord(state.founding, True, state.request))
 
     async def _update_record(self) -> None:
         """Store the takeover record before this server becomes ARMED, and remove it if the takeover is aborted."""
         state = self.state
         state.tick(monotonic_ms())
-        if self._to_arm is not None and state.order is not None:
+        if self._to_arm is not None and state.request is not None:
             (name, after_zxid), self._to_arm = self._to_arm, None
-            await self._write(TakeoverRecord(founding_of(state.order, after_zxid), False, state.order))
+            await self._write(TakeoverRecord(founding_of(state.request, after_zxid), False, state.request))
             self._arm_error = state.arm(name, after_zxid, monotonic_ms())
         elif self._is_recorded and state.founding is None:
             await self._write(None)
@@ -278,12 +278,12 @@ class TakeoverParticipant:
         while True:
             await trio.sleep(_RESOLVE_INTERVAL_S)
             state = self.state
-            if not state.is_doubtful(monotonic_ms()) or state.order is None:
+            if not state.is_doubtful(monotonic_ms()) or state.request is None:
                 continue
             if self._replica.role.is_serving:
                 self._dispatch(lambda: server_writes.write(self._replica, Opcode.DELETE, REJECTED_DELETE))
             async with trio.open_nursery() as nursery:
-                for place in state.order.servers:
+                for place in state.request.servers:
                     nursery.start_soon(self._query_peer, place)
 
     async def _query_peer(self, place: Place) -> None:
@@ -294,7 +294,7 @@ class TakeoverParticipant:
 
     async def watch_old_servers(self) -> None:
         """Log an error for each Apache server that comes back. Two of them could form a quorum: a split brain."""
-        order = self.state.order
+        order = self.state.request
         while order is not None:
             await trio.sleep(_WATCH_EVERY_S)
             for place in (*order.held, *order.left):

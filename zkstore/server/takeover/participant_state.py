@@ -108,7 +108,7 @@ class ParticipantState:
 
     Attributes:
         stage: the current stage.
-        order: the current or most recent request.
+        request: the current or most recent request.
         needs_barrier: the caller must send the barrier query to the leader, and then call `passed`.
         barrier_zxid: the last zxid on disk when the barrier was passed.
         founding: where the common history ends; set from ARMED on.
@@ -126,7 +126,7 @@ class ParticipantState:
         self.stage = TakeoverStage.FOLLOWING
         if founding is not None:
             self.stage = TakeoverStage.SUCCEEDED if has_succeeded else TakeoverStage.ARMED
-        self.order = order
+        self.request = order
         self.needs_barrier = False
         self.barrier_zxid = 0
         self.founding = founding
@@ -146,7 +146,7 @@ class ParticipantState:
         if epoch != order.epoch:
             return f"this server follows the leader of epoch {epoch}, not of epoch {order.epoch}"
         self._begin(TakeoverStage.PREPARED)
-        self.order = order
+        self.request = order
         self._hold_ends_ms = now_ms + order.hold_ms
         return ""
 
@@ -168,10 +168,10 @@ class ParticipantState:
         error = self._check_stage(name, TakeoverStage.PASSED, now_ms)
         if error:
             return error
-        assert self.order is not None, "a prepared server has an order"
+        assert self.request is not None, "a prepared server has an order"
         if after_zxid > self.barrier_zxid:
             return f"this server has the txns up to {self.barrier_zxid:#x}, not up to {after_zxid:#x}"
-        self.founding = founding_of(self.order, after_zxid)
+        self.founding = founding_of(self.request, after_zxid)
         self.stage = TakeoverStage.ARMED
         return ""
 
@@ -201,7 +201,7 @@ class ParticipantState:
         """The name of the current or most recent takeover, or "" if there was none."""
         if self.founding is not None:
             return self.founding.name
-        return "" if self.order is None else self.order.name
+        return "" if self.request is None else self.request.name
 
     # --- events ---------------------------------------------------------------------------------------
 
@@ -218,7 +218,7 @@ class ParticipantState:
 
     def keeps_zxid(self, epoch: int) -> int:
         """Return the zxid below which a leader of `epoch` may not roll this server back, by truncation or snapshot."""
-        if self.stage is TakeoverStage.PASSED and self.order is not None and epoch <= self.order.epoch:
+        if self.stage is TakeoverStage.PASSED and self.request is not None and epoch <= self.request.epoch:
             return self.barrier_zxid
         if self.stage is not TakeoverStage.ARMED or self.founding is None or epoch >= epoch_of(self.founding.zxid):
             return 0
@@ -234,8 +234,8 @@ class ParticipantState:
         """The addresses that the caller must dial repeatedly, reporting each result."""
         return (
             ()
-            if self.order is None or self.stage in (TakeoverStage.FOLLOWING, TakeoverStage.SUCCEEDED)
-            else self.order.held
+            if self.request is None or self.stage in (TakeoverStage.FOLLOWING, TakeoverStage.SUCCEEDED)
+            else self.request.held
         )
 
     @property
@@ -255,9 +255,9 @@ class ParticipantState:
         self._decide()
 
     def _decide(self) -> None:
-        if self.stage is TakeoverStage.ARMED and self.order is not None:
-            ended = len(self._refusing.intersection(self.order.held))
-            if not are_quorum(1 + len(self.order.held) - ended, voters=1 + len(self.order.held)):
+        if self.stage is TakeoverStage.ARMED and self.request is not None:
+            ended = len(self._refusing.intersection(self.request.held))
+            if not are_quorum(1 + len(self.request.held) - ended, voters=1 + len(self.request.held)):
                 self.stage = TakeoverStage.SUCCEEDED
 
     def committed(self, zxid: int) -> None:
@@ -269,7 +269,9 @@ class ParticipantState:
         """Record that this server is in sync with Apache's leader of `epoch`."""
         if self.stage in (TakeoverStage.FOLLOWING, TakeoverStage.SUCCEEDED):
             return
-        since = epoch_of(self.founding.zxid) - 1 if self.founding is not None else self.order.epoch if self.order else 0
+        since = (
+            epoch_of(self.founding.zxid) - 1 if self.founding is not None else self.request.epoch if self.request else 0
+        )
         if epoch != since:
             self._begin(TakeoverStage.FOLLOWING, f"the old ensemble has a new leader, of epoch {epoch}")
 

@@ -349,7 +349,7 @@ class _ServerThread:
             if self._is_crash or service is None:
                 store.abandon()
             else:
-                store.close(service.clean_note)
+                store.close(service.shutdown_marker)
 
     async def _signal_when_serving(self, service: Service) -> None:
         await service.wait_until_serving()

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tools.harness.fake_apache import written
+from tools.harness.fake_apache import formats
 from zkstore.errors import DamageError, DirectoryUnusableError
 from zkstore.storage.backup.apache import layout
 
@@ -12,15 +12,15 @@ from zkstore.storage.backup.apache import layout
 def test_only_file_names_that_a_server_writes_are_used_in_zxid_order(tmp_path: Path) -> None:
     names = ["snapshot.9", "snapshot.10.gz", "snapshot.a.snappy", "log.1", "log.1f"]
     others = ["snapshot.9.tmp", "snapshot.9.bak", "log.1.fixed", "snapshot.xyz", "snapshot", "log.1F", "other"]
-    files = layout.find(written.place(tmp_path, dict.fromkeys([*names, *others], b"")))
+    files = layout.find(formats.place(tmp_path, dict.fromkeys([*names, *others], b"")))
     assert [file.path.name for file in files.snapshots] == ["snapshot.9", "snapshot.a.snappy", "snapshot.10.gz"]
     assert [(file.zxid, file.path.name) for file in files.logs] == [(1, "log.1"), (0x1F, "log.1f")]
     assert (files.accepted_epoch, files.current_epoch, files.has_server_id) == (None, None, False)
 
 
 def test_the_version_directory_itself_may_be_given_and_the_logs_may_be_elsewhere(tmp_path: Path) -> None:
-    written.place(tmp_path / "data", {"snapshot.0": b"", "currentEpoch": b"4", "acceptedEpoch": b"5\n"})
-    written.place(tmp_path / "log", {"log.1": b""})
+    formats.place(tmp_path / "data", {"snapshot.0": b"", "currentEpoch": b"4", "acceptedEpoch": b"5\n"})
+    formats.place(tmp_path / "log", {"log.1": b""})
     (tmp_path / "data" / "myid").write_text("1")
     for root in (tmp_path / "data", tmp_path / "data" / "version-2"):
         files = layout.find(root, tmp_path / "log")
@@ -36,7 +36,7 @@ def test_a_directory_of_another_kind_is_reported(tmp_path: Path) -> None:
     (tmp_path / "format").write_text("{}")
     with pytest.raises(DirectoryUnusableError, match="a data directory of zkstore already"):
         layout.find(tmp_path)
-    written.place(tmp_path, {"log.1": b""})
+    formats.place(tmp_path, {"log.1": b""})
     with pytest.raises(DirectoryUnusableError, match="there is no such directory"):
         layout.find(tmp_path, tmp_path / "none")
 
@@ -64,6 +64,6 @@ def test_another_version_of_the_layout_is_refused(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("content", [b"", b"x", b"-1", b"\xff"])
 def test_a_non_numeric_epoch_is_damage(tmp_path: Path, content: bytes) -> None:
-    written.place(tmp_path, {"snapshot.0": b"", "currentEpoch": content})
+    formats.place(tmp_path, {"snapshot.0": b"", "currentEpoch": content})
     with pytest.raises(DamageError, match="currentEpoch: this should hold the number of an epoch"):
         layout.find(tmp_path)

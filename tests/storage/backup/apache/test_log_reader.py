@@ -4,26 +4,26 @@ from pathlib import Path
 
 import pytest
 
-from tools.harness.fake_apache import written
+from tools.harness.fake_apache import formats
 from zkstore.errors import DamageError
 from zkstore.storage.backup.apache import layout, recovery
 from zkstore.storage.backup.apache.log_reader import REPEATED
 from zkstore.storage.backup.apache.recovery import Recovery
 
 BODIES = [
-    written.body(1, written.CREATE, written.create("/a", b"", written.OPEN, 1)),
-    *(written.body(zxid, written.SET_DATA, written.set_data("/a", b"%d" % zxid, zxid - 1)) for zxid in range(2, 13)),
+    formats.body(1, formats.CREATE, formats.create("/a", b"", formats.OPEN, 1)),
+    *(formats.body(zxid, formats.SET_DATA, formats.set_data("/a", b"%d" % zxid, zxid - 1)) for zxid in range(2, 13)),
 ]
 
 
 def recovered(root: Path, snapshot_zxid: int, logs: dict[str, list[int]], up_to: int | None = None) -> Recovery:
     """Recover from a snapshot that holds /a as of its zxid, and from `logs`, which maps file names to txns."""
-    nodes = [written.node(""), written.node("/zookeeper")]
+    nodes = [formats.node(""), formats.node("/zookeeper")]
     if snapshot_zxid:
-        nodes.append(written.node("/a", b"", persisted=written.stat(1, version=snapshot_zxid - 1)))
-    files = {f"snapshot.{snapshot_zxid:x}": written.snapshot(nodes)}
-    files |= {name: written.log([BODIES[zxid - 1] for zxid in zxids]) for name, zxids in logs.items()}
-    return recovery.recover(layout.find(written.place(root, files)), lambda _: None, up_to_zxid=up_to)
+        nodes.append(formats.node("/a", b"", persisted=formats.stat(1, version=snapshot_zxid - 1)))
+    files = {f"snapshot.{snapshot_zxid:x}": formats.snapshot(nodes)}
+    files |= {name: formats.log([BODIES[zxid - 1] for zxid in zxids]) for name, zxids in logs.items()}
+    return recovery.recover(layout.find(formats.place(root, files)), lambda _: None, up_to_zxid=up_to)
 
 
 SENT_TWICE = {
@@ -56,9 +56,9 @@ def test_missing_txns_are_an_error_unless_they_follow_the_end_zxid(tmp_path: Pat
 
 def test_two_txns_of_one_zxid_are_refused(tmp_path: Path) -> None:
     files = {
-        "snapshot.0": written.snapshot(),
-        "log.1": written.log(BODIES[:4]),
-        "log.3": written.log([written.body(3, written.DELETE, written.delete("/a"))]),
+        "snapshot.0": formats.snapshot(),
+        "log.1": formats.log(BODIES[:4]),
+        "log.3": formats.log([formats.body(3, formats.DELETE, formats.delete("/a"))]),
     }
     with pytest.raises(DamageError, match=r"log\.3: there are two txns 0x3, .* at byte 16\. .*--up-to 0x2 "):
-        recovery.recover(layout.find(written.place(tmp_path, files)), lambda _: None)
+        recovery.recover(layout.find(formats.place(tmp_path, files)), lambda _: None)

@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.storage.backup.held import loaded
+from tests.storage.backup.trees import loaded
 from tests.trials import trials
-from tools.harness.fake_apache import written
-from tools.harness.fake_apache.server import Server, copied, shown
+from tools.harness.fake_apache import formats
+from tools.harness.fake_apache.server import Server, comparable_znodes, copy_tree
 from tools.harness.servers.apache_data import TreeContent
 from zkstore.apache import conversion
 from zkstore.apache.tree import ApacheTree
@@ -20,7 +20,7 @@ from zkstore.storage.log_metadata import Epochs
 
 
 def records_of(tree: ApacheTree) -> dict[bytes, bytes]:
-    return dict(conversion.records(copied(tree), lambda _: None))
+    return dict(conversion.records(copy_tree(tree), lambda _: None))
 
 
 @settings(max_examples=trials(60))
@@ -30,7 +30,7 @@ def test_a_tree_comes_back_from_a_written_snapshot(
 ) -> None:
     server = Server(seed)
     server.run(count)
-    tree = copied(server.trees[-1])
+    tree = copy_tree(server.trees[-1])
     conversion.clean_up(tree, count)
     sessions = conversion.sessions(tree)
     ours = loaded(records_of(tree), sessions, count)
@@ -41,7 +41,7 @@ def test_a_tree_comes_back_from_a_written_snapshot(
     assert (files.current_epoch, files.accepted_epoch, files.logs) == (0, 0, [])
     assert files.snapshots[0] == (count, wrote.snapshot)
     read = snapshot_reader.read(files.snapshots[0], lambda _: None)
-    assert shown(read.tree) == shown(tree)
+    assert comparable_znodes(read.tree) == comparable_znodes(tree)
     assert read.tree.sessions == tree.sessions
     assert read.tree.wrapped_digest == wrote.digest
     assert read.digest is None or read.digest == (count, wrote.digest)
@@ -67,8 +67,8 @@ def test_nothing_is_left_of_an_export_that_does_not_fit_its_digest(tmp_path: Pat
 
 
 def test_an_acl_that_the_files_do_not_hold_is_damage(tmp_path: Path) -> None:
-    content = written.snapshot([*written.RESERVED, written.node("/a", b"", 7)])
-    file = layout.find(written.place(tmp_path, {"snapshot.1": content})).snapshots[0]
+    content = formats.snapshot([*formats.RESERVED, formats.node("/a", b"", 7)])
+    file = layout.find(formats.place(tmp_path, {"snapshot.1": content})).snapshots[0]
     tree = snapshot_reader.read(file, lambda _: None).tree
     with pytest.raises(DamageError, match="ACL of b'/a' is number 7"):
         records_of(tree)

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tools.harness.fake_apache import written
-from tools.harness.fake_apache.server import Server, shown
+from tools.harness.fake_apache import formats
+from tools.harness.fake_apache.server import Server, comparable_znodes
 from zkstore.errors import DamageError
 from zkstore.storage.backup.apache import snapshot_reader, streams
 from zkstore.storage.backup.apache.layout import ApacheFile
@@ -25,7 +25,7 @@ def window(content: bytes, piece_bytes: int) -> StreamWindow:
 
 @given(st.integers(1, 40))
 def test_fields_are_read_across_pieces_of_any_size(piece_bytes: int) -> None:
-    content = written.i32(-5) + written.i64(1 << 60) + written.buffer(b"some bytes") + written.buffer(None)
+    content = formats.i32(-5) + formats.i64(1 << 60) + formats.buffer(b"some bytes") + formats.buffer(None)
     view = window(content, piece_bytes)
     assert (view.int32(), view.int64(), view.buffer(), view.buffer()) == (-5, 1 << 60, b"some bytes", None)
     assert view.offset == len(content)
@@ -41,7 +41,7 @@ def test_a_stream_that_ends_too_early_says_where() -> None:
 @pytest.mark.parametrize("length", [-2, 1 << 30])
 def test_an_impossible_length_is_damage(length: int) -> None:
     with pytest.raises(DamageError, match=f"a field cannot have {length} bytes, at byte 0"):
-        window(written.i32(length), 4).buffer()
+        window(formats.i32(length), 4).buffer()
 
 
 def test_gzip_is_unpacked_piece_by_piece() -> None:
@@ -67,5 +67,5 @@ def test_a_snapshot_may_come_in_pieces_of_any_size(
 
     monkeypatch.setattr(snapshot_reader, "pieces", small)
     read = snapshot_reader.read(ApacheFile(40, tmp_path / "snapshot.28"), lambda _: None)
-    assert shown(read.tree) == shown(server.trees[-1])
+    assert comparable_znodes(read.tree) == comparable_znodes(server.trees[-1])
     assert read.digest == (40, server.trees[-1].wrapped_digest)

@@ -33,7 +33,7 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
 def test_apache_zookeeper_and_zkstore_send_the_same_replies(pair: Pair, capsys: pytest.CaptureFixture[str]) -> None:
     code = cli.compare(pair, range(1, 21), 60)
     assert code == 0, capsys.readouterr().out
-    assert pair.answers["create", 0] > 50
+    assert pair.reply_counts["create", 0] > 50
 
 
 @pytest.mark.long

@@ -70,8 +70,8 @@ def test_servers_with_different_trees_are_found() -> None:
 
 def test_two_simultaneous_lock_holders_are_found() -> None:
     holds = [LockHold(1, 2, "a"), LockHold(3, 4, "b"), LockHold(3.9, 5, "c")]
-    assert AcknowledgedWrites(holds=holds[:2]).contested() == []
-    assert AcknowledgedWrites(holds=holds[::-1]).contested() == ["b and c held the lock at once, for 100.0 ms"]
+    assert AcknowledgedWrites(holds=holds[:2]).overlapping_holds() == []
+    assert AcknowledgedWrites(holds=holds[::-1]).overlapping_holds() == ["b and c held the lock at once, for 100.0 ms"]
 
 
 @pytest.mark.trio
@@ -85,11 +85,11 @@ async def test_a_counter_value_that_two_clients_received_is_found() -> None:
 
 
 def test_a_stall_is_measured_between_replies_and_up_to_the_end_of_the_interval() -> None:
-    record = AcknowledgedWrites(answered_s=[1.0, 2.5, 2.6])
-    assert record.standstill_s(2.0, 3.0) == pytest.approx(1.5)
-    assert record.standstill_s(2.55, 2.7) == pytest.approx(0.1)
-    assert record.standstill_s(2.0, 9.0) == pytest.approx(6.4)
-    assert AcknowledgedWrites().standstill_s(2.0, 9.0) == 7.0
+    record = AcknowledgedWrites(acknowledged_s=[1.0, 2.5, 2.6])
+    assert record.longest_gap_s(2.0, 3.0) == pytest.approx(1.5)
+    assert record.longest_gap_s(2.55, 2.7) == pytest.approx(0.1)
+    assert record.longest_gap_s(2.0, 9.0) == pytest.approx(6.4)
+    assert AcknowledgedWrites().longest_gap_s(2.0, 9.0) == 7.0
 
 
 def test_one_round_and_all_rounds_are_summarised_in_a_few_lines() -> None:

@@ -18,7 +18,7 @@ def fake(name: str, action: str, load: str, problems: list[str]) -> TrialOutcome
 @pytest.fixture
 def _faked(monkeypatch: pytest.MonkeyPatch) -> None:
     class FakeTrial:
-        def __init__(self, name: str, action: str, load: object, root: Path, nursery: object) -> None:
+        def __init__(self, name: str, action: str, load: object, root: Path, fork_server: object) -> None:
             (root / "kept").write_text("a log")
             problems = ["it is lost"] if (name, action) == ("log.cut.after_sync", "crash") else []
             self._outcome = fake(name, action, getattr(load, "__name__", ""), problems)

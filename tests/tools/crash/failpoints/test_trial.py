@@ -10,7 +10,7 @@ import pytest
 from tools.crash.failpoints import trial as trial_module
 from tools.crash.failpoints.loads import LOADS, Load, ensemble, later_life, life, servers_of
 from tools.crash.failpoints.trial import Trial, trials
-from tools.harness.servers.fork_server import Nursery
+from tools.harness.servers.fork_server import ForkServer
 from zkstore.common.failpoints import FAILPOINTS
 
 pytestmark = pytest.mark.interop
@@ -24,14 +24,14 @@ _SOME: tuple[tuple[str, str, Load], ...] = (
 
 
 @pytest.fixture
-def nursery() -> Iterator[Nursery]:
-    made = Nursery()
+def fork_server() -> Iterator[ForkServer]:
+    made = ForkServer()
     yield made
     made.close()
 
 
-def run(trial: tuple[str, str, Load], root: Path, nursery: Nursery) -> trial_module.TrialOutcome:
-    outcome = Trial(*trial, root, nursery).run()
+def run(trial: tuple[str, str, Load], root: Path, fork_server: ForkServer) -> trial_module.TrialOutcome:
+    outcome = Trial(*trial, root, fork_server).run()
     assert outcome.problems == []
     assert outcome.has_struck
     assert outcome.answered > 0
@@ -40,18 +40,20 @@ def run(trial: tuple[str, str, Load], root: Path, nursery: Nursery) -> trial_mod
 
 @pytest.mark.parametrize("trial", _SOME, ids=lambda trial: f"{trial[0]}={trial[1]}-{trial[2].__name__}")
 @pytest.mark.heavy
-def test_nothing_is_lost_at_selected_failpoints(trial: tuple[str, str, Load], tmp_path: Path, nursery: Nursery) -> None:
-    outcome = run(trial, tmp_path, nursery)
+def test_nothing_is_lost_at_selected_failpoints(
+    trial: tuple[str, str, Load], tmp_path: Path, fork_server: ForkServer
+) -> None:
+    outcome = run(trial, tmp_path, fork_server)
     assert outcome.refused == (trial[1] == "fail(EIO)@1-3")
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", FAILPOINTS)
-def test_nothing_is_lost_at_any_failpoint(name: str, tmp_path: Path, nursery: Nursery) -> None:
+def test_nothing_is_lost_at_any_failpoint(name: str, tmp_path: Path, fork_server: ForkServer) -> None:
     for number, trial in enumerate(trials(name)):
         root = tmp_path / str(number)
         root.mkdir()
-        run(trial, root, nursery)
+        run(trial, root, fork_server)
 
 
 def test_every_failpoint_is_tried_with_a_crash_a_delay_and_its_errors() -> None:
@@ -67,6 +69,6 @@ def test_every_load_is_used_by_some_failpoint() -> None:
     assert {servers_of(load) for load in used} == {1, 3}
 
 
-def test_a_failpoint_that_is_never_reached_is_a_problem(tmp_path: Path, nursery: Nursery) -> None:
-    outcome = Trial("election.lead", "crash", life, tmp_path, nursery).run()
+def test_a_failpoint_that_is_never_reached_is_a_problem(tmp_path: Path, fork_server: ForkServer) -> None:
+    outcome = Trial("election.lead", "crash", life, tmp_path, fork_server).run()
     assert outcome.problems == ["the load never reaches the failpoint"]

@@ -175,7 +175,7 @@ def test_a_server_started_on_a_full_disk_may_exit_while_the_disk_is_full(
 ) -> None:
     server = harness.ensemble.servers[3]
     server.is_running, server.exit_code = False, 1
-    monkeypatch.setattr(server, "last_words", lambda: words)
+    monkeypatch.setattr(server, "log_tail", lambda: words)
     harness.context.sandbox.small_disk = type("Disk", (), {"is_full": is_full})  # type: ignore[assignment]
     harness.injector.watch()
     assert len(harness.context.findings) == found

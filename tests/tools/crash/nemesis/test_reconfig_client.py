@@ -9,7 +9,7 @@ import pytest
 
 from tools.crash.nemesis.reconfig_client import OBSERVER, VOTER, ReconfigClient
 from tools.harness.checkers.history import Call, RequestRecord, RunHistory
-from tools.harness.clients.client import CheckedClient, ClientState, ClientWorld, Ear, Transport
+from tools.harness.clients.client import ClientState, ClientWorld, ConnectionHandler, RecordingClient, Transport
 from zkstore.protocol import jute
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import ReconfigRequest
@@ -28,7 +28,7 @@ class World(ClientWorld):
     def now_us(self) -> int:
         return 0
 
-    def connect(self, server_id: int, ear: Ear) -> Transport:
+    def connect(self, server_id: int, ear: ConnectionHandler) -> Transport:
         raise AssertionError("no connection is needed")
 
     def call_at(self, time_us: int, action: Callable[[], None]) -> None:
@@ -41,9 +41,11 @@ class Harness:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.requests: list[tuple[int, RequestRecord | None]] = []
         self._history = RunHistory(report_us=0)
-        self._channel = self._history.welcomed(1, 1, b"p", 1, 0, 0)
-        monkeypatch.setattr(CheckedClient, "request", lambda _, opcode, record: self.requests.append((opcode, record)))
-        monkeypatch.setattr(CheckedClient, "is_at_work", property(lambda _: True))
+        self._channel = self._history.connected(1, 1, b"p", 1, 0, 0)
+        monkeypatch.setattr(
+            RecordingClient, "request", lambda _, opcode, record: self.requests.append((opcode, record))
+        )
+        monkeypatch.setattr(RecordingClient, "is_connected", property(lambda _: True))
         self.world = World()
         self.reconfig_client = ReconfigClient(
             self.world,
@@ -65,8 +67,8 @@ class Harness:
 
     def _answer(self, opcode: int, code: int, body: bytes) -> None:
         call = Call(self._channel, 1, opcode, None, 0, 0)
-        self._history.answered(call, 1, code, body, 0)
-        self.reconfig_client.answered(call)
+        self._history.replied(call, 1, code, body, 0)
+        self.reconfig_client.replied(call)
 
     def fire_timers(self) -> None:
         due, self.world.due = self.world.due, []
@@ -141,7 +143,7 @@ def test_a_poll_scheduled_on_a_lost_connection_is_not_duplicated(harness: Harnes
 
 def test_an_expired_session_is_replaced(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     started: list[ClientState] = []
-    monkeypatch.setattr(CheckedClient, "start", lambda client: started.append(client.state))
+    monkeypatch.setattr(RecordingClient, "start", lambda client: started.append(client.state))
     harness.reconfig_client.expired()
     harness.fire_timers()
-    assert started == [ClientState.AWAY]
+    assert started == [ClientState.DISCONNECTED]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tools.crash.nemesis.timeline import SLICE_US, InjectedFault, from_history
-from tools.harness.checkers.history import Channel, RunHistory
+from tools.harness.checkers.history import RecordedConnection, RunHistory
 from tools.harness.checkers.outages import Outage
 from zkstore.protocol.opcodes import Opcode
 
@@ -11,13 +11,13 @@ SECOND_US = 1_000_000
 REFUSED = -112
 
 
-def channel_of(history: RunHistory) -> Channel:
-    return history.welcomed(1, 4 * SECOND_US, b"p" * 16, 1, 0, 0)
+def channel_of(history: RunHistory) -> RecordedConnection:
+    return history.connected(1, 4 * SECOND_US, b"p" * 16, 1, 0, 0)
 
 
-def write(history: RunHistory, channel: Channel, called_us: int, returned_us: int, code: int = 0) -> None:
+def write(history: RunHistory, channel: RecordedConnection, called_us: int, returned_us: int, code: int = 0) -> None:
     call = history.called(channel, 1 + history.calls_count, Opcode.SET_DATA, None, called_us)
-    history.answered(call, 1, code, b"", returned_us)
+    history.replied(call, 1, code, b"", returned_us)
 
 
 def steady(*without: tuple[int, int]) -> RunHistory:

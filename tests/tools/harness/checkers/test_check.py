@@ -37,7 +37,7 @@ def test_a_correct_history_passes_and_exercises_every_rule() -> None:
     for kind in (Kind.GET, Kind.CHILDREN, Kind.SLICE, Kind.SEGMENTS, Kind.EVENTS):
         watcher.look_back(kind, story.tree.zxid - 5, b"/x")
     history = story.history
-    history.answered(history.called(watcher.channel, -2, Opcode.PING, None, 0), story.tree.zxid, 0, b"", 0)
+    history.replied(history.called(watcher.channel, -2, Opcode.PING, None, 0), story.tree.zxid, 0, b"", 0)
     history.queued(1, "proposals", 3, 10)
     history.counts["answer order"] += 1
     writer.close()
@@ -46,7 +46,7 @@ def test_a_correct_history_passes_and_exercises_every_rule() -> None:
     story.expire(watcher.session_id)
     verdict = story.verdict()
     assert [str(violation) for violation in verdict.violations] == []
-    assert verdict.never() == []
+    assert verdict.unchecked_rules() == []
 
 
 @pytest.mark.parametrize(("rule", "tell"), STORIES, ids=lambda value: getattr(value, "__name__", value))

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
-from tools.harness.checkers.invariants import INVARIANTS, Observer
+from tools.harness.checkers.invariants import INVARIANTS, InvariantChecker
 from tools.sim.world.disk import SimulatedLog
 from zkstore.consensus import membership as memberships
 from zkstore.consensus.log_reader import BEGINNING, LogPosition
@@ -52,7 +52,7 @@ class Stage:
     """Three servers. The first leads epoch 1, which all have promised and adopted."""
 
     def __init__(self) -> None:
-        self.observer = Observer(members(1, 2, 3))
+        self.observer = InvariantChecker(members(1, 2, 3))
         self.disks = {server_id: FakeDisk() for server_id in (1, 2, 3)}
         for server_id, disk in self.disks.items():
             self.observer.watch(server_id, disk)
@@ -92,13 +92,13 @@ def test_a_wiped_server_may_start_over_without_a_violation(stage: Stage) -> None
     stage.log(ONE, on=(1, 2, 3))
     stage.apply(ONE, on=(1, 2, 3))
     stage.log(TWO, on=(1, 2))
-    observer.said(2, Ack(messages.ACK, TWO.last_zxid))
+    observer.sent(2, Ack(messages.ACK, TWO.last_zxid))
     stage.disks[2].promised_epoch = stage.disks[2].adopted_epoch = 0
     stage.disks[2].log.restart(BEGINNING)
     observer.wiped(2)
     stage.apply(TWO, on=(1,))  # Its acknowledgement was in flight.
     observer.booted(2, 0, 0)
-    observer.said(2, Vote(VOTE, 2, LOOKING, 1, 2, 1, TWO.last_zxid, 0))  # Others remember what it had.
+    observer.sent(2, Vote(VOTE, 2, LOOKING, 1, 2, 1, TWO.last_zxid, 0))  # Others remember what it had.
     stage.disks[2].promised_epoch = 1
     observer.disk_changed(2, ())
     assert stage.broken() == []
@@ -112,7 +112,7 @@ def test_a_wiped_server_may_start_over_without_a_violation(stage: Stage) -> None
 def test_a_correct_run_violates_nothing(stage: Stage) -> None:
     stage.propose(ONE, TWO)
     stage.log(ONE, TWO)
-    stage.observer.said(2, Ack(messages.ACK, TWO.last_zxid))
+    stage.observer.sent(2, Ack(messages.ACK, TWO.last_zxid))
     stage.apply(ONE, TWO, on=(1, 2, 3))
     stage.observer.followed(2, 1, 1)
     stage.observer.acknowledged(1, TWO.last_zxid)
@@ -231,23 +231,23 @@ def test_a_lower_epoch_after_a_higher_one_is_detected(stage: Stage) -> None:
 def test_a_message_that_claims_more_than_is_on_disk_is_detected(
     stage: Stage, message: LinkMessage | Vote, invariant: str
 ) -> None:
-    stage.observer.said(3, message)
+    stage.observer.sent(3, message)
     assert stage.broken() == [invariant]
 
 
 def test_an_epoch_that_is_acknowledged_twice_is_detected(stage: Stage) -> None:
     reply = EpochAck(messages.EPOCH_ACK, 1, 1, 0, 0)
-    stage.observer.said(3, reply)
-    stage.observer.said(3, reply._replace(adopted_epoch=-1))
+    stage.observer.sent(3, reply)
+    stage.observer.sent(3, reply._replace(adopted_epoch=-1))
     assert stage.broken() == []
-    stage.observer.said(3, reply)
+    stage.observer.sent(3, reply)
     assert stage.broken() == ["I1"]
 
 
 def test_a_vote_with_an_epoch_that_was_not_adopted_is_detected(stage: Stage) -> None:
     stage.disks[3].promised_epoch = 2
     stage.disks[3].log.append(segment(make(2, 1)))
-    stage.observer.said(3, Vote(VOTE, 3, LOOKING, 1, 3, 1, make(2, 1), 0))
+    stage.observer.sent(3, Vote(VOTE, 3, LOOKING, 1, 3, 1, make(2, 1), 0))
     assert stage.broken() == ["R3"]
 
 
@@ -276,7 +276,7 @@ def test_a_different_digest_is_detected(stage: Stage) -> None:
 def test_losing_an_acknowledged_segment_is_detected_at_startup(stage: Stage) -> None:
     stage.propose(ONE, TWO)
     stage.log(ONE, TWO)
-    stage.observer.said(3, Ack(messages.ACK, TWO.last_zxid))
+    stage.observer.sent(3, Ack(messages.ACK, TWO.last_zxid))
     stage.disks[3].log.cut(ONE.last_zxid)
     stage.observer.booted(3, 0, 0)
     assert stage.broken() == ["I16"]
@@ -321,14 +321,14 @@ def test_a_deposed_leader_that_is_confirmed_is_detected(stage: Stage) -> None:
     stage.log(ONE)
     stage.apply(ONE, on=(2,))
     stage.observer.acknowledged(2, ONE.last_zxid)
-    stage.observer.confirm_asked(1, 1, 5)
+    stage.observer.confirm_requested(1, 1, 5)
     stage.observer.confirmed(1, 1, 5)
     assert stage.broken() == ["R17"]
 
 
 def test_pending_confirmations_are_discarded_when_a_role_ends(stage: Stage) -> None:
-    stage.observer.confirm_asked(1, 1, 5)
-    stage.observer.forget_asked(1)
+    stage.observer.confirm_requested(1, 1, 5)
+    stage.observer.discard_confirms(1)
     stage.observer.confirmed(1, 1, 5)
     assert stage.observer.counts["R17"] == 0
 
@@ -343,7 +343,7 @@ def test_a_violation_names_its_invariant_and_location(stage: Stage) -> None:
 
 
 def test_a_standalone_server_needs_no_epochs() -> None:
-    observer = Observer(members(1))
+    observer = InvariantChecker(members(1))
     disk = FakeDisk()
     observer.watch(1, disk)
     observer.booted(1, 0, 0)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tools.harness.checkers.check import Allowances, check
+from tools.harness.checkers.check import Tolerances, check
 from tools.harness.checkers.history import ClientSession, RunHistory
 from tools.harness.checkers.verdict import Verdict
 from zkstore.model.acl import OPEN_ACL
@@ -28,17 +28,17 @@ class Story:
         self.history.serves(HOME, 0)
         self.now_us = 10_000_000
         self._crc = self._zxid = 0
-        self.history.session_asked()
+        self.history.session_requested()
         self.welcome(HOME)
 
     @property
     def life(self) -> ClientSession:
-        return self.history.lives[SESSION]
+        return self.history.sessions[SESSION]
 
     def welcome(self, server_id: int) -> None:
         """Record a handshake that was requested a millisecond ago."""
         asked_us = self.now_us - 1_000
-        self.channel = self.history.welcomed(SESSION, TIMEOUT_US, PASSWORD, server_id, asked_us, self.now_us)
+        self.channel = self.history.connected(SESSION, TIMEOUT_US, PASSWORD, server_id, asked_us, self.now_us)
 
     def commit(self, txn: Txn) -> int:
         self._zxid += 1
@@ -59,12 +59,12 @@ class Story:
             zxid = self.commit(ErrorTxn(ERROR, SESSION, xid, 0, code))
         else:
             zxid = self.commit(CreateTxn(CREATE, SESSION, xid, 0, path, b"", None, SESSION if flags else 0))
-        self.history.answered(call, zxid, code, b"" if code else jute.buffer(path), self.now_us)
+        self.history.replied(call, zxid, code, b"" if code else jute.buffer(path), self.now_us)
 
     def close(self) -> None:
         """Record the reply of the only server that knows the session."""
         call = self.history.called(self.channel, len(self.channel.calls) + 1, Opcode.CLOSE_SESSION, None, self.now_us)
-        self.history.answered(call, self._zxid, 0, b"", self.now_us)
+        self.history.replied(call, self._zxid, 0, b"", self.now_us)
 
     def upgrade(self) -> None:
         self.commit(CreateSessionTxn(CREATE_SESSION, SESSION, 0, 0, TIMEOUT_US // 1000, PASSWORD))
@@ -75,7 +75,7 @@ class Story:
 
     def verdict(self) -> Verdict:
         self.history.ended(self.now_us + 1_000)
-        return check(self.history, Allowances(tick_us=1_000_000))
+        return check(self.history, Tolerances(tick_us=1_000_000))
 
 
 def broken(story: Story) -> set[str]:
@@ -104,12 +104,12 @@ def _is_refused_late(story: Story) -> None:
 
 
 def _is_refused_after_a_restart(story: Story) -> None:
-    story.history.forgot(HOME, story.now_us + 500)
+    story.history.server_stopped(HOME, story.now_us + 500)
     story.refuse(HOME, 1_000)
 
 
 def _is_refused_after_its_server_stopped_with_the_welcome_on_the_way(story: Story) -> None:
-    story.history.forgot(HOME, story.now_us - 500)
+    story.history.server_stopped(HOME, story.now_us - 500)
     story.refuse(HOME, 1_000)
 
 
@@ -157,7 +157,7 @@ def _is_given_back_elsewhere(story: Story) -> None:
 
 
 def _is_refused_at_home(story: Story) -> None:
-    story.history.forgot(HOME, story.now_us - 2_000)  # before the session was requested
+    story.history.server_stopped(HOME, story.now_us - 2_000)  # before the session was requested
     story.refuse(HOME, TIMEOUT_US // 2)
 
 

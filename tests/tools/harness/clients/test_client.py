@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tools.harness.checkers.history import Call, RunHistory
-from tools.harness.clients.client import CheckedClient, ClientState, Ear
+from tools.harness.clients.client import ClientState, ConnectionHandler, RecordingClient
 from zkstore.model.watches import EventType, WatchKind
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
@@ -36,7 +36,7 @@ PASSWORD = bytes(range(16))
 class Server:
     """The server's end of one connection."""
 
-    def __init__(self, server_id: int, ear: Ear) -> None:
+    def __init__(self, server_id: int, ear: ConnectionHandler) -> None:
         self.server_id = server_id
         self.ear = ear
         self.sent = b""
@@ -81,7 +81,7 @@ class World:
         self.servers: list[Server] = []
         self._heap: list[tuple[int, int, Callable[[], None]]] = []
 
-    def connect(self, server_id: int, ear: Ear) -> Server:
+    def connect(self, server_id: int, ear: ConnectionHandler) -> Server:
         self.servers.append(Server(server_id, ear))
         return self.servers[-1]
 
@@ -103,10 +103,10 @@ class User:
     def connected(self) -> None:
         self.heard.append("connected")
 
-    def answered(self, call: Call) -> None:
+    def replied(self, call: Call) -> None:
         self.heard.append(call.xid)
 
-    def told(self, event_type: int, path: bytes) -> None:
+    def notified(self, event_type: int, path: bytes) -> None:
         self.heard.append((event_type, path))
 
     def lost(self) -> None:
@@ -122,7 +122,7 @@ class Stage:
     def __init__(self, credential: bytes | None = None) -> None:
         self.world, self.user = World(), User()
         self.history = RunHistory(report_us=0)
-        self.client = CheckedClient(
+        self.client = RecordingClient(
             self.world,
             self.history,
             Random(1),
@@ -162,7 +162,7 @@ def stage() -> Stage:
 def test_the_first_connection_asks_for_a_new_session(stage: Stage) -> None:
     assert stage.server.greeting() == ConnectRequest(0, 0, TIMEOUT_MS, 0, bytes(16), False)
     stage.server.welcome()
-    assert stage.client.is_at_work
+    assert stage.client.is_connected
     assert stage.user.heard == ["connected"]
     assert stage.server.requests() == []
 
@@ -194,15 +194,15 @@ def test_authentication_precedes_all_other_requests() -> None:
     assert (xid, opcode) == (XID_AUTH, Opcode.AUTH)
     assert AuthPacket.decode(Reader(body)) == AuthPacket(0, "digest", b"alice:a")
     server.answer(XID_AUTH, 0)
-    assert stage.client.is_at_work
-    assert [identity.scheme for identity in stage.history.channels[0].identities] == ["digest"]
+    assert stage.client.is_connected
+    assert [identity.scheme for identity in stage.history.connections[0].identities] == ["digest"]
 
 
 def test_a_refused_authentication_is_a_violation() -> None:
     stage = Stage(credential=b"alice:a")
     stage.welcome().answer(XID_AUTH, 0, -115)
-    assert not stage.client.is_at_work
-    assert [complaint.rule for complaint in stage.history.complaints] == ["answer order"]
+    assert not stage.client.is_connected
+    assert [complaint.rule for complaint in stage.history.violations] == ["answer order"]
 
 
 def test_a_silent_client_pings_after_a_third_of_its_timeout(stage: Stage) -> None:
@@ -228,9 +228,9 @@ def test_the_client_leaves_a_server_that_does_not_complete_the_handshake(stage: 
 def test_a_refused_session_ends_its_client(stage: Stage) -> None:
     stage.welcome().ear.closed()
     stage.next_server().welcome(timeout_ms=0, session_id=0)
-    assert stage.client.state == ClientState.GONE
+    assert stage.client.state == ClientState.CLOSED
     assert stage.user.heard == ["connected", "lost", "expired"]
-    assert stage.history.lives[5].refused_us == stage.world.now_us
+    assert stage.history.sessions[5].refused_us == stage.world.now_us
     stage.world.pass_time(TIMEOUT_MS)
     assert len(stage.world.servers) == 2
 
@@ -248,7 +248,7 @@ def test_a_stopped_client_sends_nothing_more(stage: Stage) -> None:
     stage.client.stop()
     stage.world.pass_time(TIMEOUT_MS)
     assert server.requests() == []
-    assert stage.history.lives[5].silent_us == 0
+    assert stage.history.sessions[5].silent_us == 0
 
 
 @pytest.mark.parametrize("quietly", [False, True])
@@ -259,7 +259,7 @@ def test_a_client_that_hops_soon_connects_to_the_next_server(stage: Stage, quiet
     assert stage.next_server().greeting().session_id == 5
     first.answer(1, 1)
     first.ear.closed()
-    assert stage.client.state == ClientState.GREETING
+    assert stage.client.state == ClientState.CONNECTING
 
 
 def test_replies_may_arrive_in_pieces(stage: Stage) -> None:
@@ -278,14 +278,14 @@ def test_a_reply_out_of_order_is_a_violation(stage: Stage, xid: int) -> None:
     for _ in range(2):
         stage.client.request(Opcode.SYNC, PathRequest(b"/"))
     server.answer(xid, 4)
-    assert [complaint.rule for complaint in stage.history.complaints] == ["answer order"]
+    assert [complaint.rule for complaint in stage.history.violations] == ["answer order"]
     assert server.is_closed
 
 
 def test_a_malformed_frame_is_a_violation(stage: Stage) -> None:
     server = stage.welcome()
     server.ear.received(jute.buffer(b"short"))
-    assert [complaint.rule for complaint in stage.history.complaints] == ["answer order"]
+    assert [complaint.rule for complaint in stage.history.violations] == ["answer order"]
 
 
 def _restored(stage: Stage) -> SetWatches2 | None:

@@ -8,10 +8,10 @@ from random import Random
 
 import pytest
 
-from tests.tools.harness.story import Story, Teller
+from tests.tools.harness.story import Story, StoryClient
 from tools.harness.checkers.expected_replies import NO_AUTH
 from tools.harness.checkers.history import Call
-from tools.harness.checkers.reconfig import IDENTITY, unlike
+from tools.harness.checkers.reconfig import IDENTITY, mismatch
 from tools.harness.clients.reconfig import regrouped, spec
 from tools.harness.plans import plan as planning
 from tools.sim.world.with_clients import ServingWorld
@@ -52,7 +52,7 @@ def test_an_operator_adds_promotes_and_removes_members() -> None:
     assert world.verdict.seen["reconfig that succeeded"] > 5
     requests = [
         call.request
-        for channel in world.history.channels
+        for channel in world.history.connections
         for call in channel.calls
         if call.opcode == Opcode.RECONFIG and call.code == 0 and isinstance(call.request, ReconfigRequest)
     ]
@@ -67,20 +67,20 @@ def test_regrouping_produces_valid_memberships(seed: int) -> None:
     wanted = regrouped(before, Random(seed))
     after = reconfiguration.apply_bulk(wanted, version=7)
     assert after.by_id == before.by_id
-    assert unlike(after, ReconfigRequest(None, None, wanted, -1)) == ""
+    assert mismatch(after, ReconfigRequest(None, None, wanted, -1)) == ""
 
 
 def test_differences_from_the_request_are_named() -> None:
     three = members(True, True, True)
-    assert unlike(three, ReconfigRequest(f"server.3={spec(3, is_voter=True)}", None, None, -1)) == ""
-    assert unlike(three, ADD_THREE) == f"server.3={spec(3, is_voter=False)}"
-    assert unlike(three, ReconfigRequest(None, "2,9", None, -1)) == "server.2"
+    assert mismatch(three, ReconfigRequest(f"server.3={spec(3, is_voter=True)}", None, None, -1)) == ""
+    assert mismatch(three, ADD_THREE) == f"server.3={spec(3, is_voter=False)}"
+    assert mismatch(three, ReconfigRequest(None, "2,9", None, -1)) == "server.2"
     whole = ",".join(three.lines())
-    assert unlike(three, ReconfigRequest(None, None, whole, -1)) == ""
-    assert unlike(members(True, True), ReconfigRequest(None, None, whole, -1)) == f"server.3={spec(3, is_voter=True)}"
+    assert mismatch(three, ReconfigRequest(None, None, whole, -1)) == ""
+    assert mismatch(members(True, True), ReconfigRequest(None, None, whole, -1)) == f"server.3={spec(3, is_voter=True)}"
 
 
-def reconfigured(story: Story, teller: Teller, wrong: str = "") -> None:
+def reconfigured(story: Story, teller: StoryClient, wrong: str = "") -> None:
     """Add server 3. `wrong` selects a defect to introduce."""
     if wrong != "by anybody":
         teller.channel.identities = (*teller.channel.identities, IDENTITY)
@@ -96,7 +96,7 @@ def reconfigured(story: Story, teller: Teller, wrong: str = "") -> None:
     teller.answer(call, zxid, 0, record[: image_end(record)])
 
 
-def rules_broken(tell: Callable[[Story, Teller], None]) -> set[str]:
+def rules_broken(tell: Callable[[Story, StoryClient], None]) -> set[str]:
     story = Story()
     tell(story, story.session())
     return {violation.rule for violation in story.verdict().violations}

@@ -67,8 +67,8 @@ UNUSED = {
 def test_the_same_seed_gives_the_same_run() -> None:
     first, second = (play(7, for_s=5, clients=4, faults=3).history for _ in range(2))
     assert first.txns == second.txns
-    assert [repr(channel.received) for channel in first.channels] == [
-        repr(channel.received) for channel in second.channels
+    assert [repr(channel.received) for channel in first.connections] == [
+        repr(channel.received) for channel in second.connections
     ]
 
 
@@ -84,7 +84,7 @@ def _broken(world: MiniWorld) -> set[str]:
 def test_a_missing_event_is_detected() -> None:
     world = play(1, for_s=10, clients=6, faults=0, think_us=40_000)
     channel = max(
-        world.history.channels, key=lambda one: sum(isinstance(item, SeenNotification) for item in one.received)
+        world.history.connections, key=lambda one: sum(isinstance(item, SeenNotification) for item in one.received)
     )
     index = next(index for index, item in enumerate(channel.received) if isinstance(item, SeenNotification))
     del channel.received[index]
@@ -95,7 +95,7 @@ def test_a_flipped_bit_in_a_read_is_detected() -> None:
     world = play(1, for_s=5, clients=6, faults=0)
     reads = [
         item
-        for channel in world.history.channels
+        for channel in world.history.connections
         for item in channel.received
         if isinstance(item, Call) and item.opcode == Opcode.GET_DATA and not item.code
     ]
@@ -109,7 +109,7 @@ def test_a_reply_with_a_wrong_zxid_is_detected() -> None:
     world = play(1, for_s=5, clients=6, faults=0)
     writes = [
         item
-        for channel in world.history.channels
+        for channel in world.history.connections
         for item in channel.received
         if isinstance(item, Call) and item.opcode == Opcode.SET_DATA and not item.code
     ]

@@ -5,16 +5,16 @@ from dataclasses import replace
 from tools.harness.plans import faults as fx
 from tools.harness.plans import plan as planning
 from tools.harness.plans.case import Case
-from tools.harness.plans.shrink import shrunk, thinned
+from tools.harness.plans.shrink import minimize, shrunk
 
 
 def test_thinning_keeps_just_what_is_needed() -> None:
-    assert thinned(range(100), lambda parts: {13, 14, 77} <= set(parts)) == [13, 14, 77]
+    assert minimize(range(100), lambda parts: {13, 14, 77} <= set(parts)) == [13, 14, 77]
 
 
 def test_thinning_can_keep_nothing_or_all() -> None:
-    assert thinned(range(9), lambda parts: True) == []
-    assert thinned(range(9), lambda parts: False) == list(range(9))
+    assert minimize(range(9), lambda parts: True) == []
+    assert minimize(range(9), lambda parts: False) == list(range(9))
 
 
 def test_a_case_shrinks_in_all_its_parts() -> None:

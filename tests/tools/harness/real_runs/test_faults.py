@@ -8,8 +8,8 @@ import pytest
 
 from tools.harness.plans.faults import LEADER, Pause, to_json
 from tools.harness.real_runs.faults import (
+    ENSEMBLE_KINDS,
     KINDS,
-    OF_SEVERAL,
     FaultPace,
     Full,
     Isolate,
@@ -51,7 +51,7 @@ def test_the_leader_and_every_server_are_hit_sooner_or_later() -> None:
 
 
 def test_a_standalone_server_is_targeted_by_its_id() -> None:
-    faults = plan(4, 1, 120_000, tuple(kind for kind in KINDS if kind not in OF_SEVERAL))
+    faults = plan(4, 1, 120_000, tuple(kind for kind in KINDS if kind not in ENSEMBLE_KINDS))
     assert {fault.server for fault in faults if isinstance(fault, Kill | Pause)} == {1}
     assert not any(isinstance(fault, KillAll) for fault in faults)
 

@@ -9,9 +9,9 @@ import pytest
 
 from tests.storage.histories import SESSION, History, open_session, rewrite_segment
 from tests.storage.histories import History as Leader
-from tools.harness.checkers.check import Allowances
+from tools.harness.checkers.check import Tolerances
 from tools.harness.checkers.verdict import Verdict
-from tools.harness.real_runs.log_check import Clocks, CollectedLogs, DeferredHistory, judge
+from tools.harness.real_runs.log_check import Clocks, CollectedLogs, DeferredHistory, check_logs
 from tools.harness.servers.clock import ClockOffset
 from zkstore.model.txns import CLOSE_SESSION, CREATE, CloseSessionTxn, CreateTxn, Txn
 from zkstore.protocol.opcodes import Opcode
@@ -20,7 +20,7 @@ from zkstore.protocol.segment import Segment
 from zkstore.storage.store import Store
 
 BEGAN_MS = 1_700_000_000_000.0
-ALLOWANCES = Allowances(tick_us=300_000)
+ALLOWANCES = Tolerances(tick_us=300_000)
 SOUND = Clocks(BEGAN_MS, {}, {})
 
 
@@ -45,15 +45,15 @@ def write(directory: Path, segments: Sequence[Segment]) -> Path:
 
 def recording() -> DeferredHistory:
     history = DeferredHistory(report_us=300_000)
-    history.session_asked()
+    history.session_requested()
     return history
 
 
 def judged(history: DeferredHistory, directories: dict[int, Path], clocks: Clocks = SOUND) -> tuple[Verdict, list[str]]:
     shelf = CollectedLogs()
     for server_id, directory in directories.items():
-        shelf.take(server_id, directory)
-    return judge(history, shelf, directories, clocks, ALLOWANCES)
+        shelf.read_log(server_id, directory)
+    return check_logs(history, shelf, directories, clocks, ALLOWANCES)
 
 
 def rules(history: DeferredHistory, directories: dict[int, Path]) -> set[str]:
@@ -84,10 +84,10 @@ def test_servers_that_disagree_about_a_zxid_are_found(tmp_path: Path) -> None:
 def test_an_acknowledged_write_that_no_log_holds_is_found(tmp_path: Path) -> None:
     segments = leader().segments
     history = recording()
-    channel = history.welcomed(SESSION, 30_000_000, b"p" * 16, 1, 0, 0)
+    channel = history.connected(SESSION, 30_000_000, b"p" * 16, 1, 0, 0)
     request = CreateRequest(b"/lost", b"", None, 0)
     call = history.called(channel, 1, Opcode.CREATE, request, 0)
-    history.answered(call, segments[-1].last_zxid + 1, 0, b"", 0)
+    history.replied(call, segments[-1].last_zxid + 1, 0, b"", 0)
     assert "survival" in rules(history, {1: write(tmp_path / "1", segments)})
 
 
@@ -111,37 +111,37 @@ def test_corruption_is_reported_with_its_server(tmp_path: Path) -> None:
 
 def test_a_growing_log_is_read_incrementally(tmp_path: Path) -> None:
     made, shelf = leader(), CollectedLogs()
-    shelf.take(1, write(tmp_path, made.segments))
+    shelf.read_log(1, write(tmp_path, made.segments))
     known = len(made.segments)
     made.add(make(b"/more"))
-    shelf.take(1, write(tmp_path, made.segments[known:]))
+    shelf.read_log(1, write(tmp_path, made.segments[known:]))
     assert [segment.crc for segment in shelf.logs[1]] == [segment.crc for segment in made.segments]
     assert shelf.findings == []
 
 
 def test_a_server_that_has_not_made_a_log_yet_has_none(tmp_path: Path) -> None:
     shelf = CollectedLogs()
-    shelf.take(1, tmp_path / "nothing")
+    shelf.read_log(1, tmp_path / "nothing")
     (tmp_path / "begun" / "log").mkdir(parents=True)  # It was stopped while creating its log.
-    shelf.take(2, tmp_path / "begun")
+    shelf.read_log(2, tmp_path / "begun")
     assert (shelf.logs, shelf.findings) == ({}, [])
 
 
 def test_history_that_was_purged_before_it_was_read_is_a_gap_and_not_corruption(tmp_path: Path) -> None:
     made, shelf = leader(), CollectedLogs()
-    shelf.take(1, write(tmp_path, made.segments[:3]))
+    shelf.read_log(1, write(tmp_path, made.segments[:3]))
     store = Store.open(tmp_path)
     store.append(made.segments[3:])
     store.log.drop_before(made.segments[4].last_zxid, 100)
     store.close()
-    shelf.take(1, tmp_path)
+    shelf.read_log(1, tmp_path)
     assert (shelf.has_gap, shelf.findings) == (True, [])
 
 
 def test_a_log_that_has_lost_its_end_is_found(tmp_path: Path) -> None:
     segments, shelf = leader().segments, CollectedLogs()
-    shelf.take(1, write(tmp_path / "1", segments))
-    shelf.take(1, write(tmp_path / "2", segments[:-1]))
+    shelf.read_log(1, write(tmp_path / "1", segments))
+    shelf.read_log(1, write(tmp_path / "2", segments[:-1]))
     (finding,) = shelf.findings
     assert finding.startswith("server 1: its log ends at")
 
@@ -151,8 +151,8 @@ def test_a_log_whose_end_was_replaced_is_found(tmp_path: Path) -> None:
     one.add(make(b"/one"))
     for path in (b"/other", b"/and", b"/more"):
         other.add(make(path))
-    shelf.take(1, write(tmp_path / "1", one.segments))
-    shelf.take(1, write(tmp_path / "2", other.segments))
+    shelf.read_log(1, write(tmp_path / "1", one.segments))
+    shelf.read_log(1, write(tmp_path / "2", other.segments))
     (finding,) = shelf.findings
     assert "another history than it had before" in finding
 
@@ -160,9 +160,9 @@ def test_a_log_whose_end_was_replaced_is_found(tmp_path: Path) -> None:
 def test_a_tail_that_only_a_temporary_member_has_counts_as_uncommitted(tmp_path: Path) -> None:
     made, shelf = leader(), CollectedLogs()
     agreed = list(made.segments)
-    shelf.take(1, write(tmp_path / "1", agreed))
+    shelf.read_log(1, write(tmp_path / "1", agreed))
     made.add(make(b"/proposed"))
-    shelf.take(4, write(tmp_path / "4", made.segments))
+    shelf.read_log(4, write(tmp_path / "4", made.segments))
     shelf.trim(4)
     assert [segment.crc for segment in shelf.logs[4]] == [segment.crc for segment in agreed]
 
@@ -176,7 +176,7 @@ def test_a_segments_time_is_derived_from_its_leaders_clock_despite_jumps(tmp_pat
         made.add(open_session())
         made.add(CloseSessionTxn(CLOSE_SESSION, SESSION, 0, int(BEGAN_MS) - 55_000, ()))
         history = recording()
-        history.welcomed(SESSION, 4_000_000, b"p" * 16, 1, 0, 0)
+        history.connected(SESSION, 4_000_000, b"p" * 16, 1, 0, 0)
         history.ended(60_000_000)
         directory = write(tmp_path / str(len(steps)), made.segments)
         judged(history, {1: directory}, Clocks(BEGAN_MS, {0: 1}, {1: steps}))
@@ -192,10 +192,10 @@ def test_a_segments_time_is_derived_from_its_leaders_clock_despite_jumps(tmp_pat
 def test_a_log_is_read_before_its_server_is_corrupted(tmp_path: Path) -> None:
     made, shelf = leader(), CollectedLogs()
     first, last = made.segments[:-1], made.segments[-1]
-    shelf.take(1, write(tmp_path / "1", [*first, last]))
-    shelf.put_away(1)
-    shelf.take(2, write(tmp_path / "2", first))
-    verdict, findings = judge(recording(), shelf, {2: tmp_path / "2"}, SOUND, ALLOWANCES)
+    shelf.read_log(1, write(tmp_path / "1", [*first, last]))
+    shelf.archive(1)
+    shelf.read_log(2, write(tmp_path / "2", first))
+    verdict, findings = check_logs(recording(), shelf, {2: tmp_path / "2"}, SOUND, ALLOWANCES)
     assert findings == []
     assert not verdict.violations  # What only the corrupted server had may never have been committed.
     assert verdict.counts["agreement"] == 2 * len(first)
@@ -208,21 +208,21 @@ def moved(created_us: int) -> DeferredHistory:
     """Return a history in which a local session moved from server 1 to 2. It was upgraded at `created_us`, or never."""
     recording = DeferredHistory(report_us=0, local_sessions=True, upgrades=True)
     for server_id, now_us in ((1, 0), (1, 1_000_000), (2, MOVED_US), (2, MOVED_US + 1)):
-        recording.welcomed(SESSION, 4_000_000, b"p", server_id, now_us, now_us)
+        recording.connected(SESSION, 4_000_000, b"p", server_id, now_us, now_us)
     if created_us >= 0:
         made = History()
         made.add(open_session())
         recording.applied(1, made.segments[0], created_us)
-    recording.judge_moves(MARGIN_US)
+    recording.check_moves(MARGIN_US)
     return recording
 
 
 @pytest.mark.parametrize("created_us", [1, MOVED_US, MOVED_US + MARGIN_US])
 def test_an_upgraded_session_may_move(created_us: int) -> None:
-    assert moved(created_us).complaints == []
+    assert moved(created_us).violations == []
 
 
 @pytest.mark.parametrize("created_us", [-1, MOVED_US + MARGIN_US + 2])
 def test_a_local_session_must_not_move(created_us: int) -> None:
-    (first, *_) = moved(created_us).complaints
+    (first, *_) = moved(created_us).violations
     assert first.text.startswith("server 2 resumed the local session")

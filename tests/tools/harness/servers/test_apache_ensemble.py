@@ -16,7 +16,7 @@ from tools.harness.servers import apache_ensemble
 STARTER = """
 import subprocess, sys
 from tools.harness.servers import apache_ensemble
-process = subprocess.Popen([*apache_ensemble.contestant("tail -f").command, sys.argv[1]])
+process = subprocess.Popen([*apache_ensemble.server_program("tail -f").command, sys.argv[1]])
 print(process.pid, flush=True)
 process.wait()
 """
@@ -45,7 +45,7 @@ def test_the_ensemble_replaces_a_paused_leader_and_lets_it_rejoin(tmp_path: Path
         second = servers.wait_until_serving()
         assert second != first
         servers.kill(second, signal.SIGKILL)
-        servers.wait_for_end(second)
+        servers.wait_for_exit(second)
         wait_until(lambda: servers.leader() not in (None, second))
         servers.start(second)
         assert servers.wait_until_serving() != second

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from tools.harness.servers.under_test import (
-    Contestant,
-    ContestantError,
     Memory,
     RunningServer,
+    ServerUnderTest,
+    ServerUnderTestError,
     parse_memory,
     zkstore,
     zoo_cfg,
@@ -37,9 +37,9 @@ def test_this_checkouts_server_is_the_default() -> None:
 
 
 def test_a_server_that_exits_while_starting_is_reported_with_its_log(tmp_path: Path) -> None:
-    program = Contestant("toy", shlex.split("sh -c 'echo no room left; exit 3'"))
+    program = ServerUnderTest("toy", shlex.split("sh -c 'echo no room left; exit 3'"))
     with (
         RunningServer(program, tmp_path) as server,
-        pytest.raises(ContestantError, match="toy ended with status 3 while starting; it said:\nno room left"),
+        pytest.raises(ServerUnderTestError, match="toy ended with status 3 while starting; it said:\nno room left"),
     ):
-        server.wait_until_answers()
+        server.wait_until_serving()

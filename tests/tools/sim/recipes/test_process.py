@@ -8,10 +8,10 @@ import pytest
 import trio
 
 from tools.sim.recipes.process import SimulatedProcess
-from tools.sim.world.clock import Agenda
+from tools.sim.world.clock import Scheduler
 
 
-def run_for(scheduler: Agenda, seconds: float) -> None:
+def run_for(scheduler: Scheduler, seconds: float) -> None:
     scheduler.run(round(seconds * 1e6), lambda: False)
 
 
@@ -19,7 +19,7 @@ def run_for(scheduler: Agenda, seconds: float) -> None:
 def test_a_pause_holds_up_one_process_and_only_a_sleep_stops_its_loop_clock(
     is_sleep: bool, woken_s: float, loop_s: float
 ) -> None:
-    scheduler = Agenda()
+    scheduler = Scheduler()
     woken = []
 
     async def main() -> None:
@@ -47,7 +47,7 @@ def test_the_seed_decides_in_which_order_tasks_run() -> None:
                 for number in range(10):
                     nursery.start_soon(note, number)
 
-        SimulatedProcess(Agenda(), Random(seed), main).start()
+        SimulatedProcess(Scheduler(), Random(seed), main).start()
         return ran
 
     assert order(1) == order(1) != order(2)
@@ -62,7 +62,7 @@ def test_a_busy_loop_is_an_error_and_disposal_ends_it() -> None:
             with trio.CancelScope(shield=True):
                 await trio.sleep(100)
 
-    process = SimulatedProcess(Agenda(), Random(1), main)
+    process = SimulatedProcess(Scheduler(), Random(1), main)
     process.start()
     assert "without waiting" in str(process.error)
     process.dispose()

@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from tools.sim.world.client_network import Doors, SimulatedSocket
-from tools.sim.world.clock import Agenda
+from tools.sim.world.client_network import ClientNetwork, SimulatedSocket
+from tools.sim.world.clock import Scheduler
 
 SECOND_US = 1_000_000
 
@@ -48,8 +48,8 @@ class FakeClient:
 
 class Bench:
     def __init__(self) -> None:
-        self.scheduler = Agenda()
-        self.client_network = Doors(self.scheduler, Random(1))
+        self.scheduler = Scheduler()
+        self.client_network = ClientNetwork(self.scheduler, Random(1))
         self.server, self.listener = FakeServer(), FakeClient()
         self.client_network.join(self.server)
 
@@ -81,9 +81,9 @@ def test_replies_arrive_in_order_before_the_close(bench: Bench) -> None:
     bench.connect()
     bench.wait()
     for data in (b"a", b"b", b"c"):
-        bench.client_network.answer(bench.server.socket, data)
+        bench.client_network.send_to_client(bench.server.socket, data)
     bench.client_network.hang_up(bench.server.socket)
-    bench.client_network.answer(bench.server.socket, b"late")
+    bench.client_network.send_to_client(bench.server.socket, b"late")
     bench.wait()
     assert bench.listener.heard == [b"a", b"b", b"c", "closed"]
 
@@ -126,7 +126,7 @@ def test_blocked_data_is_delayed(bench: Bench) -> None:
     bench.wait()
     bench.client_network.block(1)
     socket.send(b"up")
-    bench.client_network.answer(bench.server.socket, b"down")
+    bench.client_network.send_to_client(bench.server.socket, b"down")
     bench.wait()
     assert (bench.listener.heard, bench.server.heard) == ([], ["accepted"])
     bench.client_network.unblock(1)
@@ -159,7 +159,7 @@ def test_a_cut_loses_data_in_flight_and_notifies_both_ends(bench: Bench) -> None
     socket = bench.connect()
     bench.wait()
     socket.send(b"lost")
-    bench.client_network.answer(bench.server.socket, b"lost")
+    bench.client_network.send_to_client(bench.server.socket, b"lost")
     assert bench.client_network.cut(1, 1.0) == 1
     bench.wait()
     assert (bench.listener.heard, bench.server.heard) == (["closed"], ["accepted", "broke"])
@@ -169,8 +169,8 @@ def test_a_cut_loses_data_in_flight_and_notifies_both_ends(bench: Bench) -> None
 def test_a_process_that_ends_closes_its_connections(bench: Bench) -> None:
     bench.connect()
     bench.wait()
-    bench.client_network.answer(bench.server.socket, b"last")
-    bench.client_network.end_life(1, bench.server.life, is_power=False)
+    bench.client_network.send_to_client(bench.server.socket, b"last")
+    bench.client_network.on_server_crash(1, bench.server.life, is_power=False)
     bench.wait()
     assert bench.listener.heard == [b"last", "closed"]
 
@@ -178,8 +178,8 @@ def test_a_process_that_ends_closes_its_connections(bench: Bench) -> None:
 def test_after_a_power_cut_the_restarted_server_resets_old_connections(bench: Bench) -> None:
     socket = bench.connect()
     bench.wait()
-    bench.client_network.answer(bench.server.socket, b"lost")
-    bench.client_network.end_life(1, bench.server.life, is_power=True)
+    bench.client_network.send_to_client(bench.server.socket, b"lost")
+    bench.client_network.on_server_crash(1, bench.server.life, is_power=True)
     bench.server.life += 1
     bench.wait()
     assert bench.listener.heard == []

@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from tools.sim.world.clock import EPOCH_MS, Agenda, Clock
+from tools.sim.world.clock import EPOCH_MS, Clock, Scheduler
 
 
 def never() -> bool:
@@ -8,7 +8,7 @@ def never() -> bool:
 
 
 def test_events_run_by_time_and_then_in_the_order_of_scheduling() -> None:
-    scheduler = Agenda()
+    scheduler = Scheduler()
     seen: list[str] = []
     scheduler.call_at(20, seen.append, "late")
     scheduler.call_at(10, seen.append, "first")
@@ -21,7 +21,7 @@ def test_events_run_by_time_and_then_in_the_order_of_scheduling() -> None:
 
 
 def test_an_event_scheduled_in_the_past_runs_now() -> None:
-    scheduler = Agenda()
+    scheduler = Scheduler()
     scheduler.run(50, never)
     times: list[int] = []
     scheduler.call_at(10, lambda: times.append(scheduler.now_us))
@@ -30,7 +30,7 @@ def test_an_event_scheduled_in_the_past_runs_now() -> None:
 
 
 def test_a_run_stops_before_its_end_time_or_as_soon_as_it_is_over() -> None:
-    scheduler = Agenda()
+    scheduler = Scheduler()
     seen: list[int] = []
     for at_us in (1, 2, 3):
         scheduler.call_at(at_us, seen.append, at_us)
@@ -41,7 +41,7 @@ def test_a_run_stops_before_its_end_time_or_as_soon_as_it_is_over() -> None:
 
 
 def test_both_clocks_drift_and_only_the_wall_clock_jumps() -> None:
-    scheduler = Agenda()
+    scheduler = Scheduler()
     exact, fast = Clock(scheduler, 0, 1000), Clock(scheduler, 20_000, 0)
     scheduler.run(10_000_000, never)
     assert exact.now_ms == 11_000

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from tools.sim.world.clock import Agenda
+from tools.sim.world.clock import Scheduler
 from tools.sim.world.disk import CheckpointImage, DiskCondition, Row, Sessions, SimulatedDisk
 from zkstore.consensus.effects import (
     Adopt,
@@ -51,7 +51,7 @@ class ImageBuilder:
 
 class Bench:
     def __init__(self) -> None:
-        self.scheduler = Agenda()
+        self.scheduler = Scheduler()
         self.owner = Owner()
         self.disk = SimulatedDisk(self.scheduler, Random(1), DiskCondition(1000, 0), ImageBuilder(), self.owner)
 

@@ -104,7 +104,7 @@ def test_a_queue_with_wrapped_numbers_is_recreated_before_a_downgrade(quiet: Cas
 
 @pytest.mark.parametrize("seed", [0, 1])
 def test_writes_continue_during_a_rolling_upgrade_and_downgrade(seed: int) -> None:
-    outcome = simulation.run(mixed_versions.in_peace(planning.make(seed, 3), Random(f"peace {seed}")))
+    outcome = simulation.run(mixed_versions.rolling_only(planning.make(seed, 3), Random(f"peace {seed}")))
     assert outcome.violations == ()
     assert outcome.checks["V4"] > 100
     assert (outcome.faults["rolled"], outcome.faults["orders done"], outcome.faults["too old"]) == (2, 1, 0)

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from tools.sim.world.clock import Agenda
+from tools.sim.world.clock import Scheduler
 from tools.sim.world.network import Network, Route, SimulatedLink
 
 TIMEOUT_US = 3_000_000
@@ -43,7 +43,7 @@ class Server:
 
 class Bench:
     def __init__(self) -> None:
-        self.scheduler = Agenda()
+        self.scheduler = Scheduler()
         self.net = Network(self.scheduler, Random(5), TIMEOUT_US)
         self.one, self.two = Server(self, 1), Server(self, 2)
         self.net.join(self.one, {}, {})

@@ -51,7 +51,7 @@ def test_every_rule_is_checked(worlds: list[ServingWorld]) -> None:
 
 
 def test_clients_are_served_by_all_kinds_of_servers(worlds: list[ServingWorld]) -> None:
-    servers = {channel.server_id for world in worlds for channel in world.history.channels if channel.received}
+    servers = {channel.server_id for world in worlds for channel in world.history.connections if channel.received}
     assert len(servers) > 3
     leaders = {leader for world in worlds for leader in world.observer.leaders.values()}
     assert len(leaders) > 1

@@ -25,7 +25,7 @@ from zkstore.web import factory
 OWNER = {"scheme": "owner"}
 
 
-class Browser:
+class ApiCaller:
     """A caller that keeps its cookie."""
 
     def __init__(self, opened: factory.WebUi, address: str = "127.0.0.1") -> None:
@@ -79,25 +79,25 @@ class Browser:
         return json.loads(content if isinstance(content, bytes) else b"".join(content))
 
 
-class Live:
+class LiveWebUi:
     """A running server, its web UI, and a client."""
 
     def __init__(
         self, opened: factory.WebUi, client: Client, port: int, view: ServerView, stop: Callable[[], None]
     ) -> None:
-        self.opened = opened
+        self.web_ui = opened
         self.view = view
         self.client = client
         self.port = port
         self.stop = stop
 
-    def browser(self, address: str = "127.0.0.1") -> Browser:
+    def browser(self, address: str = "127.0.0.1") -> ApiCaller:
         """Return a new caller, without a cookie."""
-        return Browser(self.opened, address)
+        return ApiCaller(self.web_ui, address)
 
 
 @asynccontextmanager
-async def live_page(directory: Path, **settings: Any) -> AsyncIterator[Live]:
+async def live_web_ui(directory: Path, **settings: Any) -> AsyncIterator[LiveWebUi]:
     """Run a server with its web UI."""
     config = Config(data_dir=directory, client_port=0, **settings)
     async with open_service(config, partial(word_handlers, config)) as service, trio.open_nursery() as nursery:
@@ -107,5 +107,5 @@ async def live_page(directory: Path, **settings: Any) -> AsyncIterator[Live]:
         await nursery.start(opened.sessions.run)
         port = service.address[1]
         async with connect(f"127.0.0.1:{port}") as client:
-            yield Live(opened, client, port, service.view, service.stop)
+            yield LiveWebUi(opened, client, port, service.view, service.stop)
         nursery.cancel_scope.cancel()
