@@ -3,7 +3,8 @@
 setuptools builds the pure wheel. If the extension compiles, it is added, and the wheel is tagged for this platform.
 `python -m zkstore.installation` rebuilds the extension in a checkout.
 
-This module may import only the standard library and `common.system`, because pip runs it before any dependency is installed.
+This module may import only the standard library and `common.system`, because pip runs it before any dependency
+is installed.
 """
 
 from __future__ import annotations

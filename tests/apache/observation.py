@@ -27,10 +27,10 @@ START_MS: Final = 1_700_000_000_000
 class Leader(Protocol):
     """The leader of the observed ensemble."""
 
-    def hear(self, data: bytes) -> None:
+    def receive(self, data: bytes) -> None:
         """Receive bytes from the observer."""
 
-    def say(self) -> bytes:
+    def take_output(self) -> bytes:
         """Return the next bytes for the observer, or b"" if there are none."""
 
 
@@ -120,8 +120,8 @@ class Observation:
         while self.interpreter is not None and self.leader is not None:
             outgoing, self.interpreter.to_leader = b"".join(self.interpreter.to_leader), []
             if outgoing:
-                self.leader.hear(outgoing)
-            incoming = self.leader.say()
+                self.leader.receive(outgoing)
+            incoming = self.leader.take_output()
             for at in range(0, len(incoming), pieces):
                 self.interpreter.feed(incoming[at : at + pieces])
                 self._bring()

@@ -13,7 +13,8 @@ import pytest
 import yaml
 
 from tests.admin.metrics.official import OFFICIAL, OWN
-from zkstore.admin.metrics import alerts
+from tools.release import manual_tables
+from zkstore import manual
 from zkstore.server.metrics.table import SECTIONS
 
 FILES = resources.files("zkstore.admin.metrics") / "files"

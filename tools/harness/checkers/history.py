@@ -258,7 +258,7 @@ class RunHistory:
     def connected(
         self, session_id: int, timeout_us: int, password: bytes, server_id: int, asked_us: int, now_us: int
     ) -> RecordedConnection:
-        """Record a successful handshake for a new or resumed session. The caller then sets `RecordedConnection.identities`.
+        """Record the handshake of a new or resumed session. The caller then sets `RecordedConnection.identities`.
 
         `now_us` is for subclasses that check only after the run whether the session was allowed to move.
         """

@@ -74,8 +74,8 @@ class AcknowledgedWrites:
     """What the clients know about the tree from their replies.
 
     Attributes:
-        possible_values: each znode's possible values, where None means missing. There is one value if the last write was
-            acknowledged. If the connection was lost first, the previous value is possible too.
+        possible_values: each znode's possible values, where None means missing. There is one value if the last write
+            was acknowledged. If the connection was lost first, the previous value is possible too.
         counts: for each value of the counter, the client whose increment to it was acknowledged.
         ephemerals: the owner of each ephemeral znode that must exist while its client lives.
         acknowledged_s: when writes were acknowledged.

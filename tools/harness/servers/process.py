@@ -52,7 +52,7 @@ class ServerProcess:
     ) -> None:
         """Prepare the process without starting it.
 
-        With a `fork_server`, it is forked from that fork server, and `fork_options` go to `ForkServer.start`. Otherwise it
+        With a `fork_server`, it is forked from there, and `fork_options` go to `ForkServer.start`. Otherwise it
         is executed in `cwd`, with `prefix` in front of its command line.
         """
         self.log_path = log_path

@@ -22,8 +22,8 @@ models (zookeeper-specifications), to our invariant, and to the `ModelObserver` 
     TRUNC removes nothing committed    -                       I14        `dropped`
     (reconfiguration, ATC 2012)        -                       I18        `check_durability`, `led`
 
-The simulator checks these and more on whole servers, with `invariants.InvariantChecker`. A point is the (zxid, CRC) of a
-segment's end, and the CRC covers everything before it. Every history here begins with (0, 0).
+The simulator checks these and more on whole servers, with `invariants.InvariantChecker`. A point is the (zxid, CRC) of
+a segment's end, and the CRC covers everything before it. Every history here begins with (0, 0).
 """
 
 from __future__ import annotations
