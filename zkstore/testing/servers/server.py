@@ -193,9 +193,9 @@ class Server:
         if self.is_running:
             self.run(partial(_shun, server_ids=self._shunned))
 
-    def run(self, function: Callable[[Service], T]) -> T:
-        """Call `function` with the running service, in the server's thread, and return its result."""
-        return self._running().run(function)
+    def run(self, question: Callable[[Service], T]) -> T:
+        """Call `question` with the running service, in the server's thread, and return its result."""
+        return self._running().run(question)
 
     def _running(self) -> _ServerThread:
         if self._runner is None:
