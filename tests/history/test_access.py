@@ -21,7 +21,7 @@ ENTRIES = some.builds(
     some.sampled_from((("world", "anyone"), ("ip", "10.0.0.1"), *USERS)),
 )
 ACLS = some.just(OPEN_ACL) | some.lists(ENTRIES, min_size=1, max_size=3).map(tuple)
-ASKERS = some.builds(
+ACCESSES = some.builds(
     lambda users, skips: HistoryAccess((HERE, *users), skips),
     some.lists(some.sampled_from(USERS), unique=True),
     some.booleans(),
@@ -41,7 +41,7 @@ def may_read(access: HistoryAccess, record: bytes) -> bool:
     return access.skips_acls or acls.allows(records.acl_of(record), acls.READ, access.identities)
 
 
-@given(ASKERS, ZXIDS, ZNODES | some.none(), ZNODES | some.none())
+@given(ACCESSES, ZXIDS, ZNODES | some.none(), ZNODES | some.none())
 def test_a_visible_version_is_readable_in_the_past_and_now_and_is_the_same_znode(
     requester: HistoryAccess, zxid: int, then: bytes | None, today: bytes | None
 ) -> None:
@@ -54,7 +54,7 @@ def test_a_visible_version_is_readable_in_the_past_and_now_and_is_the_same_znode
         )
 
 
-@given(ASKERS, ZXIDS, ZNODES, ZNODES | some.none())
+@given(ACCESSES, ZXIDS, ZNODES, ZNODES | some.none())
 def test_whether_a_hidden_znode_ever_existed_is_not_revealed(
     requester: HistoryAccess, zxid: int, then: bytes, today: bytes | None
 ) -> None:
@@ -64,7 +64,7 @@ def test_whether_a_hidden_znode_ever_existed_is_not_revealed(
         assert not requester.may_list_child(zxid, today)
 
 
-@given(ASKERS, ZXIDS, ZNODES | some.none(), ZNODES)
+@given(ACCESSES, ZXIDS, ZNODES | some.none(), ZNODES)
 def test_a_caller_that_may_not_read_a_znode_today_is_always_refused_in_the_same_way(
     requester: HistoryAccess, zxid: int, then: bytes | None, today: bytes
 ) -> None:
@@ -80,7 +80,7 @@ def test_the_super_user_sees_everything_that_existed(zxid: int, then: bytes | No
     assert SUPER_USER.may_see_event(zxid, b"/a", b"/", lambda _: today, lambda _: ())
 
 
-@given(ASKERS, ZXIDS, ZNODES, ZNODES | some.none())
+@given(ACCESSES, ZXIDS, ZNODES, ZNODES | some.none())
 def test_a_znode_that_may_be_copied_is_visible_and_so_is_its_acl(
     requester: HistoryAccess, zxid: int, then: bytes, today: bytes | None
 ) -> None:
@@ -91,7 +91,7 @@ def test_a_znode_that_may_be_copied_is_visible_and_so_is_its_acl(
         assert may_administer or acls.redact(acl) == acl
 
 
-@given(ASKERS, ZXIDS, ZNODES, ACLS, ACLS)
+@given(ACCESSES, ZXIDS, ZNODES, ACLS, ACLS)
 def test_restricting_a_znode_or_an_ancestor_hides_its_events(
     requester: HistoryAccess, zxid: int, today: bytes, before: tuple[Acl, ...], now: tuple[Acl, ...]
 ) -> None:

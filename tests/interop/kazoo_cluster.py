@@ -101,8 +101,8 @@ class _Apache:
     """Debian's Apache ZooKeeper, with the same methods as `ServerProcess`."""
 
     def __init__(self, home: Path, config: Path, jaas: Path, port: int) -> None:
-        contestant = under_test.apache()
-        assert contestant is not None, "Apache ZooKeeper is not here; install Debian's package zookeeper"
+        program = under_test.apache()
+        assert program is not None, "Apache ZooKeeper is not here; install Debian's package zookeeper"
         self.port = port
         self._home = home
         self._config = config
@@ -113,9 +113,9 @@ class _Apache:
             **os.environ,
             "JAVA_TOOL_OPTIONS": " ".join((*under_test.FAST_START_JAVA_OPTIONS, *options)),
         }
-        self._command = [f"{part}:{_MORE_CLASSES}" if part.endswith(".jar") else part for part in contestant.command]
+        self._command = [f"{part}:{_MORE_CLASSES}" if part.endswith(".jar") else part for part in program.command]
         self._settings = {
-            **contestant.settings,
+            **program.settings,
             "dataDir": str(home / "data"),
             "clientPort": str(self.port),
             "clientPortAddress": "127.0.0.1",

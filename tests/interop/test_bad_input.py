@@ -227,7 +227,9 @@ def test_a_complete_request_of_a_vanished_client_is_executed(
     wait_until(lambda: bystander.get(path) == b"")
 
 
-@pytest.mark.parametrize("sent", [b"", b"ru", connect_request()[:20]], ids=["silent", "half-a-word", "half-a-greeting"])
+@pytest.mark.parametrize(
+    "sent", [b"", b"ru", connect_request()[:20]], ids=["silent", "half-a-word", "half-a-handshake"]
+)
 def test_a_client_without_a_timely_handshake_is_disconnected(start_server: StartServer, sent: bytes) -> None:
     server = start_server("--handshake-timeout-ms", "300")
     with RawClient(server.port) as client, RawClient(server.port) as other:

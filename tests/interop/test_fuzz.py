@@ -144,7 +144,7 @@ ANY_BYTES = st.one_of(
     st.tuples(INTS, st.binary(max_size=60)).map(lambda parts: struct.pack(">i", parts[0]) + parts[1]),
     st.lists(requests_of_a_kind().map(lambda parts: request(1, *parts)), max_size=4).map(b"".join),
 )
-GREETINGS = st.one_of(
+HANDSHAKES = st.one_of(
     st.just(b""),
     st.builds(connect_request, timeout_ms=INTS, session_id=LONGS, password=st.binary(max_size=20), last_zxid=LONGS),
 )
@@ -159,7 +159,7 @@ def test_every_request_is_answered(lasting_server: ServerProcess, requests: list
 
 
 @quick
-@given(before=GREETINGS, after=ANY_BYTES)
+@given(before=HANDSHAKES, after=ANY_BYTES)
 def test_any_bytes_leave_the_others_alone(lasting_server: ServerProcess, before: bytes, after: bytes) -> None:
     check_any_bytes(lasting_server, before, after)
 
@@ -175,6 +175,6 @@ def test_every_request_is_answered_for_long(
 
 @pytest.mark.long
 @long
-@given(before=GREETINGS, after=ANY_BYTES)
+@given(before=HANDSHAKES, after=ANY_BYTES)
 def test_any_bytes_leave_the_others_alone_for_long(lasting_server: ServerProcess, before: bytes, after: bytes) -> None:
     check_any_bytes(lasting_server, before, after)

@@ -131,7 +131,7 @@ def test_a_slot_that_is_empty_or_holds_something_else_never_crashes(has_learner:
 
 
 def test_a_class_without_the_slots_or_an_unknown_name_binds_nothing(extension: Extension) -> None:
-    for names in ({"Conversation": Proposal}, {"Conversation": 1}, {"Proposal": Proposal, "Nothing": 1}):
+    for names in ({"ClientConnection": Proposal}, {"ClientConnection": 1}, {"Proposal": Proposal, "Nothing": 1}):
         with pytest.raises(TypeError):
             extension.bind(**names, ROOT=None)
     scenario = busy_scenario()

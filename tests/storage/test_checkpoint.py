@@ -84,12 +84,12 @@ def test_only_what_changed_is_written(tmp_path: Path) -> None:
 @pytest.mark.parametrize("length", [510, 511, 512, 513, 3_000])
 def test_paths_longer_than_a_key_come_change_and_go(tmp_path: Path, length: int) -> None:
     path = b"/" + b"p" * (length - 1)
-    twin = path[:-1] + b"q"
+    sibling = path[:-1] + b"q"
     tree = Tree.new()
     checkpoint = Checkpoint(tmp_path)
-    write(checkpoint, tree, changed(tree, {path: record(b"1"), twin: record(b"2")}, 1))
+    write(checkpoint, tree, changed(tree, {path: record(b"1"), sibling: record(b"2")}, 1))
     assert loaded(checkpoint).records == tree.records
-    write(checkpoint, tree, changed(tree, {path: record(b"3"), twin: None}, 2))
+    write(checkpoint, tree, changed(tree, {path: record(b"3"), sibling: None}, 2))
     assert loaded(checkpoint).records == tree.records
 
 

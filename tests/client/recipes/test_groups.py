@@ -124,14 +124,14 @@ async def test_lost_replies_duplicate_nothing(harness: Harness) -> None:
 
     for loss in ("lose_reply", "lose_request"):
         async with AsyncExitStack() as stack:
-            twins = [client.register("/w/n-", sequential=True) for _ in range(2)]
+            registrations = [client.register("/w/n-", sequential=True) for _ in range(2)]
             setattr(proxy, loss, Opcode.MULTI)
             async with anyio.create_task_group() as tasks:
-                for each in twins:
+                for each in registrations:
                     tasks.start_soon(enter, stack, each)
             setattr(proxy, loss, Opcode.MULTI)
             named = await stack.enter_async_context(client.register("/w/me", timeout_ms=0))
-            assert sorted(each.path[3:] for each in (*twins, named)) == await harness.contenders("/w")
+            assert sorted(each.path[3:] for each in (*registrations, named)) == await harness.contenders("/w")
             setattr(proxy, loss, Opcode.DELETE)
         await harness.until_contenders(0, "/w")
 

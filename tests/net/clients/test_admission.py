@@ -54,8 +54,8 @@ def test_the_longest_silent_connection_is_evicted_and_keeps_its_session(
     callers = [world.join() for _ in range(3)]  # 20 s each
     for caller, silence_ms in zip(callers, (14_000, 19_000, 13_000), strict=True):
         silences[caller.socket.getsockname()[1]] = silence_ms
-    newcomer = world.join()
-    assert [is_served(caller) for caller in (*callers, newcomer)] == [True, False, True, True]
+    late = world.join()
+    assert [is_served(caller) for caller in (*callers, late)] == [True, False, True, True]
     assert callers[1].session_id in world.replica.tree.sessions
     assert "closed: its client is gone, and a new client from the same address needs the slot" in caplog.text
 
@@ -95,10 +95,10 @@ def test_vanished_clients_are_detected_when_a_new_one_waits(world: World) -> Non
         return len(world.port.clients) <= 1
 
     wait_until(are_found)
-    newcomers = [world.call(), world.call()]
-    for newcomer in newcomers:
-        newcomer.say(connect_request())
-        assert len(newcomer.frames()) == 1
+    pending = [world.call(), world.call()]
+    for late in pending:
+        late.say(connect_request())
+        assert len(late.frames()) == 1
     assert is_served(callers[2])
 
 

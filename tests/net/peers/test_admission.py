@@ -31,21 +31,21 @@ def test_the_reply_of_the_dialled_server_is_accepted() -> None:
     ],
 )
 def test_any_other_reply_is_reported(answer: HelloReply, complaint: str) -> None:
-    greeting = _admission(2, 3)
-    greeting.ensemble_id = b"e" * 16
+    admission = _admission(2, 3)
+    admission.ensemble_id = b"e" * 16
     with pytest.raises(ProtocolError, match=complaint):
-        greeting.check(answer, 2)
+        admission.check(answer, 2)
 
 
 def test_a_server_that_belongs_to_an_ensemble_is_recorded_even_if_it_refuses() -> None:
-    greeting = _admission(2, 3)
-    greeting.check(_reply(3, ensemble_id=b"e" * 16), 3)
+    admission = _admission(2, 3)
+    admission.check(_reply(3, ensemble_id=b"e" * 16), 3)
     with pytest.raises(ProtocolError):
-        greeting.check(_reply(2, "server 1 is not a member", b"e" * 16), 2)
-    assert greeting.elders == {2, 3}
-    greeting.check(_reply(3), 3)
-    greeting.refusal_of(Hello(VERSION, GOSSIP, 9, 1, b"e" * 16, ()))
-    assert greeting.elders == {2}, "3 has begun anew, and 9 is not of these members"
+        admission.check(_reply(2, "server 1 is not a member", b"e" * 16), 2)
+    assert admission.elders == {2, 3}
+    admission.check(_reply(3), 3)
+    admission.refusal_of(Hello(VERSION, GOSSIP, 9, 1, b"e" * 16, ()))
+    assert admission.elders == {2}, "3 has begun anew, and 9 is not of these members"
 
 
 def test_a_dialled_member_may_have_been_removed_when_it_replies() -> None:

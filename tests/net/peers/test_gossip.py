@@ -116,12 +116,12 @@ async def test_a_member_is_dialled_where_the_configuration_says(mock_clock: Mock
         assert ("dialled", -1, 1) in second.links
 
 
-async def test_the_number_of_remembered_guests_is_limited() -> None:
+async def test_the_number_of_remembered_non_members_is_limited() -> None:
     server = Server(1)
     gossip = server.port._gossip
     for server_id in range(2, 102):
-        gossip.add_guest(server_id, [("127.0.0.1", 2888)], "127.0.0.1")
-    assert len(gossip._guests) == 64 and gossip.dialler(101) is not None and gossip.dialler(2) is None
+        gossip.add_non_member(server_id, [("127.0.0.1", 2888)], "127.0.0.1")
+    assert len(gossip._non_members) == 64 and gossip.dialler(101) is not None and gossip.dialler(2) is None
     gossip.set_members({101: [("127.0.0.2", 2888)]})
     dialler = gossip.dialler(101)
     assert dialler is not None and dialler.addresses == (("127.0.0.2", 2888),)
@@ -136,8 +136,8 @@ async def test_a_member_whose_line_has_no_address_is_dialled_once_it_has_connect
     gossip = server.port._gossip
     gossip.set_members({2: [], 3: [("zk3.example", 2888)]})
     assert gossip.is_member(2) and gossip.dialler(2) is None
-    gossip.add_guest(2, [(says, 2888)], "192.0.2.7")
-    gossip.add_guest(3, [(says, 2888)], "192.0.2.7")
+    gossip.add_non_member(2, [(says, 2888)], "192.0.2.7")
+    gossip.add_non_member(3, [(says, 2888)], "192.0.2.7")
     assert [each and each.addresses for each in map(gossip.dialler, (2, 3))] == [
         ((leads_to, 2888),),
         (("zk3.example", 2888),),

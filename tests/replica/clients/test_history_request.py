@@ -18,9 +18,9 @@ ASKED = HistoryRequest(Kind.FACTS).encode()
 @pytest.fixture
 def begun(world: World) -> list[PendingHistoryRead]:
     """Enable history on the server, and return the list of reads that it has started."""
-    recalls: list[PendingHistoryRead] = []
-    world.replica.read_history = recalls.append
-    return recalls
+    history_reads: list[PendingHistoryRead] = []
+    world.replica.read_history = history_reads.append
+    return history_reads
 
 
 def ask(client: Client) -> int:

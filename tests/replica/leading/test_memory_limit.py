@@ -8,7 +8,7 @@ from tests.replica.ensemble import Ensemble, Host
 from zkstore.replica.leading.memory_limit import MemoryLimit
 
 OK, SYSTEM_ERROR = 0, -1
-PULSE_MS = 1_500  # a ping each half tick, and a tick of the leader's
+HEARTBEAT_MS = 1_500  # a ping each half tick, and a tick of the leader's
 
 
 @pytest.fixture
@@ -24,7 +24,7 @@ def create_at(host: Host, path: bytes) -> int:
 def be_tight(ensemble: Ensemble, *hosts: Host, is_tight: bool = True) -> None:
     for host in hosts:
         host.replica.is_memory_tight = is_tight
-    ensemble.pass_time(PULSE_MS)
+    ensemble.pass_time(HEARTBEAT_MS)
 
 
 @pytest.mark.parametrize("index", [0, 1])
@@ -64,7 +64,7 @@ def test_a_follower_that_is_gone_keeps_nobody_from_writing(ensemble: Ensemble) -
     tight = next(host for host in ensemble.followers() if host.server_id != 4)
     be_tight(ensemble, tight)
     ensemble.crash(tight.server_id)
-    ensemble.pass_time(PULSE_MS)
+    ensemble.pass_time(HEARTBEAT_MS)
     assert create_at(ensemble.leader(), b"/a") == OK
 
 
@@ -74,7 +74,7 @@ def test_the_next_leader_hears_of_it_as_well(ensemble: Ensemble) -> None:
     be_tight(ensemble, tight)
     former.call("hand_over")
     ensemble.run(5_000)
-    ensemble.pass_time(PULSE_MS)
+    ensemble.pass_time(HEARTBEAT_MS)
     assert ensemble.leader() is not former
     assert create_at(former, b"/a") == SYSTEM_ERROR
 

@@ -53,7 +53,7 @@ def test_the_warning_says_in_one_line_who_is_admitted(
 
 
 @pytest.mark.parametrize(
-    ("tls", "admits_guests", "secret", "is_said"),
+    ("tls", "admits_non_members", "secret", "is_said"),
     [
         (STRICT, False, None, False),
         (STRICT, True, None, True),
@@ -64,13 +64,13 @@ def test_the_warning_says_in_one_line_who_is_admitted(
 def test_the_warning_says_when_certificates_are_not_enough(
     caplog: pytest.LogCaptureFixture,
     tls: TlsSettings,
-    admits_guests: bool,
+    admits_non_members: bool,
     secret: EnsembleSecret | None,
     is_said: bool,
 ) -> None:
     listeners = listen("0.0.0.0", 0, None, Encryption.TLS)
     config = EnsembleConfig(1, LINES, encryption=Encryption.TLS, tls=tls, secret=secret)
-    peer_access.warn_if_open(config, listeners, admits_guests=admits_guests)
+    peer_access.warn_if_open(config, listeners, admits_non_members=admits_non_members)
     listeners[0].socket.close()
     found = ["or have an authority that issues" in record.getMessage() for record in caplog.records]
     assert found == [True] * is_said
@@ -92,4 +92,4 @@ def test_servers_that_no_line_names_may_come_unless_names_are_all_that_protects(
 ) -> None:
     encryption = Encryption.NONE if tls is None else Encryption.TLS
     config = EnsembleConfig(1, LINES, encryption=encryption, tls=tls, secret=secret)
-    assert peer_access.admits_guests(config, reconfig_enabled=reconfig_enabled) is may_come
+    assert peer_access.admits_non_members(config, reconfig_enabled=reconfig_enabled) is may_come

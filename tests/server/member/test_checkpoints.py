@@ -344,11 +344,11 @@ async def test_a_snapshot_that_is_needed_now_is_made_now(store: Store, history: 
 async def test_a_snapshot_is_throttled_only_while_nobody_waits_for_it(
     store: Store, history: History, fill: Fill, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    checkpoints, haste = Checkpoints(history.tree, store, checkpoint_txns=1, snapshot_every_s=0), []
+    checkpoints, is_urgent = Checkpoints(history.tree, store, checkpoint_txns=1, snapshot_every_s=0), []
     take = store.take_snapshot
 
     def taken() -> object:
-        haste.append(store.snapshots.urgency.is_set())
+        is_urgent.append(store.snapshots.urgency.is_set())
         return take()
 
     monkeypatch.setattr(store, "take_snapshot", taken)
@@ -358,7 +358,7 @@ async def test_a_snapshot_is_throttled_only_while_nobody_waits_for_it(
     checkpoints.begin_shutdown()
     fill(3)
     assert await checkpoints.write(with_snapshot=True)
-    assert haste == [False, True, False, True]
+    assert is_urgent == [False, True, False, True]
     assert store.snapshots.urgency.is_set()  # permanently, because the server is stopping
 
 

@@ -39,13 +39,13 @@ class ApacheServer:
 
     def launch(self) -> None:
         """Start the server without waiting, because a member of an ensemble cannot serve without its peers."""
-        contestant = reference()
-        assert contestant is not None, "Apache ZooKeeper is not installed"
+        program = reference()
+        assert program is not None, "Apache ZooKeeper is not installed"
         self.data_dir.mkdir(parents=True, exist_ok=True)
         config = self.home / "zoo.cfg"
-        settings = {**SETTINGS, **contestant.settings, **self._settings}
+        settings = {**SETTINGS, **program.settings, **self._settings}
         config.write_text(under_test.zoo_cfg(self.data_dir, self.port, 100_000, settings))
-        command, log_path = [*contestant.command, str(config)], self.home / "server.log"
+        command, log_path = [*program.command, str(config)], self.home / "server.log"
         self._process = ServerProcess(command, log_path, program=None, environ=os.environ, prefix=(), cwd=self.home)
         self._process.start()
 

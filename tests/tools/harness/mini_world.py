@@ -42,14 +42,14 @@ class Listener:
     def life(self) -> int:
         return self._world.life
 
-    def client_accepted(self, life: int, door: int) -> None:
-        self._world.do(lambda: self._world.guests.on_accepted(door))
+    def client_accepted(self, life: int, sock: int) -> None:
+        self._world.do(lambda: self._world.client_port.on_accepted(sock))
 
-    def client_came(self, life: int, door: int, data: bytes) -> None:
-        self._world.do(lambda: self._world.guests.on_data(door, data))
+    def client_came(self, life: int, sock: int, data: bytes) -> None:
+        self._world.do(lambda: self._world.client_port.on_data(sock, data))
 
-    def client_broke(self, life: int, door: int) -> None:
-        self._world.do(lambda: self._world.guests.on_closed(door))
+    def client_broke(self, life: int, sock: int) -> None:
+        self._world.do(lambda: self._world.client_port.on_closed(sock))
 
 
 class MiniWorld:
@@ -91,7 +91,7 @@ class MiniWorld:
             make_password=lambda: next(self._passwords).to_bytes(16, "big"),
         )
         self.leading = self.replica.lead()
-        self.guests = SimulatedClientPort(self.doors, self.replica)
+        self.client_port = SimulatedClientPort(self.doors, self.replica)
         self.remembering = HistoryReadQueue(self.replica, self.recollection)
 
     # --- the server -------------------------------------------------------------------------------
@@ -105,7 +105,7 @@ class MiniWorld:
 
     def settle(self) -> None:
         """Carry out the replica's pending sends and disk writes."""
-        self.guests.flush()
+        self.client_port.flush()
         if self._writing:
             return
         segment = self.leading.next_segment()

@@ -98,9 +98,9 @@ def test_the_same_seed_gives_the_same_run() -> None:
         assert (one.events, one.simulated_us, one.checks) == (other.events, other.simulated_us, other.checks)
 
 
-@pytest.mark.skipif(native.extension is None, reason="the compiled passes are not built, or are switched off")
+@pytest.mark.skipif(native.extension is None, reason="the C extension is not built, or is switched off")
 def test_the_c_extension_is_used_and_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    with_passes = [first_run(seed) for seed in (*REPEATED, FULL)]
+    compiled = [first_run(seed) for seed in (*REPEATED, FULL)]
     in_python = []
     propose_set = LeaderRole.propose_set
 
@@ -110,13 +110,13 @@ def test_the_c_extension_is_used_and_changes_nothing(monkeypatch: pytest.MonkeyP
 
     monkeypatch.setattr(LeaderRole, "propose_set", counting)
     run_serving(REPEATED[0])
-    left_by_the_passes = len(in_python)
+    left_by_the_extension = len(in_python)
     monkeypatch.setenv("ZKSTORE_COMPILED", "false")
-    for one in with_passes:
+    for one in compiled:
         other = run_serving(one.case.seed)
         assert (one.digest, one.events, one.checks) == (other.digest, other.events, other.checks)
-        if one is with_passes[0]:
-            assert sum(in_python) > left_by_the_passes
+        if one is compiled[0]:
+            assert sum(in_python) > left_by_the_extension
 
 
 def test_a_trace_changes_nothing() -> None:

@@ -141,11 +141,11 @@ def servers(programs: Sequence[ServerUnderTest], home: Path) -> Iterator[dict[st
     """Start the servers below `home`, and yield their addresses by name."""
     with ExitStack() as stack:
         started = {}
-        for contestant in programs:
-            place = home / contestant.name
+        for program in programs:
+            place = home / program.name
             place.mkdir(parents=True)
-            told = replace(contestant, settings={**SETTINGS, **contestant.settings})
-            started[contestant.name] = stack.enter_context(RunningServer(told, place))
+            told = replace(program, settings={**SETTINGS, **program.settings})
+            started[program.name] = stack.enter_context(RunningServer(told, place))
         for server in started.values():
             server.wait_until_serving()
         yield {name: server.address for name, server in started.items()}

@@ -115,12 +115,12 @@ def members_replaced(case: Case, random: Random) -> list[Fault]:
     """Keep some voters down for a long time, and replace the others one by one meanwhile."""
     away = random.sample(case.voters, random.randrange(1, len(case.voters) // 2 + 1))
     planned: list[Fault] = [fx.Crash(random.randrange(800, 3_000), server, case.calm_ms, 0, False) for server in away]
-    newcomers = [*case.observers, *case.spares]
+    joiners = [*case.observers, *case.spares]
     leaving = [server for server in case.voters if server not in away]
     for at_ms in range(1_500, case.calm_ms - 500, random.choice((300, 700, 1_500))):
         comes = random.random() < 0.5
-        if comes and newcomers:
-            planned.append(fx.Reconfigure(at_ms, newcomers.pop(), "voter"))
+        if comes and joiners:
+            planned.append(fx.Reconfigure(at_ms, joiners.pop(), "voter"))
         elif leaving:
             planned.append(fx.Reconfigure(at_ms, random.choice(leaving), "leave"))
     return planned

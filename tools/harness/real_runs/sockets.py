@@ -23,9 +23,9 @@ _UNSENT_BYTES_MAX: Final = 16 << 20
 class SocketTransport:
     """A non-blocking connection to a server. It implements `clients.client.Transport`."""
 
-    def __init__(self, sockets: Sockets, address: tuple[str, int], ear: ConnectionHandler) -> None:
+    def __init__(self, sockets: Sockets, address: tuple[str, int], handler: ConnectionHandler) -> None:
         self._sockets = sockets
-        self.handler = ear
+        self.handler = handler
         self._unsent = bytearray()
         self._interest = selectors.EVENT_WRITE
         self.is_open = True
@@ -125,8 +125,8 @@ class Sockets:
         """The time since the loop was created."""
         return (time.monotonic_ns() - self._began_ns) // 1000
 
-    def connect(self, server_id: int, ear: ConnectionHandler) -> SocketTransport:
-        return SocketTransport(self, self._addresses[server_id], ear)
+    def connect(self, server_id: int, handler: ConnectionHandler) -> SocketTransport:
+        return SocketTransport(self, self._addresses[server_id], handler)
 
     def call_at(self, time_us: int, action: Callable[[], None]) -> None:
         self._number += 1

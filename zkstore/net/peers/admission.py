@@ -98,7 +98,7 @@ class PeerAdmission:
         `check_certificate` is called only if the claimed server id could be admitted.
         """
         sender = hello.sender
-        mismatch = check_certificate(hello) if self._is_member(sender) or self._admits_guest(sender) else ""
+        mismatch = check_certificate(hello) if self._is_member(sender) or self._admits_non_member(sender) else ""
         if mismatch:
             return mismatch
         self._update_elders(hello.sender, hello.ensemble_id)
@@ -118,7 +118,7 @@ class PeerAdmission:
         if refusal:
             raise ProtocolError(refusal)
 
-    def _admits_guest(self, server_id: int) -> bool:
+    def _admits_non_member(self, server_id: int) -> bool:
         return server_id != self.server_id and self.admits(server_id)
 
     def _update_elders(self, server_id: int, ensemble_id: bytes) -> None:
@@ -133,7 +133,7 @@ class PeerAdmission:
         server_id, ensemble_id = message.sender, message.ensemble_id
         if server_id == self.server_id:
             return f"it says that it is server {server_id}, and so is this one; give each server a myid of its own"
-        if not self._is_member(server_id) and not self._admits_guest(server_id):
+        if not self._is_member(server_id) and not self._admits_non_member(server_id):
             return f"server {server_id} is not a member of this ensemble"
         own_id = self.ensemble_id
         if ensemble_id and own_id and ensemble_id != own_id:

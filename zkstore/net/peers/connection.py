@@ -91,7 +91,7 @@ class Outbox:
 class ConnectionStage(Enum):
     """The lifecycle of a peer connection."""
 
-    HANDSHAKE = "greeting"  # the other side's first frame or proof has not arrived yet
+    HANDSHAKE = "handshake"  # the other side's first frame or proof has not arrived yet
     OPEN = "open"
     ENDING = "ending"  # the last messages are being sent; further input is discarded
 

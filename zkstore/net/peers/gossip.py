@@ -18,7 +18,7 @@ from zkstore.net.peers.dialler import Address, Backoff, Connect, Dialled, Dialle
 from zkstore.protocol import message_codec
 from zkstore.protocol.messages import Vote
 
-_GUESTS_MAX = 64
+_NON_MEMBERS_MAX = 64
 _DIAL_TIMEOUT_S = 2.0  # long enough for the kernel to retransmit a lost SYN, which it does after one second
 
 
@@ -62,7 +62,7 @@ class Gossiper:
         self._in: dict[int, PeerConnection] = {}
         self._votes: dict[int, Vote] = {}
         # Admitted servers that have no server.N line here. A newer configuration may make one of them the leader.
-        self._guests: dict[int, Dialler] = {}
+        self._non_members: dict[int, Dialler] = {}
 
     # --- members ----------------------------------------------------------------------------------
 
@@ -74,7 +74,7 @@ class Gossiper:
                 del self._members[server_id]
         for server_id, addresses in members.items():
             if addresses:
-                self._guests.pop(server_id, None)
+                self._non_members.pop(server_id, None)
             if server_id not in self._members and server_id != self._server_id:
                 member = _Member(Dialler(addresses, _DIAL_TIMEOUT_S, self._connect))
                 self._members[server_id] = member
@@ -94,14 +94,14 @@ class Gossiper:
 
     def dialler(self, server_id: int) -> Dialler | None:
         """Return a server's dialler, or None if neither the configuration nor the server has given an address."""
-        return self.member_dialler(server_id) or self._guests.get(server_id)
+        return self.member_dialler(server_id) or self._non_members.get(server_id)
 
     def member_dialler(self, server_id: int) -> Dialler | None:
         """Return a member's dialler, or None if the configuration has no address for it."""
         member = self._members.get(server_id)
         return member.dialler if member is not None and member.dialler.addresses else None
 
-    def add_guest(self, server_id: int, addresses: Sequence[Address], remote_host: str) -> None:
+    def add_non_member(self, server_id: int, addresses: Sequence[Address], remote_host: str) -> None:
         """Remember how to dial an admitted server that has no configured address.
 
         It is dialled at the addresses that it announced. If one is not a real address, `remote_host` replaces it.
@@ -109,10 +109,10 @@ class Gossiper:
         if self.member_dialler(server_id) is not None or not addresses:
             return
         reachable = [(host if is_routable(host) else remote_host, port) for host, port in addresses]
-        self._guests.pop(server_id, None)
-        self._guests[server_id] = Dialler(reachable, _DIAL_TIMEOUT_S, self._connect)
-        while len(self._guests) > _GUESTS_MAX:
-            del self._guests[next(iter(self._guests))]
+        self._non_members.pop(server_id, None)
+        self._non_members[server_id] = Dialler(reachable, _DIAL_TIMEOUT_S, self._connect)
+        while len(self._non_members) > _NON_MEMBERS_MAX:
+            del self._non_members[next(iter(self._non_members))]
 
     def is_member(self, server_id: int) -> bool:
         """Return whether the server is one of the other members."""

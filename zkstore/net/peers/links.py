@@ -392,7 +392,7 @@ class PeerLinks:
         if hello is None:
             return
         connection.server_id, connection.purpose = hello.sender, hello.purpose
-        self._gossip.add_guest(hello.sender, hello.addresses, connection.host)
+        self._gossip.add_non_member(hello.sender, hello.addresses, connection.host)
         if hello.purpose == LINK:
             for link, other in list(self._links.items()):
                 if other is not None and link > 0 and other.server_id == hello.sender:

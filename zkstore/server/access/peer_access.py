@@ -15,7 +15,7 @@ logger = logging.getLogger(__name__)
 _FULL_ACCESS = "can join as a server, and read and write everything"
 
 
-def admits_guests(config: EnsembleConfig, *, reconfig_enabled: bool) -> bool:
+def admits_non_members(config: EnsembleConfig, *, reconfig_enabled: bool) -> bool:
     """Return whether servers outside this one's server lines may connect, to sync before they become members.
 
     If host names in certificates are all that identifies a member, they may connect only when reconfig is enabled. In
@@ -26,8 +26,8 @@ def admits_guests(config: EnsembleConfig, *, reconfig_enabled: bool) -> bool:
     return reconfig_enabled or has_proof or not relies_on_names
 
 
-def warn_if_open(config: EnsembleConfig, listeners: Sequence[Listener], *, admits_guests: bool = False) -> None:
-    """Log a warning if unknown peers could join. `admits_guests` says whether non-members may connect."""
+def warn_if_open(config: EnsembleConfig, listeners: Sequence[Listener], *, admits_non_members: bool = False) -> None:
+    """Log a warning if unknown peers could join. `admits_non_members` says whether non-members may connect."""
     places = [listener.address for listener in listeners]
     where = " and ".join(host_and_port(*place) for place in places)
     is_reachable_remotely = not all(ip_address(host.partition("%")[0]).is_loopback for host, _ in places)
@@ -36,7 +36,7 @@ def warn_if_open(config: EnsembleConfig, listeners: Sequence[Listener], *, admit
     if config.encryption is Encryption.TLS:
         who = "anybody who has a certificate from the servers' authority and"
         advice = "or have an authority that issues certificates for these servers only"
-        is_open = admits_guests or config.tls is None or not config.tls.checks_callers
+        is_open = admits_non_members or config.tls is None or not config.tls.checks_callers
     if config.secret is not None:
         if config.secret.is_optional:
             logger.warning(

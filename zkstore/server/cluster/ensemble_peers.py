@@ -69,9 +69,9 @@ class EnsemblePeers:
         )
         self.links = PeerLinks(link_settings, listeners, self, certificates=certificates)
         self.sources: Mapping[int, Callable[[], None]] = {self.links.descriptor: self._turn}
-        admits_guests = peer_access.admits_guests(config, reconfig_enabled=settings.reconfig_enabled)
-        peer_access.warn_if_open(config, listeners, admits_guests=admits_guests)
-        self.links.admission.admits = lambda server_id: admits_guests or server_id in config.membership.by_id
+        admits_non_members = peer_access.admits_non_members(config, reconfig_enabled=settings.reconfig_enabled)
+        peer_access.warn_if_open(config, listeners, admits_non_members=admits_non_members)
+        self.links.admission.admits = lambda server_id: admits_non_members or server_id in config.membership.by_id
         self._config = config
         self._member = member
         self._peer = member.peer

@@ -81,7 +81,7 @@ class HistoryReader:
     def __init__(self, store: HistoryStore, live_tree: Callable[[], Tree]) -> None:
         self._store = store
         self._tree = live_tree
-        self._clearances = CopyCheck(store.segments, store.check_intact, self._live_record)
+        self._copy_check = CopyCheck(store.segments, store.check_intact, self._live_record)
         self._kinds: dict[int, Callable[[HistoryQuery], Any]] = {
             Kind.FACTS: self._facts,
             Kind.RESOLVE: self._resolve,
@@ -178,7 +178,7 @@ class HistoryReader:
 
     def _slice(self, query: HistoryQuery) -> dict[str, Any]:
         view, access = self._view(query), query.access
-        if not self._clearances.may_copy_all(access, view, query.end_zxid):
+        if not self._copy_check.may_copy_all(access, view, query.end_zxid):
             raise NoAuthError(ROOT)
         rows: list[tuple[bytes, bytes]] = []
         size, is_last = 0, True

@@ -167,9 +167,9 @@ class Checkpoints:
     def begin_shutdown(self) -> None:
         """Finish running work at full speed and within a short deadline, because the server is stopping."""
         self._is_stopping = True
-        haste = self._store.snapshots.urgency
-        haste.until_s = time.perf_counter() + _SHUTDOWN_DEADLINE_S
-        haste.set()
+        urgency = self._store.snapshots.urgency
+        urgency.until_s = time.perf_counter() + _SHUTDOWN_DEADLINE_S
+        urgency.set()
 
     async def write_final(self) -> None:
         """Write a last checkpoint if that is quick, to save the next start the replay."""

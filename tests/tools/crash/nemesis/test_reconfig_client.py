@@ -28,7 +28,7 @@ class World(ClientWorld):
     def now_us(self) -> int:
         return 0
 
-    def connect(self, server_id: int, ear: ConnectionHandler) -> Transport:
+    def connect(self, server_id: int, handler: ConnectionHandler) -> Transport:
         raise AssertionError("no connection is needed")
 
     def call_at(self, time_us: int, action: Callable[[], None]) -> None:

@@ -36,9 +36,9 @@ PASSWORD = bytes(range(16))
 class Server:
     """The server's end of one connection."""
 
-    def __init__(self, server_id: int, ear: ConnectionHandler) -> None:
+    def __init__(self, server_id: int, handler: ConnectionHandler) -> None:
         self.server_id = server_id
-        self.ear = ear
+        self.handler = handler
         self.sent = b""
         self.is_closed = False
 
@@ -55,7 +55,7 @@ class Server:
         self.sent = b""
         return frames
 
-    def greeting(self) -> ConnectRequest:
+    def connect_request(self) -> ConnectRequest:
         (frame,) = self.frames()
         return ConnectRequest.decode(Reader(frame))
 
@@ -65,14 +65,14 @@ class Server:
 
     def welcome(self, timeout_ms: int = TIMEOUT_MS, session_id: int = 5) -> None:
         response = ConnectResponse(0, timeout_ms, session_id, PASSWORD, False)
-        self.ear.received(jute.buffer(response.encode()))
+        self.handler.received(jute.buffer(response.encode()))
 
     def answer(self, xid: int, zxid: int, code: int = 0, body: bytes = b"") -> None:
-        self.ear.received(jute.buffer(ReplyHeader(xid, zxid, code).encode() + body))
+        self.handler.received(jute.buffer(ReplyHeader(xid, zxid, code).encode() + body))
 
     def tell(self, event_type: int, path: bytes, zxid: int) -> None:
         body = WatcherEvent(event_type, STATE_SYNC_CONNECTED, path).encode()
-        self.ear.received(jute.buffer(ReplyHeader(XID_NOTIFICATION, zxid, 0).encode() + body))
+        self.handler.received(jute.buffer(ReplyHeader(XID_NOTIFICATION, zxid, 0).encode() + body))
 
 
 class World:
@@ -81,8 +81,8 @@ class World:
         self.servers: list[Server] = []
         self._heap: list[tuple[int, int, Callable[[], None]]] = []
 
-    def connect(self, server_id: int, ear: ConnectionHandler) -> Server:
-        self.servers.append(Server(server_id, ear))
+    def connect(self, server_id: int, handler: ConnectionHandler) -> Server:
+        self.servers.append(Server(server_id, handler))
         return self.servers[-1]
 
     def call_at(self, time_us: int, action: Callable[[], None]) -> None:
@@ -160,7 +160,7 @@ def stage() -> Stage:
 
 
 def test_the_first_connection_asks_for_a_new_session(stage: Stage) -> None:
-    assert stage.server.greeting() == ConnectRequest(0, 0, TIMEOUT_MS, 0, bytes(16), False)
+    assert stage.server.connect_request() == ConnectRequest(0, 0, TIMEOUT_MS, 0, bytes(16), False)
     stage.server.welcome()
     assert stage.client.is_connected
     assert stage.user.heard == ["connected"]
@@ -171,11 +171,11 @@ def test_a_reconnect_asks_another_server_for_the_same_session(stage: Stage) -> N
     first = stage.welcome()
     call = stage.client.request(Opcode.SYNC, PathRequest(b"/"))
     first.answer(call.xid, 77)
-    first.ear.closed()
+    first.handler.closed()
     assert stage.user.heard == ["connected", call.xid, "lost"]
     second = stage.next_server()
     assert second.server_id != first.server_id
-    assert second.greeting() == ConnectRequest(0, 77, TIMEOUT_MS, 5, PASSWORD, False)
+    assert second.connect_request() == ConnectRequest(0, 77, TIMEOUT_MS, 5, PASSWORD, False)
 
 
 def test_pings_and_events_do_not_advance_the_last_seen_zxid(stage: Stage) -> None:
@@ -183,8 +183,8 @@ def test_pings_and_events_do_not_advance_the_last_seen_zxid(stage: Stage) -> Non
     stage.client.ping()
     server.answer(XID_PING, 99)
     server.tell(EventType.NODE_CREATED, b"/a", 98)
-    server.ear.closed()
-    assert stage.next_server().greeting().last_zxid_seen == 0
+    server.handler.closed()
+    assert stage.next_server().connect_request().last_zxid_seen == 0
 
 
 def test_authentication_precedes_all_other_requests() -> None:
@@ -226,7 +226,7 @@ def test_the_client_leaves_a_server_that_does_not_complete_the_handshake(stage: 
 
 
 def test_a_refused_session_ends_its_client(stage: Stage) -> None:
-    stage.welcome().ear.closed()
+    stage.welcome().handler.closed()
     stage.next_server().welcome(timeout_ms=0, session_id=0)
     assert stage.client.state == ClientState.CLOSED
     assert stage.user.heard == ["connected", "lost", "expired"]
@@ -256,9 +256,9 @@ def test_a_client_that_hops_soon_connects_to_the_next_server(stage: Stage, quiet
     first = stage.welcome()
     stage.client.hop(quietly)
     assert first.is_closed is not quietly
-    assert stage.next_server().greeting().session_id == 5
+    assert stage.next_server().connect_request().session_id == 5
     first.answer(1, 1)
-    first.ear.closed()
+    first.handler.closed()
     assert stage.client.state == ClientState.CONNECTING
 
 
@@ -267,7 +267,7 @@ def test_replies_may_arrive_in_pieces(stage: Stage) -> None:
     calls = [stage.client.request(Opcode.SYNC, PathRequest(b"/")) for _ in range(2)]
     replies = b"".join(jute.buffer(ReplyHeader(call.xid, 4, 0).encode() + b"body") for call in calls)
     for byte in replies:
-        server.ear.received(bytes([byte]))
+        server.handler.received(bytes([byte]))
     assert [(call.zxid, call.body) for call in calls] == [(4, b"body")] * 2
     assert stage.client.pending_count == 0
 
@@ -284,13 +284,13 @@ def test_a_reply_out_of_order_is_a_violation(stage: Stage, xid: int) -> None:
 
 def test_a_malformed_frame_is_a_violation(stage: Stage) -> None:
     server = stage.welcome()
-    server.ear.received(jute.buffer(b"short"))
+    server.handler.received(jute.buffer(b"short"))
     assert [complaint.rule for complaint in stage.history.violations] == ["answer order"]
 
 
 def _restored(stage: Stage) -> SetWatches2 | None:
     """Return the setWatches2 that the client sends to the next server."""
-    stage.server.ear.closed()
+    stage.server.handler.closed()
     server = stage.next_server()
     server.frames()
     server.welcome()

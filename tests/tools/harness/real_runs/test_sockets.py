@@ -41,15 +41,15 @@ def sockets(server: socket.socket) -> Iterator[Sockets]:
     world.close()
 
 
-def run_until_told(sockets: Sockets, ear: Listening, size: int = 0) -> None:
+def run_until_told(sockets: Sockets, handler: Listening, size: int = 0) -> None:
     until_us = sockets.now_us + PATIENCE_US
-    while sockets.now_us < until_us and not ear.closed_count and (not size or len(ear.data) < size):
+    while sockets.now_us < until_us and not handler.closed_count and (not size or len(handler.data) < size):
         sockets.run(sockets.now_us + 10_000)
 
 
 def test_bytes_are_delivered_whether_sent_before_or_after_connecting(sockets: Sockets, server: socket.socket) -> None:
-    ear = Listening()
-    wire = sockets.connect(1, ear)
+    handler = Listening()
+    wire = sockets.connect(1, handler)
     wire.send(b"early")
     accepted, _ = server.accept()
     with accepted:
@@ -58,30 +58,30 @@ def test_bytes_are_delivered_whether_sent_before_or_after_connecting(sockets: So
         wire.send(b", late")
         assert accepted.recv(len(b"early, late"), socket.MSG_WAITALL) == b"early, late"
         accepted.sendall(b"answer")
-        run_until_told(sockets, ear, 6)
-    assert ear.data == b"answer"
+        run_until_told(sockets, handler, 6)
+    assert handler.data == b"answer"
 
 
 def test_a_client_is_notified_once_of_a_closed_connection(sockets: Sockets, server: socket.socket) -> None:
-    ear = Listening()
-    sockets.connect(1, ear)
+    handler = Listening()
+    sockets.connect(1, handler)
     server.accept()[0].close()
-    run_until_told(sockets, ear)
+    run_until_told(sockets, handler)
     sockets.run(sockets.now_us + 20_000)
-    assert ear.closed_count == 1
+    assert handler.closed_count == 1
 
 
 def test_a_client_is_notified_of_a_refused_connection(sockets: Sockets, server: socket.socket) -> None:
     server.close()
-    ear = Listening()
-    sockets.connect(1, ear)
-    run_until_told(sockets, ear)
-    assert ear.closed_count == 1
+    handler = Listening()
+    sockets.connect(1, handler)
+    run_until_told(sockets, handler)
+    assert handler.closed_count == 1
 
 
 def test_a_client_that_closes_its_connection_gets_no_callback(sockets: Sockets, server: socket.socket) -> None:
-    ear = Listening()
-    wire = sockets.connect(1, ear)
+    handler = Listening()
+    wire = sockets.connect(1, handler)
     accepted, _ = server.accept()
     sockets.run(sockets.now_us + 20_000)
     wire.send(b"last")
@@ -91,7 +91,7 @@ def test_a_client_that_closes_its_connection_gets_no_callback(sockets: Sockets, 
         assert accepted.recv(100) == b"last"
         assert accepted.recv(100) == b""
     sockets.run(sockets.now_us + 20_000)
-    assert ear.closed_count == 0
+    assert handler.closed_count == 0
 
 
 def test_timers_fire_in_time_order(sockets: Sockets) -> None:
