@@ -79,6 +79,11 @@ def test_c_and_python_have_the_same_state_after_every_step(kind: str, has_learne
     run_both(f"{kind} {seed}", has_learner=has_learner, oddness=(0.15, 0.05, 0.3)[seed % 3], **KINDS[kind])
 
 
+def test_a_reply_to_a_write_counts_against_the_memory_on_every_path() -> None:
+    """In this scenario, Python replies inline to a write that the extension leaves to the general path."""
+    run_both("usual 24506", has_learner=True, oddness=0.3)
+
+
 @pytest.mark.parametrize("has_learner", [False, True], ids=["alone", "with a learner"])
 @settings(max_examples=12 if IN_CI else 3, phases=[Phase.generate])
 @given(seed=st.integers(0, 1 << 32))

@@ -172,6 +172,8 @@ static void reply_to_write(PyObject *replica, PyObject *proposal, PyObject *reco
         if (NUMBER(proposal, Proposal, opcode) == OP_CREATE) stat = NOTHING;
         queue_reply(connection, xid, number(zxid), span(buffer), stat);
     }
+    if (NUMBER(connection, ClientConnection, out_bytes) > NUMBER(connection, ClientConnection, unsent_bytes_max))
+        CALL_METHOD(account_memory, connection);
     reply_to_reads(replica, connection, waiting, number(zxid));
 }
 

@@ -17,39 +17,40 @@
 
 /* Classes and constants, under the names that Python binds them to. */
 #define NAMES(X) \
-    X(ClientSocket) X(ClientConnection) X(Deferred) X(Stats) X(Forward) X(LeaderRole) X(LearnerRole) X(Origins) X(Outstanding) \
-    X(Proposal) X(RemoteRequester) X(Replica) X(ReplicaSettings) X(Session) X(SessionTracker) X(Tree) X(DeferredCounts) X(Watches) \
-    X(SERVING) X(ENDED) X(CONFIG) X(ROOT) X(QUOTA_ROOT) X(OPEN_ACL) X(NEW_ZNODE) X(UNKNOWN_TXN) X(FORWARD) \
-    X(PERSISTENT_END) X(SEQUENTIAL_END) X(RECEIVE_BYTES) X(LONG_BYTES) X(LARGE_BYTES) X(BACKPRESSURE_INTERVAL) \
-    X(SOFT_UNSENT_BYTES) X(HEAVY_WRITES_BYTES) X(DEFERRED_BYTES_MAX) X(FORWARD_BATCH_BYTES) \
+    X(ClientSocket) X(ClientConnection) X(Deferred) X(Stats) X(Forward) X(LeaderRole) X(LearnerRole) X(Origins) \
+    X(Outstanding) X(Proposal) X(RemoteRequester) X(Replica) X(ReplicaSettings) X(Session) X(SessionTracker) X(Tree) \
+    X(DeferredCounts) X(Watches) X(SERVING) X(ENDED) X(CONFIG) X(ROOT) X(QUOTA_ROOT) X(OPEN_ACL) X(NEW_ZNODE) \
+    X(UNKNOWN_TXN) X(FORWARD) X(PERSISTENT_END) X(SEQUENTIAL_END) X(RECEIVE_BYTES) X(LONG_BYTES) X(LARGE_BYTES) \
+    X(BACKPRESSURE_INTERVAL) X(SOFT_UNSENT_BYTES) X(HEAVY_WRITES_BYTES) X(DEFERRED_BYTES_MAX) X(FORWARD_BATCH_BYTES) \
     X(serve_deferred) X(is_blocked) X(crc32)
 
 #define SLOTS(X) \
     X(ClientSocket, channel) X(ClientSocket, connection) X(ClientSocket, draining_until_ms) X(ClientSocket, interest) \
-    X(ClientSocket, sent_bytes) X(ClientSocket, socket) \
-    X(ClientConnection, deferred_bytes) X(ClientConnection, identities) X(ClientConnection, inbox) X(ClientConnection, is_local) \
+    X(ClientSocket, sent_bytes) X(ClientSocket, socket) X(ClientConnection, deferred_bytes) \
+    X(ClientConnection, identities) X(ClientConnection, inbox) X(ClientConnection, is_local) \
     X(ClientConnection, last_latency_ms) X(ClientConnection, last_opcode) X(ClientConnection, last_response_ms) \
     X(ClientConnection, last_xid) X(ClientConnection, last_zxid) X(ClientConnection, latency_max_ms) \
-    X(ClientConnection, latency_total_ms) X(ClientConnection, long_request) X(ClientConnection, out) X(ClientConnection, out_bytes) \
-    X(ClientConnection, paused) X(ClientConnection, peer) X(ClientConnection, received) X(ClientConnection, sent) \
-    X(ClientConnection, session_id) X(ClientConnection, state) X(ClientConnection, unsent_bytes_max) X(ClientConnection, waiting) \
-    X(Stats, operations) X(Stats, received) X(DeferredCounts, owed) \
-    X(LeaderRole, _has_remote) X(LeaderRole, _open) X(LeaderRole, origins) X(LeaderRole, owners) X(LeaderRole, proposed_zxid) \
-    X(LearnerRole, _forwarded) X(LearnerRole, _ticket) X(LearnerRole, _touched) X(LearnerRole, _unsent) \
-    X(LearnerRole, _unsent_bytes) X(Origins, logged) X(Outstanding, changes) X(Outstanding, sets) \
-    X(Proposal, connection) X(Proposal, failure) X(Proposal, opcode) X(Proposal, operations) X(Proposal, request) \
-    X(Proposal, size) X(Proposal, started_ms) X(Proposal, txn) X(Proposal, xid) \
-    X(RemoteRequester, identities) X(RemoteRequester, is_local) X(RemoteRequester, link) X(RemoteRequester, server_id) X(RemoteRequester, session_id) \
-    X(RemoteRequester, ticket) \
-    X(Replica, audit) X(Replica, stats) X(Replica, frame_bytes_max) X(Replica, now_ms) X(Replica, outstanding) \
+    X(ClientConnection, latency_total_ms) X(ClientConnection, long_request) X(ClientConnection, out) \
+    X(ClientConnection, out_bytes) X(ClientConnection, paused) X(ClientConnection, peer) X(ClientConnection, received) \
+    X(ClientConnection, sent) X(ClientConnection, session_id) X(ClientConnection, state) \
+    X(ClientConnection, unsent_bytes_max) X(ClientConnection, waiting) X(Stats, operations) X(Stats, received) \
+    X(DeferredCounts, owed) X(LeaderRole, _has_remote) X(LeaderRole, _open) X(LeaderRole, origins) \
+    X(LeaderRole, owners) X(LeaderRole, proposed_zxid) X(LearnerRole, _forwarded) X(LearnerRole, _ticket) \
+    X(LearnerRole, _touched) X(LearnerRole, _unsent) X(LearnerRole, _unsent_bytes) X(Origins, logged) \
+    X(Outstanding, changes) X(Outstanding, sets) X(Proposal, connection) X(Proposal, failure) X(Proposal, opcode) \
+    X(Proposal, operations) X(Proposal, request) X(Proposal, size) X(Proposal, started_ms) X(Proposal, txn) \
+    X(Proposal, xid) X(RemoteRequester, identities) X(RemoteRequester, is_local) X(RemoteRequester, link) \
+    X(RemoteRequester, server_id) X(RemoteRequester, session_id) X(RemoteRequester, ticket) X(Replica, audit) \
+    X(Replica, stats) X(Replica, frame_bytes_max) X(Replica, now_ms) X(Replica, outstanding) \
     X(Replica, outstanding_bytes) X(Replica, ready) X(Replica, refuses_growth) X(Replica, role) X(Replica, settings) \
     X(Replica, time_ms) X(Replica, tracker) X(Replica, tree) X(Replica, watches) X(ReplicaSettings, enforce_quota) \
-    X(Session, touched_ms) X(SessionTracker, _sessions) X(SessionTracker, _stalled_ms) \
-    X(Tree, children) X(Tree, data_bytes) X(Tree, deferred_counts) X(Tree, quotas) X(Tree, records) X(Tree, special) \
-    X(Tree, touched) X(Tree, zxid) X(Watches, children_watched) X(Watches, watched) X(Watches, watched_below)
+    X(Session, touched_ms) X(SessionTracker, _sessions) X(SessionTracker, _stalled_ms) X(Tree, children) \
+    X(Tree, data_bytes) X(Tree, deferred_counts) X(Tree, quotas) X(Tree, records) X(Tree, special) X(Tree, touched) \
+    X(Tree, zxid) X(Watches, children_watched) X(Watches, watched) X(Watches, watched_below)
 
 #define METHODS(X) \
-    X(_notify_changed) X(_notify_created) X(append) X(commit) X(fileno) X(get) X(note_updates) X(popleft) X(send)
+    X(_notify_changed) X(_notify_created) X(account_memory) X(append) X(commit) X(fileno) X(get) X(note_updates) \
+    X(popleft) X(send)
 
 #define AS_OBJECT(name) PyObject *name;
 #define AS_OFFSET(class, slot) Py_ssize_t class##_##slot;

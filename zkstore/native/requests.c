@@ -152,7 +152,8 @@ static bool take_forward(PyObject *replica, PyObject *leading, PyObject *link, P
     if (!origin || !is_write(opcode) || xid != (int32_t)xid || !equal(field(forward, KIND), py.FORWARD)) return false;
     if (!equal(field(origin, 0), field(forward, IDENTITIES))) return false;
     if (!equal(field(origin, 1), field(forward, PORT))) return false;
-    if (!equal(find(GET(leading, LeaderRole, owners), session_id), server_id) || !touch(replica, session_id)) return false;
+    if (!equal(find(GET(leading, LeaderRole, owners), session_id), server_id) || !touch(replica, session_id))
+        return false;
     OWNED PyObject *remote = instance(py.RemoteRequester);
     SET(remote, RemoteRequester, link, ref(link));
     SET(remote, RemoteRequester, server_id, ref(server_id));

@@ -145,6 +145,8 @@ class Committer:
             out.append(pack(size, proposal.xid, zxid, 0) + body)
             requester.out_bytes += 4 + size
             requester.sent += 1
+            if requester.out_bytes > requester.unsent_bytes_max:
+                requester.account_memory()
             if waiting and type(waiting[0]) is not Proposal:
                 siblings = self._finish_siblings(siblings)
                 serve_deferred(replica, requester)
