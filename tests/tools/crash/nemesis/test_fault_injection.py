@@ -25,26 +25,26 @@ class Process:
         self.directory = None
         self.pid = 7
         self.done: list[str] = []
-        self.is_wanted = self.is_meant = self.is_running = self.serves = True
-        self.is_armed = self.may_break_off = False
+        self.is_expected_up = self.should_run = self.is_running = self.serves = True
+        self.is_armed = self.may_die_of_sigterm = False
         self.exit_code = 0
 
     def start(self, armed: str = "") -> None:
         self.done.append("start")
-        self.is_wanted = self.is_running = True
+        self.is_expected_up = self.is_running = True
 
     def send(self, number: signal.Signals) -> None:
         self.done.append(number.name)
 
     def kill(self) -> None:
         self.done.append("kill")
-        self.is_wanted = self.is_running = False
+        self.is_expected_up = self.is_running = False
 
     def terminate(self, now_us: int) -> None:
         self.done.append("terminate")
-        self.is_wanted = self.is_running = False
+        self.is_expected_up = self.is_running = False
 
-    def last_words(self) -> str:
+    def log_tail(self) -> str:
         return "..."
 
 
@@ -62,9 +62,9 @@ class Ensemble:
         """There is nothing to read."""
 
     def unexpected_ends(self) -> list[Process]:
-        return [server for server in self.servers.values() if server.is_wanted and not server.is_running]
+        return [server for server in self.servers.values() if server.is_expected_up and not server.is_running]
 
-    def visitors(self) -> list[Process]:
+    def non_voters(self) -> list[Process]:
         return []
 
 

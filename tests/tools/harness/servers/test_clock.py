@@ -13,7 +13,7 @@ PROGRAM = """
 import sys, time
 from pathlib import Path
 from tools.harness.servers import clock
-clock.wear(Path(sys.argv[1]))
+clock.patch_wall_clock(Path(sys.argv[1]))
 for _ in sys.stdin:
     print(time.time_ns() // 1_000_000, int(time.time() * 1000), time.monotonic_ns() // 1_000_000, flush=True)
 """
