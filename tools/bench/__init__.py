@@ -2,6 +2,8 @@
 
 benchmark           the command line of the main benchmark
 measures/           what it measures, on one server and on three
+workloads/          scripts that outline the requests of real programs
+request_path        the CPU time of a request in the replica alone, for tuning
 fanout              how long a watch event takes to reach many clients
 lag                 replication lag between two servers
 client_benchmark    zkstore's client against kazoo

@@ -61,9 +61,10 @@ def set_request(xid: int, path: bytes, data: bytes) -> bytes:
     return request(xid, SET_DATA, text(path) + text(data) + b"\xff\xff\xff\xff")
 
 
-def create_request(xid: int, path: bytes, data: bytes, flags: int = 0) -> bytes:
-    """Build a create frame with the open ACL."""
-    acl = struct.pack(">ii", 1, 31) + text(b"world") + text(b"anyone")
+def create_request(xid: int, path: bytes, data: bytes, flags: int = 0, *, is_secured: bool = False) -> bytes:
+    """Build a create frame with the open ACL, or with one that admits only the session's login."""
+    scheme, name = (b"auth", b"") if is_secured else (b"world", b"anyone")
+    acl = struct.pack(">ii", 1, 31) + text(scheme) + text(name)
     return request(xid, CREATE, text(path) + text(data) + acl + _INT.pack(flags))
 
 

@@ -1,0 +1,204 @@
+"""Measures the CPU time of the request path alone: workloads go through one Replica, without sockets, disk or clock.
+
+    python -m tools.bench.request_path
+    ZKSTORE_COMPILED=false python -m tools.bench.request_path lock insert --connections 6 --workers 16
+
+A script is played once to record its requests. These bytes are then replayed on new replicas. Each batch takes the next
+requests of every connection, commits them and collects the replies. Only a batch's quickest run counts, so the result
+is usable on a busy machine. The CRC covers all replies, all segments and the tree's digest: two builds that print the
+same one have done the same.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import sys
+import time
+import zlib
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from tools.bench.workloads import script as scripts
+from tools.bench.workloads.script import Script, ScriptError
+from tools.bench.workloads.session import Counts, ScriptSession
+from tools.harness.load import LoadError, positive
+from tools.harness.load_requests import connect_request
+from zkstore.model.tree import Tree
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.replica import Replica
+from zkstore.replica.settings import ReplicaSettings
+
+_PLAIN_SETUP = "setup:\ncreate /plain\ncreate /plain/key-{i} 100 x1000\ncycle:\n"
+PLAIN = {"get": _PLAIN_SETUP + "get /plain/key-{r1000}", "set": _PLAIN_SETUP + "set /plain/key-{r1000} 100"}
+
+STAGGER_BATCHES = 11
+"""Connections start over this many batches, so that a batch has a mix of the cycle's requests."""
+
+WARM_UP_BATCHES = 16
+GC_THRESHOLDS = (50_000, 20, 100)
+"""As rare as a server's collections."""
+
+Batch = dict[int, bytes]
+"""The bytes of each connection, by its number."""
+
+
+class Server:
+    """A standalone replica that commits at once. It opens a connection when it first sees its number."""
+
+    def __init__(self) -> None:
+        self.replica = Replica(
+            Tree.new(),
+            ReplicaSettings(),
+            now_ms=10**6,
+            time_ms=17 * 10**11,
+            last_crc=0,
+            make_password=lambda: bytes(16),
+        )
+        self._leader = self.replica.lead()
+        self._connections: dict[int, ClientConnection] = {}
+        self.segments: list[bytes] = []
+        self.cpu_s = 0.0
+
+    def serve(self, batch: Batch) -> dict[int, list[bytes]]:
+        """Return the frames for each connection. `segments` and `cpu_s` then hold the batch's log and its cost."""
+        replica, connections = self.replica, self._connections
+        for number in sorted(batch.keys() - connections.keys()):
+            connections[number] = replica.open_connection(("127.0.0.1", 1024 + number))
+        replica.now_ms += 1
+        replica.time_ms += 1
+        self.segments, self.cpu_s = [], 0.0
+        replies: dict[int, list[bytes]] = {}
+        arrivals = [(connections[number], data) for number, data in batch.items()]
+        while arrivals:
+            self._process(arrivals)
+            for number, connection in connections.items():
+                if connection.out:
+                    replies.setdefault(number, []).extend(connection.out)
+                    connection.out.clear()
+                    connection.out_bytes = 0
+            replica.ready.clear()
+            arrivals = [(connection, b"") for connection in connections.values() if connection.paused]
+        return replies
+
+    def _process(self, arrivals: list[tuple[ClientConnection, bytes]]) -> None:
+        replica, began_s = self.replica, time.thread_time()
+        replica.receive_all(arrivals)
+        while (segment := self._leader.next_segment()) is not None:
+            self.segments.append(segment.data)
+            replica.commit_to(segment.last_zxid)
+            replica.resume_clients()
+        self.cpu_s += time.thread_time() - began_s
+
+
+@dataclass(frozen=True, slots=True)
+class Recording:
+    """All batches of a run, of which the last `measured` count and hold `requests`, and the CRC of the outcome."""
+
+    batches: list[Batch]
+    measured: int
+    requests: int
+    crc: int
+
+
+class Recorder:
+    """Plays a script against a `Server`, and keeps every batch."""
+
+    def __init__(self, script: Script, connections: int, workers: int) -> None:
+        self._server, self._counts = Server(), Counts()
+        self._batches: list[Batch] = []
+        self._crc = 0
+        for frames in (connect_request(), b"".join([*script.logins, *script.setup_frames(connections * workers)])):
+            self._serve({0: frames})
+        self._sessions = {
+            1 + index: ScriptSession(script, range(index * workers, (index + 1) * workers), self._counts)
+            for index in range(connections)
+        }
+
+    def record(self, measured: int) -> Recording:
+        """Open the sessions, warm up, and play `measured` more batches."""
+        batch = {number: session.open() for number, session in self._sessions.items()}
+        while batch:
+            batch = self._exchange(batch)
+        unstarted = list(self._sessions.items())
+        for index in range(WARM_UP_BATCHES):
+            if index < STAGGER_BATCHES:
+                batch |= {number: session.start() for number, session in unstarted[index::STAGGER_BATCHES]}
+            batch = self._exchange(batch)
+        self._counts.latencies_us.clear()
+        for _ in range(measured):
+            batch = self._exchange(batch)
+        crc = zlib.crc32(self._server.replica.tree.digest.to_bytes(8), self._crc)
+        return Recording(self._batches, measured, sum(self._counts.latencies_us.values()), crc)
+
+    def _serve(self, batch: Batch) -> Batch:
+        self._batches.append(batch)
+        replies = {number: b"".join(frames) for number, frames in sorted(self._server.serve(batch).items())}
+        for data in (*self._server.segments, *replies.values()):
+            self._crc = zlib.crc32(data, self._crc)
+        return replies
+
+    def _exchange(self, batch: Batch) -> Batch:
+        """Serve a batch, and return the next one."""
+        following, sessions = {}, self._sessions
+        for number, data in self._serve(batch).items():
+            session, next_number = sessions[number], number
+            frames = session.receive(data, 0.0)
+            if session.needs_connection:
+                session.needs_connection, next_number = False, len(sessions) + 1
+                sessions[next_number] = session
+            if frames:
+                following[next_number] = frames
+        return following
+
+
+def replay(recording: Recording) -> list[float]:
+    """Serve the recorded batches on a new replica, and return the CPU seconds of each measured one."""
+    server, spent_s = Server(), []
+    for batch in recording.batches[: -recording.measured - WARM_UP_BATCHES]:
+        server.serve(batch)
+    gc.collect()
+    for batch in recording.batches[-recording.measured - WARM_UP_BATCHES :]:
+        server.serve(batch)
+        spent_s.append(server.cpu_s)
+    return spent_s[WARM_UP_BATCHES:]
+
+
+def request_us(recording: Recording, runs: int) -> float:
+    """Return the CPU time of a request, from the quickest run of each batch."""
+    each_batch = zip(*(replay(recording) for _ in range(runs)), strict=True)
+    return sum(map(min, each_batch)) * 1e6 / recording.requests
+
+
+def parser() -> argparse.ArgumentParser:
+    """Build the argument parser."""
+    names = [*PLAIN, *scripts.NAMES]
+    arguments = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    arguments.add_argument(
+        "scripts", nargs="*", default=names, help=f"files, or any of {' '.join(names)} (default all)"
+    )
+    arguments.add_argument("--connections", type=positive, default=50, help="default 50")
+    arguments.add_argument("--workers", type=positive, default=1, help="workers on each connection (default 1)")
+    arguments.add_argument("--batches", type=positive, default=42, help="batches to measure (default 42)")
+    arguments.add_argument("--runs", type=positive, default=7, help="how often to replay them (default 7)")
+    return arguments
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Print one line for each script. Return 1 if one is malformed or gets an error."""
+    options = parser().parse_args(arguments)
+    for name in options.scripts:
+        try:
+            script = scripts.parse(PLAIN[name], name) if name in PLAIN else scripts.read(name)
+            workers = 1 if script.reconnects else options.workers
+            recording = Recorder(script, options.connections, workers).record(options.batches)
+        except (ScriptError, LoadError, OSError) as error:
+            print(f"request_path: {error}", file=sys.stderr)
+            return 1
+        print(f"{name:10} {request_us(recording, options.runs):7.2f} µs a request  crc={recording.crc:08x}", flush=True)
+    return 0
+
+
+if __name__ == "__main__":
+    gc.set_threshold(*GC_THRESHOLDS)
+    sys.exit(main(sys.argv[1:]))
