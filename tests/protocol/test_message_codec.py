@@ -50,6 +50,7 @@ anything = st.one_of(
     st.builds(m.Enrol, st.just(m.ENROL), epochs),
     st.builds(m.UpToDate, st.just(m.UP_TO_DATE), epochs, zxids),
     st.builds(m.Ack, st.just(m.ACK), zxids),
+    st.builds(m.LeaderAck, st.just(m.LEADER_ACK), zxids),
     st.builds(m.Commit, st.just(m.COMMIT), zxids),
     st.builds(m.Ping, st.just(m.PING), counts, zxids),
     st.builds(m.Pong, st.just(m.PONG), counts, zxids, st.lists(longs, max_size=3).map(tuple), st.booleans()),

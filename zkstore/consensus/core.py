@@ -60,7 +60,7 @@ class Core:
         enrolment: FRESH, LOST or ENROLLED, as on disk.
         end: The end of the log once the disk queue is drained.
         durable: The end of the log on disk.
-        known_committed: The highest zxid known to be committed. It never exceeds what a leader has announced.
+        known_committed: The highest zxid known to be committed.
         committed_zxid: The commit point reported to the state machine. It is also on this server's disk.
         config: The committed configuration.
         pending: The (zxid, configuration) of a reconfiguration that is logged but not known to be committed.

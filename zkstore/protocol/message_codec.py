@@ -175,6 +175,7 @@ _RECORDS: Final[dict[int, tuple[Any, tuple[_Check, ...]]]] = {
     messages.NEW_LEADER_ACK: (messages.NewLeaderAck, (_EPOCH,)),
     messages.UP_TO_DATE: (messages.UpToDate, (_EPOCH, _ZXID)),
     messages.ACK: (messages.Ack, (_ZXID,)),
+    messages.LEADER_ACK: (messages.LeaderAck, (_ZXID,)),
     messages.COMMIT: (messages.Commit, (_ZXID,)),
     messages.PING: (messages.Ping, (_COUNT, _ZXID)),
     messages.PONG: (messages.Pong, (_COUNT, _ZXID, _list(_LONG), _is_flag)),

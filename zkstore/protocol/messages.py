@@ -20,7 +20,7 @@ A link proceeds as follows. The learner is on the left, and the names from the Z
                                              <-  UpToDate    [UPTODATE]
                                              <-  Enrol       (only to a learner that could not vote until now)
     Ack*                                     ->
-                                             <-  Propose*, Commit*
+                                             <-  Propose*, LeaderAck*, Commit*
 
 Ping and Pong may be sent at any time. So may the messages of `replica`, which `consensus` relays without interpreting
 them: Forward, Forwards, Revalidate and SyncRequest to the leader, and Revalidated and Synced back.
@@ -35,6 +35,7 @@ from typing import Final, NamedTuple, TypeAlias
 (PROPOSE, NEW_LEADER, NEW_LEADER_ACK, UP_TO_DATE, ACK, COMMIT) = range(10, 16)
 (PING, PONG, HAND_OVER, REFUSAL) = range(16, 20)
 (FORWARD, REVALIDATE, REVALIDATED, SYNC_REQUEST, SYNCED, FORWARD_LOCAL, ENROL, FORWARDS) = range(20, 28)
+LEADER_ACK: Final = 28
 """The message kinds. A number never changes its meaning, so a new message gets a new number."""
 
 VERSION: Final = 6
@@ -196,6 +197,16 @@ class Ack(NamedTuple):
     zxid: int
 
 
+class LeaderAck(NamedTuple):
+    """Confirms that everything up to `zxid` is on the leader's disk, to a follower that is a quorum with the leader.
+
+    So these txns are committed as soon as they are on that follower's disk too, and it gets no Commit for them.
+    """
+
+    kind: int
+    zxid: int
+
+
 class Commit(NamedTuple):
     """Announces that everything up to `zxid` is committed."""
 
@@ -323,6 +334,7 @@ LinkMessage: TypeAlias = (
     | Enrol
     | UpToDate
     | Ack
+    | LeaderAck
     | Commit
     | Ping
     | Pong

@@ -3,6 +3,8 @@
 A release speaks every version from `least` to `most`, and two servers use the highest that both speak. A message, txn
 kind or disk format of a later version is written only after the whole ensemble has switched to that version
 (`Membership.ensemble_version`). Until then, every server can roll back to its previous release.
+
+A message that changes nothing on disk needs no version. It is sent to those servers that advertise it in the handshake.
 """
 
 from __future__ import annotations
@@ -29,10 +31,16 @@ class Versions(NamedTuple):
 
 
 class VersionSupport(NamedTuple):
-    """The versions that a server advertises. With `holds`, it pins the ensemble to its current version."""
+    """What a server advertises in the handshake.
+
+    Attributes:
+        holds: It pins the ensemble to its current version.
+        takes_leader_acks: It understands `messages.LeaderAck`.
+    """
 
     versions: Versions
     holds: bool = False
+    takes_leader_acks: bool = False
 
 
 FIRST: Final = 5
@@ -44,7 +52,7 @@ OVERFLOWING: Final = 6
 SUPPORTED: Final = Versions(FIRST, VERSION)
 """The versions that this release speaks."""
 
-DEFAULT_SUPPORT: Final = VersionSupport(SUPPORTED)
+DEFAULT_SUPPORT: Final = VersionSupport(SUPPORTED, takes_leader_acks=True)
 """What a server of this release advertises by default."""
 
 SUPPORTED_BY_0_1: Final = Versions(FIRST, FIRST)

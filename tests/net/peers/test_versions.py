@@ -12,7 +12,7 @@ from zkstore.net.peers.admission import PeerAdmission
 from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.net.peers.frames import LINK, Hello, HelloReply, decode_hello_reply, encode_hello, encode_hello_reply
 from zkstore.net.peers.handshake import IncomingHandshake, OutgoingHandshake
-from zkstore.protocol.versions import Versions, VersionSupport
+from zkstore.protocol.versions import DEFAULT_SUPPORT, Versions, VersionSupport
 
 SECRET = EnsembleSecret(("a secret that is long enough",))
 OLD, NEW = Versions(5, 5), Versions(5, 6)
@@ -61,6 +61,15 @@ def test_a_server_announces_that_it_holds_the_ensembles_version() -> None:
     first, second = make_admission(1, NEW, holds=True), make_admission(2, NEW)
     assert meet(first, second) == ""
     assert (first.abilities[2].holds, second.abilities[1].holds) == (False, True)
+
+
+def test_only_a_server_that_announces_it_is_known_to_take_leader_acks() -> None:
+    first, second = make_admission(1, NEW), make_admission(2, NEW)
+    first.ability = DEFAULT_SUPPORT
+    assert meet(first, second) == ""
+    assert (first.abilities[2].takes_leader_acks, second.abilities[1].takes_leader_acks) == (False, True)
+    assert meet(make_admission(1, NEW), second) == ""
+    assert not second.abilities[1].takes_leader_acks, "it came back as an older release"
 
 
 @pytest.mark.parametrize(("said", "changed"), [(b"\xa4most\x06", b"\xa4most\x05"), (b"\xa5holds", b"\xa5holdt")])

@@ -15,7 +15,17 @@ from zkstore.consensus import invariants
 from zkstore.consensus.log_reader import BEGINNING, LogPosition, SegmentChain
 from zkstore.consensus.membership import Membership
 from zkstore.model.zxid import counter_of, epoch_of
-from zkstore.protocol.messages import LOOKING, Ack, EpochAck, LinkMessage, NewEpoch, NewLeaderAck, Position, Vote
+from zkstore.protocol.messages import (
+    LOOKING,
+    Ack,
+    EpochAck,
+    LeaderAck,
+    LinkMessage,
+    NewEpoch,
+    NewLeaderAck,
+    Position,
+    Vote,
+)
 from zkstore.protocol.segment import Segment
 
 _SEEN: Final = "I1 I2 I3 I4 I5 I6 I8 I9 I11 I12 I13 I14 I15 I16 I18 I21 R2 R3 R6 R17"
@@ -167,9 +177,7 @@ class InvariantChecker:
     def sent(self, server_id: int, message: LinkMessage | Vote) -> None:
         """Check that what a server claims in a message is durable on its disk."""
         disk = self.disks[server_id]
-        kind = type(message)
-        if kind is Ack:
-            assert isinstance(message, Ack)
+        if isinstance(message, Ack | LeaderAck):
             zxid = message.zxid
             at = disk.log.end_at_or_before(zxid)
             is_held = at is not None and at[0] == zxid

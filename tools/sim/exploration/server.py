@@ -29,6 +29,7 @@ from zkstore.protocol.messages import (
     VOTE,
     Ack,
     EpochAck,
+    LeaderAck,
     LinkMessage,
     NewEpoch,
     NewLeader,
@@ -39,6 +40,7 @@ from zkstore.protocol.messages import (
     SnapshotRows,
     Vote,
 )
+from zkstore.protocol.versions import DEFAULT_SUPPORT
 
 _PAUSE_MS: Final = 3_000
 """Longer than the pause before a server looks for a leader again, and shorter than any timeout."""
@@ -127,6 +129,7 @@ class ModelServer:
                 pending.append(changed)
         self.configs = tuple(pending)
         self.peer = Peer(settings, config, state, self.disk, 0)
+        self.peer.abilities = dict.fromkeys(self._others(), DEFAULT_SUPPORT)
         self.history = self.disk.points
         self._observe("applied", self.server_id, self._applied())
         for changed in pending:
@@ -308,7 +311,7 @@ class ModelServer:
         match message:
             case NewEpoch(_, epoch) | EpochAck(_, epoch):
                 self._observe("promise_acknowledged", self.server_id, epoch, disk)
-            case Ack(_, zxid):
+            case Ack(_, zxid) | LeaderAck(_, zxid):
                 self._observe("acknowledged", self.server_id, zxid, disk)
             case NewLeaderAck(_, epoch):
                 self._observe("adoption_acknowledged", self.server_id, epoch, self.initial, disk)

@@ -17,7 +17,18 @@ from zkstore.consensus.membership import Membership
 from zkstore.protocol.segment import Segment
 
 _IGNORED: Final = frozenset(
-    {"round", "_failures", "_dials", "settings", "_election", "_gone", "_first_choice", "_took_part", "out"}
+    {
+        "round",
+        "_failures",
+        "_dials",
+        "settings",
+        "abilities",
+        "_election",
+        "_gone",
+        "_first_choice",
+        "_took_part",
+        "out",
+    }
 )
 
 

@@ -14,11 +14,12 @@ from zkstore.consensus import local_config
 from zkstore.consensus.effects import Adopt, Append, DiskEffect, Install, SetEnsembleVersion
 from zkstore.consensus.election import FastLeaderElection
 from zkstore.consensus.leading import broadcast
+from zkstore.consensus.leading.broadcast import Broadcast
 from zkstore.consensus.leading.leader import SYNCING, Leader
 from zkstore.consensus.learning import learner
 from zkstore.consensus.learning.learner import Learner
 from zkstore.consensus.peer import Peer
-from zkstore.protocol.messages import ENROLLED, FORWARD, POSITION, Forward, Position, SnapshotEnd, Vote
+from zkstore.protocol.messages import ENROLLED, FORWARD, POSITION, Forward, Position, Propose, SnapshotEnd, Vote
 from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.learning import LearnerRole
@@ -268,6 +269,40 @@ def half_commits(patches: Patches) -> None:
 
 
 @mutant(
+    "a follower and the leader take themselves for a quorum of five",
+    origin="the shortcut for three servers, applied to every ensemble",
+    violates={"I18"},
+    seeds_max=50,
+)
+def two_of_five_commit(patches: Patches) -> None:
+    """The leader sent its LeaderAck to every follower. With five voters, or with weights, a follower then applied a
+    write that was on too few disks, and that the next leader need not have.
+    """
+    patches.set(Broadcast, "_completes_quorum", lambda self, handle: handle.takes_leader_acks and handle.is_up_to_date)
+
+
+@mutant(
+    "a follower takes a proposal for the leader's acknowledgement",
+    origin="the shortcut for three servers, with a leader that sends before it syncs",
+    violates={"I18"},
+    seeds_max=20,
+)
+def proposal_counts_as_ack(patches: Patches) -> None:
+    """A follower committed a proposal as soon as it was on its own disk, because the leader had it too. But the leader
+    had it only in memory, so a power cut left one copy.
+    """
+
+    def proposed(self: Learner, message: Propose) -> str | None:
+        """Count the leader's disk from the moment of its proposal, if the two are a quorum."""
+        wrong: str | None = original(self, message)
+        if wrong is None and self.is_established and self.core.has_quorum({self.core.server_id, self.leader}):
+            self._leader_acked_zxid = self.core.end[0]
+        return wrong
+
+    original = patches.set(Learner, "_proposed", proposed)
+
+
+@mutant(
     "entries of earlier epochs are committed by counting",
     origin="Raft (2014): figure 8 of the paper, a bug in many implementations",
     violates={"I18", "I4", "I14"},
@@ -417,6 +452,8 @@ SERVER_MUTANTS = (
     index_ahead_of_the_state,
     empty_disk_votes,
     half_commits,
+    two_of_five_commit,
+    proposal_counts_as_ack,
     committed_by_counting,
     replies_swapped,
     carried_out_twice,

@@ -136,8 +136,7 @@ class ServingWorld(World):
             node.life,
             (node.clock.now_ms, node.clock.time_ms),
         )
-        if isinstance(node, MixedNode):
-            host.peer.abilities = node.admission.abilities
+        host.peer.abilities = node.admission.abilities if isinstance(node, MixedNode) else self.abilities
         return host
 
     def role_changed(self, node: Node, effect: Lead | Follow | Look) -> None:

@@ -27,7 +27,8 @@ from zkstore.consensus import membership as memberships
 from zkstore.consensus.effects import Append, Follow, Lead, Look
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.settings import PeerSettings
-from zkstore.protocol.messages import Ack, Commit, Ping, Pong, Propose
+from zkstore.protocol.messages import Ack, Commit, LeaderAck, Ping, Pong, Propose
+from zkstore.protocol.versions import DEFAULT_SUPPORT
 
 SERVE_US_MAX: Final = 30_000_000
 """The time after the last fault within which the ensemble must serve and converge."""
@@ -63,6 +64,7 @@ class World:
         self.site = ""
         self.is_calm = False
         self.ghosts = 0
+        self.abilities = dict.fromkeys(case.servers, DEFAULT_SUPPORT)  # Without handshakes, all run this release.
         self._probed_from = -1
         for server_id, drift_ppm in zip(case.servers, case.drifts_ppm, strict=True):
             self._add(server_id, drift_ppm)
@@ -92,7 +94,9 @@ class World:
     def make_host(self, node: Node) -> SimulatedHost:
         """Create a new server process for a node."""
         settings = self.settings_of(node)
-        return PeerHost(settings, self.config_of(node), node.disk, self.observer, node.life, node.clock.now_ms)
+        host = PeerHost(settings, self.config_of(node), node.disk, self.observer, node.life, node.clock.now_ms)
+        host.peer.abilities = self.abilities
+        return host
 
     def settings_of(self, node: Node) -> PeerSettings:
         """Return the settings for a node's peer."""
@@ -255,7 +259,7 @@ class World:
     def is_traced(self, message: object) -> bool:
         """Return whether to trace a message. Heartbeats, commits and writes long after the faults are omitted."""
         if self.is_calm and self.scheduler.now_us - self.case.calm_ms * 1000 > _QUIET_US:
-            return not isinstance(message, Ping | Pong | Commit | Propose | Ack | Append)
+            return not isinstance(message, Ping | Pong | Commit | Propose | Ack | LeaderAck | Append)
         return not isinstance(message, Ping | Pong | Commit)
 
 

@@ -3,6 +3,10 @@
 A segment is committed once a quorum of voters has acknowledged it. Acknowledgements are cumulative, and the leader's
 own counts once its disk has the segment. From a pending reconfiguration on, quorums of both the old and the new
 configuration are needed. A standalone server uses the same code, with itself as the quorum.
+
+Where the leader and one follower are a quorum, as in an ensemble of three, the leader acknowledges to that follower
+too. The follower then commits without waiting for its Ack to reach the leader and for a Commit to come back. So it may
+apply a txn before the leader does, which is why a sync waits for all proposals and not only for the committed ones.
 """
 
 from __future__ import annotations
@@ -15,6 +19,7 @@ from zkstore.consensus.log_reader import LogPosition
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.quorums import agreed_point
 from zkstore.model.zxid import counter_of, epoch_of, make
+from zkstore.protocol.messages import LEADER_ACK, LeaderAck
 from zkstore.protocol.segment import Segment
 
 
@@ -83,6 +88,20 @@ class Broadcast:
         if handle.has_adopted and handle.has_vote:
             before = self.acked.get(handle.server_id, 0)
             self.acked[handle.server_id] = max(before, handle.acked_zxid)
+
+    def send_leader_ack(self, handle: LearnerHandler) -> None:
+        """Tell a follower what is on the leader's disk, if its own acknowledgement is all that a commit still needs."""
+        core = self._core
+        zxid = min(core.durable[0], handle.sent[0])
+        if zxid > core.known_committed and zxid > handle.sent_leader_ack and self._completes_quorum(handle):
+            handle.sent_leader_ack = zxid
+            core.send(handle.link, LeaderAck(LEADER_ACK, zxid))
+
+    def _completes_quorum(self, handle: LearnerHandler) -> bool:
+        """Return whether the learner may commit on its own. Only the leader commits during a reconfiguration."""
+        core = self._core
+        is_able = handle.takes_leader_acks and handle.is_up_to_date and handle.has_vote
+        return is_able and core.pending is None and core.config.has_quorum({core.server_id, handle.server_id})
 
     def clear(self) -> None:
         """Discard all segments in flight, because they are lost."""

@@ -255,6 +255,8 @@ class Leader:
         for former in [former for former in self._handles.values() if former.server_id == join.server_id]:
             self._drop(former, f"server {join.server_id} has connected again")
         handle.joined(join)
+        ability = core.abilities.get(join.server_id)
+        handle.takes_leader_acks = ability is not None and ability.takes_leader_acks
         if handle.has_vote:
             self._heartbeats.mark_alive(join.server_id)
         elif self.phase != ACTIVE and self._discovery.needs(join.server_id):
@@ -445,6 +447,8 @@ class Leader:
         if isinstance(effect, Append):
             self.broadcast.acked[self.core.server_id] = self.core.durable[0]
             self._commit()
+            for handle in self._handles.values():
+                self.broadcast.send_leader_ack(handle)
         elif isinstance(effect, Promise):
             self._discovery.promised()
         elif isinstance(effect, Adopt) and self.phase == DISCOVERING:

@@ -60,6 +60,8 @@ class LearnerHandler:
         point: The end of its log, as last reported in EpochAck or Position.
         sent: The end of the last segment sent to it.
         sent_committed: The last commit point sent to it.
+        takes_leader_acks: Whether its release understands LeaderAck.
+        sent_leader_ack: The zxid of the last LeaderAck sent to it. It needs no Commit up to there.
         acked_zxid: It has everything up to this zxid on disk.
         new_leader: The position sent in NewLeader, or None before that.
         has_adopted: Whether its NewLeaderAck has arrived.
@@ -84,6 +86,8 @@ class LearnerHandler:
         self.point: LogPosition = (0, 0)
         self.sent: LogPosition = (0, 0)
         self.sent_committed = 0
+        self.takes_leader_acks = False
+        self.sent_leader_ack = 0
         self.acked_zxid = 0
         self.new_leader: LogPosition | None = None
         self.has_adopted = False

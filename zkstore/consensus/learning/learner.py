@@ -53,6 +53,7 @@ from zkstore.protocol.messages import (
     EpochAck,
     HandOver,
     Join,
+    LeaderAck,
     LinkMessage,
     NewEpoch,
     NewLeader,
@@ -111,6 +112,7 @@ class Learner:
         self._acked_epoch = -1
         self._arriving: LogPosition = (0, 0)
         self._serve_from_zxid = 0
+        self._leader_acked_zxid = 0
 
     # --- the link ---------------------------------------------------------------------------------
 
@@ -218,6 +220,8 @@ class Learner:
         match message:
             case Propose():
                 return self._proposed(message)
+            case LeaderAck() if self.stage == SERVING:
+                return self._leader_acked(message.zxid)
             case Commit():
                 return self._committed(message.zxid)
             case Ping():
@@ -376,6 +380,22 @@ class Learner:
         self._serve()
         return None
 
+    def _leader_acked(self, zxid: int) -> str | None:
+        """Record what the leader has on disk. Return the reason to close the link, or None."""
+        core = self.core
+        if zxid <= core.known_committed:
+            return None
+        if not core.is_end(zxid):
+            return f"server {self.leader} says that it has logged {zxid:#x}; no segment here ends there"
+        self._leader_acked_zxid = zxid
+        self._commit_on_both_disks()
+        return None
+
+    def _commit_on_both_disks(self) -> None:
+        """Commit what both this server and the leader have on disk. Only a LeaderAck makes the two a quorum."""
+        self.core.commit_to(min(self._leader_acked_zxid, self.core.durable[0]))
+        self._serve()
+
     def _pinged(self, message: Ping) -> str | None:
         problem = self._committed(message.committed_zxid)
         if problem is None:
@@ -388,7 +408,7 @@ class Learner:
         match effect:
             case Append():
                 self._ack(core.durable[0])
-                self._serve()
+                self._commit_on_both_disks()
             case Promise():
                 self._ack_epoch()
             case SetEnsembleId() if self.stage == PROMISING and core.promised_epoch == self.epoch:

@@ -19,7 +19,7 @@ from zkstore.protocol.messages import Join, Message, Vote
 from zkstore.protocol.versions import DEFAULT_SUPPORT, FIRST, VersionSupport
 
 _LINE: Final = "line"
-_HOLDS: Final = "holds"
+_FLAGS: Final = ("holds", "takes_leader_acks")  # These fields of `VersionSupport` are sent by name if they are true.
 
 
 class PeerAdmission:
@@ -74,7 +74,8 @@ class PeerAdmission:
 
         They go in each side's first frame, so the proof covers them.
         """
-        return with_highest_version({**fields, _HOLDS: True} if self.ability.holds else fields, self.ability.versions)
+        flags = {name: True for name in _FLAGS if getattr(self.ability, name)}
+        return with_highest_version({**fields, **flags}, self.ability.versions)
 
     def fields_for(self, server_id: int, remote_host: str = "") -> dict[str, Any]:
         """Return the extra fields for a server: its line here, with `remote_host` filling in a missing address."""
@@ -147,7 +148,8 @@ class PeerAdmission:
                 f"server {server_id} speaks {versions} of the servers' protocol, and this ensemble has moved to "
                 f"version {self.ensemble_version}: start it with the newer zkstore again (`zkstore manual upgrade`)"
             )
-        self.abilities[server_id] = VersionSupport(versions, (message.fields or {}).get(_HOLDS) is True)
+        fields = message.fields or {}
+        self.abilities[server_id] = VersionSupport(versions, **{name: fields.get(name) is True for name in _FLAGS})
         return ""
 
 

@@ -21,7 +21,6 @@ from zkstore.model import zxid as zxids
 from zkstore.model.tree import Tree
 from zkstore.net.listeners import Listener, listen_again, listen_instead
 from zkstore.protocol import versions
-from zkstore.protocol.versions import VersionSupport
 from zkstore.replica import standalone
 from zkstore.replica.leading.reconfig import members_in
 from zkstore.replica.member import StateMachine
@@ -101,7 +100,7 @@ def _peer_state(
         sync_limit=ensemble.sync_limit,
         local_members=wanted,
         reconfig_enabled=config.reconfig_enabled,
-        ability=VersionSupport(versions.SUPPORTED, ensemble.holds_version),
+        ability=versions.DEFAULT_SUPPORT._replace(holds=ensemble.holds_version),
     )
     state = DurableState(
         promised_epoch=log.epochs.accepted,

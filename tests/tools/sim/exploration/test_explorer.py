@@ -24,7 +24,7 @@ def test_no_interleaving_violates_an_invariant(name: str) -> None:
 
 def test_a_server_that_needs_a_snapshot_is_explored_to_the_end() -> None:
     exploration, start = SCENARIOS["left behind"].begin()
-    report = exploration.explore(start, states_max=20_000)
+    report = exploration.explore(start, states_max=30_000)
     assert report.violation is None, [str(action) for action in report.trace]
     assert report.is_complete
     assert report.states > 10_000
