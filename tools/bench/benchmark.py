@@ -3,6 +3,8 @@
 With `--release`, the baseline is an earlier commit of zkstore, and the goal is to use no more time or memory.
 
     python tools/benchmark.py
+    python tools/benchmark.py --summary --quick
+    python tools/benchmark.py --only lock,insert,tls
     python tools/benchmark.py --quick --only get,set --picture ratios.svg
     python tools/benchmark.py --servers 3 --only loads --seconds 3
     python tools/benchmark.py --only set --version-command "$(cat start-zookeeper-3.9)"
@@ -11,7 +13,8 @@ With `--release`, the baseline is an earlier commit of zkstore, and the goal is 
 
 All servers run on this machine, with their data under the same directory. Each round runs a load on one server and then
 on the other, so that background activity affects both alike. A reported ratio is the median of the rounds' ratios. The
-load generator (`load.py`) runs in its own process, and spreads its clients evenly over an ensemble.
+load generator (`load.py`) runs in its own process, and spreads its clients evenly over an ensemble. Java is
+warmed up on each kind of load before it counts.
 """
 
 from __future__ import annotations
@@ -26,8 +29,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from tools.bench.measures import instructions, one_server, three_servers
-from tools.bench.measures.plan import SIZE, MeasurePlan
+from tools.bench.measures import instructions, one_server, summary, three_servers, workloads
+from tools.bench.measures.plan import SIZE, MeasurePlan, Rows
 from tools.harness import load, old_releases, report
 from tools.harness.report import LoadRow, ValueRow
 from tools.harness.servers import apache_ensemble, under_test
@@ -63,10 +66,26 @@ def parser(servers: int) -> argparse.ArgumentParser:
     )
     arguments.add_argument("--servers", type=int, choices=(1, 3), default=1, help="servers per ensemble (default 1)")
     arguments.add_argument("--quick", action="store_true", help="run one short round of everything, on smaller trees")
-    arguments.add_argument(
-        "--only", type=subset_parser(measures), default=measures, help=f"any of {','.join(measures)}"
+    chosen = arguments.add_mutually_exclusive_group()
+    chosen.add_argument(
+        "--only",
+        type=subset_parser((*measures, *workloads.SUBSETS)),
+        default=measures,
+        help=f"any of {','.join(measures)}; or some of the workloads: {', '.join(workloads.SUBSETS)}",
     )
-    arguments.add_argument("--seconds", type=float, help="duration of each load (default 5, quick 2)")
+    chosen.add_argument(
+        "--summary",
+        action="store_true",
+        help="measure the workloads on one server and on three, and end with the README's table;"
+        " with --quick, only that table's rows on one server",
+    )
+    arguments.add_argument("--seconds", type=float, help="duration of each load (default 5, quick 2, summary 1.5)")
+    arguments.add_argument(
+        "--warm-up",
+        type=float,
+        metavar="SECONDS",
+        help="Apache's warm-up on each kind of load; twice as long with three servers (default 8, quick 2)",
+    )
     arguments.add_argument(
         "--rounds",
         type=int,
@@ -99,8 +118,9 @@ def make_plan(options: argparse.Namespace) -> MeasurePlan:
     has_apache = not (options.no_apache or has_release or options.instructions)
     return MeasurePlan(
         only=options.only,
-        seconds=options.seconds or (2.0 if quick else 5.0),
+        seconds=options.seconds or (1.5 if options.summary else 2.0 if quick else 5.0),
         rounds=options.rounds or (1 if quick else 3) + has_release,  # so that each goes first equally often
+        warm_up_s=(2.0 if quick else 8.0) if options.warm_up is None else options.warm_up,
         stall_seconds=6.0 if quick else 20.0,
         losses=3 if quick else 10,
         behind_txns=50_000 if quick else 1_000_000,
@@ -124,6 +144,8 @@ def read_options(arguments: Sequence[str]) -> argparse.Namespace:
     options = whole.parse_args(arguments)
     if options.instructions and options.servers > 1:
         whole.error("--instructions counts for one server; leave out --servers")
+    if options.summary and (options.instructions or options.servers > 1):
+        whole.error("--summary times one server and three; leave out --servers and --instructions")
     if options.version_command and (options.release or options.instructions):
         whole.error("--release and --instructions measure no Apache server; leave out --version-command")
     return options
@@ -139,36 +161,74 @@ def conditions(rounds: int, seconds: float) -> str:
     )
 
 
+def describe(options: argparse.Namespace, plan: MeasurePlan) -> str:
+    """Describe how the figures were measured."""
+    measured = "Three servers on one machine; " * (options.servers > 1) + conditions(plan.rounds, plan.seconds)
+    if options.instructions:
+        measured = f"Python {platform.python_version()}, instructions for each request, {SIZE} bytes a znode"
+    measured += f", {plan.warm_up_s:g} s of warm-up for Java" * plan.warms_up_java
+    return measured + ", without the C extension" * options.pure + ", HTTP off" * plan.theirs_is_release
+
+
+def measure(options: argparse.Namespace, plan: MeasurePlan, work: Path) -> dict[int, Rows]:
+    """Run the measurements, and return their rows by the number of servers."""
+    if options.summary:
+        return summary.measure(plan, work, is_quick=options.quick)
+    if options.instructions:
+        return {1: instructions.measure(plan, work)}
+    return {options.servers: (three_servers if options.servers > 1 else one_server).measure(plan, work)}
+
+
+def print_tables(rows: Rows, theirs: str) -> None:
+    """Print the results for one number of servers."""
+    if loads := [row for row in rows if isinstance(row, LoadRow)]:
+        print(report.load_table(loads, theirs) + "\n")
+    if ratios := workloads.ratios(rows):
+        print(workloads.mean_text(ratios, theirs) + "\n")
+    if values := [row for row in rows if isinstance(row, ValueRow)]:
+        print(report.value_table(values, theirs) + "\n")
+
+
+def write_files(options: argparse.Namespace, results: dict[int, Rows], measured: str) -> None:
+    """Write the JSON file and the chart, if the options ask for them."""
+    rows = [(servers, row) for servers, each in results.items() for row in each]
+    if options.json:
+        figures = {
+            "conditions": measured,
+            "machine": platform.platform(),
+            "rows": [{**row.to_json(), "servers": servers} for servers, row in rows],
+            "workloads_mean": {servers: workloads.mean(workloads.ratios(each)) for servers, each in results.items()},
+        }
+        options.json.write_text(json.dumps(figures, indent=1) + "\n")
+    if options.picture:
+        bars = [
+            row if servers == options.servers else replace(row, name=f"{row.name}, {servers} servers")
+            for servers, row in rows
+        ]
+        options.picture.write_text(report.picture(bars, measured, options.release or "Apache ZooKeeper"))
+
+
 def main(arguments: Sequence[str]) -> int:
     """Run the benchmark and print the results. Return 1 if a goal was missed or a server failed."""
     options = read_options(arguments)
     plan = make_plan(options)
-    measure = three_servers.measure if options.servers > 1 else one_server.measure
-    if options.instructions:
-        measure = instructions.measure
     try:
         with scratch(options.work_dir) as work:
             if options.release is not None:
                 plan = with_release_baseline(plan, under_test.release(options.release, work))
-            rows = measure(plan, work)
+            results = measure(options, plan, work)
     except (ServerUnderTestError, old_releases.NoHistoryError, load.LoadError, OSError) as error:
         print(f"benchmark: {error}", file=sys.stderr)
         return 1
-    if plan.theirs_is_release:
-        report.set_release_goals(rows)
-    theirs = options.release or "Apache"
-    measured = "Three servers on one machine; " * (options.servers > 1) + conditions(plan.rounds, plan.seconds)
-    if options.instructions:
-        measured = f"Python {platform.python_version()}, instructions for each request, {SIZE} bytes a znode"
-    measured += ", without the C extension" * options.pure + ", HTTP off" * plan.theirs_is_release
+    theirs, measured = options.release or "Apache", describe(options, plan)
     print(f"{measured}.\n")
-    if loads := [row for row in rows if isinstance(row, LoadRow)]:
-        print(report.load_table(loads, theirs) + "\n")
-    if values := [row for row in rows if isinstance(row, ValueRow)]:
-        print(report.value_table(values, theirs) + "\n")
-    if options.json:
-        figures = {"conditions": measured, "machine": platform.platform(), "rows": [row.to_json() for row in rows]}
-        options.json.write_text(json.dumps(figures, indent=1) + "\n")
-    if options.picture:
-        options.picture.write_text(report.picture(rows, measured, options.release or "Apache ZooKeeper"))
-    return int(any(row.reached() is False for row in rows))
+    for servers, rows in results.items():
+        if plan.theirs_is_release:
+            report.set_release_goals(rows)
+        if len(results) > 1:
+            print(f"With {summary.SIZES[servers]}:\n")
+        print_tables(rows, theirs)
+    if options.summary:
+        print(summary.text(results, theirs))
+    write_files(options, results, measured)
+    return int(any(row.reached() is False for rows in results.values() for row in rows))

@@ -1,8 +1,7 @@
 """A lightweight load generator that speaks the ZooKeeper client protocol.
 
-    python tools/load.py 127.0.0.1:2181 get 100 16 5
-
-CONNS connections each keep DEPTH requests in flight for SECONDS, and one line of results is printed.
+In a plain load, `conns` connections each keep `depth` requests of one kind in flight. The scripts of real programs
+(`tools.bench.workloads`) use the same connections and measurement. `tools.bench.load_command` is the command line.
 
 The generator shares the machine with the server, so it must cost little per request. Requests are prebuilt
 (`load_requests.py`) into a ring. Each connection walks the ring from a random position, and a batch is one slice of it.
@@ -15,20 +14,19 @@ This module imports nothing from zkstore, so that it cannot share a bug with the
 
 from __future__ import annotations
 
-import argparse
 import gc
-import json
 import random
 import resource
 import select
 import socket
+import ssl
 import struct
-import sys
 from bisect import bisect_right
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from itertools import islice
 from time import perf_counter
 from typing import BinaryIO
@@ -39,8 +37,6 @@ from tools.harness.load_requests import (
     CREATE_PREFIX,
     EXISTS,
     GET_DATA,
-    LISTED_CHILDREN,
-    MODES,
     REPLY_HEADER_BYTES,
     RING_REQUESTS,
     STAT_BYTES,
@@ -89,7 +85,10 @@ class LoadError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class LoadResult:
-    """The result of one load. `client_cpu` is the number of cores that the generator itself used."""
+    """The result of one load.
+
+    `client_cpu` is the number of cores that the generator itself used. Only a script has `cycles_per_s`.
+    """
 
     mode: str
     conns: int
@@ -101,6 +100,12 @@ class LoadResult:
     p999_us: int
     longest_us: int
     client_cpu: float
+    cycles_per_s: float | None = None
+
+    @property
+    def throughput(self) -> float:
+        """The work done in a second. For a script that is cycles, because a contended lock takes more requests."""
+        return self.requests_per_s if self.cycles_per_s is None else self.cycles_per_s
 
     def line(self) -> str:
         """Format the result as one line."""
@@ -108,7 +113,7 @@ class LoadResult:
             f"mode={self.mode} conns={self.conns} depth={self.depth} requests_per_s={self.requests_per_s:.0f} "
             f"p50_us={self.p50_us} p99_us={self.p99_us} p999_us={self.p999_us} longest_us={self.longest_us} "
             f"client_cpu={self.client_cpu:.2f}"
-        )
+        ) + ("" if self.cycles_per_s is None else f" cycles_per_s={self.cycles_per_s:.0f}")
 
 
 def percentile(counts: dict[int, int], fraction: float) -> int:
@@ -157,8 +162,17 @@ def receive_exactly(sock: socket.socket, count: int) -> bytes:
     return bytes(parts)
 
 
+def connect(address: Address, tls: ssl.SSLContext | None = None) -> socket.socket:
+    """Open a connection that sends without delay, also during the TLS handshake."""
+    sock = socket.create_connection(address, timeout=REPLY_TIMEOUT_S)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return sock if tls is None else tls.wrap_socket(sock)
+
+
 @contextmanager
-def sessions(addresses: Sequence[Address], count: int) -> Iterator[list[socket.socket]]:
+def sessions(
+    addresses: Sequence[Address], count: int, tls: ssl.SSLContext | None = None
+) -> Iterator[list[socket.socket]]:
     """Open `count` connections, each with a new session, spread evenly over the servers.
 
     The sessions are closed at the end, so that none expires during the next load. After an error, only the sockets are
@@ -168,9 +182,7 @@ def sessions(addresses: Sequence[Address], count: int) -> Iterator[list[socket.s
         socks = []
         for first in range(0, count, CONNECT_CHUNK):
             chunk = [
-                stack.enter_context(
-                    socket.create_connection(addresses[number % len(addresses)], timeout=REPLY_TIMEOUT_S)
-                )
+                stack.enter_context(connect(addresses[number % len(addresses)], tls))
                 for number in range(first, min(first + CONNECT_CHUNK, count))
             ]
             open_sessions(chunk)
@@ -186,9 +198,13 @@ def open_sessions(socks: Sequence[socket.socket]) -> None:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         sock.sendall(connect_request())
     for sock in socks:
-        reply = receive_exactly(sock, HANDSHAKE_REPLY_BYTES)
-        if _INT.unpack_from(reply, 8)[0] <= 0:
-            raise LoadError("the server refused a session")
+        check_session(receive_exactly(sock, HANDSHAKE_REPLY_BYTES))
+
+
+def check_session(response: bytes) -> None:
+    """Raise LoadError unless this ConnectResponse frame grants a session."""
+    if _INT.unpack_from(response, 8)[0] <= 0:
+        raise LoadError("the server refused a session")
 
 
 def close_sessions(socks: Sequence[socket.socket]) -> None:
@@ -201,9 +217,9 @@ def close_sessions(socks: Sequence[socket.socket]) -> None:
 
 
 @contextmanager
-def setup_session(address: Address) -> Iterator[UnmeasuredSession]:
+def setup_session(address: Address, tls: ssl.SSLContext | None = None) -> Iterator[UnmeasuredSession]:
     """Open a separate session for requests that are not measured."""
-    with sessions([address], 1) as [sock], sock.makefile("rb") as replies:
+    with sessions([address], 1, tls) as [sock], sock.makefile("rb") as replies:
         yield UnmeasuredSession(sock, replies)
 
 
@@ -234,13 +250,13 @@ class UnmeasuredSession:
 
     def create_all(self, paths: Iterator[bytes], data: bytes) -> None:
         """Create znodes with pipelined requests. Existing znodes are left unchanged."""
-        self._send_all((create_request(1, path, data) for path in paths), (0, NODE_EXISTS))
+        self.send_all((create_request(1, path, data) for path in paths), (0, NODE_EXISTS))
 
     def set_all(self, paths: Iterator[bytes], data: bytes) -> None:
         """Set the data of znodes with pipelined requests."""
-        self._send_all((set_request(1, path, data) for path in paths), (0,))
+        self.send_all((set_request(1, path, data) for path in paths), (0,))
 
-    def _send_all(self, frames: Iterator[bytes], codes: tuple[int, ...]) -> None:
+    def send_all(self, frames: Iterator[bytes], codes: tuple[int, ...]) -> None:
         """Send the requests, two chunks at a time. Raise LoadError if a reply's code is not in `codes`."""
         waiting = 0
         while chunk := list(islice(frames, FILL_CHUNK)):
@@ -414,8 +430,27 @@ def run(
         verify(address, ring, 100)
     with sessions(addresses, conns) as socks:
         cursors = [RingCursor(sock, ring, rng.randrange(ring.length)) for sock in socks]
-        counts, elapsed_s, cpu_s = measure(cursors, ring, depth, seconds)
-        longest_us = drain(cursors, ring, depth)
+        by_descriptor = {cursor.sock.fileno(): cursor for cursor in cursors}
+        with select.epoll() as epoll:
+            for cursor in cursors:
+                epoll.register(cursor.sock, select.EPOLLIN)
+                cursor.start(ring, depth)
+            result = measure(mode, conns, depth, seconds, partial(drive, by_descriptor, epoll, ring, depth))
+        return replace(result, longest_us=max(result.longest_us, drain(cursors, ring, depth)))
+
+
+def measure(
+    mode: str, conns: int, depth: int, seconds: float, drive_until: Callable[[float], dict[int, int]]
+) -> LoadResult:
+    """Warm up and measure. `drive_until` keeps the load going until a deadline, and returns a histogram in µs."""
+    gc.disable()  # nothing in the loop makes cycles, and a collection would count as the server's latency
+    try:
+        drive_until(perf_counter() + seconds / 10)
+        began_s, began_cpu_s = perf_counter(), process_cpu_s()
+        counts = drive_until(began_s + seconds)
+        elapsed_s, cpu_s = perf_counter() - began_s, process_cpu_s() - began_cpu_s
+    finally:
+        gc.enable()
     count = sum(counts.values())
     return LoadResult(
         mode=mode,
@@ -426,74 +461,12 @@ def run(
         p50_us=percentile(counts, 0.5),
         p99_us=percentile(counts, 0.99),
         p999_us=percentile(counts, 0.999),
-        longest_us=max(longest_us, *counts, 0),
+        longest_us=max(counts, default=0),
         client_cpu=cpu_s / elapsed_s,
     )
-
-
-def measure(
-    cursors: Sequence[RingCursor], ring: Ring, depth: int, seconds: float
-) -> tuple[dict[int, int], float, float]:
-    """Warm up and measure. Return a latency histogram in µs, the elapsed seconds and the CPU seconds used."""
-    by_descriptor = {cursor.sock.fileno(): cursor for cursor in cursors}
-    gc.disable()  # nothing in the loop makes cycles, and a collection would count as the server's latency
-    try:
-        with select.epoll() as epoll:
-            for descriptor in by_descriptor:
-                epoll.register(descriptor, select.EPOLLIN)
-            for cursor in cursors:
-                cursor.start(ring, depth)
-            drive(by_descriptor, epoll, ring, depth, perf_counter() + seconds / 10)
-            began_s, began_cpu_s = perf_counter(), process_cpu_s()
-            counts = drive(by_descriptor, epoll, ring, depth, began_s + seconds)
-            return counts, perf_counter() - began_s, process_cpu_s() - began_cpu_s
-    finally:
-        gc.enable()
 
 
 def process_cpu_s() -> float:
     """Return the user and system CPU time of this process."""
     usage = resource.getrusage(resource.RUSAGE_SELF)
     return usage.ru_utime + usage.ru_stime
-
-
-def parser() -> argparse.ArgumentParser:
-    """Build the argument parser."""
-    arguments = argparse.ArgumentParser(
-        description="Load a ZooKeeper server and print requests per second and latencies.",
-        epilog="example: python tools/load.py 127.0.0.1:2181 get 100 16 5",
-    )
-    arguments.add_argument("addresses", type=parse_addresses, metavar="HOST:PORT[,HOST:PORT...]")
-    arguments.add_argument("mode", choices=MODES)
-    arguments.add_argument("conns", type=positive, help="connections, each with a session of its own")
-    arguments.add_argument("depth", type=positive, help="requests that each connection keeps in flight")
-    arguments.add_argument("seconds", type=float, help="how long to measure; the warm-up takes a tenth more")
-    arguments.add_argument("--size", type=int, default=100, help="bytes of data in a znode (default 100)")
-    arguments.add_argument("--nodes", type=positive, default=1000, help="znodes to read and write (default 1000)")
-    arguments.add_argument("--parents", type=int, default=0, help="spread them over so many parents below /bench1m")
-    arguments.add_argument(
-        "--listed", type=positive, default=LISTED_CHILDREN, help="children that `children` lists (default 10)"
-    )
-    arguments.add_argument("--json", action="store_true", help="print the result as one JSON object")
-    return arguments
-
-
-def main() -> int:
-    """Run one load and print the result. Return 1 if the server failed."""
-    options = parser().parse_args()
-    nodes = Nodes(options.nodes, options.parents, options.listed)
-    try:
-        result = run(
-            options.addresses,
-            options.mode,
-            options.conns,
-            options.depth,
-            options.seconds,
-            size=options.size,
-            nodes=nodes,
-        )
-    except (LoadError, OSError) as error:
-        print(f"load: {','.join(f'{host}:{port}' for host, port in options.addresses)}: {error}", file=sys.stderr)
-        return 1
-    print(json.dumps(asdict(result)) if options.json else result.line())
-    return 0

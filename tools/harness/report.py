@@ -51,7 +51,7 @@ class LoadRow:
 
     def ratio(self) -> float | None:
         """Return the median of the rounds' throughput ratios."""
-        return median_ratio([r.requests_per_s for r in self.ours], [r.requests_per_s for r in self.theirs])
+        return median_ratio([r.throughput for r in self.ours], [r.throughput for r in self.theirs])
 
     def reached(self) -> bool | None:
         """Return whether the goal is met."""

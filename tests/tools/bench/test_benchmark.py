@@ -120,7 +120,9 @@ def test_an_unknown_release_ends_the_run_with_one_message(capsys: pytest.Capture
     assert capsys.readouterr().err.startswith("benchmark: ")
 
 
-@pytest.mark.parametrize("arguments", ["--instructions --servers 3", "--release a --version-command b"])
+@pytest.mark.parametrize(
+    "arguments", ["--instructions --servers 3", "--release a --version-command b", "--summary --servers 3"]
+)
 def test_options_that_exclude_each_other_are_refused(arguments: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         read_options(arguments.split())

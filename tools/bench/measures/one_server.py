@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from tools.bench import fanout
+from tools.bench.measures import workloads
 from tools.bench.measures.plan import (
     PARENTS,
     SIZE,
@@ -36,7 +37,7 @@ WATCHERS = 100
 FANOUTS = (1000, 5000)
 RECOVERY_TXNS = 100_000
 """Txns to replay after the newest checkpoint. By default, both servers take the next checkpoint at this count."""
-MEASURES = ("get", "set", "mix", "create", "fanout", "watches", "start", "big", "stall", "recovery")
+MEASURES = ("get", "set", "mix", "create", "fanout", "watches", "start", "big", "stall", "recovery", "workloads")
 
 LOADS: Loads = (
     ("get", 1, 1, 1.3),
@@ -64,7 +65,7 @@ WATCH_BYTES = Goal(BoundKind.VALUE_AT_MOST, 250)
 
 def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
     """Run the selected measurements."""
-    rows: list[LoadRow | ValueRow] = [*measure_chosen_loads(plan, work)]
+    rows: list[LoadRow | ValueRow] = [*workloads.measure(plan, work, 1), *measure_chosen_loads(plan, work)]
     for each in (measure_fanout, measure_watches, measure_empty_start, measure_big_tree):
         rows += each(plan, work)
     return rows

@@ -20,25 +20,37 @@ SIZE = 100
 NODES = Nodes(1000)
 PARENTS = 1000
 MANY_WRITES = 10_000
+WARM_UP_CONNECTIONS = 30
+"""Java compiles what runs often, so its warm-up has many clients, even for a load of one."""
+
+FIRST_WARM_UP_FACTOR = 3
+"""The first load's warm-up is longer, because Java then compiles the code that all requests share."""
 
 T = TypeVar("T")
 
+Rows = Sequence[LoadRow | ValueRow]
 Loads = Sequence[tuple[str, int, int, float]]
-"""Each entry is (mode, connections, requests in flight per connection, target ratio)."""
+"""Each entry is (mode or workload, connections, requests in flight per connection, target ratio)."""
 
 
 @dataclass(frozen=True, slots=True)
 class MeasurePlan(ServerPair):
-    """What to measure, for how long and how often."""
+    """What to measure, for how long and how often. Apache runs each kind of load for `warm_up_s` before it counts."""
 
     only: tuple[str, ...]
     seconds: float
     rounds: int
+    warm_up_s: float
     stall_seconds: float
     losses: int
     behind_txns: int
     big_nodes: int
     theirs_is_release: bool = False
+
+    @property
+    def warms_up_java(self) -> bool:
+        """Whether the baseline is Apache, and gets a warm-up."""
+        return self.theirs is not None and not self.theirs_is_release and self.warm_up_s > 0
 
     def zkstores(self) -> list[ServerUnderTest]:
         """Return the servers for a measurement that does not apply to Apache. This checkout comes first."""
@@ -52,9 +64,9 @@ def alternating(subjects: Sequence[T], rounds: int) -> Iterator[tuple[int, T]]:
         yield from reversed(numbered) if number % 2 else numbered
 
 
-def load_name(mode: str, conns: int, depth: int) -> str:
+def load_name(mode: str, conns: int, depth: int, *, is_tls: bool = False) -> str:
     """Return a load's label in the table."""
-    return f"{mode.removesuffix('90')} {conns}x{depth}"
+    return f"{mode.removesuffix('90')} {conns}x{depth}" + " TLS" * is_tls
 
 
 def progress(message: str) -> None:
@@ -70,8 +82,9 @@ def values_of(row: ValueRow, index: int) -> list[float]:
 def run_load(
     subject: RunningServer | EnsembleUnderTest, mode: str, conns: int, depth: int, seconds: float, nodes: Nodes = NODES
 ) -> load.LoadResult:
-    """Run one load in a separate process."""
+    """Run one load in a separate process, over TLS if the servers have it."""
     settings = ["--size", str(SIZE), "--nodes", str(nodes.count), "--parents", str(nodes.parents)]
+    settings += ["--tls"] if subject.tls_addresses else []
     return load.LoadResult(**run_program(subject, "load.py", mode, str(conns), str(depth), str(seconds), *settings))
 
 
@@ -87,7 +100,7 @@ def run_round(
 
 def run_program(subject: RunningServer | EnsembleUnderTest, program: str, *arguments: str) -> dict[str, Any]:
     """Run a load generator, and return its JSON output. Raise ServerUnderTestError if it fails."""
-    addresses = ",".join(f"{host}:{port}" for host, port in subject.addresses)
+    addresses = ",".join(f"{host}:{port}" for host, port in subject.tls_addresses or subject.addresses)
     command = [sys.executable, str(CHECKOUT / "tools" / program), addresses, *arguments, "--json"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
@@ -99,13 +112,20 @@ def run_program(subject: RunningServer | EnsembleUnderTest, program: str, *argum
 def measure_loads(
     plan: MeasurePlan, subjects: Sequence[RunningServer | EnsembleUnderTest], loads: Loads
 ) -> list[LoadRow]:
-    """Run every load on each server, after a short run that warms up connections, caches and the JVM's compiler."""
+    """Run every load on the servers in turns, after Java's warm-up and a short run that fills each server's caches."""
     rows = []
+    warmed: set[str] = set()
+    warm_up_s = plan.warm_up_s * (2 if isinstance(subjects[0], EnsembleUnderTest) else 1)  # Three JVMs share the cores.
     for mode, conns, depth, bound in loads:
-        row = LoadRow(load_name(mode, conns, depth), Goal(BoundKind.RATIO_AT_LEAST, bound))
+        name = load_name(mode, conns, depth, is_tls=bool(subjects[0].tls_addresses))
+        row = LoadRow(name, Goal(BoundKind.RATIO_AT_LEAST, bound))
         progress(row.name)
+        if plan.warms_up_java and mode not in warmed:
+            seconds = warm_up_s * (1 if warmed else FIRST_WARM_UP_FACTOR)
+            run_round(subjects[1], mode, WARM_UP_CONNECTIONS, 1, seconds)
+            warmed.add(mode)
         for subject in subjects:
-            run_round(subject, mode, conns, depth, min(2.0, plan.seconds))
+            run_round(subject, mode, conns, depth, min(2.0, plan.seconds / 2))
         for index, subject in alternating(subjects, plan.rounds):
             (row.theirs if index else row.ours).append(run_round(subject, mode, conns, depth, plan.seconds))
         rows.append(row)

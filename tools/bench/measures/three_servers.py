@@ -9,6 +9,7 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
+from tools.bench.measures import workloads
 from tools.bench.measures.plan import (
     NODES,
     PARENTS,
@@ -23,7 +24,7 @@ from tools.bench.measures.plan import (
 from tools.harness import load, report
 from tools.harness.load_requests import Nodes, set_request
 from tools.harness.report import BoundKind, Goal, LoadRow, ValueRow
-from tools.harness.servers.ensemble_under_test import POLL_INTERVAL_S, EnsembleUnderTest
+from tools.harness.servers.ensemble_under_test import POLL_INTERVAL_S, SERVERS, EnsembleUnderTest
 from tools.harness.servers.under_test import RESPONSE_TIMEOUT_S, ServerUnderTestError
 
 LOADS: Loads = (
@@ -35,7 +36,7 @@ LOADS: Loads = (
     ("get", 99, 16, 2.0),
     ("mix90", 99, 4, 2.0),
 )
-MEASURES = ("loads", "failover", "catchup", "big")
+MEASURES = ("loads", "failover", "catchup", "big", "workloads")
 SETTLE_S = 1.0
 """How long to wait between two failovers, once all three servers are serving."""
 
@@ -59,7 +60,8 @@ def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
         "catchup": measure_catch_up,
         "big": measure_big,
     }
-    return [row for name in plan.only for row in measures[name](plan, work)]
+    rows: list[LoadRow | ValueRow] = [*workloads.measure(plan, work, SERVERS)]
+    return rows + [row for name in plan.only if name in measures for row in measures[name](plan, work)]
 
 
 def measure_all_loads(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:

@@ -15,7 +15,7 @@ from time import perf_counter
 
 from tools.bench.workloads.script import UNIQUE_BYTES, Kind, Script, Step
 from tools.harness import load_requests as requests
-from tools.harness.load import NO_NODE, LoadError
+from tools.harness.load import NO_NODE, LoadError, check_session
 from tools.harness.load_requests import REPLY_HEADER_BYTES, SEQUENCE_DIGITS, STAT_BYTES
 
 _INT = struct.Struct(">i")
@@ -114,9 +114,7 @@ class ScriptSession:
         return b"".join(frames)
 
     def _open(self) -> Worker:
-        response = yield requests.connect_request()
-        if _INT.unpack_from(response, 8)[0] <= 0:
-            raise LoadError("the server refused a session")
+        check_session((yield requests.connect_request()))
         for frame in (*self._script.logins, *self._script.watches):
             yield from _call(frame, "session:")
 

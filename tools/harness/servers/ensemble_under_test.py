@@ -63,6 +63,11 @@ class EnsembleUnderTest:
         return [("127.0.0.1", port) for port in self._ports]
 
     @property
+    def tls_addresses(self) -> list[load.Address]:
+        """The TLS addresses of the started servers, if the program has a key store."""
+        return [address for server in self._servers.values() for address in server.tls_addresses]
+
+    @property
     def quorum_addresses(self) -> list[load.Address]:
         """The addresses of the servers' quorum ports."""
         return [("127.0.0.1", port) for port in self._peers]

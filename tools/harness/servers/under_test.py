@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import compileall
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -58,7 +59,8 @@ class ServerUnderTestError(Exception):
 class ServerUnderTest:
     """A server program: its name in reports, its command (to which a zoo.cfg is appended), and its extra settings.
 
-    `environment` holds extra variables, and `code` is the directory from which it imports zkstore.
+    `environment` holds extra variables, and `code` is the directory from which it imports zkstore. With a `key_store`,
+    the server has a TLS port too.
     """
 
     name: str
@@ -66,6 +68,7 @@ class ServerUnderTest:
     settings: dict[str, str] = field(default_factory=dict)
     environment: dict[str, str] = field(default_factory=dict)
     code: Path = CHECKOUT
+    key_store: Path | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +122,30 @@ def apache(command: str | None = None) -> ServerUnderTest | None:
     # zkServer.sh sets no heap size either: the JVM takes up to a quarter of the machine's memory.
     options = ["-XX:+HeapDumpOnOutOfMemoryError", "-XX:OnOutOfMemoryError=kill -9 %p"]
     return ServerUnderTest("Apache", [java, *options, "-cp", classpath, APACHE_MAIN], settings)
+
+
+def make_key_store(path: Path) -> Path:
+    """Write a new key and a self-signed certificate to one PEM file, and return its path."""
+    command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=localhost", "-keyout", "-"]
+    if shutil.which(command[0]) is None:
+        raise ServerUnderTestError("TLS loads need openssl; install it, on Debian with `apt install openssl`")
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise ServerUnderTestError(f"openssl made no certificate: {done.stderr.strip()}")
+    path.write_text(done.stdout)
+    return path
+
+
+def tls_settings(key_store: Path, port: int) -> dict[str, str]:
+    """Return the settings of a TLS port that asks for no client certificate. Apache serves TLS only with Netty."""
+    return {
+        "secureClientPort": str(port),
+        "secureClientPortAddress": "127.0.0.1",
+        "ssl.keyStore.location": str(key_store),
+        "ssl.keyStore.type": "PEM",
+        "ssl.clientAuth": "none",
+        "serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory",
+    }
 
 
 def zoo_cfg(data_dir: Path, port: int, snap_count: int, settings: dict[str, str]) -> str:
@@ -190,7 +217,13 @@ class RunningServer:
         data_dir = home / "data"
         data_dir.mkdir(parents=True, exist_ok=True)
         config = home / "zoo.cfg"
-        config.write_text(zoo_cfg(data_dir, self.address[1], snap_count, {**program.settings, **(settings or {})}))
+        settings = {**program.settings, **(settings or {})}
+        self.tls_addresses: list[load.Address] = []
+        if program.key_store is not None:
+            (tls_port,) = free_ports(1)
+            self.tls_addresses.append(("127.0.0.1", tls_port))
+            settings |= tls_settings(program.key_store, tls_port)
+        config.write_text(zoo_cfg(data_dir, self.address[1], snap_count, settings))
         python_path = filter(None, [str(program.code), os.environ.get("PYTHONPATH")])
         environment = {**os.environ, **program.environment, "PYTHONPATH": os.pathsep.join(python_path)}
         environment.pop("PYTHONDONTWRITEBYTECODE", None)  # An installed package has its bytecode cached.
