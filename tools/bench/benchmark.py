@@ -36,6 +36,9 @@ from tools.harness.report import LoadRow, ValueRow
 from tools.harness.servers import apache_ensemble, under_test
 from tools.harness.servers.under_test import ServerUnderTestError, scratch
 
+WARM_UP_S = 8.0
+"""Java needs this long on each kind of load to compile it. With less, the ratios flatter zkstore."""
+
 
 def subset_parser(measures: Sequence[str]) -> Callable[[str], tuple[str, ...]]:
     """Return an argparse type that parses a comma-separated subset of `measures`."""
@@ -120,7 +123,7 @@ def make_plan(options: argparse.Namespace) -> MeasurePlan:
         only=options.only,
         seconds=options.seconds or (1.5 if options.summary else 2.0 if quick else 5.0),
         rounds=options.rounds or (1 if quick else 3) + has_release,  # so that each goes first equally often
-        warm_up_s=(2.0 if quick else 8.0) if options.warm_up is None else options.warm_up,
+        warm_up_s=(2.0 if quick else WARM_UP_S) if options.warm_up is None else options.warm_up,
         stall_seconds=6.0 if quick else 20.0,
         losses=3 if quick else 10,
         behind_txns=50_000 if quick else 1_000_000,
@@ -157,17 +160,20 @@ def conditions(rounds: int, seconds: float) -> str:
     counted = "1 round" if rounds == 1 else f"{rounds} rounds"
     return (
         f"Python {platform.python_version()}, {cores} cores shared by server and load generator, "
-        f"{counted} of {seconds:g} s, {SIZE} bytes a znode"
+        f"{counted} of {seconds:g} s, {SIZE} bytes a znode in plain loads"
     )
 
 
 def describe(options: argparse.Namespace, plan: MeasurePlan) -> str:
     """Describe how the figures were measured."""
-    measured = "Three servers on one machine; " * (options.servers > 1) + conditions(plan.rounds, plan.seconds)
+    measured = conditions(plan.rounds, plan.seconds)
+    if options.servers > 1:
+        measured = f"Three servers on one machine; {measured}"
     if options.instructions:
         measured = f"Python {platform.python_version()}, instructions for each request, {SIZE} bytes a znode"
     measured += f", {plan.warm_up_s:g} s of warm-up for Java" * plan.warms_up_java
-    return measured + ", without the C extension" * options.pure + ", HTTP off" * plan.theirs_is_release
+    measured += " (too short for its full speed)" * (plan.warms_up_java and plan.warm_up_s < WARM_UP_S)
+    return measured + ", without the C extension" * bool(options.pure) + ", HTTP off" * plan.theirs_is_release
 
 
 def measure(options: argparse.Namespace, plan: MeasurePlan, work: Path) -> dict[int, Rows]:
