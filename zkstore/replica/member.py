@@ -49,7 +49,7 @@ from zkstore.model.sessions import first_session_id
 from zkstore.model.tree import Tree
 from zkstore.model.txns import ReconfigTxn
 from zkstore.protocol import versions
-from zkstore.protocol.messages import FOLLOWING, LEADING, LinkMessage, Pong, Vote
+from zkstore.protocol.messages import FOLLOWING, LEADING, Ack, LinkMessage, Pong, Vote
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import target_version
@@ -478,9 +478,16 @@ class StateMachine:
             self.peer.on_link_broken(effect.link)
 
     def _send(self, effect: Send) -> None:
-        """Pass a Send to the host. Add to a Pong what the peer does not know: active sessions and memory state."""
+        """Pass a Send to the host. Add to a Pong what the peer does not know: active sessions and memory state.
+
+        Acks are cumulative, so an Ack replaces the previous one if the host has not taken that yet.
+        """
         message, role = effect.message, self.replica.role
-        if type(message) is Pong and isinstance(role, LearnerRole):
+        if type(message) is Ack and self.effects:
+            last = self.effects[-1]
+            if type(last) is Send and type(last.message) is Ack and last.link == effect.link:
+                self.effects.pop()
+        elif type(message) is Pong and isinstance(role, LearnerRole):
             effect = Send(
                 effect.link,
                 message._replace(touched=role.take_touched(), is_at_memory_limit=self.replica.is_memory_tight),

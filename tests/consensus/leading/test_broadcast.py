@@ -190,6 +190,13 @@ def test_claims_go_to_the_link_that_they_belong_to_only() -> None:
     assert proposals == {20: claims, 30: ()}
 
 
+def test_the_learner_whose_clients_wait_gets_the_proposal_first() -> None:
+    script = leading(2, 3)
+    for link in (30, 20):
+        script.propose(claims={link: ((0, 5, 0, b""),)})
+    assert [effect.link for effect in script.take() if isinstance(effect, fx.Send)] == [30, 20, 20, 30]
+
+
 def test_a_proposal_that_does_not_follow_is_the_owners_mistake() -> None:
     script = leading(2)
     for wrong in (make_segment((0, 0), E1 + 2), make_segment((0, 9), E1 + 1), make_segment((0, 0), E2 + 1)):

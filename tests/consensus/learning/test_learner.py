@@ -125,17 +125,6 @@ def test_segments_are_learned_and_acknowledged_once_on_disk() -> None:
     assert script.sent() == [m.Ack(m.ACK, E4 + 2)]
 
 
-def test_unsent_acknowledgements_are_coalesced() -> None:
-    script = LearnerScript(promised=4, adopted=4).syncing()
-    for segment in make_chain(E4 + 1, E4 + 2):
-        script.receive(m.Propose(m.PROPOSE, segment.data, 0, ()))
-    for effect in list(script.asked):
-        script.disk.carry_out(effect)
-        script.core.finish(effect)
-        script.role.done(effect)
-    assert script.sent() == [m.Ack(m.ACK, E4 + 2)]
-
-
 def test_a_truncate_is_on_disk_and_told_before_the_position_is_reported() -> None:
     script = LearnerScript(*make_chain(E4 + 1, E4 + 2, E4 + 3), promised=4, adopted=4, committed=E4 + 1).syncing()
     assert script.receive(m.Truncate(m.TRUNCATE, E4 + 2)) == []

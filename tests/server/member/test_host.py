@@ -320,6 +320,7 @@ class FakeMember:
         role: Any = self.replica.role
         if role.unsealed_count:
             self.sealed.append(role.unsealed_count)
+            self.replica.pending_count += role.unsealed_count
             role.unsealed_count = 0
             self.peer.in_flight_count += 1
 
@@ -327,7 +328,7 @@ class FakeMember:
         self.carried_out += 1
 
     def answer(self) -> None:
-        self.peer.in_flight_count = 0
+        self.peer.in_flight_count = self.replica.pending_count = 0
 
 
 @pytest.mark.parametrize("awaited", ["pending_count", "outstanding_bytes"])
@@ -366,6 +367,20 @@ def test_a_few_writes_wait_for_the_segment_before_and_many_do_not() -> None:
     leader.ask(1)
     leader.batching.gather()
     assert leader.sealed == [1, 16]
+
+
+def test_a_pipelined_segment_waits_until_it_is_as_large_as_those_in_flight_or_large_enough() -> None:
+    leader = FakeMember()
+    for _ in range(200):
+        leader.ask(1)
+        leader.batching.gather()
+    assert leader.sealed == [1, 16, 17, 34]
+    leader.answer()
+    leader.batching.gather()
+    for _ in range(200):
+        leader.ask(1)
+        leader.batching.gather()
+    assert leader.sealed[4:] == [132, 64, 64, 64]
 
 
 def test_the_number_of_segments_in_flight_is_limited() -> None:

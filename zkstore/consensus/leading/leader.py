@@ -9,6 +9,7 @@ An acknowledgement means that the data is on the learner's disk, so it still cou
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Mapping
 from typing import Final
 
@@ -120,7 +121,7 @@ class Leader:
         self.phase = DISCOVERING
         self.broadcast = Broadcast(core)
         self.is_standalone = self.is_read_only = self._is_epoch_asked = False
-        self._handles: dict[int, LearnerHandler] = {}
+        self._handles: OrderedDict[int, LearnerHandler] = OrderedDict()  # by link, in the order of sending
         self._discovery = Discovery(core, self._handles)
         self._sync: Synchronisation | None = None
         self._handover = _Handover(core, self.broadcast, self._handles)
@@ -375,6 +376,7 @@ class Leader:
             for link, replies in claims.items():
                 if link in self._handles:
                     self._handles[link].claims[segment.last_zxid] = replies
+                    self._handles.move_to_end(link, last=False)  # Its clients are waiting, so it is served first.
         for handle in list(self._handles.values()):
             self._feed(handle)
 
@@ -421,7 +423,8 @@ class Leader:
         assert self._sync is not None, "what is acknowledged was sent"
         self._sync.acked(handle, zxid)
         self.broadcast.count(handle)
-        self._commit()
+        if zxid > self.core.known_committed or self._handover.is_in_progress:
+            self._commit()
         lacks_nothing = handle.is_up_to_date and handle.sent == self.core.end
         return None if lacks_nothing or handle.link not in self._handles else self._catch_up(handle)
 
@@ -434,7 +437,8 @@ class Leader:
         self.broadcast.commit()
         if self._handles and core.known_committed > before:
             for handle in list(self._handles.values()):
-                self._feed(handle)
+                if handle.sent_leader_ack < core.known_committed:
+                    self._feed(handle)
                 if not handle.is_enrolled:
                     self._enrol(handle)
         if core.config is not config:

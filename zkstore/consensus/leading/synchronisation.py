@@ -166,7 +166,7 @@ class Synchronisation:
                 if segment.last_zxid > limit or handle.unacked_bytes >= window:
                     break
                 self._send(handle, segment)
-        if self._advance_committed(handle) and handle.sent_committed > handle.sent_leader_ack:
+        if self._advance_committed(handle):
             core.send(handle.link, Commit(COMMIT, handle.sent_committed))
         return None
 

@@ -31,7 +31,6 @@ from zkstore.consensus.effects import (
     Promise,
     Relay,
     RowSlices,
-    Send,
     SetEnsembleId,
     TruncateLog,
 )
@@ -393,8 +392,11 @@ class Learner:
 
     def _commit_on_both_disks(self) -> None:
         """Commit what both this server and the leader have on disk. Only a LeaderAck makes the two a quorum."""
-        self.core.commit_to(min(self._leader_acked_zxid, self.core.durable[0]))
-        self._serve()
+        core = self.core
+        if self._leader_acked_zxid > core.known_committed:
+            core.commit_to(min(self._leader_acked_zxid, core.durable[0]))
+        if not self.is_established:
+            self._serve()
 
     def _pinged(self, message: Ping) -> str | None:
         problem = self._committed(message.committed_zxid)
@@ -407,7 +409,7 @@ class Learner:
         core = self.core
         match effect:
             case Append():
-                self._ack(core.durable[0])
+                self._reply(Ack(ACK, core.durable[0]))
                 self._commit_on_both_disks()
             case Promise():
                 self._ack_epoch()
@@ -419,14 +421,6 @@ class Learner:
             case Adopt() if self.stage == ADOPTING:
                 self.stage = ADOPTED
                 self._reply(NewLeaderAck(NEW_LEADER_ACK, self.epoch))
-
-    def _ack(self, zxid: int) -> None:
-        """Send an Ack. Acks are cumulative, so it replaces one that the owner has not taken yet."""
-        effects = self.core.effects
-        last = effects[-1] if effects else None
-        if isinstance(last, Send) and last.link == self.link and isinstance(last.message, Ack):
-            effects.pop()
-        self._reply(Ack(ACK, zxid))
 
     # --- calls from the owner ---------------------------------------------------------------------
 

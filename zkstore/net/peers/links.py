@@ -125,7 +125,7 @@ class PeerLinks:
         self._pending = PendingConnections()
         self._links: dict[int, PeerConnection | None] = {}  # None while the link is being dialled
         self._last_accepted = 0
-        self._unflushed: set[PeerConnection] = set()
+        self._unflushed: dict[PeerConnection, None] = {}  # an ordered set
         self._nursery: trio.Nursery | None = None
         self._gossip = Gossiper(
             settings.server_id,
@@ -133,7 +133,7 @@ class PeerLinks:
             chance or random.Random(),
             dial=self._connector.dial,
             arrive=lambda server_id, dialled: self._connector.arrivals.put(server_id, None, dialled),
-            queued=self._unflushed.add,
+            queued=self._unflushed.setdefault,
         )
         self.admission = PeerAdmission(settings.server_id, self._gossip.is_member, settings.secret, settings.ability)
 
@@ -172,7 +172,7 @@ class PeerLinks:
         connection = self._links.get(link)
         if connection is not None:
             connection.queue(message)
-            self._unflushed.add(connection)
+            self._unflushed[connection] = None
 
     def hang_up(self, link: int, reason: str) -> None:
         """Close a link once its queued messages are sent. No more events follow for it."""
@@ -202,9 +202,12 @@ class PeerLinks:
         return {one for one in self.admission.elders if self.reaches(one) or one not in self._connector.reach.missing}
 
     def flush(self) -> None:
-        """Send all queued messages. Call this once per batch of work; `turn` also calls it."""
-        while self._unflushed:
-            self._flush(self._unflushed.pop())
+        """Send all queued messages, first to the link that has waited longest. Call this once per batch of work."""
+        unflushed = self._unflushed
+        while unflushed:
+            connection = next(iter(unflushed))
+            del unflushed[connection]
+            self._flush(connection)
 
     def is_open(self, link: int) -> bool:
         """Return whether the link is open or being dialled, and has not been hung up."""
@@ -437,7 +440,7 @@ class PeerLinks:
     def _end(self, connection: PeerConnection) -> None:
         """Close a connection gracefully, allowing a short time for its queued messages to be sent."""
         connection.end(trio.current_time() + _DRAIN_S)
-        self._unflushed.add(connection)
+        self._unflushed[connection] = None
 
     def _drop(self, connection: PeerConnection, reason: str | None) -> None:
         """Close a connection immediately, and report it. A `reason` of None is not logged."""

@@ -60,6 +60,7 @@ _WAIT_FOR_QUORUM_S: Final = 0.004  # Other trio tasks are delayed this long, but
 _LINGER_S: Final = 0.0005  # How long to wait for a fuller batch. Clients react to a reply within microseconds.
 # The largest batch to wait for. While the disk writes it, the loop prepares the next one.
 _BATCH_TARGET_MAX: Final = 16
+_LARGE_BATCH: Final = 64  # A segment's fixed cost is small beside the cost of this many txns.
 _IN_FLIGHT_MAX: Final = 4  # Segments in flight. The disk merges queued segments, so more would only mean smaller ones.
 
 
@@ -255,7 +256,8 @@ class Batching:
 
     With a few clients that each wait for their reply, it briefly waits to batch their requests. Otherwise they would
     form many small segments, each of which costs every server a commit. Large segments are pipelined, without waiting
-    for a quorum.
+    for a quorum, once they have as many txns as are in flight. So many waiting clients form two groups: one is being
+    committed while the other is prepared.
     """
 
     def __init__(self, member: StateMachine, run_effects: Callable[[], None]) -> None:
@@ -278,7 +280,8 @@ class Batching:
         in_flight = self._member.peer.in_flight_count
         if not in_flight:
             return open_count >= self._batch_target
-        return in_flight < _IN_FLIGHT_MAX and open_count >= _BATCH_TARGET_MAX
+        wanted = min(max(self._replica.pending_count, _BATCH_TARGET_MAX), _LARGE_BATCH)
+        return in_flight < _IN_FLIGHT_MAX and open_count >= wanted
 
     def before_wait(self) -> float:
         """Called when there is no more input. Return how many seconds to wait for more, or for the quorum.
