@@ -23,13 +23,9 @@ from hypothesis import HealthCheck, settings
 
 from tests.trials import trials
 from tools.harness import old_releases
-from zkstore import native
-from zkstore.testing import environment
 
 pytest_plugins = ["tests.plugins.selection", "tests.plugins.scheduling", "tests.plugins.own_process"]
 
-if not environment.allows_compiled():
-    native.extension = None
 
 # Use the same examples in every run (--hypothesis-seed gives others), and never fail because the machine is busy.
 settings.register_profile(

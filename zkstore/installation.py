@@ -20,7 +20,6 @@ import sysconfig
 import tempfile
 import traceback
 import zipfile
-import zlib
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from importlib import import_module
@@ -28,9 +27,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkstore.common import system
+from zkstore.native import build
 
 _NATIVE: Final = Path("zkstore/native")  # An installer calls the hooks in the project's root.
-_FLAGS: Final = ("-O2", "-DNDEBUG", "-Wall", "-Wextra", "-fvisibility=hidden", "-fPIC")
 _GET_COMPILER: Final = "install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev)"
 _NEWEST_WITH_WHEEL: Final = (3, 14)
 _SKIP: Final = "SKIP_LMDB_CHECK"
@@ -110,21 +109,7 @@ def compile_extension(scratch: Path) -> bytes | None:
 
 
 def _compile(scratch: Path) -> bytes:
-    sources = sorted(_NATIVE.glob("[!.]*.[ch]"))
-    # The loader computes the same CRC, to detect a stale build.
-    crc = zlib.crc32(b"".join(path.read_bytes() for path in sources))
-    headers = [f"-I{sysconfig.get_path(name)}" for name in ("include", "platinclude")]
-    command = [*_compiler(), *_FLAGS, f"-DSOURCE_CRC={crc}u", *headers, *shlex.split(os.environ.get("CFLAGS", ""))]
-
-    def make(name: str, *arguments: str) -> str:
-        words = [*command, *arguments, "-o", str(scratch / name)]
-        subprocess.run(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, errors="replace", check=True)
-        return words[-1]
-
-    with ThreadPoolExecutor() as pool:
-        jobs = [pool.submit(make, f"{path.stem}.o", "-c", str(path)) for path in sources if path.suffix == ".c"]
-    objects = [job.result() for job in jobs]
-    return Path(make("_extension.so", "-shared", *objects, *shlex.split(os.environ.get("LDFLAGS", "")))).read_bytes()
+    return build.build(_compiler(), scratch).read_bytes()
 
 
 def build_wheel(
@@ -182,8 +167,7 @@ def build_editable(
 def build_in_place() -> bool:
     """Rebuild the extension in a checkout, and return whether that succeeded."""
     _binary().unlink(missing_ok=True)  # Never overwrite in place: that would crash a server that has the file mapped.
-    with tempfile.TemporaryDirectory() as scratch:
-        binary = compile_extension(Path(scratch))
+    binary = compile_extension(Path("build/native"))
     if binary is not None:
         unfinished = _binary().with_suffix(".new.so")
         unfinished.write_bytes(binary)

@@ -56,7 +56,7 @@ class TreeBuilder:
     ],
 )
 def test_limits_are_read_as_clients_of_all_ages_write_them(text: bytes | None, quota: Quota) -> None:
-    assert Quota.parse(text) == quota
+    assert quotas.parse(text) == quota
 
 
 def test_a_new_stats_znode_gets_the_real_usage_instead_of_what_was_written() -> None:

@@ -14,7 +14,6 @@ import pytest
 
 from tests.trials import IN_CI
 from zkstore import native
-from zkstore.testing import environment
 
 SLOW: Final = frozenset({"thorough", "heavy"})
 
@@ -27,12 +26,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    if config.option.again == "without-passes" and (environment.allows_compiled() or not IN_CI):
+    if config.option.again == "without-passes" and (native.is_allowed() or not IN_CI):
         raise pytest.UsageError("--again=without-passes needs CI=true and ZKSTORE_COMPILED=false")
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
-    lines = [f"the C extension is {'not used' if native.extension is None else 'used'}"]
+    lines = [f"the C extension is {'used' if native.is_used() else 'not used'}"]
     return lines if _takes_slow_tests(config) else [*lines, "slow tests are left out; CI=true runs them too"]
 
 

@@ -29,4 +29,4 @@ def test_one_variable_switches_the_extension_of_all_servers(monkeypatch: pytest.
 @pytest.mark.parametrize(("given", "allows"), [("false", False), ("No", False), ("true", True), ("", True)])
 def test_it_also_switches_replicas_without_a_server(monkeypatch: pytest.MonkeyPatch, given: str, allows: bool) -> None:
     monkeypatch.setenv("ZKSTORE_COMPILED", given)
-    assert environment.allows_compiled() is allows
+    assert native.is_allowed() is allows

@@ -21,7 +21,6 @@ from zkstore.replica.replica import Replica
 from zkstore.replica.sasl import SaslSettings
 from zkstore.replica.settings import ReplicaSettings, RequestLimits
 from zkstore.replica.waiting import ConnectionState
-from zkstore.testing import environment
 
 _SASL: Final = SaslSettings({"user": "password"}, frozenset({"user"}))
 _LENIENT_SASL: Final = SaslSettings({"user": "password"}, admits_failed=True)
@@ -49,7 +48,7 @@ class FuzzWorld:
         passwords = (number.to_bytes(16, "big") for number in range(1, 1 << 32))
         self.replica = Replica(
             Tree.new(),
-            ReplicaSettings(**SETTINGS[settings % len(SETTINGS)], compiled=environment.allows_compiled()),
+            ReplicaSettings(**SETTINGS[settings % len(SETTINGS)]),
             now_ms=1_000_000,
             time_ms=1_700_000_000_000,
             last_crc=0,

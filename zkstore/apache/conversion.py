@@ -15,11 +15,10 @@ from zkstore.errors import DamageError
 from zkstore.limits import PASSWORD_BYTES
 from zkstore.model import quotas
 from zkstore.model import record as records_
-from zkstore.model.apply import is_stored_only
 from zkstore.model.bulk_load import ChildIndexBuilder
 from zkstore.model.paths import CONFIG, ROOT
 from zkstore.model.quota_paths import LIMITS_NAME, QUOTA_ROOT, STATS_NAME
-from zkstore.model.record import IMAGE_OVERHEAD, digest_of
+from zkstore.model.record import IMAGE_OVERHEAD, digest_of, is_stored_only
 from zkstore.model.stat import STAT, STAT_BYTES, Stat, wrap32
 from zkstore.model.tree import READ_ONLY_ACL, RecordTotals, SessionRecord
 

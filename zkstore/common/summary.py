@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from math import nan
-from typing import Final
+from typing import Final, final
+
+from zkstore.native import compiled, i64, use_compiled
 
 QUANTILES: Final = (0.5, 0.9, 0.95, 0.99)
 """The exported quantiles: all that any ZooKeeper release exports."""
@@ -19,6 +21,8 @@ _WINDOW_MS: Final = 300_000
 _NEW_MAX: Final = 64
 
 
+@compiled
+@final
 class Summary:
     """Summarises durations in ms, sizes or counts, like ZooKeeper's summaries.
 
@@ -32,7 +36,8 @@ class Summary:
         self._since_ms = 0
         self.reset()
 
-    def add(self, value: float, times: int = 1) -> None:
+    @compiled
+    def add(self, value: float, times: i64 = 1) -> None:
         """Record a non-negative value `times` times."""
         new = self._new
         if value in new:
@@ -114,3 +119,6 @@ def _value_at(ordered: list[tuple[int, int]], rank: float) -> float:
             steps = bucket if shift <= 0 else (bucket - (shift << _BITS)) << shift
             return steps / _STEPS
     return nan
+
+
+use_compiled(__name__)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import base64
 import functools
 import ipaddress
+import operator
 import re
 import struct
 from collections.abc import Callable, Collection, Iterable
@@ -17,6 +18,7 @@ from typing import Final, NamedTuple
 
 from zkstore import limits
 from zkstore.errors import AuthFailedError, InvalidAclError, MarshallingError
+from zkstore.native import compiled, i64, use_compiled
 
 READ: Final = 1
 WRITE: Final = 2
@@ -71,7 +73,8 @@ class _Provider(NamedTuple):
 # --- permission checks ----------------------------------------------------------------------------
 
 
-def allows(acl: tuple[Acl, ...], perm: int, identities: Collection[Identity], any_sasl_user: str | None = None) -> bool:
+@compiled
+def allows(acl: tuple[Acl, ...], perm: i64, identities: Collection[Identity], any_sasl_user: str | None = None) -> bool:
     """Return whether `acl` grants any bit of `perm` to any of `identities`.
 
     An empty ACL allows everything, and the `super` identity passes every check. ACLs are not inherited, so the caller
@@ -86,9 +89,10 @@ def allows(acl: tuple[Acl, ...], perm: int, identities: Collection[Identity], an
     return has_super(identities)
 
 
+@compiled
 def has_super(identities: Collection[Identity]) -> bool:
     """Return whether a client passes every ACL. Only the scheme counts: a super user's id may be an x509 subject."""
-    return any(identity.scheme == SUPER.scheme for identity in identities)
+    return SUPER.scheme in [identity.scheme for identity in identities]
 
 
 def allows_all(
@@ -100,20 +104,25 @@ def allows_all(
     )
 
 
+@compiled
 def _concerns(entry: Acl, identities: Collection[Identity], any_sasl_user: str | None) -> bool:
-    if entry.scheme == "world":
-        return entry.id == "anyone"
-    if entry.id == any_sasl_user and entry.scheme == "sasl":
-        return any(identity.scheme == "sasl" for identity in identities)
-    provider = _PROVIDERS.get(entry.scheme)
+    scheme, acl_id = entry.scheme, entry.id
+    if scheme == "world":
+        return acl_id == "anyone"
+    provider = _PROVIDERS.get(scheme)
     if provider is None:
         return False
-    return any(identity.scheme == entry.scheme and provider.matches(identity.id, entry.id) for identity in identities)
+    is_for_any = acl_id == any_sasl_user and scheme == "sasl"
+    for identity in identities:
+        if identity.scheme == scheme and (is_for_any or provider.matches(identity.id, acl_id)):
+            return True
+    return False
 
 
 # --- storing and showing ACLs ---------------------------------------------------------------------
 
 
+@compiled
 def fix_up(
     entries: Iterable[tuple[int, str | None, str | None]] | None,
     identities: Collection[Identity],
@@ -130,18 +139,18 @@ def fix_up(
     that expands to nothing or to more than `limits.EXPANDED_ACL_BYTES_MAX`. Raises MarshallingError for any other null
     id.
     """
-    if entries == OPEN_ACL:
+    if entries is OPEN_ACL or entries == OPEN_ACL:
         return OPEN_ACL
     fixed: list[Acl] = []
-    expanded = 0
+    expanded: i64 = 0
     for perms, scheme, acl_id in dict.fromkeys(entries or ()):
         if scheme == "auth":
-            users = [identity for identity in identities if _proves_a_user(identity)]
+            users = _users_among(identities)
             expanded += _users_bytes(users)
             if not users or expanded > limits.EXPANDED_ACL_BYTES_MAX:
                 raise InvalidAclError
             fixed += [Acl(perms, user.scheme, user.id) for user in users]
-        elif scheme == SUPER.scheme and any(identity.scheme == SUPER.scheme for identity in identities):
+        elif scheme == SUPER.scheme and has_super(identities):
             fixed.append(Acl(perms, scheme, acl_id or ""))
         else:
             fixed.append(_checked(perms, scheme, acl_id, schemes))
@@ -151,28 +160,34 @@ def fix_up(
     return OPEN_ACL if acl == OPEN_ACL else acl
 
 
-def expanded_bytes(entries: Iterable[tuple[int, str | None, str | None]], identities: Collection[Identity] = ()) -> int:
+@compiled
+def expanded_bytes(entries: Iterable[tuple[int, str | None, str | None]], identities: Collection[Identity] = ()) -> i64:
     """Estimate an ACL's wire size after `auth` has been expanded to these identities."""
-    size = auths = 0
+    size: i64 = 0
+    auths: i64 = 0
     for _, scheme, acl_id in entries:
         auths += scheme == "auth"
         size += _ENTRY_BYTES + len(scheme or "") + _text_bytes(acl_id or "")
-    return size + (auths and auths * _users_bytes(filter(_proves_a_user, identities)))
+    return size + auths * _users_bytes(_users_among(identities)) if auths else size
 
 
-def _users_bytes(users: Iterable[Identity]) -> int:
-    return sum(_ENTRY_BYTES + len(user.scheme) + _text_bytes(user.id) for user in users)
+@compiled
+def _users_among(identities: Collection[Identity]) -> list[Identity]:
+    """Return the identities that `auth` expands to."""
+    return [identity for identity in identities if identity.scheme in _USER_SCHEMES]
 
 
-def _text_bytes(text: str) -> int:
+@compiled
+def _users_bytes(users: list[Identity]) -> i64:
+    return sum([_ENTRY_BYTES + len(user.scheme) + _text_bytes(user.id) for user in users])
+
+
+@compiled
+def _text_bytes(text: str) -> i64:
     return len(text) if text.isascii() else 4 * len(text)  # One wide character makes Python store all of them wide.
 
 
-def _proves_a_user(identity: Identity) -> bool:
-    provider = _PROVIDERS.get(identity.scheme)
-    return provider is not None and provider.is_authenticated
-
-
+@compiled
 def _checked(perms: int, scheme: str | None, acl_id: str | None, schemes: Collection[str]) -> Acl:
     provider = _PROVIDERS.get(scheme) if scheme is not None and scheme in schemes else None
     if scheme is None or (provider is None and scheme != "world"):
@@ -345,18 +360,18 @@ def _is_kerberos_name(acl_id: str) -> bool:
     return "@" not in acl_id or _KERBEROS_NAME.fullmatch(acl_id) is not None
 
 
-def _is_equal(identity_id: str, acl_id: str) -> bool:
-    return identity_id == acl_id
-
-
 def _is_sasl_user(identity_id: str, acl_id: str) -> bool:
     # The SASL user `super` matches every sasl entry, but no entry of another scheme.
     return identity_id in (acl_id, "super")
 
 
-_PROVIDERS: Final = {
-    "digest": _Provider(_is_digest, _is_equal, is_authenticated=True),
+_PROVIDERS: Final[dict[str, _Provider]] = {
+    "digest": _Provider(_is_digest, operator.eq, is_authenticated=True),
     "ip": _Provider(_is_network, _is_in_network, is_authenticated=False),
-    "x509": _Provider(_is_distinguished_name, _is_equal, is_authenticated=True),
+    "x509": _Provider(_is_distinguished_name, operator.eq, is_authenticated=True),
     "sasl": _Provider(_is_kerberos_name, _is_sasl_user, is_authenticated=True),
 }
+_USER_SCHEMES: Final = frozenset(scheme for scheme, provider in _PROVIDERS.items() if provider.is_authenticated)
+
+
+use_compiled(__name__)

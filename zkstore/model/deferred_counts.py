@@ -11,7 +11,9 @@ from __future__ import annotations
 from typing import Final
 
 from zkstore.common.checksum import crc32
-from zkstore.model.record import CHILDREN_FROM_END, image_end, with_children
+from zkstore.model.record import image_end
+from zkstore.model.stat import CVERSION_FROM_END
+from zkstore.native.primitives import with_children
 
 LONG_BYTES: Final = 4096
 """The record size above which updates are deferred. Copying a smaller record costs no more than deferring."""
@@ -68,7 +70,7 @@ class DeferredCounts:
         difference = 0
         for path, before in counted.items():
             end = image_end(before)
-            at = end - CHILDREN_FROM_END
+            at = end - CVERSION_FROM_END
             after = records[path] = with_children(before, end, *self.owed.pop(path))
             head = self._heads.get(path)
             if head is None:

@@ -13,31 +13,21 @@ from typing import Final
 
 from zkstore.errors import BadArgumentsError
 from zkstore.model.stat import COUNTER_MAX
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.native.primitives import contains, cut, is_printable, last_slash, numbered
 
 ROOT: Final = b"/"
 
 CONFIG: Final = b"/zookeeper/config"
 """The znode that holds the ensemble's membership."""
 
-SEQUENTIAL: Final = b"%b%010d"
-"""The format of a sequential znode's path: the requested path, then the parent's sequence counter."""
-
-PLAIN_CHARACTERS: Final = b"0123456789-_:abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
-"""Any name made of these characters is legal, which covers most names. Other names need `check`."""
-
 PROTECTED: Final = frozenset({ROOT, b"/zookeeper", b"/zookeeper/quota", CONFIG})
 """Znodes that every tree has and that cannot be deleted."""
 
 _NUMBERED: Final = re.compile(rb"(?<![0-9])[0-9]{10}\Z")
 
-# Matches a series of names, none of them empty, `.` or `..`. Each name is possessive, so rejection takes linear time.
-# The outer group is not, because Python before 3.11.5 matches possessive groups incorrectly.
-_LEGAL_ASCII: Final = re.compile(rb"(?:/(?!\.\.?(?:/|\Z))[ -.0-~]++)+|/")
-
-# The same pattern for decoded text. Strict UTF-8 decoding has already rejected lone surrogates.
-_LEGAL_TEXT: Final = re.compile(
-    r"(?:/(?!\.\.?(?:/|\Z))[^/\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\uffff\U00010000-\U0010ffff]++)+"
-)
+# Strict UTF-8 decoding has already rejected lone surrogates.
+_ILLEGAL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\uffff\U00010000-\U0010ffff]")
 
 
 def text_of(path: bytes) -> str:
@@ -45,19 +35,29 @@ def text_of(path: bytes) -> str:
     return path.decode("utf-8", "backslashreplace")
 
 
+@compiled
 def check(path: bytes) -> None:
     """Raise BadArgumentsError unless `path` is absolute and all of its names are legal."""
-    if _LEGAL_ASCII.fullmatch(path):
+    if path == ROOT:
         return
-    if path.isascii():
+    if not path.startswith(ROOT) or path.endswith(ROOT) or contains(path, b"//"):
         raise BadArgumentsError(path)
+    if contains(path, b"/.") and _has_relative_name(path):
+        raise BadArgumentsError(path)
+    if not is_printable(path) and not _is_legal_text(path):
+        raise BadArgumentsError(path)
+
+
+def _has_relative_name(path: bytes) -> bool:
+    names = path.split(ROOT)
+    return b"." in names or b".." in names
+
+
+def _is_legal_text(path: bytes) -> bool:
     try:
-        text = path.decode()
+        return _ILLEGAL_CHARACTER.search(path.decode()) is None
     except UnicodeDecodeError:
-        # Apache's server would read U+FFFD here, which no path may contain.
-        raise BadArgumentsError(path) from None
-    if not _LEGAL_TEXT.fullmatch(text):
-        raise BadArgumentsError(path)
+        return False  # Apache's server would read U+FFFD here, which no path may contain.
 
 
 def invalid_reason(path: bytes) -> str:
@@ -69,22 +69,22 @@ def invalid_reason(path: bytes) -> str:
             return "it does not begin with a slash"
         if path.endswith(ROOT):
             return "it ends with a slash"
-        names = path.split(ROOT)[1:]
-        if b"" in names:
+        if contains(path, b"//"):
             return "it has two slashes in a row"
-        if b"." in names or b".." in names:
+        if _has_relative_name(path):
             return "a znode cannot be named . or .."
         return "it has a character that no znode's name may have"
     return ""
 
 
+@compiled
 def requested_parent(path: bytes) -> bytes:
     """Return the parent of a path in a create or delete, before the path is fully validated.
 
     A sequential create may name `/a/`, and a missing parent is reported before an illegal name. So this raises
     BadArgumentsError only if the path has no slash or contains a NUL.
     """
-    if b"/" not in path or b"\0" in path:
+    if last_slash(path) < 0 or 0 in path:
         raise BadArgumentsError(path)
     return parent_of(path)
 
@@ -94,10 +94,11 @@ def is_at_or_below(path: bytes, top: bytes) -> bool:
     return top == ROOT or path == top or path.startswith(top + b"/")
 
 
+@compiled
 def parent_of(path: bytes) -> bytes:
     """Return the path's parent. The root is its own parent."""
-    slash = path.rfind(b"/")
-    return path[:slash] if slash > 0 else ROOT
+    slash = last_slash(path)
+    return cut(path, 0, slash) if slash > 0 else ROOT
 
 
 def name_of(path: bytes) -> bytes:
@@ -117,9 +118,10 @@ def ancestors(path: bytes) -> Iterator[bytes]:
         yield path
 
 
-def sequential(path: bytes, counter: int) -> bytes:
+@compiled
+def sequential(path: bytes, counter: i64) -> bytes:
     """Append a sequence counter of ten or eleven characters: 0000000007, -000000007 or -2147483648."""
-    return SEQUENTIAL % (path, counter)
+    return numbered(path, counter)
 
 
 def sequence_number_of(path: bytes) -> int | None:
@@ -132,3 +134,6 @@ def sequence_number_of(path: bytes) -> int | None:
 def is_reserved(path: bytes) -> bool:
     """Return whether the path is /zookeeper or below it, where servers keep their own znodes."""
     return path == b"/zookeeper" or path.startswith(b"/zookeeper/")
+
+
+use_compiled(__name__)

@@ -14,11 +14,13 @@ import re
 from typing import Final, NamedTuple
 
 from zkstore.model import record as records_
-from zkstore.model.paths import ancestors
+from zkstore.model.paths import ROOT, parent_of
 from zkstore.model.quota_paths import LIMITS_NAME, QUOTA_ROOT, STATS_NAME, governed_by
+from zkstore.model.stat import MTIME_FROM_END, MZXID_FROM_END, VERSION_FROM_END
 from zkstore.model.tree import Tree
+from zkstore.native import compiled, use_compiled
+from zkstore.native.primitives import int32_at, int64_at, with_data
 
-_SEPARATORS: Final = re.compile(rb"[,;]+")
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,19}")
 
 
@@ -30,21 +32,22 @@ class Quota(NamedTuple):
     znodes_hard: int = -1
     data_bytes_hard: int = -1
 
-    @classmethod
-    def parse(cls, text: bytes | None) -> Quota:
-        """Parse a znode's data. Malformed fields mean no limit, because there is no client to report an error to."""
-        values: dict[bytes, int] = {}
-        for item in _SEPARATORS.split((text or b"").replace(b"=;", b";")):
-            key, _, value = item.partition(b"=")
-            value = value.strip().rstrip(b"=")
-            if _NUMBER.fullmatch(value):
-                values[key.strip()] = int(value)
-        return cls(
-            values.get(b"count", -1),
-            values.get(b"bytes", -1),
-            values.get(b"countHardLimit", -1),
-            values.get(b"byteHardLimit", -1),
-        )
+
+@compiled
+def parse(text: bytes | None) -> Quota:
+    """Parse a znode's data. Malformed fields mean no limit, because there is no client to report an error to."""
+    values: dict[bytes, int] = {}
+    for item in (text or b"").replace(b"=;", b";").replace(b";", b",").split(b","):
+        key, _, value = item.partition(b"=")
+        value = value.strip().rstrip(b"=")
+        if _NUMBER.fullmatch(value):
+            values[key.strip()] = int(value)
+    return Quota(
+        values.get(b"count", -1),
+        values.get(b"bytes", -1),
+        values.get(b"countHardLimit", -1),
+        values.get(b"byteHardLimit", -1),
+    )
 
 
 def usage_text(count: int, bytes_: int) -> bytes:
@@ -52,55 +55,62 @@ def usage_text(count: int, bytes_: int) -> bytes:
     return b"count=%d,bytes=%d" % (count, bytes_)
 
 
+@compiled
 def governing(tree: Tree, path: bytes) -> bytes | None:
     """Return the deepest path at or above `path` that has an active quota, if any."""
-    if path in tree.quotas:
-        return path
-    for ancestor in ancestors(path):
-        if ancestor in tree.quotas:
-            return ancestor
-    return None
+    while path not in tree.quotas:
+        if path == ROOT:
+            return None
+        path = parent_of(path)
+    return path
 
 
+@compiled
 def limits(tree: Tree, path: bytes) -> Quota:
     """Return the limits of a path that has an active quota."""
-    return Quota.parse(_data(tree, QUOTA_ROOT + path + LIMITS_NAME))
+    return parse(_data(tree, QUOTA_ROOT + path + LIMITS_NAME))
 
 
+@compiled
 def usage(tree: Tree, path: bytes) -> Quota | None:
     """Return the usage in a path's stats znode, or None if there is no such znode and usage is not tracked."""
     stats_path = QUOTA_ROOT + path + STATS_NAME
-    return Quota.parse(_data(tree, stats_path)) if stats_path in tree.records else None
+    return parse(_data(tree, stats_path)) if stats_path in tree.records else None
 
 
 # --- while applying -----------------------------------------------------------------------------
 
 
+@compiled
 def created(tree: Tree, path: bytes, data_bytes: int) -> None:
     """Update the quotas after a znode was created."""
-    governed = governed_by(path)
+    governed = governed_by(path) if path.startswith(QUOTA_ROOT) else None
     if governed is not None:
         if path.endswith(LIMITS_NAME):
             tree.quotas[governed] = None
         else:
-            _put_usage(tree, governed, *_count(tree, governed))
+            count, bytes_ = _count(tree, governed)
+            _put_usage(tree, governed, count, bytes_)
     _adjust(tree, path, 1, data_bytes)
 
 
+@compiled
 def deleted(tree: Tree, path: bytes, data_bytes: int) -> None:
     """Update the quotas after a znode was deleted."""
-    governed = governed_by(path)
-    if governed is not None and path.endswith(LIMITS_NAME):
+    governed = governed_by(path) if path.endswith(LIMITS_NAME) else None
+    if governed is not None:
         tree.quotas.pop(governed, None)
     _adjust(tree, path, -1, -data_bytes)
 
 
+@compiled
 def resized(tree: Tree, path: bytes, difference_bytes: int) -> None:
     """Update the quotas after a znode's data changed in size."""
     if difference_bytes:
         _adjust(tree, path, 0, difference_bytes)
 
 
+@compiled
 def _adjust(tree: Tree, path: bytes, count: int, bytes_: int) -> None:
     governed = governing(tree, path)
     if governed is not None:
@@ -121,25 +131,23 @@ def _count(tree: Tree, path: bytes) -> tuple[int, int]:
     return count, bytes_
 
 
+@compiled
 def _put_usage(tree: Tree, path: bytes, count: int, bytes_: int) -> None:
     stats_path = QUOTA_ROOT + path + STATS_NAME
     record = tree.records.get(stats_path)
     if record is None:
         return
-    data = usage_text(count, bytes_)
-    before = records_.data_of(record) or b""
-    stat = records_.stat_of(record)._replace(data_length=len(data))
-    after = records_.make(
-        data,
-        stat,
-        tree.acl(stats_path),
-        tree.stored_owner(stats_path),
-        has_overflowed=stats_path in tree.overflowed,
-    )
+    end = records_.image_end(record)
+    mzxid, mtime_ms = int64_at(record, end - MZXID_FROM_END), int64_at(record, end - MTIME_FROM_END)
+    after = with_data(record, end, usage_text(count, bytes_), mzxid, mtime_ms, int32_at(record, end - VERSION_FROM_END))
     tree.put(stats_path, after)
-    tree.data_bytes += len(data) - len(before)
+    tree.data_bytes += len(after) - len(record)
 
 
+@compiled
 def _data(tree: Tree, path: bytes) -> bytes | None:
     record = tree.records.get(path)
     return None if record is None else records_.data_of(record)
+
+
+use_compiled(__name__)

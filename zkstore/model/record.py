@@ -21,17 +21,14 @@ import msgpack
 from zkstore.common.checksum import crc32
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.integers import INT32, pack_int32, unpack_int32
-from zkstore.model.stat import STAT, STAT_BYTES, Stat, children_created, wrap32
+from zkstore.model.stat import STAT, STAT_BYTES, Stat, children_created
 from zkstore.model.txns import AclEntries
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.native.primitives import cut, int32_at, new_image
 
 _ZXID: Final = Struct(">q")
 
-# The end of a Stat, with the fields that a child changes: cversion, numChildren and pzxid.
-_CHILDREN_FIELDS: Final = Struct(">i16siq")
-CHILDREN_FROM_END: Final = _CHILDREN_FIELDS.size
-_CVERSION_MAX: Final = 0x7FFFFFFF
-_LONG_BYTES: Final = 16384  # Above this size, avoiding a second copy is worth the cost of a memoryview.
-IMAGE_OVERHEAD: Final = INT32.size + STAT_BYTES
+IMAGE_OVERHEAD: Final[i64] = INT32.size + STAT_BYTES
 
 OVERFLOWED_END: Final = 0xC3
 """The last byte of a record whose counter has overflowed: msgpack's true. Few other records end with it."""
@@ -70,21 +67,33 @@ def make(
     return image if acl == OPEN_ACL and owner == stat[7] else image + _packed(owner, acl)
 
 
+@compiled
+def new(data: bytes | None, zxid: i64, time_ms: i64, acl: AclEntries | None, owner: i64) -> bytes:
+    """Build the record of a znode that txn `zxid` creates. `acl` is None for the open ACL."""
+    shown_owner = 0 if is_stored_only(owner) else owner
+    image = new_image(data, zxid, time_ms, shown_owner)
+    if owner == shown_owner and (acl is None or acl == OPEN_ACL):
+        return image
+    return image + _packed(owner, OPEN_ACL if acl is None else acl)
+
+
 def _packed(*extras: object) -> bytes:
     packed: bytes = msgpack.packb(extras)
     return packed
 
 
-def image_end(record: bytes) -> int:
+@compiled
+def image_end(record: bytes) -> i64:
     """Return the offset at which the record image ends and the extras begin."""
-    (length,) = unpack_int32(record)
-    return IMAGE_OVERHEAD + (length if length > 0 else 0)
+    length = int32_at(record, 0)
+    return IMAGE_OVERHEAD + length if length > 0 else IMAGE_OVERHEAD
 
 
+@compiled
 def data_of(record: bytes) -> bytes | None:
     """Return the znode's data, or None if it is null."""
-    (length,) = unpack_int32(record)
-    return None if length < 0 else record[4 : 4 + length]
+    length = int32_at(record, 0)
+    return None if length < 0 else cut(record, 4, 4 + length)
 
 
 def data_bytes_of(records: Iterable[bytes]) -> int:
@@ -115,32 +124,20 @@ def with_stat(record: bytes, stat: Stat) -> bytes:
     return record[: end - STAT_BYTES] + STAT.pack(*stat) + record[end:]
 
 
-def with_children(record: bytes, end: int, changes: int, difference: int, zxid: int) -> bytes:
-    """Return a parent's record, whose image ends at `end`, updated for child changes of which the last is `zxid`."""
-    at = end - CHILDREN_FROM_END
-    cversion, kept, num_children, _ = _CHILDREN_FIELDS.unpack_from(record, at)
-    cversion += changes
-    if cversion > _CVERSION_MAX:
-        cversion = wrap32(cversion)
-    fields = _CHILDREN_FIELDS.pack(cversion, kept, num_children + difference, zxid)
-    if at > _LONG_BYTES:
-        return b"".join((memoryview(record)[:at], fields, record[end:]))
-    return record[:at] + fields if end == len(record) else record[:at] + fields + record[end:]
-
-
+@compiled
 def stat_bytes_of(record: bytes) -> bytes:
     """Return the znode's Stat in wire format."""
-    (length,) = unpack_int32(record)
-    end = IMAGE_OVERHEAD + length if length > 0 else IMAGE_OVERHEAD
-    return record[end - STAT_BYTES : end]
+    end = image_end(record)
+    return cut(record, end - STAT_BYTES, end)
 
 
+@compiled
 def extras_of(record: bytes) -> Extras | None:
     """Return the record's extras, or None for an ordinary znode."""
     end = image_end(record)
     if end == len(record):
         return None
-    packed = record[end:]
+    packed = cut(record, end, len(record))
     return _shared(packed) if len(packed) <= _SHARED_BYTES_MAX else _unpacked(packed, _acl_of)
 
 
@@ -192,6 +189,12 @@ def digest_of(path: bytes, record: bytes) -> int:
     return crc32(record, crc32(path))
 
 
+@compiled
+def is_stored_only(owner: i64) -> bool:
+    """Return whether a stored owner marks a container or TTL znode. The Stat shows 0 for those."""
+    return owner < 0 and (owner == CONTAINER_OWNER or ttl_ms_of(owner) is not None)
+
+
 def ttl_owner(ttl_ms: int) -> int:
     """Return a TTL znode's stored owner: a signed 64-bit value with 0xff on top and the TTL in the low 40 bits."""
     return (TTL_OWNER_MARK << 56 | ttl_ms) - (1 << 64)
@@ -203,3 +206,6 @@ def ttl_ms_of(owner: int) -> int | None:
     if unsigned >> 40 == TTL_OWNER_MARK << 16:
         return unsigned & TTL_MS_MAX
     return None
+
+
+use_compiled(__name__)

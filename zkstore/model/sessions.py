@@ -13,10 +13,11 @@ from __future__ import annotations
 
 import heapq
 from struct import Struct
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, final
 
 from zkstore.common.checksum import crc32
 from zkstore.model.integers import signed64
+from zkstore.native import compiled, i64, use_compiled
 
 CHECKS_PER_EXPIRY: Final = 16
 """The sessions examined in one call per allowed expiry. Moving a session is much cheaper than closing one."""
@@ -60,17 +61,21 @@ def first_session_id(server_id: int, now_ms: int) -> int:
     return session_id + 1 if session_id in (0, _CONTAINER_OWNER) else session_id
 
 
+@compiled
+@final
 class TrackedSession:
     """The tracker's state for one session."""
 
     __slots__ = ("bucket_ms", "timeout_ms", "touched_ms")
 
-    def __init__(self, timeout_ms: int, touched_ms: int) -> None:
+    def __init__(self, timeout_ms: int, touched_ms: i64) -> None:
         self.timeout_ms = timeout_ms
         self.touched_ms = touched_ms
         self.bucket_ms = 0  # its current bucket, which is never later than its deadline
 
 
+@compiled
+@final
 class SessionTracker:
     """Tracks when live sessions expire. Its internal clock is `now_ms` minus all time passed to `postpone`."""
 
@@ -78,7 +83,7 @@ class SessionTracker:
 
     def __init__(self, tick_ms: int) -> None:
         self._tick_ms = tick_ms
-        self._stalled_ms = 0
+        self._stalled_ms: i64 = 0
         self._sessions: dict[int, TrackedSession] = {}
         self._buckets: dict[int, dict[int, TrackedSession]] = {}
         self._bucket_times: list[int] = []  # a heap of the keys of _buckets
@@ -95,12 +100,13 @@ class SessionTracker:
         session = self._sessions[session_id] = TrackedSession(timeout_ms, now_ms - self._stalled_ms)
         self._put(session_id, session)
 
-    def touch(self, session_id: int, now_ms: int, timeout_ms: int | None = None) -> bool:
+    @compiled
+    def touch(self, session_id: int, now_ms: i64, timeout_ms: int | None = None) -> bool:
         """Record activity on a session. Return False if the session is not tracked.
 
         Pass `timeout_ms` if a reconnect has negotiated a new timeout.
         """
-        session = self._sessions.get(session_id)
+        session: TrackedSession | None = self._sessions.get(session_id)
         if session is None:
             return False
         session.touched_ms = now_ms - self._stalled_ms
@@ -172,3 +178,6 @@ class SessionTracker:
             bucket = self._buckets[deadline_ms] = {}
             heapq.heappush(self._bucket_times, deadline_ms)
         bucket[session_id] = session
+
+
+use_compiled(__name__)

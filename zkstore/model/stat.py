@@ -3,14 +3,21 @@
 from struct import Struct
 from typing import Final, NamedTuple
 
+from zkstore.native import compiled, i64, use_compiled
+
 STAT: Final = Struct(">qqqqiiiqiiq")
-STAT_BYTES: Final = STAT.size
+STAT_BYTES: Final[i64] = STAT.size
 assert STAT_BYTES == 68
 
 # Field offsets from the end of a Stat, which is also the end of most records.
-VERSION_FROM_END: Final = STAT_BYTES - 32
-CVERSION_FROM_END: Final = STAT_BYTES - 36
-OWNER_FROM_END: Final = STAT_BYTES - 44
+MZXID_FROM_END: Final = 60
+MTIME_FROM_END: Final = 44
+VERSION_FROM_END: Final = 36
+CVERSION_FROM_END: Final = 32
+AVERSION_FROM_END: Final = 28
+OWNER_FROM_END: Final = 24
+NUM_CHILDREN_FROM_END: Final = 12
+PZXID_FROM_END: Final = 8
 
 COUNTER_MAX: Final = 0x7FFFFFFF
 """The highest value of the sequence counter, after which it wraps to the lowest 32-bit integer."""
@@ -45,24 +52,29 @@ class Stat(NamedTuple):
     pzxid: int
 
 
-def children_created(cversion: int, num_children: int, *, has_overflowed: bool = False) -> int:
+@compiled
+def children_created(cversion: i64, num_children: i64, *, has_overflowed: bool = False) -> i64:
     """Return how many children a znode has ever had. This is its sequence counter, which wraps at 32 bits.
 
     ZooKeeper stores this number, and shows cversion = 2 x created - present. zkstore stores the shown value and inverts
     the formula. That loses the sign, so the record has a separate `has_overflowed` flag.
     """
-    created = ((cversion + num_children) & 0xFFFFFFFF) >> 1
-    return created - 0x80000000 if has_overflowed else created
+    created = (cversion + num_children) >> 1 & COUNTER_MAX
+    return created - COUNTER_MAX - 1 if has_overflowed else created
 
 
-def next_version(version: int) -> int:
+@compiled
+def next_version(version: i64) -> i64:
     """Return the version after a change. It wraps at 32 bits and skips -1, which means "any" in a request."""
     version += 1
-    if version > 0x7FFFFFFF:
-        return -0x80000000
+    if version > COUNTER_MAX:
+        return -COUNTER_MAX - 1
     return version if version != -1 else 0
 
 
 def wrap32(number: int) -> int:
     """Wrap `number` to a signed 32-bit integer."""
     return (number + 0x80000000 & 0xFFFFFFFF) - 0x80000000
+
+
+use_compiled(__name__)

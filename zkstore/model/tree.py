@@ -10,10 +10,9 @@ changed znode, for two purposes:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
-from struct import Struct
+from collections.abc import Collection, Iterable, Sequence
 from struct import error as StructError
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeVar, final
 
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError
@@ -28,15 +27,16 @@ from zkstore.model.record import IMAGE_OVERHEAD, Extras
 from zkstore.model.sessions import SessionRecord as SessionRecord
 from zkstore.model.sessions import session_digest as session_digest
 from zkstore.model.stat import OWNER_FROM_END, Stat
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.native.primitives import int64_at
+
+_Key = TypeVar("_Key", bytes, int)
 
 DIGEST_MASK: Final = 0xFFFFFFFFFFFFFFFF
 """A tree's digest is a sum modulo 2**64."""
-_OWNER: Final = Struct(">q")
 
 _SLICE: Final = 256
-_SPARSE_BYTES_PER_PATH: Final = (
-    200  # bytes per path above which a dict is sparse; a dict that has just grown takes up to 120
-)
+_SPARSE_BYTES_PER_PATH: Final = 200  # A dict above this is sparse. One that has just grown takes up to 120.
 _FEW: Final = 64
 
 READ_ONLY_ACL: Final = (Acl(1, "world", "anyone"),)
@@ -56,23 +56,8 @@ class RecordTotals(NamedTuple):
     data_bytes: int
 
 
-SumUp: TypeAlias = "Callable[[dict[bytes, bytes | None], dict[bytes, bytes], dict[bytes, bytes | None]], int]"
-
-
-def sum_up(touched: dict[bytes, bytes | None], records: dict[bytes, bytes], dirty: dict[bytes, bytes | None]) -> int:
-    """Copy the current records of the `touched` znodes into `dirty`, and return the change in the digest."""
-    get, crc = records.get, crc32
-    change = 0
-    for path, before in touched.items():
-        path_crc = crc(path)
-        after = dirty[path] = get(path)
-        if after is not None:
-            change += crc(after, path_crc)
-        if before is not None:
-            change -= crc(before, path_crc)
-    return change
-
-
+@compiled
+@final
 class Tree:
     """All znodes and sessions as of `zxid`.
 
@@ -122,9 +107,9 @@ class Tree:
         self.overflowed_zxid = 0
         self.quotas: dict[bytes, None] = {}
         self.sessions: dict[int, SessionRecord] = {}
-        self.zxid = 0
+        self.zxid: i64 = 0
         self.digest = 0
-        self.data_bytes = 0
+        self.data_bytes: i64 = 0
         self.touched: dict[bytes, bytes | None] = {}
         self.deferred_counts = DeferredCounts()
         self._dirty: dict[bytes, bytes | None] = {}  # the records that the next checkpoint must write
@@ -251,9 +236,10 @@ class Tree:
         """Return the Stat of an existing znode."""
         return records_.stat_of(self.records[path])
 
+    @compiled
     def acl(self, path: bytes) -> tuple[Acl, ...]:
         """Return the ACL of an existing znode."""
-        extras = self.special.get(path)
+        extras = self.special.get(path) if self.special else None
         return OPEN_ACL if extras is None else extras.acl
 
     def stored_owner(self, path: bytes) -> int:
@@ -263,54 +249,37 @@ class Tree:
 
     # --- changing: for `model.apply` only ---------------------------------------------------------
 
+    @compiled
     def put(self, path: bytes, record: bytes) -> None:
         """Set a znode's record."""
         if path not in self.touched:
             self.touched[path] = self.records.get(path)
         self.records[path] = record
 
+    @compiled
     def add(self, path: bytes, parent: bytes, record: bytes) -> None:
         """Add a new znode."""
-        self.add_plain(path, parent, record, len(path) + records_.image_end(record) - IMAGE_OVERHEAD)
+        self.touched.setdefault(path, None)
+        self.records[path] = record
+        _add_to(self.children, parent, path)
+        self.data_bytes += len(path) + records_.image_end(record) - IMAGE_OVERHEAD
         self._index_owner(path, record)
 
-    def add_plain(self, path: bytes, parent: bytes, record: bytes, size_bytes: int) -> None:
-        """Add a new znode with no owner and the open ACL. `size_bytes` is the size of its path and data."""
-        if path not in self.touched:
-            self.touched[path] = None
-        self.records[path] = record
-        siblings = self.children.get(parent)
-        if siblings is None:
-            self.children[parent] = {path: None}
-        else:
-            siblings[path] = None
-        self.data_bytes += size_bytes
-
+    @compiled
     def remove(self, path: bytes, parent: bytes) -> None:
         """Remove a childless znode."""
-        record = self.records.pop(path)
+        record: bytes = self.records.pop(path)
         if self.deferred_counts.owed:
             self.deferred_counts.owed.pop(path, None)
-        if path not in self.touched:
-            self.touched[path] = record
-        siblings = self.children[parent]
-        del siblings[path]
-        if not siblings:
-            del self.children[parent]
-        elif _is_sparse(siblings):
-            self.children[parent] = dict.fromkeys(siblings)
+        self.touched.setdefault(path, record)
+        _remove_from(self.children, parent, path)
         end = records_.image_end(record)
         self.data_bytes -= len(path) + end - IMAGE_OVERHEAD
-        owner = _OWNER.unpack_from(record, end - OWNER_FROM_END)[0]
+        owner = int64_at(record, end - OWNER_FROM_END)
         if owner:
-            owned = self.ephemerals.get(owner)
-            if owned is not None:
-                owned.pop(path, None)
-                if not owned:
-                    del self.ephemerals[owner]
-                elif _is_sparse(owned):
-                    self.ephemerals[owner] = dict.fromkeys(owned)
-        if self.special.pop(path, None) is not None:
+            _remove_from(self.ephemerals, owner, path)
+        if end != len(record):
+            del self.special[path]
             self.reapable.pop(path, None)
             self.overflowed.pop(path, None)
 
@@ -325,18 +294,25 @@ class Tree:
         if session is not None:
             self.digest = self.digest - session_digest(session_id, session) & DIGEST_MASK
 
+    @compiled
     def flush_counts(self) -> None:
         """Write the deferred Stat updates, so that all records are current in the middle of a segment."""
         if self.deferred_counts.owed:
             self.deferred_counts.flush(self.records, self.touched)
 
-    def seal(self, sum_up: SumUp = sum_up) -> None:
+    @compiled
+    def seal(self) -> None:
         """Finish a segment: update the digest, and mark the changed znodes for the next checkpoint."""
-        touched = self.touched
-        counted, difference = self.deferred_counts.end(self.records, touched)
-        if not touched and not counted:
-            return
-        self.digest = self.digest + difference + sum_up(touched, self.records, self._dirty) & DIGEST_MASK
+        counted, difference = self.deferred_counts.end(self.records, self.touched)
+        change: i64 = difference
+        for path, before in self.touched.items():
+            path_crc = crc32(path)
+            after = self._dirty[path] = self.records.get(path)
+            if after is not None:
+                change += crc32(after, path_crc)
+            if before is not None:
+                change -= crc32(before, path_crc)
+        self.digest = self.digest + change & DIGEST_MASK
         if counted:
             self._note_dirty(counted)
         self.touched = {}
@@ -393,15 +369,17 @@ class Tree:
         self.data_bytes += len(path) + records_.image_end(record) - IMAGE_OVERHEAD
         self._index_owner(path, record)
 
+    @compiled
     def _index_owner(self, path: bytes, record: bytes) -> None:
         """Index a znode's owner and extras."""
         end = records_.image_end(record)
-        owner = _OWNER.unpack_from(record, end - OWNER_FROM_END)[0]
+        owner = int64_at(record, end - OWNER_FROM_END)
         if owner:
-            self.ephemerals.setdefault(owner, {})[path] = None
+            _add_to(self.ephemerals, owner, path)
         if end != len(record):
             self.reindex_extras(path, record)
 
+    @compiled
     def reindex_extras(self, path: bytes, record: bytes) -> None:
         """Update the indexes from an existing znode's extras."""
         extras = records_.extras_of(record)
@@ -414,10 +392,30 @@ class Tree:
             self.overflowed[path] = None
         elif self.overflowed:
             self.overflowed.pop(path, None)
-        if extras.owner == records_.CONTAINER_OWNER or records_.ttl_ms_of(extras.owner) is not None:
+        if records_.is_stored_only(extras.owner):
             self.reapable[path] = extras.owner
 
 
+@compiled
+def _add_to(index: dict[_Key, dict[bytes, None]], key: _Key, path: bytes) -> None:
+    paths: dict[bytes, None] | None = index.get(key)
+    if paths is None:
+        index[key] = {path: None}
+    else:
+        paths[path] = None
+
+
+@compiled
+def _remove_from(index: dict[_Key, dict[bytes, None]], key: _Key, path: bytes) -> None:
+    paths: dict[bytes, None] = index[key]
+    del paths[path]
+    if not paths:
+        del index[key]
+    elif _is_sparse(paths):
+        index[key] = dict.fromkeys(paths)
+
+
+@compiled
 def _is_sparse(paths: dict[bytes, None]) -> bool:
     """Return whether a dict has shrunk enough to be rebuilt. The check runs each time its size halves.
 
@@ -425,3 +423,6 @@ def _is_sparse(paths: dict[bytes, None]) -> bool:
     """
     count = len(paths)
     return not count & (count - 1) and paths.__sizeof__() > _SPARSE_BYTES_PER_PATH * (count + _FEW)
+
+
+use_compiled(__name__)

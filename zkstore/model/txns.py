@@ -8,8 +8,7 @@ which follows from its position in a segment. Every txn starts with the same fou
     cxid        the client's request number, for readers of the log
     time_ms     the leader's clock, in milliseconds since 1970-01-01 UTC
 
-Txns are NamedTuples for speed: msgpack writes them as arrays without conversion, and the hot path unpacks them in one
-instruction.
+Txns are NamedTuples, because msgpack writes those as arrays without conversion.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ CREATE_OVERFLOWING: Final = 10
 `protocol.versions` defines when this kind may be written.
 """
 
-AclEntries: TypeAlias = "tuple[tuple[int, str, str], ...]"
+AclEntries: TypeAlias = tuple[tuple[int, str, str], ...]
 
 
 class CreateSessionTxn(NamedTuple):
@@ -73,10 +72,6 @@ class CreateTxn(NamedTuple):
     owner: int
 
 
-CreateFields: TypeAlias = "tuple[int, int, int, int, bytes, bytes | None, AclEntries | None, int]"
-"""A CreateTxn, or a plain tuple of its fields. See `SetDataFields`."""
-
-
 class DeleteTxn(NamedTuple):
     """Deletes a childless znode."""
 
@@ -97,10 +92,6 @@ class SetDataTxn(NamedTuple):
     path: bytes
     data: bytes | None
     version: int
-
-
-SetDataFields: TypeAlias = "tuple[int, int, int, int, bytes, bytes | None, int]"
-"""A SetDataTxn, or a plain tuple of its fields, which is much cheaper for the write path to create."""
 
 
 class SetAclTxn(NamedTuple):

@@ -12,12 +12,13 @@ sole watcher directly, without a container.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
 from enum import IntEnum
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, Generic, NamedTuple, TypeVar, final
 
 from zkstore.errors import MarshallingError
-from zkstore.model import paths
+from zkstore.model.paths import ROOT, parent_of
+from zkstore.native import compiled, i64, use_compiled
 
 W = TypeVar("W", bound=Hashable)
 
@@ -58,6 +59,11 @@ class Notification(NamedTuple, Generic[W]):
     watchers: list[W]
 
 
+_CREATED: Final = EventType.NODE_CREATED
+_DELETED: Final = EventType.NODE_DELETED
+_DATA_CHANGED: Final = EventType.NODE_DATA_CHANGED
+_CHILDREN_CHANGED: Final = EventType.NODE_CHILDREN_CHANGED
+
 _STANDARD: Final = 1
 _PERSISTENT: Final = 2
 _RECURSIVE: Final = 4
@@ -80,19 +86,15 @@ _MODES_OF_KIND: Final[dict[int, tuple[int, int]]] = {
 }
 
 
-class _WatcherSet(dict[W, None]):
-    """Several watchers of one path, in order. The subclass distinguishes it from a sole watcher."""
-
-    __slots__ = ()
-
-
+@compiled
+@final
 class _Table(Generic[W]):
     """One watch table, indexed by path (`at`) and by watcher (`of`). Only the second index holds the modes."""
 
     __slots__ = ("at", "more_bytes", "of", "recursive_at")
 
     def __init__(self) -> None:
-        self.at: dict[bytes, W | _WatcherSet[W]] = {}
+        self.at: dict[bytes, W | dict[W, None]] = {}
         # A watcher keeps its entry after its last watch has fired, and still counts as watching.
         self.of: dict[W, dict[bytes, int]] = {}
         # The recursive watches, so that a change checks its ancestors only if there are any.
@@ -100,49 +102,50 @@ class _Table(Generic[W]):
         # Each watcher's extra memory for long paths and recursive watches. Ordinary watches have a fixed cost.
         self.more_bytes: Counter[W] = Counter()
 
-    def add(self, path: bytes, watcher: W, mode: int) -> None:
+    @compiled
+    def add(self, path: bytes, watcher: W, mode: i64) -> None:
         """Add a watch in a single `mode`, keeping the watcher's other modes on that path."""
-        held = self.of.get(watcher)
+        held: dict[bytes, int] | None = self.of.get(watcher)
         if held is None:
             held = self.of[watcher] = {}
-        modes = held.get(path, 0)
+        modes: i64 = held.get(path, 0)
+        if modes & mode:
+            return
         held[path] = modes | mode
-        if mode == _RECURSIVE and not modes & _RECURSIVE:
+        if mode == _RECURSIVE:
             self.recursive_at.setdefault(path, {})[watcher] = None
             self.more_bytes[watcher] += _RECURSIVE_BYTES + len(path)
         if modes:
             return
         if len(path) > _SHORT_PATH_BYTES:
             self.more_bytes[watcher] += len(path)
-        if path not in self.at:
-            self.at[path] = watcher
-            return
-        there = self.at[path]
-        if isinstance(there, _WatcherSet):
+        there = self.at.setdefault(path, watcher)
+        if isinstance(there, dict):
             there[watcher] = None
-        else:
-            self.at[path] = _WatcherSet({there: None, watcher: None})
+        elif there is not watcher:
+            self.at[path] = {there: None, watcher: None}
 
+    @compiled
     def watchers(self, path: bytes) -> list[W]:
         """Return the watchers registered at exactly `path`, in any mode."""
         if path not in self.at:
             return []
         there = self.at[path]
-        return list(there) if isinstance(there, _WatcherSet) else [there]
+        return list(there) if isinstance(there, dict) else [there]
 
+    @compiled
     def fire(self, path: bytes) -> list[W]:
         """Return the watchers registered at exactly `path`, and remove their standard watches."""
-        if path not in self.at:
-            return []
         fired = self.watchers(path)
-        left: _WatcherSet[W] = _WatcherSet()
-        is_long = len(path) > _SHORT_PATH_BYTES
-        for watcher in fired:  # There may be thousands on one znode.
-            held = self.of[watcher]
-            modes = held[path]
+        if not fired:
+            return fired
+        left: dict[W, None] = {}
+        for watcher in fired:
+            held: dict[bytes, int] = self.of[watcher]
+            modes: i64 = held[path]
             if modes == _STANDARD:
                 del held[path]
-                if is_long:
+                if len(path) > _SHORT_PATH_BYTES:
                     self.more_bytes[watcher] -= len(path)
             else:
                 held[path] = modes & ~_STANDARD
@@ -193,7 +196,7 @@ class _Table(Generic[W]):
 
     def _leave(self, path: bytes, watcher: W) -> None:
         there = self.at[path]
-        if isinstance(there, _WatcherSet):
+        if isinstance(there, dict):
             del there[watcher]
             if there:
                 return
@@ -205,30 +208,25 @@ class _Table(Generic[W]):
             del self.recursive_at[path]
 
 
+@compiled
+@final
 class Watches(Generic[W]):
-    """All watches on one server, like ZooKeeper's WatchManager. Adding is idempotent, and modes coexist on a path.
+    """All watches on one server, like ZooKeeper's WatchManager. Adding is idempotent, and modes coexist on a path."""
 
-    Attributes:
-        watched, children_watched, watched_below: The paths with data, child and recursive watches. Inner loops
-            check these before they call `changed` or `created`.
-    """
-
-    __slots__ = ("_child", "_data", "children_watched", "watched", "watched_below")
+    __slots__ = ("_child", "_data")
 
     def __init__(self) -> None:
         self._data: _Table[W] = _Table()
         self._child: _Table[W] = _Table()
-        # Direct references to the tables' dicts, because every change checks them.
-        self.watched = self._data.at
-        self.children_watched = self._child.at
-        self.watched_below = self._data.recursive_at
 
     # --- registering ------------------------------------------------------------------------------
 
+    @compiled
     def watch_data(self, path: bytes, watcher: W) -> None:
         """Notify `watcher` once when the znode is created, deleted or set. The znode need not exist."""
         self._data.add(path, watcher, _STANDARD)
 
+    @compiled
     def watch_children(self, path: bytes, watcher: W) -> None:
         """Notify `watcher` once when a child is created or deleted, or the znode itself is deleted."""
         self._child.add(path, watcher, _STANDARD)
@@ -243,45 +241,46 @@ class Watches(Generic[W]):
 
     # --- triggering -------------------------------------------------------------------------------
 
+    @compiled
+    def concerns(self, path: bytes, parent: bytes | None) -> bool:
+        """Return whether a change may have watchers. Most have none. `parent` is given for a create or a delete."""
+        if path in self._data.at or self._data.recursive_at:
+            return True
+        return parent is not None and (parent in self._child.at or path in self._child.at)
+
+    @compiled
     def created(self, path: bytes, parent: bytes) -> list[Notification[W]]:
         """Return the notifications for a create, and remove the standard watches that fire."""
-        if path not in self.watched and parent not in self.children_watched and not self.watched_below:
-            return []
-        return [*self._data_events(EventType.NODE_CREATED, path), *self._children_events(parent)]
+        return self._notifications(_CREATED, path) + self._notifications(_CHILDREN_CHANGED, parent)
 
+    @compiled
     def deleted(self, path: bytes, parent: bytes) -> list[Notification[W]]:
         """Return the notifications for a delete. A watcher of both data and children gets one event."""
-        is_unwatched = (
-            path not in self.watched and path not in self.children_watched and parent not in self.children_watched
-        )
-        if is_unwatched and not self.watched_below:
-            return []
-        events = self._data_events(EventType.NODE_DELETED, path)
-        if path in self.children_watched:
-            notified = events[0].watchers if events else []
-            watchers = list(dict.fromkeys([*notified, *self._child.fire(path)]))
-            events = [Notification(EventType.NODE_DELETED, path, watchers)]
-        return events + self._children_events(parent)
+        return self._notifications(_DELETED, path) + self._notifications(_CHILDREN_CHANGED, parent)
 
+    @compiled
     def changed(self, path: bytes) -> list[Notification[W]]:
         """Return the notifications for a setData."""
-        if path not in self.watched and not self.watched_below:
-            return []
-        return self._data_events(EventType.NODE_DATA_CHANGED, path)
+        return self._notifications(_DATA_CHANGED, path)
 
-    def _data_events(self, event_type: EventType, path: bytes) -> list[Notification[W]]:
-        watchers = self._data.fire(path)
-        if self.watched_below:
-            notified = dict.fromkeys(watchers)
-            for ancestor in paths.ancestors(path):
-                notified.update(self.watched_below.get(ancestor, {}))
-            watchers = list(notified)
+    @compiled
+    def _notifications(self, event_type: EventType, path: bytes) -> list[Notification[W]]:
+        watchers = self._fire(event_type, path)
         return [Notification(event_type, path, watchers)] if watchers else []
 
-    def _children_events(self, parent: bytes) -> list[Notification[W]]:
-        # Recursive watches are not in this table, so they never get NODE_CHILDREN_CHANGED.
-        watchers = self._child.fire(parent)
-        return [Notification(EventType.NODE_CHILDREN_CHANGED, parent, watchers)] if watchers else []
+    @compiled
+    def _fire(self, event_type: EventType, path: bytes) -> list[W]:
+        if event_type is _CHILDREN_CHANGED:
+            return self._child.fire(path)  # Recursive watches are not in this table, so they never get this event.
+        watchers = self._data.fire(path)
+        recursive_at, ancestor = self._data.recursive_at, path
+        while recursive_at and ancestor != ROOT:
+            ancestor = parent_of(ancestor)
+            if ancestor in recursive_at:
+                watchers = _united(watchers, recursive_at[ancestor])
+        if event_type is _DELETED and path in self._child.at:
+            watchers = _united(watchers, self._child.fire(path))
+        return watchers
 
     # --- removing ---------------------------------------------------------------------------------
 
@@ -306,9 +305,10 @@ class Watches(Generic[W]):
         """Return the data and child watchers of exactly this path."""
         return list(dict.fromkeys([*self._data.watchers(path), *self._child.watchers(path)]))
 
+    @compiled
     def one_shot_watchers(self, path: bytes, kind: WatchKind) -> list[W]:
         """Return the watchers with a standard watch at exactly this path. `kind` is DATA or CHILDREN."""
-        table = self._data if kind == WatchKind.DATA else self._child
+        table: _Table[W] = self._data if kind == WatchKind.DATA else self._child
         return [watcher for watcher in table.watchers(path) if table.of[watcher][path] & _STANDARD]
 
     def held(self, watcher: W) -> list[bytes]:
@@ -351,8 +351,16 @@ class Watches(Generic[W]):
         return ((path, watchers) for path, watchers in watched if watchers)
 
 
+@compiled
+def _united(first: list[W], more: Iterable[W]) -> list[W]:
+    return list(dict.fromkeys([*first, *more])) if first else list(more)
+
+
 def _modes_of_kind(path: bytes, kind: int) -> tuple[int, int]:
     modes = _MODES_OF_KIND.get(kind)
     if modes is None:
         raise MarshallingError(path)
     return modes
+
+
+use_compiled(__name__)

@@ -1,24 +1,35 @@
-"""The optional C extension. Each function handles the common cases in a batch, and leaves the rest to Python.
+"""Runs the request path as compiled code, if the optional C extension is built.
 
-    sockets.c    receives from all ready clients, and sends to them
-    requests.c   replies to getData, and proposes or forwards setData and create
-    segment.c    encodes a segment's txns
-    commit.c     applies setData and create, replies to them, and updates the digest
+There is only one source, which is plain typed Python. A module marks its hot functions, methods and classes with
+`@compiled`, and ends with `use_compiled(__name__)`. That call replaces them with what Cython made of them. Without the
+extension, or with ZKSTORE_COMPILED=false, it does nothing. The choice holds for the whole process.
 
-If the extension is not built or is switched off, Python does the same work. The Python code is the reference: C must
-leave every slot, dict and output exactly as Python would. Change both together; `tests/native/` compares them.
+    primitives.py, primitives.h   the few routines on bytes and sockets that have a body in both languages
+    translation.py                turns a module into Cython's input, and has the rules for compiled code
+    build.py                      runs Cython and the C compiler
 """
 
 from __future__ import annotations
 
+import os
+import sys
 import zlib
+from collections.abc import Iterable
 from enum import StrEnum
+from functools import cache
 from importlib import import_module
-from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from importlib.machinery import ExtensionFileLoader, ModuleSpec
+from importlib.util import module_from_spec
+from types import MemberDescriptorType, ModuleType
+from typing import Final, NamedTuple, TypeAlias, TypeVar
 
-if TYPE_CHECKING:
-    from zkstore.native._extension import Extension
+_Marked = TypeVar("_Marked")
+
+i64: TypeAlias = int
+"""An int that always fits into a signed 64-bit word. Compiled code does not check its arithmetic for overflow."""
+
+EXTENSION: Final = f"{__name__}._extension"
+_ROOT: Final = __file__.rsplit(os.sep, 3)[0]
 
 
 class ExtensionState(StrEnum):
@@ -38,55 +49,92 @@ _AGAIN: Final = (  # With their caches, pip and uv would reuse the wheel that th
 STATE_DESCRIPTIONS: Final = {
     ExtensionState.USED: "with the C extension",
     ExtensionState.SWITCHED_OFF: "in Python alone: the C extension is switched off (zkstore.compiled)",
-    ExtensionState.NOT_BUILT: "in Python alone: the C extension is not built; it needs Linux and a Python with the"
-    " GIL. For more speed there, install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev), then"
-    f" {_AGAIN}",
+    ExtensionState.NOT_BUILT: "in Python alone: the C extension is not built; it needs Linux and a 64-bit Python with"
+    " the GIL. For more speed there, install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev),"
+    f" then {_AGAIN}",
     ExtensionState.STALE: f"in Python alone: the C extension is stale, built from other sources; {_AGAIN}",
     ExtensionState.BROKEN: f"in Python alone: the C extension cannot be loaded; {_AGAIN}",
 }
 """A description of each state, worded to follow "it runs"."""
 
-extension: Extension | None = None
-"""The extension module, if it is built and matches this Python code."""
 
-error = ""
-"""The error message, if the extension could not be loaded or bound."""
+class Loaded(NamedTuple):
+    """The outcome of loading the extension: its state, the module if it is used, and the error if it is broken."""
 
-_why_absent = ExtensionState.NOT_BUILT
-
-
-def state(*, is_wanted: bool) -> ExtensionState:
-    """Return the extension's state for a server whose `compiled` setting is `is_wanted`."""
-    if not is_wanted:
-        return ExtensionState.SWITCHED_OFF
-    return _why_absent if extension is None else ExtensionState.USED
+    state: ExtensionState
+    extension: ModuleType | None = None
+    error: str = ""
 
 
-def bind(**names: object) -> None:
-    """Pass classes and constants to the extension before any server starts. Disable it if they do not match."""
+def is_allowed() -> bool:
+    """Return whether the environment lets this process use the extension."""
+    return os.environ.get("ZKSTORE_COMPILED", "").strip().lower() not in ("false", "no", "off", "0")
+
+
+def source_crc(paths: Iterable[str]) -> int:
+    """Return the CRC of these source files, whose paths begin with `zkstore/`."""
+    crc = 0
+    for path in paths:
+        with open(f"{_ROOT}/{path}", "rb") as file:  # noqa: PTH123 - pathlib would slow the client's import.
+            crc = zlib.crc32(file.read(), crc)
+    return crc
+
+
+@cache
+def load() -> Loaded:
+    """Load the extension, once per process, unless it is switched off or was built from other sources."""
+    if not is_allowed():
+        return Loaded(ExtensionState.SWITCHED_OFF)
     try:
-        if extension is not None:
-            extension.bind(**names)
-    except TypeError as refusal:
-        _refuse(ExtensionState.STALE, str(refusal))
-
-
-def _refuse(why: ExtensionState, said: str = "") -> None:
-    global extension, error, _why_absent
-    extension, error, _why_absent = None, said, why
-
-
-def _load() -> None:
-    global extension
-    try:
-        extension = found = import_module(f"{__name__}._extension")
-        sources = sorted(Path(__file__).parent.glob("[!.]*.[ch]"))
-        if found.source_crc != zlib.crc32(b"".join(path.read_bytes() for path in sources)):
-            _refuse(ExtensionState.STALE)
+        extension = import_module(EXTENSION)
+        if getattr(extension, "SOURCES", None) is None or source_crc(extension.SOURCES) != extension.SOURCE_CRC:
+            return Loaded(ExtensionState.STALE)
     except ModuleNotFoundError:
-        _refuse(ExtensionState.NOT_BUILT)
-    except Exception as failure:  # noqa: BLE001 - A foreign binary can raise anything, and Python does not need it.
-        _refuse(ExtensionState.BROKEN, str(failure))
+        return Loaded(ExtensionState.NOT_BUILT)
+    except FileNotFoundError:
+        return Loaded(ExtensionState.STALE)
+    except Exception as error:  # noqa: BLE001 - A foreign binary can raise anything, and Python does not need it.
+        return Loaded(ExtensionState.BROKEN, None, str(error))
+    # Compiled code keeps the classes that it saw first, so it cannot serve a second import of the package.
+    if vars(extension).setdefault("loaded_by", load) is not load:
+        return Loaded(ExtensionState.BROKEN, None, "zkstore was imported twice in this process")
+    return Loaded(ExtensionState.USED, extension)
 
 
-_load()
+def is_used() -> bool:
+    """Return whether this process runs the request path as compiled code."""
+    return load().extension is not None
+
+
+def compiled(marked: _Marked) -> _Marked:
+    """Mark a function, method or class for compilation. `translation` has the rules."""
+    return marked
+
+
+def compiled_name(module: str) -> str:
+    """Return the name under which the extension holds a module's compiled parts."""
+    return f"{__name__}.{module.removeprefix('zkstore').replace('.', '_')}"
+
+
+def use_compiled(module: str) -> None:
+    """Replace a module's marked functions and classes with the compiled ones, if the extension is used."""
+    extension = load().extension
+    if extension is None:
+        return
+    name, path = compiled_name(module), str(extension.__file__)
+    loader = ExtensionFileLoader(name, path)
+    parts = sys.modules[name] = module_from_spec(ModuleSpec(name, loader, origin=path))
+    loader.exec_module(parts)
+    namespace = vars(sys.modules[module])
+    for each in parts.REPLACES:
+        replacement = getattr(parts, each)
+        if isinstance(replacement, type):
+            _copy_interpreted(namespace[each], replacement)
+        namespace[each] = replacement
+
+
+def _copy_interpreted(source: type, target: type) -> None:
+    """Give a compiled class the methods and class attributes that were not compiled."""
+    for name, value in vars(source).items():
+        if name in ("__module__", "__doc__") or not (name in vars(target) or isinstance(value, MemberDescriptorType)):
+            setattr(target, name, value)

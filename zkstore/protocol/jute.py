@@ -11,10 +11,13 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar, final
 
 from zkstore.errors import TruncatedRecordError
-from zkstore.model.integers import pack_int32, unpack_int32
+from zkstore.model.acl import OPEN_ACL
+from zkstore.model.integers import pack_int32
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.native.primitives import cut, int32_at, int64_at
 
 T = TypeVar("T")
 
@@ -38,10 +41,11 @@ class WireAcl(NamedTuple):
 AclList = tuple[tuple[int, str | None, str | None], ...] | None
 
 
-_OPEN_ACL: Final = (WireAcl(31, "world", "anyone"),)
-_OPEN_ACL_BYTES: Final = struct.pack(">iii5si6s", 1, 31, 5, b"world", 6, b"anyone")
+_OPEN_ACL_BYTES: Final[bytes] = struct.pack(">iii5si6s", 1, 31, 5, b"world", 6, b"anyone")
 
 
+@compiled
+@final
 class Reader:
     """Reads fields in order from `data[offset:end]`. `offset` is the next byte to be read.
 
@@ -50,51 +54,53 @@ class Reader:
 
     __slots__ = ("data", "end", "offset")
 
-    def __init__(self, data: bytes, offset: int = 0, end: int | None = None) -> None:
+    @compiled
+    def __init__(self, data: bytes, offset: i64 = 0, end: int | None = None) -> None:
         self.data = data
         self.offset = offset
-        self.end = len(data) if end is None else end
+        self.end: i64 = len(data) if end is None else end
 
     @property
     def remaining(self) -> int:
         """How many bytes are left."""
         return self.end - self.offset
 
-    def int32(self) -> int:
+    @compiled
+    def int32(self) -> i64:
         """Read a signed 32-bit integer."""
-        value: int = unpack_int32(self.data, self._advance(4))[0]
-        return value
+        return int32_at(self.data, self._advance(4))
 
-    def int64(self) -> int:
+    @compiled
+    def int64(self) -> i64:
         """Read a signed 64-bit integer."""
-        value: int = INT64.unpack_from(self.data, self._advance(8))[0]
-        return value
+        return int64_at(self.data, self._advance(8))
 
+    @compiled
     def boolean(self) -> bool:
         """Read one byte. Any value but 0 is true."""
         return self.data[self._advance(1)] != 0
 
-    def fixed(self, size: int) -> bytes:
+    @compiled
+    def fixed(self, size: i64) -> bytes:
         """Read `size` raw bytes."""
         start = self._advance(size)
-        return self.data[start : start + size]
+        return cut(self.data, start, start + size)
 
+    @compiled
+    def rest(self) -> bytes:
+        """Return the unread bytes, and leave them unread."""
+        return cut(self.data, self.offset, self.end)
+
+    @compiled
     def buffer(self) -> bytes | None:
         """Read length-prefixed bytes. Return None for null, which differs from empty."""
-        start = self.offset + 4
-        if start > self.end:
-            self._advance(4)
-        (length,) = unpack_int32(self.data, self.offset)
+        length = int32_at(self.data, self._advance(4))
         if length == -1:
-            self.offset = start
             return None
-        stop = start + length
-        if length < 0 or stop > self.end:
-            self.offset = start
-            self._advance(length)
-        self.offset = stop
-        return self.data[start:stop]
+        start = self._advance(length)
+        return cut(self.data, start, start + length)
 
+    @compiled
     def string(self) -> str | None:
         """Read a length-prefixed string. Invalid UTF-8 becomes U+FFFD, as in the Java server."""
         raw = self.buffer()
@@ -102,26 +108,32 @@ class Reader:
 
     def vector(self, element: Callable[[Reader], T]) -> tuple[T, ...] | None:
         """Read a vector, calling `element` for each item. Return None for null. A count below -1 reads as empty."""
-        count = self.int32()
-        if count == -1:
-            return None
-        if count * _SMALLEST_ELEMENT_BYTES > self.remaining:
-            raise TruncatedRecordError(f"a vector of {count} elements cannot fit into {self.remaining} bytes")
-        return tuple([element(self) for _ in range(count)])
+        count = self._count()
+        return None if count == -1 else tuple([element(self) for _ in range(count)])
 
+    @compiled
     def acl(self) -> AclList:
         """Read a vector of ACL entries. The common open ACL is recognised without decoding it."""
-        start = self.offset
-        stop = start + len(_OPEN_ACL_BYTES)
-        if stop <= self.end and self.data[start:stop] == _OPEN_ACL_BYTES:
-            self.offset = stop
-            return _OPEN_ACL
-        return self.vector(lambda reader: WireAcl(reader.int32(), reader.string(), reader.string()))
+        if self.data.startswith(_OPEN_ACL_BYTES, self.offset, self.end):
+            self.offset += len(_OPEN_ACL_BYTES)
+            return OPEN_ACL
+        count = self._count()
+        if count == -1:
+            return None
+        return tuple([WireAcl(self.int32(), self.string(), self.string()) for _ in range(count)])
 
-    def _advance(self, size: int) -> int:
+    @compiled
+    def _count(self) -> i64:
+        count = self.int32()
+        if count * _SMALLEST_ELEMENT_BYTES > self.end - self.offset:
+            raise TruncatedRecordError(f"a vector of {count} elements cannot fit into {self.remaining} bytes")
+        return count
+
+    @compiled
+    def _advance(self, size: i64) -> i64:
         """Skip `size` bytes, and return their start offset."""
         start = self.offset
-        if size < 0 or start + size > self.end:
+        if size < 0 or size > self.end - start:
             raise TruncatedRecordError(f"a field of {size} bytes does not fit into the {self.remaining} that are left")
         self.offset = start + size
         return start
@@ -170,3 +182,6 @@ def acl(entries: Iterable[tuple[int, str | None, str | None]] | None) -> bytes:
     if entries is None:
         return NULL
     return vector([int32(perms) + string(scheme) + string(identity) for perms, scheme, identity in entries])
+
+
+use_compiled(__name__)

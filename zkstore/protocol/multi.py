@@ -7,24 +7,21 @@ Requests and responses are sequences of a MultiHeader (int type, boolean done, i
 from __future__ import annotations
 
 import struct
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from zkstore.errors import MarshallingError, ProtocolError
+from zkstore.native import compiled, use_compiled
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.opcodes import CreateMode, Opcode
+from zkstore.protocol.opcodes import PLAIN_CREATES, CreateMode, Opcode
 from zkstore.protocol.records import (
-    CheckVersionRequest,
     CreateRequest,
     CreateTtlRequest,
-    DeleteRequest,
-    PathWatchRequest,
-    SetDataRequest,
+    Operation,
+    decode_operation,
 )
 from zkstore.protocol.responses import ChildrenResponse, CreatedResponse, DataResponse, PathResponse, StatResponse
 
-WriteRequest = CreateRequest | CreateTtlRequest | DeleteRequest | SetDataRequest | CheckVersionRequest
-OpRequest = WriteRequest | PathWatchRequest
 OpResponse = PathResponse | CreatedResponse | StatResponse | DataResponse | ChildrenResponse
 
 _HEADER: Final = struct.Struct(">i?i")
@@ -32,19 +29,12 @@ _HEADER: Final = struct.Struct(">i?i")
 TERMINATOR: Final = _HEADER.pack(-1, True, -1)
 """The header that ends both the operations and the results."""
 
-_WRITES: Final[dict[int, type[WriteRequest]]] = {
-    Opcode.CREATE: CreateRequest,
-    Opcode.CREATE2: CreateRequest,
-    Opcode.CREATE_CONTAINER: CreateRequest,
-    Opcode.CREATE_TTL: CreateTtlRequest,
-    Opcode.DELETE: DeleteRequest,
-    Opcode.SET_DATA: SetDataRequest,
-    Opcode.CHECK: CheckVersionRequest,
-}
-_READS: Final[dict[int, type[PathWatchRequest]]] = {
-    Opcode.GET_DATA: PathWatchRequest,
-    Opcode.GET_CHILDREN: PathWatchRequest,
-}
+_WRITES: Final = frozenset(
+    {*PLAIN_CREATES, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL, Opcode.DELETE, Opcode.SET_DATA, Opcode.CHECK}
+)
+_READS: Final = frozenset({Opcode.GET_DATA, Opcode.GET_CHILDREN})
+_RESULT_HEADERS: Final[dict[int, bytes]] = {opcode: _HEADER.pack(opcode, False, 0) for opcode in _WRITES | _READS}
+_RESULT_HEADERS[Opcode.CREATE_CONTAINER] = _RESULT_HEADERS[Opcode.CREATE_TTL] = _RESULT_HEADERS[Opcode.CREATE2]
 
 _RESPONSES: Final[dict[int, type[OpResponse] | None]] = {
     Opcode.CREATE: PathResponse,
@@ -58,13 +48,14 @@ _RESPONSES: Final[dict[int, type[OpResponse] | None]] = {
 
 _FLAGS: Final = frozenset(CreateMode)
 _TTL_FLAGS: Final = frozenset({CreateMode.TTL, CreateMode.TTL_SEQUENTIAL})
+_CONTAINER: Final = int(CreateMode.CONTAINER)
 
 
 class Op(NamedTuple):
     """One operation of a multi."""
 
     opcode: int
-    request: OpRequest
+    request: Operation
 
 
 class MultiRequest(NamedTuple):
@@ -74,22 +65,8 @@ class MultiRequest(NamedTuple):
 
     @classmethod
     def decode(cls, reader: Reader, opcode: int = Opcode.MULTI) -> MultiRequest:
-        """Decode the operations of a request whose `opcode` is MULTI or MULTI_READ.
-
-        Raises `MarshallingError` for an operation that this opcode does not allow, a null path, an invalid create flag
-        or a missing terminator. Raises `TruncatedRecordError` for an incomplete operation.
-        """
-        known = _READS if opcode == Opcode.MULTI_READ else _WRITES
-        ops: list[Op] = []
-        while reader.remaining:
-            kind, done, _ = _read_header(reader)
-            if done:
-                return cls(tuple(ops))
-            record = known.get(kind)
-            if record is None:
-                raise MarshallingError
-            ops.append(_op(kind, record.decode(reader)))
-        raise MarshallingError
+        """Decode a request whose `opcode` is MULTI or MULTI_READ, as `decode_ops` does."""
+        return cls(tuple(decode_ops(reader, is_read=opcode == Opcode.MULTI_READ)))
 
     def encode(self) -> bytes:
         return b"".join([_HEADER.pack(op.opcode, False, -1) + op.request.encode() for op in self.ops]) + TERMINATOR
@@ -117,7 +94,7 @@ class MultiResponse(NamedTuple):
         """Decode results up to the terminator. An unknown type raises `ProtocolError`, as its length is unknown."""
         results: list[Result] = []
         while True:
-            kind, done, _ = _read_header(reader)
+            kind, done, _ = reader.int32(), reader.boolean(), reader.int32()
             if done:
                 return cls(tuple(results))
             if kind == Opcode.ERROR:
@@ -132,10 +109,29 @@ class MultiResponse(NamedTuple):
         return b"".join([_encode(result) for result in self.results]) + TERMINATOR
 
 
+@compiled
+def decode_ops(reader: Reader, *, is_read: bool) -> list[Op]:
+    """Decode the operations of a multi or a multiRead.
+
+    Raises `MarshallingError` for an operation that is not allowed there, a null path, an invalid create flag or a
+    missing terminator. Raises `TruncatedRecordError` for an incomplete operation.
+    """
+    ops: list[Op] = []
+    while reader.offset < reader.end:
+        opcode, is_done, _ = reader.int32(), reader.boolean(), reader.int32()
+        if is_done:
+            return ops
+        if opcode not in (_READS if is_read else _WRITES):
+            raise MarshallingError
+        ops.append(_op(opcode, cast("Operation", decode_operation(opcode, reader))))
+    raise MarshallingError
+
+
+@compiled
 def encode_result(opcode: int, body: bytes) -> bytes:
     """Encode a successful result from the opcode and the encoded response, which is b"" for delete and check."""
-    created = opcode in (Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL)
-    return _HEADER.pack(Opcode.CREATE2 if created else opcode, False, 0) + body
+    header: bytes = _RESULT_HEADERS.get(opcode) or _HEADER.pack(opcode, False, 0)
+    return header + body
 
 
 def encode_error(code: int) -> bytes:
@@ -143,7 +139,8 @@ def encode_error(code: int) -> bytes:
     return _HEADER.pack(Opcode.ERROR, False, code) + jute.int32(code)
 
 
-def _op(opcode: int, request: OpRequest) -> Op:
+@compiled
+def _op(opcode: int, request: Operation) -> Op:
     """Validate and normalise an operation. In a multi, a create's flags take precedence over its opcode.
 
     The flags alone decide whether it creates a container. A TTL znode needs the createTTL opcode, which carries the
@@ -151,11 +148,11 @@ def _op(opcode: int, request: OpRequest) -> Op:
     """
     if request.path is None:
         raise MarshallingError
-    if isinstance(request, CreateTtlRequest) and request.flags not in _TTL_FLAGS:
+    if type(request) is CreateTtlRequest and request.flags not in _TTL_FLAGS:
         opcode, request = Opcode.CREATE, CreateRequest(*request[:4])
-    elif isinstance(request, CreateRequest) and (request.flags not in _FLAGS or request.flags in _TTL_FLAGS):
+    elif type(request) is CreateRequest and (request.flags not in _FLAGS or request.flags in _TTL_FLAGS):
         raise MarshallingError
-    if isinstance(request, CreateRequest) and request.flags == CreateMode.CONTAINER:
+    if type(request) is CreateRequest and request.flags == _CONTAINER:
         opcode = Opcode.CREATE_CONTAINER
     return Op(opcode, request)
 
@@ -166,5 +163,4 @@ def _encode(result: Result) -> bytes:
     return encode_result(result.opcode, b"" if result.response is None else result.response.encode())
 
 
-def _read_header(reader: Reader) -> tuple[int, bool, int]:
-    return reader.int32(), reader.boolean(), reader.int32()
+use_compiled(__name__)

@@ -7,11 +7,13 @@ raw and may be null, because the request processor validates them. Bytes after t
 # `from __future__ import annotations` is omitted: every NamedTuple would compile its annotations at each start.
 
 import struct
-from typing import Final, NamedTuple, Self
+from typing import Final, NamedTuple, Self, cast
 
 from zkstore.errors import MarshallingError
+from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol import jute
 from zkstore.protocol.jute import AclList, Reader
+from zkstore.protocol.opcodes import Opcode
 
 _REQUEST_HEADER: Final = struct.Struct(">ii")
 _REPLY_HEADER: Final = struct.Struct(">iqi")
@@ -125,7 +127,7 @@ class CreateRequest(NamedTuple):
 
     @classmethod
     def decode(cls, reader: Reader) -> Self:
-        return cls(reader.buffer(), reader.buffer(), reader.acl(), reader.int32())
+        return cast("Self", decode_operation(Opcode.CREATE, reader))
 
     def encode(self) -> bytes:
         return jute.buffer(self.path) + jute.buffer(self.data) + jute.acl(self.acl) + jute.int32(self.flags)
@@ -142,7 +144,7 @@ class CreateTtlRequest(NamedTuple):
 
     @classmethod
     def decode(cls, reader: Reader) -> Self:
-        return cls(reader.buffer(), reader.buffer(), reader.acl(), reader.int32(), reader.int64())
+        return cast("Self", decode_operation(Opcode.CREATE_TTL, reader))
 
     def encode(self) -> bytes:
         return CreateRequest(*self[:4]).encode() + jute.int64(self.ttl_ms)
@@ -156,7 +158,7 @@ class DeleteRequest(NamedTuple):
 
     @classmethod
     def decode(cls, reader: Reader) -> Self:
-        return cls(reader.buffer(), reader.int32())
+        return cast("Self", decode_operation(Opcode.DELETE, reader))
 
     def encode(self) -> bytes:
         return jute.buffer(self.path) + jute.int32(self.version)
@@ -170,7 +172,7 @@ class CheckVersionRequest(NamedTuple):
 
     @classmethod
     def decode(cls, reader: Reader) -> Self:
-        return cls(reader.buffer(), reader.int32())
+        return cast("Self", decode_operation(Opcode.CHECK, reader))
 
     def encode(self) -> bytes:
         return jute.buffer(self.path) + jute.int32(self.version)
@@ -185,7 +187,7 @@ class SetDataRequest(NamedTuple):
 
     @classmethod
     def decode(cls, reader: Reader) -> Self:
-        return cls(reader.buffer(), reader.buffer(), reader.int32())
+        return cast("Self", decode_operation(Opcode.SET_DATA, reader))
 
     def encode(self) -> bytes:
         return jute.buffer(self.path) + jute.buffer(self.data) + jute.int32(self.version)
@@ -200,7 +202,7 @@ class SetAclRequest(NamedTuple):
 
     @classmethod
     def decode(cls, reader: Reader) -> Self:
-        return cls(reader.buffer(), reader.acl(), reader.int32())
+        return cast("Self", decode_operation(Opcode.SET_ACL, reader))
 
     def encode(self) -> bytes:
         return jute.buffer(self.path) + jute.acl(self.acl) + jute.int32(self.version)
@@ -247,10 +249,41 @@ class PathWatchRequest(NamedTuple):
 
     @classmethod
     def decode(cls, reader: Reader) -> Self:
-        return cls(reader.buffer(), reader.boolean())
+        return cast("Self", decode_operation(Opcode.GET_DATA, reader))
 
     def encode(self) -> bytes:
         return jute.buffer(self.path) + jute.boolean(self.watch)
+
+
+Operation = CreateRequest | CreateTtlRequest | DeleteRequest | SetDataRequest | CheckVersionRequest | PathWatchRequest
+"""A request that can be part of a multi or a multiRead."""
+
+_CREATE_TTL: Final = int(Opcode.CREATE_TTL)
+_DELETE: Final = int(Opcode.DELETE)
+_SET_DATA: Final = int(Opcode.SET_DATA)
+_SET_ACL: Final = int(Opcode.SET_ACL)
+_CHECK: Final = int(Opcode.CHECK)
+_GET_DATA: Final = int(Opcode.GET_DATA)
+_GET_CHILDREN: Final = int(Opcode.GET_CHILDREN)
+
+
+@compiled
+def decode_operation(opcode: i64, reader: Reader) -> Operation | SetAclRequest:
+    """Decode a request that changes one znode, or an operation of a multi or a multiRead."""
+    path = reader.buffer()
+    if opcode == _SET_DATA:
+        return SetDataRequest(path, reader.buffer(), reader.int32())
+    if opcode == _DELETE:
+        return DeleteRequest(path, reader.int32())
+    if opcode == _CHECK:
+        return CheckVersionRequest(path, reader.int32())
+    if opcode in (_GET_DATA, _GET_CHILDREN):
+        return PathWatchRequest(path, reader.boolean())
+    if opcode == _SET_ACL:
+        return SetAclRequest(path, reader.acl(), reader.int32())
+    if opcode == _CREATE_TTL:
+        return CreateTtlRequest(path, reader.buffer(), reader.acl(), reader.int32(), reader.int64())
+    return CreateRequest(path, reader.buffer(), reader.acl(), reader.int32())
 
 
 # --- identities -----------------------------------------------------------------------------------
@@ -358,3 +391,6 @@ class RemoveWatchesRequest(NamedTuple):
 
     def encode(self) -> bytes:
         return jute.buffer(self.path) + jute.int32(self.type)
+
+
+use_compiled(__name__)

@@ -22,7 +22,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from struct import Struct
 from struct import error as StructError
 from typing import Any, Final
@@ -32,7 +31,9 @@ import msgpack
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError, FormatTooNewError
 from zkstore.model.origins import Origin, OriginNote
-from zkstore.model.txns import MULTI, RECORDS, SET_DATA, CreateFields, SetDataFields, SetDataTxn, Txn
+from zkstore.model.txns import MULTI, RECORDS, Txn
+from zkstore.native import compiled, use_compiled
+from zkstore.native.primitives import new_tuple
 
 _HEADER: Final = Struct(">3sBqqqQIII")
 _CRC: Final = Struct(">I")
@@ -41,8 +42,6 @@ _LENGTH: Final = Struct(">I")
 _BODY_AT: Final = _HEADER.size + _CRC.size
 _VERSION_AT: Final = len(_MAGIC)
 _KIND_MAX: Final = max(RECORDS)
-_make_set: Final = partial(tuple.__new__, SetDataTxn)
-_SET_FIELDS: Final = len(SetDataTxn._fields)
 FORMAT_VERSION: Final = 2
 _WITHOUT_NOTES: Final = 1
 
@@ -65,7 +64,7 @@ class Segment:
 
 
 def encode(
-    txns: Sequence[Txn | SetDataFields | CreateFields],
+    txns: Sequence[Txn],
     *,
     prev_zxid: int,
     first_zxid: int,
@@ -73,12 +72,11 @@ def encode(
     digest: int,
     prev_crc: int,
     notes: Sequence[OriginNote] = (),
-    packed: bytes | None = None,
 ) -> Segment:
-    """Encode one or more txns and their origin notes as a segment. `packed` is the txns' msgpack, if available."""
+    """Encode one or more txns and their origin notes as a segment."""
     assert txns, "a segment has at least one txn"
     assert prev_zxid < first_zxid, "a segment comes after the one before it"
-    body: bytes = packed or msgpack.packb(txns)
+    body: bytes = msgpack.packb(txns)
     version = _WITHOUT_NOTES
     if notes:
         noted: bytes = msgpack.packb(notes)
@@ -144,10 +142,7 @@ def txns(segment: Segment) -> list[Txn]:
     Raises DamageError if the body does not hold that many txns, and FormatTooNewError for an unknown kind of txn.
     """
     try:
-        return [
-            _make_set(each) if each[0] == SET_DATA and len(each) == _SET_FIELDS else txn(each)
-            for each in fields(segment)
-        ]
+        return list(map(txn, fields(segment)))
     except (ValueError, TypeError, LookupError) as error:
         raise _no_txn(segment, error) from error
 
@@ -202,10 +197,18 @@ def _note(zxid: Any, session_id: Any, origin: Any) -> OriginNote:
     return OriginNote(zxid, session_id, Origin(address, tuple(identities)))
 
 
+@compiled
 def txn(fields: tuple[Any, ...]) -> Txn:
     """Build a txn from its raw fields. Malformed fields raise a built-in exception."""
-    if fields[0] == MULTI:
-        fields = (*fields[:4], tuple(map(txn, fields[4])))
-    if type(fields[0]) is int and fields[0] > _KIND_MAX:
-        raise _too_new(f"there is a txn of kind {fields[0]}, and this zkstore knows 1 to {_KIND_MAX}")
-    return RECORDS[fields[0]]._make(fields)
+    kind = fields[0]
+    if kind == MULTI:
+        fields = (*fields[:4], tuple([txn(each) for each in fields[4]]))
+    if type(kind) is int and kind > _KIND_MAX:
+        raise _too_new(f"there is a txn of kind {kind}, and this zkstore knows 1 to {_KIND_MAX}")
+    record = RECORDS[kind]
+    if len(fields) != len(record._fields):
+        raise TypeError(f"a {record.__name__} has {len(record._fields)} fields, not {len(fields)}")
+    return new_tuple(record, fields)
+
+
+use_compiled(__name__)

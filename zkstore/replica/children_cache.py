@@ -7,19 +7,17 @@ both. So code that changes the tree never has to invalidate the cache.
 
 from __future__ import annotations
 
-import io
-from collections.abc import Callable, Collection
-from struct import Struct
-from typing import Final
+from collections.abc import Callable
+from typing import Final, final
 
 from zkstore import limits
-from zkstore.model import paths
-from zkstore.model.integers import pack_int32
+from zkstore.model.paths import ROOT
 from zkstore.model.record import image_end
-from zkstore.model.stat import CVERSION_FROM_END
+from zkstore.model.stat import CVERSION_FROM_END, PZXID_FROM_END
 from zkstore.model.tree import Tree
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.native.primitives import int32_at, int64_at, names, names_bytes
 
-_CHILDREN_FIELDS: Final = Struct(">i20xq")  # Reads cversion and pzxid from a Stat, starting at cversion.
 _CACHED_CHILDREN_MIN: Final = 50  # Shorter lists are so quick to encode that they are not cached.
 _SHORT_BYTES: Final = 4 << 10  # Vectors up to this size are built without a memory check.
 
@@ -30,6 +28,8 @@ ListingKey = tuple[int, int]
 """A parent's cversion and pzxid."""
 
 
+@compiled
+@final
 class ChildrenCache:
     """The encoded child lists of one tree. The oldest entries are evicted when the total exceeds `bytes_max`.
 
@@ -42,18 +42,20 @@ class ChildrenCache:
 
     def __init__(self, tree: Tree, bytes_max: int = limits.LISTINGS_BYTES_MAX) -> None:
         self._tree = tree
-        self.bytes_max = bytes_max
+        self.bytes_max: i64 = bytes_max
         self._entries: dict[bytes, tuple[ListingKey, bytes]] = {}
-        self.kept_bytes = 0
+        self.kept_bytes: i64 = 0
 
-    def get(self, parent: bytes, demand: SizeCheck = lambda size: None) -> bytes:
+    @compiled
+    def get(self, parent: bytes, demand: SizeCheck | None = None) -> bytes:
         """Return the encoded names of a znode's children, in order of creation. The znode must exist."""
-        children = self._tree.children.get(parent, {})
-        name_at = len(parent) + 1 if parent != paths.ROOT else 1
+        children: dict[bytes, None] = self._tree.children.get(parent) or {}
+        name_at = len(parent) + 1 if parent != ROOT else 1
         if len(children) < _CACHED_CHILDREN_MIN:
             return encode(children, name_at, demand)
-        record = self._tree.records[parent]
-        state: ListingKey = _CHILDREN_FIELDS.unpack_from(record, image_end(record) - CVERSION_FROM_END)
+        record: bytes = self._tree.records[parent]
+        end = image_end(record)
+        state: ListingKey = int32_at(record, end - CVERSION_FROM_END), int64_at(record, end - PZXID_FROM_END)
         entry = self._entries.get(parent)
         if entry is not None:
             if entry[0] == state:
@@ -73,17 +75,13 @@ class ChildrenCache:
         self.kept_bytes -= len(listing)
 
 
-def encode(names: Collection[bytes], name_at: int, demand: SizeCheck) -> bytes:
-    """Encode these paths as a vector, each without its first `name_at` bytes.
-
-    This writes into a single buffer, because joining a list of parts would take many times the memory.
-    """
-    size = 4 + sum(map(len, names)) + (4 - name_at) * len(names)
-    if size > _SHORT_BYTES:
+@compiled
+def encode(paths: dict[bytes, None], name_at: i64, demand: SizeCheck | None) -> bytes:
+    """Encode these paths as a vector, each without its first `name_at` bytes."""
+    size = names_bytes(paths, name_at)
+    if size > _SHORT_BYTES and demand is not None:
         demand(size)
-    vector = io.BytesIO(bytes(size))
-    pack, write = pack_int32, vector.write
-    write(pack(len(names)))
-    for path in names:
-        write(pack(len(path) - name_at) + path[name_at:])
-    return vector.getvalue()
+    return names(paths, name_at, size)
+
+
+use_compiled(__name__)

@@ -17,12 +17,14 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from struct import Struct
-from typing import Final, Protocol
+from typing import Final, Protocol, final
 
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.integers import hex_text
 from zkstore.model.watches import EventType, WatchKind
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.native.primitives import reply_frame
 from zkstore.replica.long_requests import LongRequest
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.sasl import SaslLogin
@@ -57,6 +59,8 @@ class MemoryCounter(Protocol):
         """Stop tracking a connection."""
 
 
+@compiled
+@final
 class ClientConnection:
     """The state of one client connection, like ZooKeeper's ServerCnxn but without I/O.
 
@@ -141,37 +145,33 @@ class ClientConnection:
         self._memory = memory
         # After a refusal, every allocation is checked. Otherwise the connection could keep growing by the slack of each
         # count.
-        self._was_refused = False
+        self._was_refused: bool = False
         self.fixed_bytes = fixed_bytes
         self.sasl: SaslLogin | None = None
-        self.inbox = b""
+        self.inbox: bytes = b""
         self.long_request: LongRequest | None = None
         self.wants_read_only_byte = True
         self.peer = peer
         self.state = ConnectionState.HANDSHAKE
         self.end_reason: str | None = None
         self.out: list[bytes] = []
-        self.out_bytes = 0
-        self.unsent_bytes_max = 0
-        self.paused = False
+        self.out_bytes: i64 = 0
+        self.unsent_bytes_max: i64 = 0
+        self.paused: bool = False
         self.waiting: deque[Proposal | Deferred | PendingSync | HistoryRead] = deque()
-        self.deferred_bytes = 0
+        self.deferred_bytes: i64 = 0
         self.throttled: list[bytes] = []
-        self.throttled_bytes = 0
+        self.throttled_bytes: i64 = 0
         self.session_id = 0
-        self.is_local = False
+        self.is_local: bool = False
         self.is_preauthenticated = False
         self.timeout_ms = 0
         self.identities: tuple[Identity, ...] = (acls.ip_identity(peer[0]),)
-        self.identities_bytes = 0
+        self.identities_bytes: i64 = 0
         self.withheld: dict[tuple[WatchKind, bytes], tuple[EventType, tuple[Acl, ...]]] = {}
         self.withheld_bytes = 0
         self.established_ms = established_ms
-        self.received = self.sent = 0
-        self.last_opcode = 0
-        self.last_xid = self.last_zxid = -1
-        self.last_response_ms = self.last_latency_ms = 0
-        self.latency_total_ms = self.latency_max_ms = 0
+        self.reset_statistics()
 
     def __repr__(self) -> str:
         return (
@@ -191,39 +191,45 @@ class ClientConnection:
 
     # --- memory accounting, which may close any connection, including this one ---------------------
 
-    @property
-    def queued_bytes(self) -> int:
-        """The estimated memory of the queued requests and unsent replies."""
+    @compiled
+    def queued_bytes(self) -> i64:
+        """Return the estimated memory of the queued requests and unsent replies."""
         waiting_bytes = _WAITING_BYTES * (len(self.waiting) + len(self.throttled))
         return self.out_bytes + self.deferred_bytes + self.throttled_bytes + len(self.inbox) + waiting_bytes
 
-    def account_memory(self, size: int = 0) -> None:
+    @compiled
+    def account_memory(self, size: i64 = 0) -> None:
         """Account for what has been queued, and for `size` further bytes."""
         self.unsent_bytes_max -= size
-        if self.queued_bytes > self.unsent_bytes_max:
+        if self.queued_bytes() > self.unsent_bytes_max:
             self._memory.update(self)
 
-    def try_reserve(self, size: int, *, is_lasting: bool = True) -> bool:
+    @compiled
+    def try_reserve(self, size: i64, *, is_lasting: bool = True) -> bool:
         """Try to reserve memory for something that can be refused. A watch is lasting, but a reply is not."""
         self.unsent_bytes_max -= size
-        if self.queued_bytes > self.unsent_bytes_max or self._was_refused:
+        if self.queued_bytes() > self.unsent_bytes_max or self._was_refused:
             self._was_refused = not self._memory.grant(self, size, is_lasting=is_lasting)
         return not self._was_refused
 
     # --- output -----------------------------------------------------------------------------------
 
-    def reply(self, xid: int, zxid: int, code: int, body: bytes) -> None:
+    @compiled
+    def reply(self, xid: i64, zxid: i64, code: i64, body: bytes) -> None:
         """Queue a reply: a ReplyHeader and the body, which is empty after an error."""
         if len(body) > _SHARED_BYTES:
             self.reply_in_parts(xid, zxid, code, (body,))
         else:
-            self.send_frame(REPLY.pack(REPLY_BYTES + len(body), xid, zxid, code) + body)
+            self.send_frame(reply_frame(xid, zxid, code, body))
 
-    def reply_in_parts(self, xid: int, zxid: int, code: int, parts: tuple[bytes, ...]) -> None:
+    @compiled
+    def reply_in_parts(self, xid: i64, zxid: i64, code: i64, parts: tuple[bytes, ...]) -> None:
         """Queue a reply without copying long parts, so that many connections can share them."""
-        size = sum(map(len, parts))
+        size: i64 = 0
+        for part in parts:
+            size += len(part)
         if size <= _SHARED_BYTES:
-            self.reply(xid, zxid, code, b"".join(parts))
+            self.send_frame(reply_frame(xid, zxid, code, b"".join(parts)))
             return
         self.send_frame(REPLY.pack(REPLY_BYTES + size, xid, zxid, code))
         if self.state is not _ENDED:
@@ -231,6 +237,7 @@ class ClientConnection:
             self.out_bytes += size
             self.account_memory()
 
+    @compiled
     def send_event(self, event: bytes) -> None:
         """Queue a watch event. All watchers may share the same frame."""
         self.send_frame(event)
@@ -251,6 +258,7 @@ class ClientConnection:
         self.end(reason)
         self._ready[self] = None  # `end` does not do this if the connection had already ended.
 
+    @compiled
     def send_frame(self, frame: bytes) -> None:
         """Queue one frame including its length prefix, or the output of a four-letter word."""
         if self.state is _ENDED:
@@ -288,12 +296,19 @@ class ClientConnection:
 
     def reset_statistics(self) -> None:
         """Reset the connection's statistics, for the four-letter word crst."""
-        self.received = self.sent = 0
-        self.last_opcode = 0
-        self.last_xid = self.last_zxid = -1
-        self.last_response_ms = self.last_latency_ms = 0
-        self.latency_total_ms = self.latency_max_ms = 0
+        self.received: i64 = 0
+        self.sent: i64 = 0
+        self.last_opcode: i64 = 0
+        self.last_xid: i64 = -1
+        self.last_zxid: i64 = -1
+        self.last_response_ms: i64 = 0
+        self.last_latency_ms: i64 = 0
+        self.latency_total_ms: i64 = 0
+        self.latency_max_ms: i64 = 0
 
 
 FourLetterWordHandler = Callable[[ClientConnection, bytes], bytes | None]
 """The handler of a four-letter word. It takes the bytes after the word, and returns None if it needs more."""
+
+
+use_compiled(__name__)

@@ -124,7 +124,7 @@ class ConnectionMemory:
         elif connection in self._counted:
             held = self._measure(connection)
             spare = self._lasting_bytes_max - self.counted_bytes
-            self._account(connection, held, max(connection.queued_bytes, min(held, spare)) // _SLACK_PARTS)
+            self._account(connection, held, max(connection.queued_bytes(), min(held, spare)) // _SLACK_PARTS)
             if self.counted_bytes > self.bytes_max:
                 self._make_room(self.bytes_max - self._margin_bytes)
 
@@ -153,7 +153,7 @@ class ConnectionMemory:
         """Return how much more memory a connection holds than an idle one."""
         out, replica = connection.out, self._replica
         return (
-            connection.queued_bytes
+            connection.queued_bytes()
             + (len(out) * _FRAME_BYTES + _sent_bytes(connection) if out else 0)
             + sum([_IDENTITY_BYTES + name.__sizeof__() for _, name in connection.identities[1:]])
             + connection.withheld_bytes
@@ -166,7 +166,7 @@ class ConnectionMemory:
         counted = connection.fixed_bytes + held + slack
         self.counted_bytes += counted - self._counted[connection]
         self._counted[connection] = counted
-        connection.unsent_bytes_max = min(connection.queued_bytes + slack + _UNCOUNTED_BYTES, self.unsent_bytes_max)
+        connection.unsent_bytes_max = min(connection.queued_bytes() + slack + _UNCOUNTED_BYTES, self.unsent_bytes_max)
 
     def _is_recount_due(self) -> bool:
         return self._replica.now_ms >= self._recount_due_ms

@@ -17,12 +17,13 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 from functools import partial
-from typing import Final
+from typing import Final, final
 
 from zkstore import limits
 from zkstore.errors import InvariantError, PeerMessageError, RequestError, TruncatedRecordError
 from zkstore.model.acl import Identity
 from zkstore.model.txns import Txn
+from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.messages import (
     FORWARD,
@@ -41,7 +42,7 @@ from zkstore.protocol.messages import (
     SyncRequest,
     identities_bytes,
 )
-from zkstore.protocol.multi import MultiRequest
+from zkstore.protocol.multi import decode_ops
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import ConnectRequest
 from zkstore.replica import local_sessions
@@ -53,15 +54,15 @@ from zkstore.replica.role import UNKNOWN_TXN, Claim, OtherServers
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import UNKNOWN_ZXID, ConnectionState, PendingSync
 
-_SET_DATA = int(Opcode.SET_DATA)
-_MULTI = int(Opcode.MULTI)
+_MULTI: Final = int(Opcode.MULTI)
 # Send a batch of forwarded writes at this size. A larger one would keep the leader waiting for its end.
-FORWARD_BATCH_BYTES: Final = 64 << 10
+_FORWARD_BATCH_BYTES: Final = 64 << 10
 # Identities up to this size are ignored in flow control, because they cannot fill the link.
 _SHORT_IDENTITIES_BYTES: Final = 512
-_make_forward: Final = partial(tuple.__new__, Forward)
 
 
+@compiled
+@final
 class LearnerRole:
     """The role of a follower or observer that is in sync with the leader at the other end of `link`."""
 
@@ -93,7 +94,7 @@ class LearnerRole:
         self._ticket = 0
         self._forwarded: dict[int, Proposal] = {}
         self._unsent: list[Forward] = []
-        self._unsent_bytes = 0
+        self._unsent_bytes: i64 = 0
         self._send_queue: deque[tuple[int, int, LinkMessage]] = deque()  # Each entry is (last ticket, size, message).
         self._sent: deque[tuple[int, int]] = deque()
         self._sent_bytes = 0
@@ -125,53 +126,34 @@ class LearnerRole:
 
     # --- requests to the leader -------------------------------------------------------------------
 
-    def propose_set(
-        self, connection: ClientConnection, xid: int, data: bytes, start: int, stop: int, path_length: int
-    ) -> Proposal:
-        """Forward a setData whose body is data[start:stop]."""
-        return self._forward(connection, connection.session_id, xid, _SET_DATA, data[start:stop])
-
-    def propose_create(
-        self,
-        connection: ClientConnection,
-        xid: int,
-        opcode: int,
-        data: bytes,
-        start: int,
-        stop: int,
-        path_length: int,
-    ) -> Proposal:
-        """Forward a create or create2 whose body is data[start:stop]."""
-        body = data[start:stop]
-        if connection.is_local:
-            self._upgrade_for(connection, opcode, body)
-        return self._forward(connection, connection.session_id, xid, opcode, body)
-
-    def propose_request(self, connection: ClientConnection, xid: int, opcode: int, body: Reader) -> Proposal:
-        """Forward any write to the leader."""
-        request = body.fixed(body.remaining)
+    @compiled
+    def propose_request(self, connection: ClientConnection, xid: i64, opcode: i64, body: Reader) -> Proposal:
+        """Forward a write to the leader."""
+        request = body.rest()
         if connection.is_local:
             self._upgrade_for(connection, opcode, request)
         proposal = self._forward(connection, connection.session_id, xid, opcode, request)
         if opcode == _MULTI:
-            proposal.operations = _operations(request)
-            proposal.size += (size := OPERATION_BYTES * len(proposal.operations))
+            proposal.operations = _operations(body)
+            size = OPERATION_BYTES * len(proposal.operations)
+            proposal.size += size
             self._replica.outstanding_bytes += size
         return proposal
 
-    def _forward(self, connection: ClientConnection, session_id: int, xid: int, opcode: int, body: bytes) -> Proposal:
+    @compiled
+    def _forward(self, connection: ClientConnection, session_id: int, xid: i64, opcode: i64, body: bytes) -> Proposal:
         replica = self._replica
         self._ticket = ticket = self._ticket + 1
-        proposal = Proposal(UNKNOWN_TXN, connection, xid, opcode, replica.now_ms, (), None, len(body))
+        proposal = Proposal(UNKNOWN_TXN, connection, xid, opcode, replica.now_ms, len(body))
         if replica.audit is not None:
             proposal.request = body
         self._forwarded[ticket] = proposal
         replica.outstanding_bytes += len(body)
         kind = FORWARD_LOCAL if connection.is_local else FORWARD
         identities, port = connection.identities, connection.peer[1]
-        self._unsent.append(_make_forward((kind, ticket, session_id, xid, opcode, body, identities, port)))
+        self._unsent.append(Forward(kind, ticket, session_id, xid, opcode, body, identities, port))
         self._unsent_bytes += len(body)
-        if self._unsent_bytes > FORWARD_BATCH_BYTES:
+        if self._unsent_bytes > _FORWARD_BATCH_BYTES:
             self.send()
         return proposal
 
@@ -207,7 +189,7 @@ class LearnerRole:
             size = 0
             for end, forward in enumerate(unsent, 1):
                 size += len(forward.body) + identities_bytes(forward.identities)
-                if size > FORWARD_BATCH_BYTES:
+                if size > _FORWARD_BATCH_BYTES:
                     self._send_queue.append((forward.ticket, size, _batch(unsent[begin:end])))
                     begin, size = end, 0
             unsent = unsent[begin:]
@@ -245,9 +227,10 @@ class LearnerRole:
         """Return True. A connection is closed when its session ends, so an open one has a live session."""
         return True
 
+    @compiled
     def touch(self, session_id: int) -> bool:
         """Mark the session as active for the next heartbeat. Return True, for the same reason as `has_session`."""
-        if not self._replica.local_sessions.touch(session_id, self._replica.now_ms):
+        if not self._replica.local_sessions.tracker.touch(session_id, self._replica.now_ms):
             self._touched[session_id] = None
         return True
 
@@ -288,11 +271,12 @@ class LearnerRole:
 
     # --- from the leader --------------------------------------------------------------------------
 
+    @compiled
     def match_proposals(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
         """Match a segment's txns with the forwarded proposals. Raise InvariantError if a claim is invalid."""
         proposals = [Proposal(txn, None, 0, 0, 0) for txn in txns]
         for index, ticket, code, body in claims:
-            proposal = self._forwarded.pop(ticket, None)
+            proposal: Proposal | None = self._forwarded.pop(ticket, None)
             if proposal is None or index >= len(proposals):
                 raise InvariantError(
                     "I19",
@@ -330,9 +314,13 @@ def _batch(forwards: list[Forward]) -> Forward | Forwards:
     return forwards[0] if len(forwards) == 1 else Forwards(FORWARDS, tuple(forwards))
 
 
-def _operations(body: bytes) -> tuple[int, ...]:
+@compiled
+def _operations(body: Reader) -> tuple[int, ...]:
     """Return a multi's opcodes, which its reply needs. For a malformed multi, the leader supplies the reply."""
     try:
-        return tuple(operation.opcode for operation in MultiRequest.decode(Reader(body)).ops)
+        return tuple([op.opcode for op in decode_ops(body, is_read=False)])
     except (RequestError, TruncatedRecordError):
         return ()
+
+
+use_compiled(__name__)

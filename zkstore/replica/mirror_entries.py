@@ -16,9 +16,8 @@ import msgpack
 
 from zkstore.model import txns as kinds
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
-from zkstore.model.apply import is_stored_only
 from zkstore.model.paths import CONFIG, ROOT, ancestors, parent_of
-from zkstore.model.record import acl_of, image_end
+from zkstore.model.record import acl_of, image_end, is_stored_only
 from zkstore.model.tree import Tree
 from zkstore.protocol import mirror
 

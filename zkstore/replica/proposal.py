@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import Final, Protocol
+from typing import Final, Protocol, final
 
 from zkstore.model.acl import Identity
-from zkstore.model.txns import CreateFields, SetDataFields, Txn
+from zkstore.model.txns import Txn
+from zkstore.native import compiled, i64, use_compiled
 
 OPERATION_BYTES: Final = 400
 """The memory of each operation of an outstanding multi, in addition to its bytes in the request."""
@@ -23,12 +23,13 @@ class Requester(Protocol):
         """Stop accepting requests from this source. `reason` is for the log."""
 
 
-@dataclass(slots=True, eq=False)
+@compiled
+@final
 class Proposal:
     """One txn between its request and its commit.
 
     Attributes:
-        txn: the txn to log and apply. A fast-path setData or create is a plain tuple of its fields.
+        txn: the txn to log and apply.
         connection: the requester that gets the reply, or None if nobody waits for one.
         xid, opcode: from the request's header.
         started_ms: when the request was read, on the replica's monotonic clock.
@@ -38,18 +39,28 @@ class Proposal:
         request: the request's body, kept only for the audit log.
     """
 
-    txn: Txn | SetDataFields | CreateFields
-    connection: Requester | None
-    xid: int
-    opcode: int
-    started_ms: int
-    operations: tuple[int, ...] = ()
-    failure: tuple[int, bytes] | None = None
-    size: int = 0
-    request: bytes = b""
+    __slots__ = ("connection", "failure", "opcode", "operations", "request", "size", "started_ms", "txn", "xid")
+
+    @compiled
+    def __init__(
+        self, txn: Txn, connection: Requester | None, xid: i64, opcode: i64, started_ms: i64, size: i64 = 0
+    ) -> None:
+        self.txn = txn
+        self.connection = connection
+        self.xid = xid
+        self.opcode = opcode
+        self.started_ms = started_ms
+        self.size = size
+        self.operations: tuple[int, ...] = ()
+        self.failure: tuple[int, bytes] | None = None
+        self.request = b""
+
+    def __repr__(self) -> str:
+        return f"<proposal for xid {self.xid}, opcode {self.opcode}>"
 
 
-@dataclass(slots=True, eq=False)
+@compiled
+@final
 class RemoteRequester:
     """The leader's stand-in for the client connection of a request that a learner forwarded.
 
@@ -57,12 +68,21 @@ class RemoteRequester:
     to which `ticket`. If `is_local` is set, only the learner knows the session.
     """
 
-    link: int
-    server_id: int
-    ticket: int
-    session_id: int
-    identities: tuple[Identity, ...]
-    is_local: bool
+    __slots__ = ("identities", "is_local", "link", "server_id", "session_id", "ticket")
+
+    @compiled
+    def __init__(
+        self, link: int, server_id: int, ticket: int, session_id: int, identities: tuple[Identity, ...], is_local: bool
+    ) -> None:
+        self.link = link
+        self.server_id = server_id
+        self.ticket = ticket
+        self.session_id = session_id
+        self.identities = identities
+        self.is_local = is_local
 
     def end(self, reason: str | None) -> None:
         """Do nothing: the learner closes its client's connection itself."""
+
+
+use_compiled(__name__)

@@ -11,7 +11,6 @@ from typing import Final
 
 from zkstore.errors import NotReadOnlyError
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import ConnectRequest
 from zkstore.replica.clients.replies import reply_to_write
 from zkstore.replica.connection import ClientConnection
@@ -48,29 +47,10 @@ class ReadOnlyRole(IdleRole):
 
     def propose_request(self, connection: ClientConnection, xid: int, opcode: int, body: Reader) -> Proposal:
         """Queue the refusal of a write."""
-        failure = NotReadOnlyError.code, b""
-        refused = Proposal(UNKNOWN_TXN, connection, xid, opcode, self._replica.now_ms, (), failure)
+        refused = Proposal(UNKNOWN_TXN, connection, xid, opcode, self._replica.now_ms)
+        refused.failure = NotReadOnlyError.code, b""
         self._refused.append(refused)
         return refused
-
-    def propose_set(
-        self, connection: ClientConnection, xid: int, data: bytes, start: int, stop: int, path_length: int
-    ) -> Proposal:
-        """Queue the refusal of a setData."""
-        return self.propose_request(connection, xid, Opcode.SET_DATA, Reader(data, start, stop))
-
-    def propose_create(
-        self,
-        connection: ClientConnection,
-        xid: int,
-        opcode: int,
-        data: bytes,
-        start: int,
-        stop: int,
-        path_length: int,
-    ) -> Proposal:
-        """Queue the refusal of a create or create2."""
-        return self.propose_request(connection, xid, opcode, Reader(data, start, stop))
 
     def sync(self, connection: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         """Return None, so that `clients.reads.sync` refuses the request."""

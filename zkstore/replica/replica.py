@@ -17,19 +17,17 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
-from operator import attrgetter
-from typing import Final, cast
+from typing import Final
 
 from zkstore import limits
 from zkstore.consensus.membership import Membership
-from zkstore.errors import InvariantError, ProtocolError
+from zkstore.errors import InvariantError
 from zkstore.model.sessions import SessionTracker
-from zkstore.model.tree import Tree, sum_up
+from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
 from zkstore.protocol import segment as segments
 from zkstore.protocol.segment import Segment
-from zkstore.replica import compiled
-from zkstore.replica.clients import pending_connections, replies, requests, sessions
+from zkstore.replica.clients import pending_connections, requests, sessions
 from zkstore.replica.clients.request_throttle import RequestThrottle
 from zkstore.replica.commit import Committer
 from zkstore.replica.connection import ClientConnection
@@ -42,9 +40,7 @@ from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
-_SIZE: Final = attrgetter("size")
 _DIGESTS_KEPT: Final = 1024  # How many recent digests are kept for comparison with the leader's.
-_SERVING: Final = ConnectionState.SERVING  # Enum members are slow to look up in Python 3.11.
 
 
 class Replica(ReplicaState):
@@ -57,7 +53,6 @@ class Replica(ReplicaState):
         "_recent",
         "_replies_early",
         "_serve",
-        "_serve_all",
         "_throttle",
     )  # fmt: skip
 
@@ -75,8 +70,6 @@ class Replica(ReplicaState):
         super().__init__(tree, settings, now_ms=now_ms, time_ms=time_ms, last_crc=last_crc, make_password=make_password)
         self._throttle = None if settings.requests is None else RequestThrottle(self, settings.requests)
         self._serve = requests.serve if self._throttle is None else self._throttle.serve
-        needs_each_request = self._throttle is not None or settings.eager_acl_check
-        self._serve_all = None if self.extension is None or needs_each_request else self.extension.serve_all
         self._idle_since_ms = now_ms
         self._replies_early = False
 
@@ -192,28 +185,11 @@ class Replica(ReplicaState):
 
         This does not raise. A protocol error ends the connection, and sets its `end_reason`.
         """
-        if self._serve_all is None or self.outstanding_bytes > self.outstanding_bytes_max:
-            requests.receive(self, connection, data, self._serve)
-        else:
-            self._serve_all(self, ((connection, data),), self._receive)
+        requests.receive(self, connection, data, self._serve)
 
     def receive_all(self, arrivals: Iterable[tuple[ClientConnection, bytes]]) -> None:
-        """Like `receive`, for several clients. Those with a session and no buffered input go straight to `serve`."""
-        if self._serve_all is not None and self.outstanding_bytes <= self.outstanding_bytes_max:
-            self._serve_all(self, arrivals, self._receive)
-            return
-        serve = self._serve
-        for connection, data in arrivals:
-            if connection.inbox or connection.state is not _SERVING:
-                self._receive(connection, data)
-                continue
-            try:
-                serve(self, connection, data)
-            except ProtocolError as error:
-                connection.end(str(error))
-
-    def _receive(self, connection: ClientConnection, data: bytes) -> None:
-        requests.receive(self, connection, data, self._serve)
+        """Like `receive`, for several clients."""
+        requests.receive_all(self, arrivals, self._serve)
 
     def is_blocked(self, connection: ClientConnection) -> bool:
         """Return whether to apply backpressure, by leaving the client's bytes in the socket until replies are sent."""
@@ -277,7 +253,6 @@ class Replica(ReplicaState):
         `zxid` must be the end of a segment. Raises InvariantError if a segment's digest differs from this tree's.
         """
         tree, pending, syncs, recent = self.tree, self._pending, self.syncs, self._recent
-        commits, witness, mirrors = self._commits, self.apply_hook, self.mirrors
         while pending and pending[0][0].last_zxid <= zxid:
             segment, proposals = pending[0]
             while recent[0][0] < segment.digest_zxid and len(recent) > 1:
@@ -287,30 +262,10 @@ class Replica(ReplicaState):
                 raise InvariantError("I15", segment.digest_zxid, text)
             pending.popleft()
             self.pending_count -= len(proposals)
-            self.outstanding_bytes -= sum(map(_SIZE, proposals))
             self.applied_crc = segment.crc
             if self.audit is not None:
                 self.audit(proposals)
-            publishes_each = mirrors.publish_segment(segment, proposals) if mirrors.streams else False
-            if syncs.waiting or witness is not None or publishes_each:
-                for number, proposal in enumerate(proposals, segment.first_zxid):
-                    syncs.complete_before(number)
-                    if isinstance(proposal.connection, ClientConnection):
-                        replies.reply_to_syncs(self, proposal.connection)
-                    opened = mirrors.before_txn(number, proposal.txn) if publishes_each else None
-                    if witness is None:
-                        commits.commit(proposal, number)
-                    else:
-                        txn = cast("Txn", proposal.txn)  # Only a leader's fast paths make plain tuples.
-                        witness.before(txn)
-                        commits.commit(proposal, number)
-                        witness.after(number, txn)
-                    if opened:
-                        mirrors.after_txn(opened)
-                if publishes_each:
-                    mirrors.finish_segment()
-            else:
-                commits.commit_all(proposals, segment.first_zxid)
+            self._commits.commit_all(segment, proposals)
             if len(self.ready) == 1 and self._replies_early and self.send_early is not None:
                 # A single client need not wait for the bookkeeping. With several, the server is busy anyway.
                 self.send_early()
@@ -321,13 +276,10 @@ class Replica(ReplicaState):
                     self.time_ms - proposals[-1].txn[3],
                     leads=type(self.role) is LeaderRole,
                 )
-            tree.seal(sum_up if self.extension is None else self.extension.sum_up)
+            tree.seal()
             recent.append((tree.zxid, tree.digest))
             if tree.zxid >= self._digest_due_zxid:
                 self._keep_digest()
         if syncs.waiting:
             syncs.complete_due(tree.zxid)
         assert pending or not len(self.outstanding) or self.role.unsealed_count, "change records outlived their txns"
-
-
-compiled.bind(Replica)

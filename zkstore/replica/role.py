@@ -144,24 +144,7 @@ class Role(Protocol):
         """Renew the session's timeout. Return False if the session is no longer alive."""
 
     def propose_request(self, connection: ClientConnection, xid: int, opcode: int, body: Reader) -> Proposal:
-        """Submit any write request."""
-
-    def propose_set(
-        self, connection: ClientConnection, xid: int, data: bytes, start: int, stop: int, path_length: int
-    ) -> Proposal:
-        """Submit a setData whose body is data[start:stop]. `path_length` was read at `start`, and is not validated."""
-
-    def propose_create(
-        self,
-        connection: ClientConnection,
-        xid: int,
-        opcode: int,
-        data: bytes,
-        start: int,
-        stop: int,
-        path_length: int,
-    ) -> Proposal:
-        """Submit a create or create2. The arguments are as for `propose_set`."""
+        """Submit a write. The caller reuses `body` for the next request."""
 
     def sync(self, connection: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         """Start a sync. Return the entry to queue on the connection, or None if it need not wait."""
@@ -220,23 +203,6 @@ class IdleRole:
         return False
 
     def propose_request(self, connection: ClientConnection, xid: int, opcode: int, body: Reader) -> Proposal:
-        raise self._not_serving_error()
-
-    def propose_set(
-        self, connection: ClientConnection, xid: int, data: bytes, start: int, stop: int, path_length: int
-    ) -> Proposal:
-        raise self._not_serving_error()
-
-    def propose_create(
-        self,
-        connection: ClientConnection,
-        xid: int,
-        opcode: int,
-        data: bytes,
-        start: int,
-        stop: int,
-        path_length: int,
-    ) -> Proposal:
         raise self._not_serving_error()
 
     def sync(self, connection: ClientConnection, xid: int, body: bytes) -> PendingSync | None:

@@ -50,7 +50,6 @@ class ReplicaSettings:
         that create fails.
         go_over_ms: how long all members must have supported a newer version before the ensemble switches to it.
         given_up_zxids: the exclusive bounds of the zxids that clients may have seen before a backup was restored.
-        compiled: whether to use the C extension (`native`) if it is built.
     """
 
     server_id: int = 1
@@ -83,7 +82,6 @@ class ReplicaSettings:
     container_reaps_per_minute: int = limits.CONTAINER_REAPS_PER_MINUTE
     throttle: TokenBucket = UNLIMITED
     requests: RequestLimits | None = None
-    compiled: bool = True
 
     def is_authenticated(self, identities: Iterable[Identity]) -> bool:
         """Return whether a client with these identities satisfies `required_schemes`."""

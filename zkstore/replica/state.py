@@ -9,13 +9,14 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
-from zkstore import limits, native
+from zkstore import limits
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
 from zkstore.model.sessions import SessionTracker, first_session_id
 from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
 from zkstore.model.watches import Watches
+from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.records import ConnectRequest
 from zkstore.protocol.segment import Segment
 from zkstore.replica.children_cache import ChildrenCache
@@ -59,12 +60,12 @@ class ApplyHook(Protocol):
         """Called after the txn has been applied."""
 
 
+@compiled
 class ReplicaState:
     """One server's state, including its clients.
 
     Attributes:
         tree: the committed tree, which is all that reads see.
-        extension: the C extension, or None if it is not used.
         role: this server's role in the ensemble, which handles writes.
         outstanding: the changes that the leader has proposed but not applied. It is empty on other servers.
         outstanding_bytes: the size of this server's writes in flight.
@@ -95,14 +96,14 @@ class ReplicaState:
         audit: receives all completed writes. The server sets it if the audit log is enabled.
         send_early: sends the output of `ready` during a commit, and does nothing else. The server sets it.
         digests: (zxid, tree digest) pairs, oldest first, taken at a segment's end about every 128 txns.
-        apply_hook: is called around each txn, or None, which allows the fast commit path.
+        apply_hook: is called around each txn, if it is set.
         notices: messages for the server to log. The server empties the list.
         is_memory_tight: whether the server is at its memory limit. The server sets it.
         refuses_growth: whether the leader refuses writes that grow the tree (`leading.memory_limit`).
         reserve_bytes: the memory that small writes may still use then (`leading.reserve`). The server sets it.
     """
 
-    __slots__ = (  # There are too many attributes for a key-sharing instance dict, so slots are faster.
+    __slots__ = (
         "_digest_due_zxid",
         "_pending",
         "applied_crc",
@@ -113,7 +114,6 @@ class ReplicaState:
         "connections",
         "digests",
         "epoch_zxid",
-        "extension",
         "frame_bytes_max",
         "held_for_switch",
         "hold_until_ms",
@@ -163,10 +163,9 @@ class ReplicaState:
     ) -> None:
         """Start idle from a recovered tree. `last_crc` is the CRC of its last segment, or 0 if there is none."""
         self.settings = settings
-        self.extension = native.extension if settings.compiled else None
-        self.now_ms = now_ms
-        self.time_ms = time_ms
-        self.frame_bytes_max = settings.frame_bytes_max
+        self.now_ms: i64 = now_ms
+        self.time_ms: i64 = time_ms
+        self.frame_bytes_max: i64 = settings.frame_bytes_max
         self.watches: Watches[ClientConnection] = Watches()
         self.mirrors = Mirrors(self)
         self.memory = ConnectionMemory(self)
@@ -192,9 +191,9 @@ class ReplicaState:
         self.make_password = make_password
         self.next_session_id = first_session_id(settings.server_id, time_ms)
         self.role: Role = IdleRole("the server is starting")
-        self.outstanding_bytes = 0
-        self.outstanding_bytes_max = limits.OUTSTANDING_BYTES_MAX
-        self.pending_count = 0
+        self.outstanding_bytes: i64 = 0
+        self.outstanding_bytes_max: i64 = limits.OUTSTANDING_BYTES_MAX
+        self.pending_count: i64 = 0
         self.epoch_zxid = 0
         self.syncs = SyncQueue()
         self.just_connected: dict[ClientConnection, None] = {}
@@ -225,13 +224,11 @@ class ReplicaState:
         """The total size of the segments that await their commit."""
         return sum(len(segment.data) for segment, _ in self._pending)
 
-    def allows(self, acl: tuple[Acl, ...], permission: int, identities: tuple[Identity, ...]) -> bool:
+    @compiled
+    def allows(self, acl: tuple[Acl, ...], permission: i64, identities: tuple[Identity, ...]) -> bool:
         """Return whether the ACL grants one of the permissions to one of the identities."""
-        return (
-            acl is OPEN_ACL
-            or self.settings.skip_acl
-            or acls.allows(acl, permission, identities, self.settings.any_sasl_user)
-        )
+        settings = self.settings
+        return acl is OPEN_ACL or settings.skip_acl or acls.allows(acl, permission, identities, settings.any_sasl_user)
 
     def make_nonce(self) -> str:
         """Return an unguessable string of letters and digits."""
@@ -282,3 +279,6 @@ class ReplicaState:
         """Save the tree's digest, so that operators can compare servers with the four-letter word `hash`."""
         self.digests.append((self.tree.zxid, self.tree.digest))
         self._digest_due_zxid = (self.tree.zxid // _DIGEST_EVERY_TXNS + 1) * _DIGEST_EVERY_TXNS
+
+
+use_compiled(__name__)

@@ -1,18 +1,16 @@
-"""The replica's counters, for four-letter words and metrics. No decision depends on them.
-
-Frequent events are counted in batches: a hot loop sums them locally, and reports the total.
-"""
+"""The replica's counters, for four-letter words and metrics. No decision depends on them."""
 
 from __future__ import annotations
 
-from typing import Final, Protocol
+from typing import Final, Protocol, final
 
 from zkstore.common.summary import Summary
 from zkstore.model.acl import Identity
 from zkstore.model.watches import EventType
+from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.opcodes import WRITES, Opcode
 
-_GET_DATA: Final = int(Opcode.GET_DATA)
+_UNKNOWN: Final = int(Opcode.ERROR)
 
 
 class CountedClient(Protocol):
@@ -22,6 +20,8 @@ class CountedClient(Protocol):
     identities: tuple[Identity, ...]
 
 
+@compiled
+@final
 class Stats:
     """Counters since startup or the last `reset`, like ZooKeeper's ServerStats and ServerMetrics.
 
@@ -29,8 +29,7 @@ class Stats:
     Apache's server.
 
     Attributes:
-        operations: requests by opcode, with unknown opcodes under ERROR. It omits getData requests on the fast path,
-        which `operation_counts` adds.
+        operations: requests by opcode, with unknown opcodes under ERROR.
         handshake_packets: packets that precede requests: four-letter words, ConnectRequests and mandatory logins.
         updates_ms: the time from reading a write to replying to it.
         segment_txns: the number of txns in each segment that this server proposed or received.
@@ -121,10 +120,13 @@ class Stats:
         self.ensemble_auth_successes = self.ensemble_auth_failures = self.ensemble_auth_skips = 0
         self.ttl_created = self.ttl_reaped = 0
         self.operations: dict[int, int] = dict.fromkeys(map(int, Opcode), 0)
-        self.handshake_packets = self.received = self.sent = 0
+        self.handshake_packets = self.sent = 0
+        self.received: i64 = 0
         self.proposals = self.commits = 0
-        self.update_count = self.update_total_ms = 0
-        self.latency_max_ms = self.latency_min_ms = 0
+        self.update_count: i64 = 0
+        self.update_total_ms: i64 = 0
+        self.latency_max_ms: i64 = 0
+        self.latency_min_ms = 0
         self.updates_ms = Summary()
         self.segment_txns = Summary()
         self.segment_bytes = Summary()
@@ -152,19 +154,20 @@ class Stats:
         """The number of txns that this server proposed or received."""
         return int(self.segment_txns.sum)
 
-    def operation_counts(self) -> dict[int, int]:
-        """Return the number of requests by opcode."""
-        counts = dict(self.operations)
-        counts[_GET_DATA] += self.requests - sum(counts.values())
-        return counts
+    @compiled
+    def note_request(self, opcode: int) -> None:
+        """Count a request of a client that has a session."""
+        self.received += 1
+        self.operations[opcode if opcode in self.operations else _UNKNOWN] += 1
 
-    def note_updates(self, count: int, latency_ms: int) -> None:
-        """Count `count` writes that each took `latency_ms` from request to reply."""
-        self.update_count += count
-        self.update_total_ms += count * latency_ms
+    @compiled
+    def note_update(self, latency_ms: i64) -> None:
+        """Count a write that took `latency_ms` from request to reply."""
+        self.update_count += 1
+        self.update_total_ms += latency_ms
         if latency_ms > self.latency_max_ms:
             self.latency_max_ms = latency_ms
-        self.updates_ms.add(latency_ms, count)
+        self.updates_ms.add(latency_ms)
 
     def note_connect(self, client: CountedClient, *, is_resumed: bool, deficit: int) -> None:
         """Count a session request. `deficit` is the number of tokens missing from the connection throttle."""
@@ -201,6 +204,7 @@ class Stats:
         name = path[1:].partition("/")[0]
         self.quotas_exceeded[name] = self.quotas_exceeded.get(name, 0) + 1
 
+    @compiled
     def note_event(self, event_type: EventType, watchers: int, frame_bytes: int) -> None:
         """Count a watch event that is sent to `watchers` clients."""
         self.watchers_notified[event_type].add(watchers)
@@ -214,3 +218,6 @@ class Stats:
             self.ensemble_auth_failures += 1
         else:
             self.ensemble_auth_successes += 1
+
+
+use_compiled(__name__)

@@ -404,7 +404,6 @@ def replica_settings(config: Config, auth: Authentication) -> ReplicaSettings:
         local_sessions=config.local_sessions and config.ensemble is not None,
         local_sessions_upgrading=config.local_sessions_upgrading,
         enforce_quota=config.enforce_quota,
-        compiled=config.compiled,
     )
 
 
@@ -418,9 +417,9 @@ def _tune_interpreter() -> None:
 
 def _log_extension(config: Config) -> None:
     """Log the state of the C extension. pip hides the build's output, so users learn here if it is missing."""
-    state = native.state(is_wanted=config.compiled)
+    state, _, error = native.load()
     if state in (native.ExtensionState.STALE, native.ExtensionState.BROKEN):
-        logger.warning("the server runs %s%s", native.STATE_DESCRIPTIONS[state], native.error and f" ({native.error})")
+        logger.warning("the server runs %s%s", native.STATE_DESCRIPTIONS[state], error and f" ({error})")
     else:
         logger.info("the server runs %s", native.STATE_DESCRIPTIONS[state])
 

@@ -15,11 +15,6 @@ def inherited() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if name == "ZKSTORE_COMPILED"}
 
 
-def allows_compiled() -> bool:
-    """Return whether replicas that a test or a tool creates directly may use the C extension."""
-    return not any(value.strip().lower() in ("false", "no", "off", "0") for value in inherited().values())
-
-
 def for_servers() -> dict[str, str]:
     """Return this process's environment without server settings, and with this zkstore on the import path.
 

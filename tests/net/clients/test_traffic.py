@@ -57,7 +57,7 @@ def test_a_sample_represents_all_traffic_since_the_previous_one(world: World) ->
     seen = world.port.traffic
     assert seen.reads_ms.count == 10
     assert seen.received_bytes == world.replica.stats.requests * len(get_data(1, b"/app"))
-    assert world.replica.stats.operation_counts()[4] == 10
+    assert world.replica.stats.operations[4] == 10
 
 
 def test_requests_that_arrive_together_share_the_weight_of_the_sample(world: World) -> None:

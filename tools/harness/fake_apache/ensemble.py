@@ -25,13 +25,14 @@ from zkstore.errors import (
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.multi import MultiRequest, OpRequest
+from zkstore.protocol.multi import MultiRequest
 from zkstore.protocol.opcodes import EPHEMERAL_MODES, CreateMode, Opcode
 from zkstore.protocol.records import (
     CheckVersionRequest,
     CreateRequest,
     CreateTtlRequest,
     DeleteRequest,
+    Operation,
     SetAclRequest,
     SetDataRequest,
 )
@@ -40,7 +41,7 @@ MEMBERS: Final = b"\n".join(
     [*(b"server.%d=127.0.0.%d:1:2:participant" % (number, number) for number in (1, 2, 3)), b"version=0"]
 )
 
-Request = OpRequest | SetAclRequest
+Request = Operation | SetAclRequest
 
 _RECORDS: Final[dict[int, Callable[[Reader], Request]]] = {
     Opcode.CREATE: CreateRequest.decode,

@@ -9,7 +9,6 @@ from tools.sim.known_bugs import biased_plans
 from tools.sim.known_bugs.mutant import Patches, mutant
 from tools.sim.world.disk import CheckpointImage, SimulatedDisk
 from tools.sim.world.peer_host import BareState, PeerHost, folded
-from zkstore import native
 from zkstore.consensus import local_config
 from zkstore.consensus.effects import Adopt, Append, DiskEffect, Install, SetEnsembleVersion
 from zkstore.consensus.election import FastLeaderElection
@@ -382,7 +381,6 @@ def replies_swapped(patches: Patches) -> None:
 )
 def carried_out_twice(patches: Patches) -> None:
     """When a reply was slow, the request was resent without the caller's knowledge. Both copies were executed."""
-    patches.set(native, "extension", None)  # The C extension would forward most setData requests itself.
 
     def forward(self: LearnerRole, connection: Any, session_id: int, xid: int, opcode: int, body: bytes) -> Proposal:
         """Forward some setData requests twice. No client waits for the second reply."""

@@ -38,7 +38,6 @@ from zkstore.model.stat import wrap32
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CreateTxn
 from zkstore.replica.settings import ReplicaSettings
-from zkstore.testing import environment
 
 TIMEOUTS_MS: Final = (1_000, 2_000, 4_000)
 _NUMBERED: Final = (b"/queue", b"/members", b"/tree")
@@ -113,7 +112,6 @@ class ServingWorld(World):
         """See `World`."""
         case = self.case
         settings = ReplicaSettings(
-            compiled=environment.allows_compiled(),
             server_id=node.server_id,
             tick_ms=case.tick_ms,
             session_timeout_ms_min=2 * case.tick_ms,

@@ -18,19 +18,21 @@ replies come last.
 from __future__ import annotations
 
 import contextlib
+import errno
 import logging
+import os
 import socket
 import struct
 import time
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import accumulate
 from typing import TYPE_CHECKING, Final
 
 import trio
 
-from zkstore import limits, native
+from zkstore import limits
 from zkstore.common import failpoints, system
 from zkstore.errors import ProtocolError
 from zkstore.model.acl import Identity
@@ -38,7 +40,7 @@ from zkstore.model.integers import hex_text
 from zkstore.net import tcp_state
 from zkstore.net.acceptor import Acceptor
 from zkstore.net.clients.admission import Admission
-from zkstore.net.clients.client_socket import ClientSocket, PortSettings
+from zkstore.net.clients.client_socket import ClientSocket, PortSettings, receive_all, send_all
 from zkstore.net.clients.client_tls import ClientTls
 from zkstore.net.clients.traffic import Traffic
 from zkstore.net.listeners import Encryption, Listener
@@ -74,8 +76,6 @@ _ENDED: Final = ConnectionState.ENDED
 _IN: Final = system.READABLE
 _OUT: Final = system.WRITABLE
 
-native.bind(ClientSocket=ClientSocket, RECEIVE_BYTES=limits.RECEIVE_BYTES)
-
 
 class ClientPort:
     """Serves the clients that connect to `listeners`, until it is cancelled or stopped.
@@ -101,8 +101,6 @@ class ClientPort:
     ) -> None:
         self.clients: dict[int, ClientSocket] = {}
         self._replica = replica
-        self._receive_all = self._receive_plain if replica.extension is None else replica.extension.receive_all
-        self._send_all = self._send_plain if replica.extension is None else replica.extension.send_all
         self._settings = settings
         self._clock = clock
         self._after_input = after_input
@@ -217,77 +215,31 @@ class ClientPort:
 
     def _serve(self, events: Sequence[tuple[int, int]], reports: list[Callable[[], None]]) -> None:
         """Serve one batch: receive from all, process all, then send to all. Other sources are added to `reports`."""
-        clients = self.clients
-        plain, events = self._receive_all(events, clients, self._handle_error)
-        if plain:
-            self._replica.receive_all(plain.items())
+        special, arrived, events = receive_all(events, self.clients)
+        closed = []
+        for client, data in special:
+            if isinstance(data, int):
+                self._handle_errno(client, data)
+            elif not data:
+                self._handle_eof(client)
+            elif client.channel is not None and client.draining_until_ms is None:
+                arrived.append((client.connection, self._decrypt(client, client.channel, data)))
+                if client.channel is not None and client.channel.is_closed:
+                    closed.append(client)
+        if arrived:
+            self._replica.receive_all(arrived)
             if self._is_sampling:
-                self.traffic.sample([(self._by_connection[each], data) for each, data in plain.items()])
-            self._flush_all(plain)
-        if not events:
-            return
-        arrived: list[tuple[ClientSocket, bytes]] = []
-        for descriptor, event in events:
-            client = clients.get(descriptor)
-            if client is not None:
-                if event & ~_OUT and (data := self._receive(client)):
-                    arrived.append((client, data))
-                if event & _OUT:
-                    self._flush(client)
+                self.traffic.sample(arrived)
+            self._flush_all([connection for connection, _ in arrived])
+        for client in closed:
+            self._handle_eof(client)
+        for descriptor, _ in events:
+            if descriptor in self.clients:
+                self._flush(self.clients[descriptor])
             elif descriptor in self._sources:
                 reports.append(self._sources[descriptor])
             elif descriptor in self._acceptor:
                 self._accept(descriptor)
-        for client, data in arrived:
-            if client.channel is None:
-                self._replica.receive(client.connection, data)
-            else:
-                self._receive_tls(client, client.channel, data)
-        if self._is_sampling and arrived:
-            self.traffic.sample(arrived)
-        for client, _ in arrived:
-            self._flush(client)
-            if client.channel is not None and client.channel.is_closed:
-                self._handle_eof(client)
-
-    def _receive_plain(
-        self,
-        events: Sequence[tuple[int, int]],
-        clients: Mapping[int, ClientSocket],
-        break_off: Callable[[ClientSocket, OSError], None],
-    ) -> tuple[dict[ClientConnection, bytes], list[tuple[int, int]]]:
-        """Receive from plaintext connections, and return the data and the events that were not handled.
-
-        An end of file is left unhandled, because the next `recv` reports it again.
-        """
-        arrived, left = {}, []
-        for descriptor, event in events:
-            client = clients.get(descriptor)
-            if client is not None and event == _IN and client.channel is None and client.draining_until_ms is None:
-                try:
-                    if data := client.socket.recv(limits.RECEIVE_BYTES):
-                        arrived[client.connection] = data
-                        continue
-                except BlockingIOError:
-                    continue
-                except OSError as error:
-                    break_off(client, error)
-                    continue
-            left.append((descriptor, event))
-        return arrived, left
-
-    def _receive(self, client: ClientSocket) -> bytes:
-        """Return the client's next bytes, or b"" if there are none or its input is being discarded."""
-        try:
-            data = client.socket.recv(limits.RECEIVE_BYTES)
-        except BlockingIOError:
-            return b""
-        except OSError as error:
-            self._handle_error(client, error)
-            return b""
-        if not data:
-            self._handle_eof(client)
-        return data if client.draining_until_ms is None else b""
 
     def _handle_eof(self, client: ClientSocket) -> None:
         """Handle the client's end of file. The client may be gone, or may still be waiting for its replies."""
@@ -298,23 +250,22 @@ class ClientPort:
             self._set_interest(client, 0)
             self._flush(client)
 
-    def _receive_tls(self, client: ClientSocket, channel: ClientTls, data: bytes) -> None:
+    def _decrypt(self, client: ClientSocket, channel: ClientTls, data: bytes) -> bytes:
+        """Return the plaintext of a client's bytes, and queue what TLS itself has to send."""
         connection = client.connection
         if client.may_be_plain:
             client.may_be_plain = False
             if data[0] != TLS_FIRST_BYTE:
                 client.channel = None
-                self._replica.receive(connection, data)
-                return
+                return data
         try:
-            requests = channel.decrypt(data)
-            if self._is_sampling:
-                self.traffic.request = requests
-            self._replica.receive(connection, requests)
+            data = channel.decrypt(data)
         except ProtocolError as error:
             self.traffic.failed_handshakes += connection.state is ConnectionState.HANDSHAKE
             connection.end(str(error))
+            data = b""
         connection.out_bytes += channel.queue_outgoing(connection.out)
+        return data
 
     # --- sending --------------------------------------------------------------------------------
 
@@ -329,46 +280,10 @@ class ClientPort:
                 del ready[connection]
 
     def _flush_all(self, connections: Iterable[ClientConnection]) -> None:
-        for left in self._send_all(connections, self._by_connection):
-            if left.socket.fileno() >= 0:
-                self._flush(left)
-
-    def _send_plain(
-        self, connections: Iterable[ClientConnection], clients: dict[ClientConnection, ClientSocket]
-    ) -> list[ClientSocket]:
-        """Send replies on the plaintext fast path, and return the connections that still need `_flush`."""
-        left = []
-        for connection in connections:
-            client = clients.get(connection)
-            if client is None:
-                continue
-            if (
-                connection.state is _SERVING
-                and client.interest == _IN
-                and client.channel is None
-                and not (connection.paused or client.sent_bytes)
-                and connection.out_bytes <= limits.RECEIVE_BYTES
-            ):
-                out = connection.out
-                if not out:
-                    continue
-                data = b"".join(out)
-                try:
-                    sent = client.socket.send(data)
-                except BlockingIOError:
-                    sent = 0
-                except OSError as error:
-                    self._handle_error(client, error)
-                    continue
-                if sent == len(data):
-                    out.clear()
-                    connection.out_bytes = 0
-                    continue
-                if sent:
-                    out[:] = [data]
-                    client.sent_bytes, connection.out_bytes = sent, len(data) - sent
-            left.append(client)
-        return left
+        for client, code in send_all(connections, self._by_connection, self._replica.ready):
+            self._handle_errno(client, code)
+            if client.socket.fileno() >= 0:
+                self._flush(client)
 
     def _flush(self, client: ClientSocket) -> None:
         """Send the queued output, and resume any input that was blocked on it."""
@@ -496,6 +411,10 @@ class ClientPort:
             return
         client.draining_until_ms = self._replica.now_ms + _DRAIN_MS
         self._set_interest(client, _IN)
+
+    def _handle_errno(self, client: ClientSocket, code: int) -> None:
+        if code not in (0, errno.EAGAIN, errno.EINTR):
+            self._handle_error(client, OSError(code, os.strerror(code)))
 
     def _handle_error(self, client: ClientSocket, error: OSError) -> None:
         self._lose(client, f"connection lost: {error.strerror or error}")

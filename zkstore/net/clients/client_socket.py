@@ -1,13 +1,27 @@
-"""The state of one accepted client socket, and the client port's limits."""
+"""The state of one accepted client socket, the client port's limits, and socket calls for many clients at once."""
 
 from __future__ import annotations
 
 import socket
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from typing import Any, Final, final
 
 from zkstore import limits
+from zkstore.common import system
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.native.primitives import receive_each, send_each
 from zkstore.net.clients.client_tls import ClientTls
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.waiting import ConnectionState
+
+Event = tuple[int, int]
+"""A descriptor and its poller events."""
+
+_BATCHED_BYTES_MAX: Final = 64 << 10  # A whole batch is joined at once, and many clients may share a longer reply.
+_SERVING: Final = ConnectionState.SERVING
+_IN: Final[i64] = system.READABLE
+_OUT: Final[i64] = system.WRITABLE
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,6 +37,8 @@ class PortSettings:
     handshake_timeout_ms: int = limits.HANDSHAKE_TIMEOUT_MS
 
 
+@compiled
+@final
 @dataclass(slots=True, eq=False)
 class ClientSocket:
     """An accepted socket, and the protocol-level connection that it carries.
@@ -42,12 +58,84 @@ class ClientSocket:
 
     socket: socket.socket
     connection: ClientConnection
-    interest: int
+    interest: i64
     accepted_ms: int
     channel: ClientTls | None = None
     may_be_plain: bool = False
     draining_until_ms: int | None = None
     give_up_ms: int | None = None
     unread_bytes: int = 0
-    sent_bytes: int = 0
+    sent_bytes: i64 = 0
     is_half_closed: bool = False
+
+
+@compiled
+def receive_all(
+    events: Sequence[Event], clients: dict[int, ClientSocket]
+) -> tuple[list[tuple[ClientSocket, bytes | int]], list[tuple[ClientConnection, bytes]], list[Event]]:
+    """Receive from the clients that are readable.
+
+    Return what needs the port's attention (TLS, the end of file, or an errno), the plain requests, and other events.
+    """
+    readable, sockets, left = [], [], []
+    client: ClientSocket | None
+    for event in events:
+        client = clients.get(event[0])
+        if client is not None and event[1] & ~_OUT:
+            readable.append(client)
+            sockets.append(client.socket)
+        if client is None or event[1] & _OUT:
+            left.append(event)
+    special, plain = [], []
+    for index, data in enumerate(receive_each(sockets, limits.RECEIVE_BYTES) if sockets else []):
+        client = readable[index]
+        if isinstance(data, bytes) and data and client.channel is None and client.draining_until_ms is None:
+            plain.append((client.connection, data))
+        else:
+            special.append((client, data))
+    return special, plain, left
+
+
+@compiled
+def send_all(
+    connections: Iterable[ClientConnection], clients: dict[ClientConnection, ClientSocket], ready: dict[Any, None]
+) -> list[tuple[ClientSocket, int]]:
+    """Send the output of connections that have little of it, and are neither paused nor closing.
+
+    Those that are done leave `ready`. Return the others, each with an errno or 0. No connection may be listed twice.
+    """
+    left, sending, sockets, outputs = [], [], [], []
+    connection: ClientConnection
+    client: ClientSocket | None
+    for connection in connections:
+        client = clients.get(connection)
+        if client is None:
+            continue
+        is_steady = connection.state is _SERVING and not connection.paused and client.interest == _IN
+        if not is_steady or client.sent_bytes or connection.out_bytes > _BATCHED_BYTES_MAX:
+            left.append((client, 0))
+        elif connection.out:
+            if client.channel is not None and not client.channel.encrypt_all(connection.out):
+                left.append((client, 0))
+                continue
+            sending.append(client)
+            sockets.append(client.socket)
+            outputs.append(connection.out[0] if len(connection.out) == 1 else b"".join(connection.out))
+    sent: i64
+    for index, sent in enumerate(send_each(sockets, outputs) if sockets else []):
+        client = sending[index]
+        connection = client.connection
+        connection.out_bytes = len(outputs[index]) - max(sent, 0)
+        if connection.out_bytes:
+            connection.out[:] = [outputs[index]]
+            client.sent_bytes = max(sent, 0)
+            left.append((client, max(-sent, 0)))
+        else:
+            del connection.out[:]
+            ready.pop(connection, None)
+            if client.channel is not None:
+                client.channel.sent()
+    return left
+
+
+use_compiled(__name__)

@@ -69,12 +69,10 @@ class ClientTls(TlsChannel):
         one more record is waiting in the socket, such clients keep reading. A record per frame would work too, but
         takes twice as long.
         """
-        encrypted = b""
-        if len(out) > 1:
-            last = -1 if _is_frame(out[-1]) else -2  # A reply's header and body may be separate items.
-            encrypted += self.encrypt(b"".join(out[:last]))
-            out = out[last:]
-        return encrypted + self.encrypt(b"".join(out))
+        if len(out) == 1:
+            return self.encrypt(out[0])
+        last = -1 if _is_frame(out[-1]) else -2  # A reply's header and body may be separate items.
+        return self.encrypt(b"".join(out[:last])) + self.encrypt(b"".join(out[last:]))
 
     def encrypt_next(self, out: list[bytes]) -> int:
         """Ensure that `out` starts with encrypted bytes, and return how much it grew. Call `sent` once they are sent.
@@ -90,6 +88,17 @@ class ClientTls(TlsChannel):
         out[:count] = [self._encrypt_frames(out[:count])]
         self._is_head_encrypted = True
         return len(out[0]) - ends[count - 1]
+
+    def encrypt_all(self, out: list[bytes]) -> bool:
+        """Replace `out` with its encryption if it is short and all plain, and return whether it was."""
+        if self._is_head_encrypted or sum(map(len, out)) > _ENCRYPT_BYTES_MAX:
+            return False
+        try:
+            out[:] = [self._encrypt_frames(out)]
+        except ssl.SSLError:
+            return False  # `encrypt_next` raises it again, where the port handles it.
+        self._is_head_encrypted = True
+        return True
 
     def sent(self) -> None:
         """Record that the socket has accepted all encrypted bytes."""

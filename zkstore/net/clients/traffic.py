@@ -13,8 +13,8 @@ from typing import Final
 
 from zkstore.common.summary import Summary
 from zkstore.model.record import image_end
-from zkstore.net.clients.client_socket import ClientSocket
 from zkstore.protocol.opcodes import WRITES, Opcode
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 
 _SAMPLE_INTERVAL_S: Final = 0.05
@@ -72,22 +72,20 @@ class Traffic:
         self._began_requests = self._replica.stats.requests
         self._in_bytes = self._out_bytes = 0
 
-    def sample(self, arrived: Sequence[tuple[ClientSocket, bytes]]) -> None:
+    def sample(self, arrived: Sequence[tuple[ClientConnection, bytes]]) -> None:
         """Sample a batch of clients after their requests are processed, and before their replies are sent.
 
         Clients without a session are skipped. They are opening one or sending a four-letter word, whose reply may be
         larger than all others.
         """
-        arrived = [each for each in arrived if each[0].connection.session_id]
-        for client, data in arrived:
+        arrived = [each for each in arrived if each[0].session_id]
+        for connection, data in arrived:
             self._in_bytes += len(data)
-            self._out_bytes += client.connection.out_bytes
+            self._out_bytes += connection.out_bytes
         if arrived:
-            client, data = arrived[-1]
-            if client.channel is None:
-                self.request = data
-            if client.connection.out_bytes:
-                self.last_reply_bytes = client.connection.out_bytes
+            connection, self.request = arrived[-1]
+            if connection.out_bytes:
+                self.last_reply_bytes = connection.out_bytes
                 self.reply_bytes.add(self.last_reply_bytes)
 
     def end_turn(self, now_s: float) -> bool:

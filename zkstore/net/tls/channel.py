@@ -10,11 +10,12 @@ import ssl
 from collections.abc import Mapping
 from typing import ClassVar, Final
 
-from zkstore import limits
 from zkstore.errors import ProtocolError
 
 TLS_FIRST_BYTE: Final = 0x16
 """The first byte of a TLS connection. In the ZooKeeper protocol, it would start a frame of 369 MB."""
+
+_RECORD_BYTES_MAX: Final = 1 << 14  # The most plaintext in one TLS record.
 
 
 class TlsChannel:
@@ -49,9 +50,10 @@ class TlsChannel:
                 self._tls.do_handshake()
                 self.is_established = True
                 self._check_certificate(self._tls.getpeercert(binary_form=True))
-            while chunk := self._tls.read(limits.RECEIVE_BYTES):
-                plain.append(chunk)
-            self.is_closed = True
+            # Each read takes a whole record. One more read would only raise an exception, which is slow.
+            while self._incoming.pending and not self.is_closed:
+                plain.append(chunk := self._tls.read(_RECORD_BYTES_MAX))
+                self.is_closed = not chunk
         except ssl.SSLWantReadError:
             pass
         except ssl.SSLZeroReturnError:
@@ -65,9 +67,9 @@ class TlsChannel:
 
     def encrypt(self, data: bytes) -> bytes:
         """Encrypt `data`, and return it after any pending handshake messages or alerts. Raises ssl.SSLError."""
-        rest = memoryview(data)
-        while rest:
-            rest = rest[self._tls.write(rest) :]
+        written = 0
+        while written < len(data):
+            written += self._tls.write(memoryview(data)[written:] if written else data)
         return self._outgoing.read()
 
     def outgoing(self) -> bytes:

@@ -20,18 +20,18 @@ from zkstore.replica.state import ReplicaState
 
 
 def reject_if_forbidden(
-    replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, data: bytes, start: int, stop: int
+    replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, body: bytes
 ) -> bool:
-    """Check the request whose body is data[start:stop]. If it fails, reply without a txn and return True."""
+    """Check a write. If it fails, reply without a txn and return True."""
     try:
-        code = _error_code(replica, connection, opcode, Reader(data, start, stop))
+        code = _error_code(replica, connection, opcode, Reader(body))
     except (RequestError, TruncatedRecordError):
         return False
     if code:
         connection.reply(xid, 0, code, b"")
-        replica.stats.operations[opcode] += 1
         if replica.audit is not None:
-            refused = Proposal(UNKNOWN_TXN, connection, xid, opcode, 0, (), (code, b""), request=data[start:stop])
+            refused = Proposal(UNKNOWN_TXN, connection, xid, opcode, 0)
+            refused.failure, refused.request = (code, b""), body
             replica.audit([refused])
     return code != 0
 

@@ -13,6 +13,7 @@ from typing import Final
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.watches import WATCH_BYTES, EventType, WatchKind
+from zkstore.native import compiled, use_compiled
 from zkstore.protocol.responses import event_frame
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
@@ -28,14 +29,17 @@ _CONSUMED_WATCHES: Final = {
 _NO_ZXID: Final = -1
 
 
+@compiled
 def may_receive(replica: ReplicaState, connection: ClientConnection, acl: tuple[Acl, ...]) -> bool:
     """Return whether the connection may receive events for a znode with this ACL."""
     return replica.allows(acl, acls.READ, connection.identities)
 
 
+@compiled
 def withhold(replica: ReplicaState, event_type: EventType, path: bytes, acl: tuple[Acl, ...]) -> None:
     """Keep an event for the watchers that may not receive it. Call this before the event consumes their watches."""
     for kind in _CONSUMED_WATCHES[event_type]:
+        watcher: ClientConnection
         for watcher in replica.watches.one_shot_watchers(path, kind):
             if not may_receive(replica, watcher, acl):
                 _withhold_one(watcher, (kind, path), event_type, acl)
@@ -94,3 +98,6 @@ def withheld_watches(connection: ClientConnection, path: bytes, kind: int) -> li
     """Return the keys of `ClientConnection.withheld` that match a checkWatches or removeWatches of this kind."""
     meant = [(each, path) for each in (WatchKind.DATA, WatchKind.CHILDREN) if kind in (each, WatchKind.ANY)]
     return [key for key in meant if key in connection.withheld]
+
+
+use_compiled(__name__)

@@ -1,7 +1,9 @@
 """Handlers for the requests that change nothing but the client's own watches. They read the committed tree.
 
 Each handler takes the replica, the connection and the request's body. It returns the response's body, or raises a
-RequestError. As in ZooKeeper, reads do not validate paths: an invalid path simply does not exist. A watch or a long
+RequestError. A missing znode is so common that the frequent reads return None for it, which is cheaper.
+
+As in ZooKeeper, reads do not validate paths: an invalid path simply does not exist. A watch or a long
 reply for which the connection has no memory left is refused with SystemError.
 """
 
@@ -21,7 +23,6 @@ from zkstore.errors import (
     NoNodeError,
     NotReadOnlyError,
     NoWatcherError,
-    RequestError,
     SystemFailureError,
 )
 from zkstore.model import acl as acls
@@ -30,15 +31,16 @@ from zkstore.model.integers import pack_int32
 from zkstore.model.record import image_end, stat_bytes_of
 from zkstore.model.stat import STAT_BYTES
 from zkstore.model.watches import WATCH_BYTES, EventType
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.native.primitives import cut
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.mirror import MIRROR, PROBE
-from zkstore.protocol.multi import TERMINATOR, MultiRequest, encode_error, encode_result
+from zkstore.protocol.multi import TERMINATOR, decode_ops, encode_error, encode_result
 from zkstore.protocol.opcodes import AddWatchMode, Opcode
 from zkstore.protocol.records import (
     AddWatchRequest,
     PathRequest,
-    PathWatchRequest,
     RemoveWatchesRequest,
     SetWatches,
     SetWatches2,
@@ -49,51 +51,50 @@ from zkstore.replica.clients import events
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 
+_GET_DATA: Final = int(Opcode.GET_DATA)
 
-def exists(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
+
+@compiled
+def exists(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes | None:
     """Serve exists. A watch is set even if the znode does not exist."""
-    path, watch = PathWatchRequest.decode(body)
-    path = _path(path)
-    if b"\0" in path:
+    path, watch = _path(body.buffer()), body.boolean()
+    if 0 in path:
         raise BadArgumentsError(path)
-    record = replica.tree.records.get(path)
-    if record is not None:
-        _check_read_acl(replica, connection, path)
+    record = _readable_record(replica, connection, path)
     if watch:
         _reserve_watch(connection, path)
         replica.watches.watch_data(path, connection)
     if record is None:
-        if path == PROBE:
-            return bytes(STAT_BYTES)
-        raise NoNodeError(path)
+        return bytes(STAT_BYTES) if path == PROBE else None
     return stat_bytes_of(record)
 
 
-def get_data(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
+@compiled
+def get_data(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes | None:
     """Serve getData. The record already starts with the encoded response."""
-    path, watch = PathWatchRequest.decode(body)
-    path = _path(path)
+    path, watch = _path(body.buffer()), body.boolean()
     record = _readable_record(replica, connection, path)
+    if record is None:
+        return None
     if watch:
         _reserve_watch(connection, path)
         replica.watches.watch_data(path, connection)
-    return record[: image_end(record)]
+    return cut(record, 0, image_end(record))
 
 
-def get_children(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
+@compiled
+def get_children(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes | None:
     """Serve getChildren. The names are in order of creation."""
-    path, watch = PathWatchRequest.decode(body)
-    path = _path(path)
-    _readable_record(replica, connection, path)
-    return _children(replica, connection, path, watch=watch)
+    path, watch = _path(body.buffer()), body.boolean()
+    return None if _readable_record(replica, connection, path) is None else _children(replica, connection, path, watch)
 
 
-def get_children2(replica: ReplicaState, connection: ClientConnection, body: Reader) -> tuple[bytes, bytes]:
+@compiled
+def get_children2(replica: ReplicaState, connection: ClientConnection, body: Reader) -> tuple[bytes, bytes] | None:
     """Serve getChildren2, which returns the names and the Stat."""
-    path, watch = PathWatchRequest.decode(body)
-    path = _path(path)
+    path, watch = _path(body.buffer()), body.boolean()
     record = _readable_record(replica, connection, path)
-    return _children(replica, connection, path, watch=watch), stat_bytes_of(record)
+    return None if record is None else (_children(replica, connection, path, watch), stat_bytes_of(record))
 
 
 def get_acl(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
@@ -122,7 +123,8 @@ def sync(replica: ReplicaState, connection: ClientConnection, body: Reader) -> b
 def get_all_children_number(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve getAllChildrenNumber. It counts the descendants that this client could find with getChildren."""
     path = _path(PathRequest.decode(body).path)
-    _readable_record(replica, connection, path)
+    if _readable_record(replica, connection, path) is None:
+        raise NoNodeError(path)
     children, special = replica.tree.children, replica.tree.special
     may_read = cache(partial(replica.allows, permission=acls.READ, identities=connection.identities))
 
@@ -142,8 +144,8 @@ def get_all_children_number(replica: ReplicaState, connection: ClientConnection,
 def get_ephemerals(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve getEphemerals: list this session's ephemeral znodes that match a plain string prefix."""
     prefix = PathRequest.decode(body).path or b""
-    owned = replica.tree.ephemerals.get(connection.session_id, ())
-    found = owned if prefix.strip() in (b"", b"/") else [path for path in owned if path.startswith(prefix)]
+    owned = replica.tree.ephemerals.get(connection.session_id, {})
+    found = owned if prefix.strip() in (b"", b"/") else {path: None for path in owned if path.startswith(prefix)}
     return children_cache.encode(found, 0, partial(_reserve_reply, replica, connection, prefix))
 
 
@@ -153,24 +155,26 @@ def who_am_i(replica: ReplicaState, connection: ClientConnection, body: Reader) 
     return WhoAmIResponse(tuple(infos)).encode()
 
 
+@compiled
 def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve multiRead. Each operation succeeds or fails independently, and watch flags are ignored."""
     results = io.BytesIO()
-    size = granted = 0
-    for opcode, request in MultiRequest.decode(body, Opcode.MULTI_READ).ops:
-        try:
-            path = _path(request.path)
-            record = _readable_record(replica, connection, path)
-        except RequestError as error:
-            results.write(encode_error(error.code))
+    size: i64 = 0
+    granted: i64 = 0
+    for op in decode_ops(body, is_read=True):
+        path = _path(op.request.path)
+        record: bytes | None = replica.tree.records.get(path)
+        if record is None or not _may_read(replica, connection, path, record):
+            results.write(encode_error(NoNodeError.code if record is None else NoAuthError.code))
             continue
-        reply = record[: image_end(record)] if opcode == Opcode.GET_DATA else _children(replica, connection, path)
+        is_data: bool = op.opcode == _GET_DATA
+        reply = cut(record, 0, image_end(record)) if is_data else _children(replica, connection, path, False)
         size += len(reply)
         _check_reply_size(replica, path, size)  # One small request can name a large znode a thousand times.
         if size > granted:
             granted = size + size // 8  # The buffer over-allocates as it grows.
             _reserve_memory(connection, granted, is_lasting=False)
-        results.write(encode_result(opcode, b""))
+        results.write(encode_result(op.opcode, b""))
         results.write(reply)
     results.write(TERMINATOR)
     return results.getvalue()
@@ -267,6 +271,7 @@ def remove_watches(replica: ReplicaState, connection: ClientConnection, body: Re
 # --- helpers --------------------------------------------------------------------------------------
 
 
+@compiled
 def _path(path: bytes | None) -> bytes:
     """Reject a null path, and map the empty string to the root as ZooKeeper does."""
     if path is None:
@@ -279,21 +284,23 @@ def _watch_path(path: bytes | None) -> bytes:
     return b"" if path is None else _path(path)
 
 
-def _readable_record(replica: ReplicaState, connection: ClientConnection, path: bytes) -> bytes:
-    record = replica.tree.records.get(path)
-    if record is None:
-        raise NoNodeError(path)
-    _check_read_acl(replica, connection, path)
+@compiled
+def _readable_record(replica: ReplicaState, connection: ClientConnection, path: bytes) -> bytes | None:
+    """Return a znode's record, or None if there is none. Raise NoAuthError if the client may not read it."""
+    record: bytes | None = replica.tree.records.get(path)
+    if record is not None and not _may_read(replica, connection, path, record):
+        raise NoAuthError(path)
     return record
 
 
-def _check_read_acl(replica: ReplicaState, connection: ClientConnection, path: bytes) -> None:
-    extras = replica.tree.special.get(path)
-    if extras is not None and not replica.allows(extras.acl, acls.READ, connection.identities):
-        raise NoAuthError(path)
+@compiled
+def _may_read(replica: ReplicaState, connection: ClientConnection, path: bytes, record: bytes) -> bool:
+    """Return whether the client may read a znode. One without extras has the open ACL."""
+    return image_end(record) == len(record) or replica.allows(replica.tree.acl(path), acls.READ, connection.identities)
 
 
-def _children(replica: ReplicaState, connection: ClientConnection, parent: bytes, *, watch: bool = False) -> bytes:
+@compiled
+def _children(replica: ReplicaState, connection: ClientConnection, parent: bytes, watch: bool) -> bytes:
     """Return the encoded vector of a znode's children's names. A refused request sets no watch."""
     if watch:
         _reserve_watch(connection, parent)
@@ -304,6 +311,7 @@ def _children(replica: ReplicaState, connection: ClientConnection, parent: bytes
     return reply
 
 
+@compiled
 def _reserve_watch(connection: ClientConnection, path: bytes) -> None:
     if not connection.try_reserve(WATCH_BYTES + len(path)):
         raise SystemFailureError(path)
@@ -326,19 +334,22 @@ def _reserve_reply(replica: ReplicaState, connection: ClientConnection, path: by
     _reserve_memory(connection, size, is_lasting=False)
 
 
-def _reserve_memory(connection: ClientConnection, size: int, *, is_lasting: bool) -> None:
+@compiled
+def _reserve_memory(connection: ClientConnection, size: i64, *, is_lasting: bool) -> None:
     if not connection.try_reserve(size, is_lasting=is_lasting):
         raise SystemFailureError
 
 
-def _check_reply_size(replica: ReplicaState, path: bytes, size: int) -> None:
+@compiled
+def _check_reply_size(replica: ReplicaState, path: bytes, size: i64) -> None:
     """Raise AnswerTooLargeError for an oversized reply. Only replies that combine many znodes or entries can be."""
-    size_max = max(replica.frame_bytes_max, limits.REPLY_BYTES_MAX)
-    if size > size_max:
-        raise AnswerTooLargeError(path, size, size_max)
+    if size > replica.frame_bytes_max and size > limits.REPLY_BYTES_MAX:
+        raise AnswerTooLargeError(path, size, max(replica.frame_bytes_max, limits.REPLY_BYTES_MAX))
 
 
-READS: Final[dict[int, Callable[[ReplicaState, ClientConnection, Reader], bytes | tuple[bytes, ...]]]] = {
+use_compiled(__name__)
+
+READS: Final[dict[int, Callable[[ReplicaState, ClientConnection, Reader], bytes | tuple[bytes, ...] | None]]] = {
     Opcode.EXISTS: exists,
     Opcode.GET_DATA: get_data,
     Opcode.GET_CHILDREN: get_children,

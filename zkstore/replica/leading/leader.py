@@ -10,8 +10,6 @@ The write path, with the caller of each step:
 There is only one write path. A standalone server is a leader whose quorum is itself, so a txn is committed once it is
 on the local disk. A failed request also becomes a proposal and takes a zxid, which keeps its reply in order.
 
-`propose_set` and `propose_create` are fast paths. They parse, validate and propose the most common writes inline.
-
 A session outlives its connections. It is created and closed by txns, so every server knows it. Only the leader knows
 which server owns it and when its client was last active; the learners report that.
 
@@ -25,7 +23,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from struct import error as StructError
-from typing import Final, TypeAlias, cast
+from typing import Final, TypeAlias, final
 
 from zkstore import limits
 from zkstore.consensus.membership import Membership
@@ -41,26 +39,22 @@ from zkstore.errors import (
 )
 from zkstore.model import acl as acls
 from zkstore.model import zxid as zxids
-from zkstore.model.acl import OPEN_ACL, SUPER, Identity
-from zkstore.model.integers import unpack_int32
-from zkstore.model.paths import CONFIG, PLAIN_CHARACTERS, ROOT, SEQUENTIAL
+from zkstore.model.acl import SUPER, Identity
 from zkstore.model.sessions import SessionTracker
-from zkstore.model.stat import COUNTER_MAX, VERSION_FROM_END
 from zkstore.model.txns import (
-    CREATE,
     CREATE_SESSION,
     ERROR,
-    SET_DATA,
     CloseSessionTxn,
     CreateSessionTxn,
     CreateTxn,
     ErrorTxn,
+    MultiTxn,
     ReconfigTxn,
     SetAclTxn,
     Txn,
-    parts_of,
 )
-from zkstore.protocol import jute, segment, versions
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.protocol import segment, versions
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.messages import (
     FORWARD_LOCAL,
@@ -75,16 +69,12 @@ from zkstore.protocol.messages import (
     Synced,
     SyncRequest,
 )
-from zkstore.protocol.multi import TERMINATOR, MultiRequest, encode_error
-from zkstore.protocol.opcodes import PLAIN_CREATES, WRITES, CreateMode, Opcode
+from zkstore.protocol.multi import TERMINATOR, decode_ops, encode_error
+from zkstore.protocol.opcodes import WRITES, Opcode
 from zkstore.protocol.records import (
     ConnectRequest,
-    CreateRequest,
-    CreateTtlRequest,
-    DeleteRequest,
     ReconfigRequest,
-    SetAclRequest,
-    SetDataRequest,
+    decode_operation,
 )
 from zkstore.protocol.segment import Segment
 from zkstore.replica import local_sessions
@@ -97,30 +87,17 @@ from zkstore.replica.leading.origins import Origins
 from zkstore.replica.leading.prepare import MultiFailedError, RequestContext, TxnPreparer, stored_acl_bytes
 from zkstore.replica.leading.reaping import Reaper
 from zkstore.replica.leading.reconfig import Reconfiguration
-from zkstore.replica.outstanding import GONE, NEW_ZNODE
 from zkstore.replica.proposal import OPERATION_BYTES, Proposal, RemoteRequester, Requester
-from zkstore.replica.role import Claim, OtherServers, unclaimed
+from zkstore.replica.role import UNKNOWN_TXN, Claim, OtherServers, unclaimed
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState, PendingSync, SyncWaiter
 
-PERSISTENT_END: Final = jute.acl(OPEN_ACL) + jute.int32(CreateMode.PERSISTENT)
-SEQUENTIAL_END: Final = jute.acl(OPEN_ACL) + jute.int32(CreateMode.PERSISTENT_SEQUENTIAL)
-_PLAIN_CREATES: Final = {PERSISTENT_END: False, SEQUENTIAL_END: True}
-"""Maps the encoded ACL and flags of a persistent create with the open ACL to whether it is sequential."""
-_VERSION_AT: Final = -VERSION_FROM_END
-_VERSION_MAX: Final = 0x7FFFFFFF
 # Enum members are slow to look up in Python 3.11, so the hot path uses module constants.
-_SET_DATA_OPCODE: Final = int(Opcode.SET_DATA)
-_CREATE_SESSION_OPCODE: Final = int(Opcode.CREATE_SESSION)
-# The request types that can grow the tree, by opcode.
-_GROWING_REQUESTS: Final[dict[int, type[CreateRequest | CreateTtlRequest | SetDataRequest | SetAclRequest]]] = {
-    Opcode.CREATE: CreateRequest,
-    Opcode.CREATE2: CreateRequest,
-    Opcode.CREATE_CONTAINER: CreateRequest,
-    Opcode.CREATE_TTL: CreateTtlRequest,
-    Opcode.SET_DATA: SetDataRequest,
-    Opcode.SET_ACL: SetAclRequest,
-}
+_CREATE_SESSION: Final = int(Opcode.CREATE_SESSION)
+_CLOSE_SESSION: Final = int(Opcode.CLOSE_SESSION)
+_RECONFIG: Final = int(Opcode.RECONFIG)
+_MULTI: Final = int(Opcode.MULTI)
+_DELETE: Final = int(Opcode.DELETE)
 # At this multiple of the outstanding limit, writes whose ACLs expand greatly are refused.
 _OVERLOAD_FACTOR: Final = 4
 _SHORT_ACL_BYTES: Final = 512  # An ACL may always expand by this much.
@@ -156,6 +133,8 @@ class _PendingRevalidation:
         self._on_done(self._lookup())
 
 
+@compiled
+@final
 class LeaderRole:
     """The role of the leader of `epoch`. A standalone server needs no epochs, and uses 0.
 
@@ -178,7 +157,6 @@ class LeaderRole:
         "_has_remote",
         "_memory_limit",
         "_open",
-        "_outstanding",
         "_reaper",
         "_reconfig_retry_ms",
         "_sealed_zxid",
@@ -205,7 +183,7 @@ class LeaderRole:
         tree, settings = replica.tree, replica.settings
         self._base_zxid = max(tree.zxid, zxids.make(epoch, 0))
         self.replica = replica
-        self.proposed_zxid = self._base_zxid
+        self.proposed_zxid: i64 = self._base_zxid
         self.reconfiguration = reconfiguration
         self.prepare = TxnPreparer(
             replica.tree,
@@ -219,7 +197,6 @@ class LeaderRole:
             may_overflow=partial(reconfiguration.may_write, versions.OVERFLOWING),
             frame_bytes_max=settings.frame_bytes_max,
         )
-        self._outstanding = replica.outstanding
         self._open: list[Proposal] = []
         self.owners: dict[int, int] = {}
         self.opening: set[int] = set()
@@ -263,209 +240,93 @@ class LeaderRole:
 
     # --- requests to proposals --------------------------------------------------------------------
 
-    def propose_request(self, requester: Requester, xid: int, opcode: int, body: Reader) -> Proposal:
+    @compiled
+    def propose_request(self, requester: Requester, xid: i64, opcode: i64, body: Reader) -> Proposal:
         """Validate a write against the outstanding changes, assign its zxid and queue it. A failure takes a zxid too.
 
         A local session is upgraded first if the request needs that.
         """
-        if opcode == Opcode.CLOSE_SESSION:
-            self.opening.discard(requester.session_id)
-            self._delete_excess_ephemerals(requester.session_id)
-        elif (
-            requester.is_local
-            and isinstance(requester, ClientConnection)
-            and self.replica.settings.local_sessions_upgrading
-        ):
-            raw = body.fixed(body.remaining)
-            body = Reader(raw)
-            if local_sessions.creates_ephemeral(opcode, raw):
-                self._upgrade_session(requester)
-        replica = self.replica
-        zxid = self.proposed_zxid + 1
-        context = RequestContext(
-            requester.session_id, xid, replica.time_ms, zxid, requester.identities, requester.is_local
-        )
-        size = body.remaining
-        operations: tuple[int, ...] = ()
-        failure: tuple[int, bytes] | None = None
-        txn: Txn
-        try:
-            if opcode == Opcode.MULTI:
-                multi = MultiRequest.decode(body)
-                operations = tuple(operation.opcode for operation in multi.ops)
-                requests = [operation.request for operation in multi.ops]
-                txn = self._prepare_within_memory(
-                    requester, requests, size, partial(self.prepare.multi, context, multi)
-                )
-            elif opcode in _GROWING_REQUESTS:
-                request = _GROWING_REQUESTS[opcode].decode(body)
-                txn = self._prepare_within_memory(
-                    requester, (request,), size, partial(self.prepare.change, context, opcode, request)
-                )
-            else:
-                txn = self._prepare_other(context, opcode, body)
-        except MultiFailedError as failed:
-            txn = _error_txn(context, failed.cause.code)
-            failure = (0, _failed_multi(len(operations), failed))
-            self._count_quota_refusal(failed.cause)
-        except RequestError as error:
-            txn = _error_txn(context, error.code)
-            failure = (error.code, b"")
-            self._count_quota_refusal(error)
-        except TruncatedRecordError:
-            txn = _error_txn(context, MarshallingError.code)
-            failure = (MarshallingError.code, b"")
-        proposal = Proposal(txn, requester, xid, opcode, replica.now_ms, operations, failure, size)
-        proposal.size += OPERATION_BYTES * len(operations) + _acl_memory_bytes(txn)
+        replica, session_id = self.replica, requester.session_id
+        if opcode == _CLOSE_SESSION:
+            self._begin_closing(session_id)
+        elif requester.is_local and isinstance(requester, ClientConnection):
+            self._upgrade_for(requester, opcode, body.rest())
+        proposal = Proposal(UNKNOWN_TXN, requester, xid, opcode, replica.now_ms, body.end - body.offset)
         if replica.audit is not None:
-            proposal.request = body.data[body.end - size : body.end]
+            proposal.request = body.rest()
+        zxid = self.proposed_zxid + 1
+        context = RequestContext(session_id, xid, replica.time_ms, zxid, requester.identities, requester.is_local)
+        try:
+            proposal.txn = self._prepare(requester, proposal, context, body)
+        except (MultiFailedError, RequestError, TruncatedRecordError) as error:
+            self._fail(proposal, context, error)
+        proposal.size += OPERATION_BYTES * len(proposal.operations) + _acl_memory_bytes(proposal.txn)
         self.propose(proposal)
         return proposal
 
-    def _count_quota_refusal(self, refusal: RequestError) -> None:
-        if isinstance(refusal, QuotaExceededError) and refusal.path is not None:
-            self.replica.stats.note_quota(refusal.path)
-
-    def propose_set(
-        self, requester: Requester, xid: int, data: bytes, start: int, stop: int, path_length: int
-    ) -> Proposal:
-        """The fast path of `propose_request` for setData. See `Role.propose_set` for the arguments.
-
-        It parses and validates the most common write inline: a valid request for an existing znode with the open ACL.
-        Every other case takes the general path.
-        """
-        replica = self.replica
-        tree, outstanding = replica.tree, self._outstanding
-        path_at, value_end = start + 4, stop - 4
-        path_end = path_at + path_length
-        value_at = path_end + 4
-        if (
-            path_length > 0
-            and value_at <= value_end
-            and value_at + unpack_int32(data, path_end)[0] == value_end
-            and not (replica.refuses_growth or (tree.quotas and replica.settings.enforce_quota))
-        ):
-            path = data[path_at:path_end]
-            if (last_set := outstanding.sets.get(path)) is not None:
-                version = last_set[6]
-            elif path in tree.special or path in outstanding.changes or path == CONFIG:
-                version = -1
-            else:
-                record = tree.records.get(path)
-                version = -1 if record is None else unpack_int32(record, _VERSION_AT)[0]
-            (expected,) = unpack_int32(data, value_end)
-            if 0 <= version < _VERSION_MAX and (expected == -1 or expected == version):
-                self.proposed_zxid += 1
-                txn = (
-                    SET_DATA,
-                    requester.session_id,
-                    xid,
-                    replica.time_ms,
-                    path,
-                    data[value_at:value_end],
-                    version + 1,
-                )
-                outstanding.sets[path] = txn
-                size = stop - start
-                proposal = Proposal(txn, requester, xid, _SET_DATA_OPCODE, replica.now_ms, (), None, size)
-                self._open.append(proposal)
-                replica.outstanding_bytes += size
-                return proposal
-        return self.propose_request(requester, xid, _SET_DATA_OPCODE, Reader(data, start, stop))
-
-    def propose_create(
-        self, requester: Requester, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
-    ) -> Proposal:
-        """The fast path of `propose_request` for create. See `Role.propose_create` for the arguments.
-
-        It handles a persistent znode, sequential or not, with the open ACL, under a parent that has the open ACL and no
-        owner. Only the last path component is validated: the parent exists, so its path is valid.
-        """
-        replica, outstanding = self.replica, self._outstanding
-        path_at = start + 4
-        path_end = path_at + path_length
-        value_at = path_end + 4
-        if path_length > 0 and value_at <= stop and not (replica.refuses_growth or replica.settings.enforce_quota):
-            (length,) = unpack_int32(data, path_end)
-            value_end = value_at + length
-            is_sequential = _PLAIN_CREATES.get(data[value_end:stop]) if length >= 0 else None
-            path = data[path_at:path_end]
-            head, slash, name = path.rpartition(b"/")
-            is_plain = is_sequential is not None and (is_sequential or name) and not name.strip(PLAIN_CHARACTERS)
-            # A path without a slash is invalid. So is "//x", although its parent looks like the root.
-            if is_plain and slash and head != ROOT:
-                parent_path, change_records = head or ROOT, outstanding.changes
-                parent = change_records.get(parent_path) or outstanding.get(parent_path) or GONE
-                _, exists, version, aversion, created, children, owner, acl = parent
-                if is_sequential:
-                    path = SEQUENTIAL % (path, created)
-                created += 1
-                is_new = path not in change_records and path not in replica.tree.records
-                if is_new and exists and not owner and acl is OPEN_ACL and created & COUNTER_MAX:
-                    self.proposed_zxid = zxid = self.proposed_zxid + 1
-                    if outstanding.sets:
-                        outstanding.sets.pop(parent_path, None)
-                    change_records[parent_path] = (zxid, True, version, aversion, created, children + 1, 0, OPEN_ACL)
-                    change_records[path] = NEW_ZNODE
-                    txn = (CREATE, requester.session_id, xid, replica.time_ms, path, data[value_at:value_end], None, 0)
-                    size = stop - start
-                    proposal = Proposal(txn, requester, xid, opcode, replica.now_ms, (), None, size)
-                    if replica.audit is not None:
-                        proposal.request = data[start:stop]
-                    self._open.append(proposal)
-                    replica.outstanding_bytes += size
-                    return proposal
-        return self.propose_request(requester, xid, opcode, Reader(data, start, stop))
-
-    def _prepare_within_memory(
-        self, requester: Requester, requests: Sequence[object], size: int, prepare: Callable[[], Txn]
-    ) -> Txn:
-        """Prepare a write of `size` bytes that may grow the tree. Raise SystemFailureError if memory is too low."""
-        replica, reserve = self.replica, self._memory_limit.reserve
-        if replica.outstanding_bytes > _OVERLOAD_FACTOR * replica.outstanding_bytes_max:
-            # Backpressure normally starts long before this. But it goes by request size, and cannot see how far an
-            # `auth` ACL expands.
-            expanded = sum(stored_acl_bytes(request, requester.identities) for request in requests)
-            if expanded > 2 * size + _SHORT_ACL_BYTES:
-                raise SystemFailureError
-        if reserve is None:
-            return prepare()
-        costs = reserve.check_costs(requester, requests)
-        txn = prepare()
-        reserve.charge(requester, txn, costs)
+    @compiled
+    def _prepare(self, requester: Requester, proposal: Proposal, context: RequestContext, body: Reader) -> Txn:
+        """Decode a write and turn it into a txn. One that may grow the tree is refused if memory is too low."""
+        opcode, replica = proposal.opcode, self.replica
+        if opcode == _CLOSE_SESSION:
+            return self.prepare.close_session(context)
+        if opcode == _RECONFIG:
+            return self.reconfiguration.prepare(context, ReconfigRequest.decode(body), self.prepare)
+        ops = request = costs = None
+        if opcode == _MULTI:
+            ops = decode_ops(body, is_read=False)
+            proposal.operations = tuple([op.opcode for op in ops])
+        else:
+            request = decode_operation(opcode, body)
+        reserve = self._memory_limit.reserve
+        is_flooded = replica.outstanding_bytes > _OVERLOAD_FACTOR * replica.outstanding_bytes_max
+        if opcode != _DELETE and (is_flooded or reserve is not None):
+            requests = [request] if ops is None else [op.request for op in ops]
+            if is_flooded:
+                _check_acl_growth(requests, context.identities, proposal.size)
+            if reserve is not None:
+                costs = reserve.check_costs(requester, requests)
+        txn = self.prepare.change(context, opcode, request) if ops is None else self.prepare.multi(context, ops)
+        if reserve is not None and costs is not None:
+            reserve.charge(requester, txn, costs)
         return txn
 
-    def _prepare_other(self, context: RequestContext, opcode: int, body: Reader) -> Txn:
-        prepare = self.prepare
-        if opcode == Opcode.DELETE:
-            return prepare.delete(context, DeleteRequest.decode(body))
-        if opcode == Opcode.RECONFIG:
-            return self.reconfiguration.prepare(context, ReconfigRequest.decode(body), prepare)
-        assert opcode == Opcode.CLOSE_SESSION, f"opcode {opcode} is not a write"
-        self.replica.tracker.remove(context.session_id)
-        return prepare.close_session(context)
+    @compiled
+    def _fail(
+        self, proposal: Proposal, context: RequestContext, error: MultiFailedError | RequestError | TruncatedRecordError
+    ) -> None:
+        """Give a proposal an error txn, and the reply for its client."""
+        if isinstance(error, MultiFailedError):
+            cause = error.cause
+            proposal.failure = 0, _failed_multi(len(proposal.operations), error)
+        else:
+            cause = error if isinstance(error, RequestError) else MarshallingError()
+            proposal.failure = cause.code, b""
+        proposal.txn = ErrorTxn(ERROR, context.session_id, context.cxid, context.time_ms, cause.code)
+        if isinstance(cause, QuotaExceededError) and cause.path is not None:
+            self.replica.stats.note_quota(cause.path)
 
+    @compiled
     def propose(self, proposal: Proposal) -> None:
         """Queue a proposal that was prepared for the next zxid."""
-        replica = self.replica
         self.proposed_zxid += 1
         self._open.append(proposal)
-        replica.outstanding_bytes += proposal.size
-        if self._memory_limit.reserve is not None:
-            # The fast paths' plain tuples never get here.
-            self._memory_limit.reserve.refund(cast("Txn", proposal.txn))
+        self.replica.outstanding_bytes += proposal.size
+        reserve = self._memory_limit.reserve
+        if reserve is not None:
+            reserve.refund(proposal.txn)
 
     def _propose_error(self, requester: Requester, xid: int, opcode: int, code: int, size: int) -> None:
         """Propose an error txn for a request, without parsing it."""
         replica = self.replica
         txn = ErrorTxn(ERROR, requester.session_id, xid, replica.time_ms, code)
-        self.propose(Proposal(txn, requester, xid, opcode, replica.now_ms, (), (code, b""), size))
+        proposal = Proposal(txn, requester, xid, opcode, replica.now_ms, size)
+        proposal.failure = code, b""
+        self.propose(proposal)
 
     def propose_own(self, opcode: int, body: bytes) -> None:
         """Propose a write on the server's own behalf, as the super user. Nobody waits for its reply."""
-        session_id = sessions.new_session_id(
-            self.replica
-        )  # No session has this id. It lets the log attribute the write.
+        session_id = sessions.new_session_id(self.replica)  # No session has it. It lets the log attribute the write.
         requester = RemoteRequester(0, self.replica.settings.server_id, 0, session_id, (SUPER,), is_local=True)
         self.origins.record(self.proposed_zxid + 1, session_id, requester.identities, 0)
         self.propose_request(requester, 0, opcode, Reader(body)).connection = None
@@ -509,10 +370,8 @@ class LeaderRole:
             self._open = []
             self.new_members = None
         tree = replica.tree
-        txns = [proposal.txn for proposal in proposals]
         sealed = segment.encode(
-            txns,
-            packed=None if replica.extension is None else replica.extension.pack_txns(txns),
+            [proposal.txn for proposal in proposals],
             prev_zxid=replica.learned_zxid,
             first_zxid=self._sealed_zxid + 1,
             digest_zxid=tree.zxid,
@@ -524,7 +383,7 @@ class LeaderRole:
         replica.stats.note_sealed(len(proposals), len(sealed.data), replica.now_ms - proposals[0].started_ms)
         if self.origins.is_repeat_due(len(sealed.data)):
             self._log_all_origins()
-        self.claims = _claims_of(proposals) if self._has_remote else _NO_CLAIMS
+        self.claims = claims_of(proposals) if self._has_remote else _NO_CLAIMS
         replica.add_pending(sealed, proposals)
         return sealed
 
@@ -627,14 +486,10 @@ class LeaderRole:
 
     def on_message(self, link: int, server_id: int, message: LinkMessage) -> None:
         """Handle a message from a learner. Raise PeerMessageError if no learner should send it."""
-        extension = self.replica.extension
-        if isinstance(message, Forwards) and extension is not None:
-            extension.take_forwards(self.replica, self, link, server_id, message.forwards, self._take_forward)
-        elif isinstance(message, Forwards):
-            for forward in message.forwards:
-                self._take_forward(link, server_id, forward)
+        if isinstance(message, Forwards):
+            self.take_forwards(link, server_id, message.forwards)
         elif isinstance(message, Forward):
-            self._take_forward(link, server_id, message)
+            self.take_forwards(link, server_id, (message,))
         elif isinstance(message, Pong):
             self._memory_limit.on_report(server_id, is_tight=message.is_at_memory_limit)
             self.on_memory_changed()
@@ -669,19 +524,26 @@ class LeaderRole:
 
         self._revalidate_session(session_id, message.password, message.timeout_ms, server_id, tell)
 
+    @compiled
+    def take_forwards(self, link: int, server_id: int, forwards: Iterable[Forward]) -> None:
+        """Propose the writes that a learner has forwarded. Raise PeerMessageError if no learner should send one."""
+        for forward in forwards:
+            self._take_forward(link, server_id, forward)
+
+    @compiled
     def _take_forward(self, link: int, server_id: int, forward: Forward) -> None:
         kind, ticket, session_id, xid, opcode, body, identities, port = forward
         origin = self.origins.logged.get(session_id)
         if origin is None or origin != (identities, port):
-            origin = tuple(Identity(*identity) for identity in identities), port
+            origin = tuple([Identity(*identity) for identity in identities]), port
             self.origins.record(self.proposed_zxid + 1, session_id, *origin)
         is_local = kind == FORWARD_LOCAL
         remote = RemoteRequester(link, server_id, ticket, session_id, origin[0], is_local)
         self._has_remote = True
         size = len(body)
-        if is_local and opcode == Opcode.CLOSE_SESSION:
+        if is_local and opcode == _CLOSE_SESSION:
             raise PeerMessageError("the end of a session that only the learner knows")
-        if opcode == _CREATE_SESSION_OPCODE:
+        if opcode == _CREATE_SESSION:
             self._create_remote_session(remote, body)
         elif opcode not in WRITES:
             raise PeerMessageError(f"opcode {opcode} is not a write that a learner would forward")
@@ -689,10 +551,6 @@ class LeaderRole:
             self._propose_error(remote, xid, opcode, SessionExpiredError.code, size)
         elif not is_local and self.owners.setdefault(session_id, server_id) != server_id:
             self._propose_error(remote, xid, opcode, SessionMovedError.code, size)
-        elif opcode == _SET_DATA_OPCODE and size >= 4:
-            self.propose_set(remote, xid, body, 0, size, unpack_int32(body)[0])
-        elif opcode in PLAIN_CREATES and size >= 4:
-            self.propose_create(remote, xid, opcode, body, 0, size, unpack_int32(body)[0])
         else:
             self.propose_request(remote, xid, opcode, Reader(body))
 
@@ -702,6 +560,7 @@ class LeaderRole:
         """Return whether the session is alive."""
         return session_id in self.replica.tracker or session_id in self.replica.local_sessions
 
+    @compiled
     def touch(self, session_id: int) -> bool:
         """Renew the session's timeout. Return False if the session is no longer alive."""
         replica = self.replica
@@ -739,9 +598,14 @@ class LeaderRole:
 
         self._revalidate_session(session_id, password, timeout_ms, replica.settings.server_id, tell)
 
-    def _upgrade_session(self, connection: ClientConnection) -> None:
-        """Upgrade a local session to a global one. It is tracked at once, because its client keeps sending requests."""
+    def _upgrade_for(self, connection: ClientConnection, opcode: int, body: bytes) -> None:
+        """Upgrade a local session if this request creates an ephemeral znode.
+
+        The session is tracked at once, because its client keeps sending requests.
+        """
         replica, session_id = self.replica, connection.session_id
+        if not (replica.settings.local_sessions_upgrading and local_sessions.creates_ephemeral(opcode, body)):
+            return
         timeout_ms, password = replica.local_sessions.remove_for_upgrade(connection)
         replica.tracker.add(session_id, timeout_ms, replica.now_ms)
         self._propose_session(connection, session_id, timeout_ms, password)
@@ -804,20 +668,20 @@ class LeaderRole:
     def close_session(self, session_id: int) -> None:
         """Close a session as if it had expired."""
         replica = self.replica
-        replica.tracker.remove(session_id)
-        self.opening.discard(session_id)
-        self._delete_excess_ephemerals(session_id)
+        self._begin_closing(session_id)
         context = RequestContext(session_id, 0, replica.time_ms, self.proposed_zxid + 1, ())
         txn = self.prepare.close_session(context)
         size = sum(map(len, txn.paths))
         self.propose(Proposal(txn, None, 0, Opcode.CLOSE_SESSION, replica.now_ms, size=size))
 
-    def _delete_excess_ephemerals(self, session_id: int) -> None:
-        """Delete those ephemeral znodes of a closing session that do not fit into its closeSession txn.
+    def _begin_closing(self, session_id: int) -> None:
+        """Stop tracking a session, and delete those of its ephemeral znodes that do not fit into a closeSession txn.
 
         If the leader fails halfway, the next leader inherits the session and the remaining znodes.
         """
         replica = self.replica
+        replica.tracker.remove(session_id)
+        self.opening.discard(session_id)
         owned = replica.outstanding.ephemerals(session_id)
         left = sum(map(len, owned))
         for path in owned:
@@ -893,9 +757,11 @@ class LeaderRole:
         return txn is not None
 
 
-def _claims_of(proposals: list[Proposal]) -> Claims:
+@compiled
+def claims_of(proposals: list[Proposal]) -> Claims:
     """Return the claims of a segment's forwarded requests, by link."""
     claims: defaultdict[int, list[Claim]] = defaultdict(list)
+    proposal: Proposal
     for index, proposal in enumerate(proposals):
         remote = proposal.connection
         if type(remote) is RemoteRequester:
@@ -914,20 +780,31 @@ def _count_within(proposals: list[Proposal], bytes_max: int) -> int:
     return min(len(proposals), limits.SEGMENT_TXNS_MAX)
 
 
-def _acl_memory_bytes(txn: Txn) -> int:
+@compiled
+def _acl_memory_bytes(txn: Txn) -> i64:
     """Estimate the memory of a txn's ACLs, which can be much longer than in the request."""
-    size = 0
-    for part in parts_of(txn):
-        if (type(part) is CreateTxn or type(part) is SetAclTxn) and part.acl is not None:
-            size += acls.expanded_bytes(part.acl)
-    return acls.MEMORY_PER_BYTE * size
+    size: i64 = 0
+    if type(txn) is MultiTxn:
+        for change in txn.changes:
+            size += _acl_memory_bytes(change)
+    elif (type(txn) is CreateTxn or type(txn) is SetAclTxn) and txn.acl is not None:
+        size = acls.MEMORY_PER_BYTE * acls.expanded_bytes(txn.acl)
+    return size
 
 
-def _error_txn(context: RequestContext, code: int) -> ErrorTxn:
-    return ErrorTxn(ERROR, context.session_id, context.cxid, context.time_ms, code)
+def _check_acl_growth(requests: Sequence[object], identities: tuple[Identity, ...], size: int) -> None:
+    """Raise SystemFailureError if the ACLs of a write of `size` bytes expand greatly.
+
+    Backpressure goes by request size, and cannot see how far an `auth` ACL expands.
+    """
+    if sum(stored_acl_bytes(request, identities) for request in requests) > 2 * size + _SHORT_ACL_BYTES:
+        raise SystemFailureError
 
 
 def _failed_multi(count: int, failed: MultiFailedError) -> bytes:
     """Encode the response to a failed multi: 0 for earlier operations, the error's code, and -2 for later ones."""
     codes = [0] * failed.index + [failed.cause.code] + [-2] * (count - failed.index - 1)
     return b"".join(map(encode_error, codes)) + TERMINATOR
+
+
+use_compiled(__name__)

@@ -7,10 +7,8 @@ method either raises a RequestError with the error code, or returns the txn and 
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Collection
-from functools import partial
-from typing import Final, NamedTuple
+from typing import Final, cast, final
 
 from zkstore import limits
 from zkstore.errors import (
@@ -31,8 +29,8 @@ from zkstore.errors import (
 from zkstore.model import acl as acls
 from zkstore.model import paths, quotas
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
-from zkstore.model.paths import CONFIG
-from zkstore.model.record import CONTAINER_OWNER, TTL_MS_MAX, data_of, ttl_owner
+from zkstore.model.paths import CONFIG, PROTECTED
+from zkstore.model.record import CONTAINER_OWNER, IMAGE_OVERHEAD, TTL_MS_MAX, image_end, ttl_owner
 from zkstore.model.stat import COUNTER_MAX, next_version
 from zkstore.model.tree import Tree
 from zkstore.model.txns import (
@@ -53,7 +51,8 @@ from zkstore.model.txns import (
     SetAclTxn,
     SetDataTxn,
 )
-from zkstore.protocol.multi import MultiRequest
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.protocol.multi import Op
 from zkstore.protocol.opcodes import EPHEMERAL_MODES, CreateMode, Opcode
 from zkstore.protocol.records import (
     CheckVersionRequest,
@@ -63,7 +62,7 @@ from zkstore.protocol.records import (
     SetAclRequest,
     SetDataRequest,
 )
-from zkstore.replica.outstanding import GONE, ChangeRecord, Outstanding, make_change_record
+from zkstore.replica.outstanding import ChangeRecord, Outstanding
 
 _MODES: Final = frozenset(CreateMode)
 _SEQUENTIAL: Final = frozenset(
@@ -71,22 +70,35 @@ _SEQUENTIAL: Final = frozenset(
 )
 _TTL: Final = frozenset({CreateMode.TTL, CreateMode.TTL_SEQUENTIAL})
 _WITH_ACL: Final = (CreateRequest, CreateTtlRequest, SetAclRequest)
+_CREATE_CONTAINER: Final = int(Opcode.CREATE_CONTAINER)
 
-_make_create: Final = partial(tuple.__new__, CreateTxn)
 
-
-class RequestContext(NamedTuple):
+@compiled
+@final
+class RequestContext:
     """The client that sent a request, and the zxid and wall-clock time that its txn will have.
 
     A local session (`is_local`) cannot own ephemeral znodes.
     """
 
-    session_id: int
-    cxid: int
-    time_ms: int
-    zxid: int
-    identities: tuple[Identity, ...]
-    is_local: bool = False
+    __slots__ = ("cxid", "identities", "is_local", "session_id", "time_ms", "zxid")
+
+    @compiled
+    def __init__(
+        self,
+        session_id: int,
+        cxid: int,
+        time_ms: int,
+        zxid: i64,
+        identities: tuple[Identity, ...],
+        is_local: bool = False,
+    ) -> None:
+        self.session_id = session_id
+        self.cxid = cxid
+        self.time_ms = time_ms
+        self.zxid = zxid
+        self.identities = identities
+        self.is_local = is_local
 
 
 class MultiFailedError(Exception):
@@ -98,6 +110,8 @@ class MultiFailedError(Exception):
         self.cause = cause
 
 
+@compiled
+@final
 class TxnPreparer:
     """Builds txns from requests.
 
@@ -137,7 +151,7 @@ class TxnPreparer:
         may_overflow: Callable[[], bool] = lambda: True,
         frame_bytes_max: int = limits.FRAME_BYTES_MAX,
     ) -> None:
-        self._multi_acl_bytes_max = limits.MULTI_ACL_FRAMES_MAX * max(frame_bytes_max, limits.FRAME_BYTES_MAX)
+        self._multi_acl_bytes_max: i64 = limits.MULTI_ACL_FRAMES_MAX * max(frame_bytes_max, limits.FRAME_BYTES_MAX)
         self._tree = tree
         self._enforce_quota = enforce_quota
         self._guards_config = guards_config
@@ -150,7 +164,8 @@ class TxnPreparer:
 
     # --- operations on one znode ------------------------------------------------------------------
 
-    def create(self, context: RequestContext, opcode: int, request: CreateRequest | CreateTtlRequest) -> CreateTxn:
+    @compiled
+    def create(self, context: RequestContext, opcode: i64, request: CreateRequest | CreateTtlRequest) -> CreateTxn:
         """Prepare a create, create2, createContainer or createTTL. The txn's path includes any sequence number."""
         flags = request.flags
         if flags not in _MODES:
@@ -164,30 +179,26 @@ class TxnPreparer:
         parent = self._outstanding.get(parent_path)
         if parent is None:
             raise NoNodeError(requested)
-        if parent.acl is not OPEN_ACL:
-            self._check_acl(acls.CREATE, parent.acl, context, requested)
+        self._check_acl(acls.CREATE, parent.acl, context, requested)
         path = paths.sequential(requested, parent.created) if flags in _SEQUENTIAL else requested
         paths.check(path)
         if self._outstanding.get(path) is not None:
             raise NodeExistsError(path)
-        if parent.is_ephemeral:
+        if parent.is_ephemeral():
             raise NoChildrenForEphemeralsError(path)
         if self._enforce_quota:
             self._check_quota(path, 1, len(request.data or b""))
-        session_id, cxid, time_ms, zxid, _, _ = context
-        _, _, version, aversion, created, num_children, parent_owner, parent_acl = parent
-        kind, created = CREATE, created + 1
-        if not created & COUNTER_MAX:
-            kind, created = self._overflow_counter(created)
-        self._outstanding.put(
-            parent_path,
-            make_change_record((zxid, True, version, aversion, created, num_children + 1, parent_owner, parent_acl)),
-        )
-        self._outstanding.put(path, make_change_record((zxid, True, 0, 0, 0, 0, owner, acl)))
-        if owner == session_id:
+        kind: i64 = CREATE
+        self._outstanding.change(parent_path, parent, context.zxid)
+        parent.num_children += 1
+        parent.created += 1
+        if not parent.created & COUNTER_MAX:
+            kind, parent.created = self._overflow_counter(parent.created)
+        self._outstanding.change(path, ChangeRecord(owner, acl), context.zxid)
+        if owner == context.session_id:
             self._outstanding.add_ephemeral(owner, path)
         entries = None if acl is OPEN_ACL else acl
-        return _make_create((kind, session_id, cxid, time_ms, path, request.data, entries, owner))
+        return CreateTxn(kind, context.session_id, context.cxid, context.time_ms, path, request.data, entries, owner)
 
     def _overflow_counter(self, created: int) -> tuple[int, int]:
         """Return the txn kind and the next counter for a create that takes its parent's counter past 31 bits."""
@@ -195,10 +206,11 @@ class TxnPreparer:
             return CREATE, 0  # Wrap to 0 as release 0.1.0 does, because such servers may still have to read this.
         return CREATE_OVERFLOWING, -created
 
+    @compiled
     def delete(self, context: RequestContext, request: DeleteRequest) -> DeleteTxn:
         """Prepare a delete. The permission is checked on the parent, and the version on the znode itself."""
         path = _not_null(request.path)
-        if path in paths.PROTECTED:
+        if path in PROTECTED:
             raise BadArgumentsError(path)
         parent_path = paths.requested_parent(path)
         parent = self._outstanding.get(parent_path)
@@ -214,28 +226,25 @@ class TxnPreparer:
         self._record_deletion(context.zxid, path, znode, parent_path, parent)
         return DeleteTxn(DELETE, context.session_id, context.cxid, context.time_ms, path)
 
+    @compiled
     def set_data(self, context: RequestContext, request: SetDataRequest) -> SetDataTxn:
         """Prepare a setData."""
-        path = request.path or b""
+        path: bytes = request.path or b""
         znode = self._outstanding.get(path)
         if znode is None:
             paths.check(path)
             raise NoNodeError(path)
-        if znode.acl is not OPEN_ACL:
-            self._check_acl(acls.WRITE, znode.acl, context, path)
+        self._check_acl(acls.WRITE, znode.acl, context, path)
         if self._guards_config and path == CONFIG:
             raise NoAuthError(path)
         if self._enforce_quota:
             record = self._tree.records.get(path)
-            before = b"" if record is None else data_of(record)
-            self._check_quota(path, 0, len(request.data or b"") - len(before or b""))
-        if request.version != -1 and request.version != znode.version:
-            raise BadVersionError(path)
-        _, _, version, aversion, created, num_children, owner, acl = znode
-        version = next_version(version)
-        self._outstanding.put(
-            path, ChangeRecord(context.zxid, True, version, aversion, created, num_children, owner, acl)
-        )
+            before_bytes = 0 if record is None else image_end(record) - IMAGE_OVERHEAD
+            self._check_quota(path, 0, len(request.data or b"") - before_bytes)
+        _check_version(request.version, znode.version, path)
+        version = next_version(znode.version)
+        self._outstanding.change(path, znode, context.zxid)
+        znode.version = version
         return SetDataTxn(SET_DATA, context.session_id, context.cxid, context.time_ms, path, request.data, version)
 
     def set_acl(self, context: RequestContext, request: SetAclRequest) -> SetAclTxn:
@@ -247,9 +256,9 @@ class TxnPreparer:
             raise NoNodeError(path)
         self._check_acl(acls.ADMIN, znode.acl, context, path)
         _check_version(request.version, znode.aversion, path)
-        aversion = next_version(znode.aversion)
-        self._outstanding.put(path, znode._replace(zxid=context.zxid, aversion=aversion, acl=acl))
-        return SetAclTxn(SET_ACL, context.session_id, context.cxid, context.time_ms, path, acl, aversion)
+        self._outstanding.change(path, znode, context.zxid)
+        znode.aversion, znode.acl = next_version(znode.aversion), acl
+        return SetAclTxn(SET_ACL, context.session_id, context.cxid, context.time_ms, path, acl, znode.aversion)
 
     def check_reconfig_permission(self, context: RequestContext) -> ChangeRecord:
         """Return the change record of /zookeeper/config. Raise NoAuthError if the requester may not write it."""
@@ -261,9 +270,11 @@ class TxnPreparer:
     def reconfig(self, context: RequestContext, data: bytes) -> ReconfigTxn:
         """Prepare a reconfig. The caller has already checked everything except the permission."""
         znode = self.check_reconfig_permission(context)
-        self._outstanding.put(CONFIG, znode._replace(zxid=context.zxid, version=-1))
+        self._outstanding.change(CONFIG, znode, context.zxid)
+        znode.version = -1
         return ReconfigTxn(RECONFIG, context.session_id, context.cxid, context.time_ms, data)
 
+    @compiled
     def check(self, context: RequestContext, request: CheckVersionRequest) -> None:
         """Run a multi's check operation, which changes nothing."""
         path = _valid_path(request.path)
@@ -275,59 +286,59 @@ class TxnPreparer:
 
     # --- multi ------------------------------------------------------------------------------------
 
-    def multi(self, context: RequestContext, request: MultiRequest) -> MultiTxn:
+    @compiled
+    def multi(self, context: RequestContext, ops: list[Op]) -> MultiTxn:
         """Prepare a multi. Each operation sees the effects of the earlier ones.
 
         On failure, roll back and raise MultiFailedError, or MarshallingError if an operation is malformed.
         """
         changes: list[Change] = []
-        acl_bytes = 0
+        acl_bytes: i64 = 0
         self._outstanding.begin()
-        for index, (opcode, operation) in enumerate(request.ops):
+        for index, op in enumerate(ops):
+            request = op.request
             try:
-                acl_bytes += stored_acl_bytes(operation, context.identities)
+                acl_bytes += stored_acl_bytes(request, context.identities)
                 if acl_bytes > self._multi_acl_bytes_max:
-                    raise InvalidAclError(operation.path)
-                if isinstance(operation, CheckVersionRequest):
-                    self.check(context, operation)
+                    raise InvalidAclError(request.path)
+                if type(request) is CheckVersionRequest:
+                    self.check(context, request)
                 else:
-                    changes.append(self.change(context, opcode, operation))
+                    changes.append(self.change(context, op.opcode, request))
             except RequestError as cause:
-                self._outstanding.rollback()
-                for rolled_back in changes:
-                    if isinstance(rolled_back, CreateTxn) and rolled_back.owner == context.session_id:
-                        self._outstanding.retire_ephemeral(context.session_id, rolled_back.path)
+                self._roll_back(context.session_id, changes)
                 if isinstance(cause, MarshallingError):
                     raise  # A malformed request fails as a whole, without per-operation results.
                 raise MultiFailedError(index, cause) from cause
         self._outstanding.commit()
         return MultiTxn(MULTI, context.session_id, context.cxid, context.time_ms, tuple(changes))
 
-    def change(self, context: RequestContext, opcode: int, request: object) -> Change:
+    def _roll_back(self, session_id: int, changes: list[Change]) -> None:
+        self._outstanding.rollback()
+        for change in changes:
+            if type(change) is CreateTxn and change.owner == session_id:
+                self._outstanding.retire_ephemeral(session_id, change.path)
+
+    @compiled
+    def change(self, context: RequestContext, opcode: i64, request: object) -> Change:
         """Prepare any request that changes one znode."""
-        if isinstance(request, CreateRequest | CreateTtlRequest):
-            return self.create(context, opcode, request)
-        if isinstance(request, DeleteRequest):
-            return self.delete(context, request)
-        if isinstance(request, SetDataRequest):
+        if type(request) is SetDataRequest:
             return self.set_data(context, request)
-        assert isinstance(request, SetAclRequest), f"{request!r} changes no znode"
+        if type(request) is CreateRequest or type(request) is CreateTtlRequest:
+            return self.create(context, opcode, request)
+        if type(request) is DeleteRequest:
+            return self.delete(context, request)
+        assert type(request) is SetAclRequest, f"{request!r} changes no znode"
         return self.set_acl(context, request)
 
     # --- txns that the server initiates -----------------------------------------------------------
 
+    @compiled
     def close_session(self, context: RequestContext) -> CloseSessionTxn:
         """Prepare a closeSession, requested or by expiry. It lists the ephemeral znodes that the session will own."""
-        outstanding, zxid = self._outstanding, context.zxid
-        owned = outstanding.ephemerals(context.session_id)
-        gone = GONE._replace(zxid=zxid)
+        owned = self._outstanding.ephemerals(context.session_id)
         for path in owned:
-            outstanding.put(path, gone)
-        # Update each parent only once: a session can own tens of thousands of znodes, and this blocks all clients.
-        for parent_path, count in Counter(map(paths.parent_of, owned)).items():
-            parent = outstanding.get(parent_path)
-            assert parent is not None, f"{parent_path!r} has children, but does not exist"
-            outstanding.put(parent_path, parent._replace(zxid=zxid, num_children=parent.num_children - count))
+            self._record_deletion_of(context.zxid, path)
         return CloseSessionTxn(CLOSE_SESSION, context.session_id, context.cxid, context.time_ms, tuple(owned))
 
     def delete_ephemeral(self, context: RequestContext, path: bytes) -> DeleteTxn:
@@ -345,18 +356,23 @@ class TxnPreparer:
 
     # --- helpers ----------------------------------------------------------------------------------
 
-    def _record_deletion_of(self, zxid: int, path: bytes) -> None:
+    @compiled
+    def _record_deletion_of(self, zxid: i64, path: bytes) -> None:
         parent_path = paths.parent_of(path)
         znode, parent = self._outstanding.get(path), self._outstanding.get(parent_path)
         assert znode is not None and parent is not None, f"{path!r} cannot be deleted, because it does not exist"
         self._record_deletion(zxid, path, znode, parent_path, parent)
 
+    @compiled
     def _record_deletion(
-        self, zxid: int, path: bytes, znode: ChangeRecord, parent_path: bytes, parent: ChangeRecord
+        self, zxid: i64, path: bytes, znode: ChangeRecord, parent_path: bytes, parent: ChangeRecord
     ) -> None:
-        self._outstanding.put(path, znode._replace(zxid=zxid, exists=False))
-        self._outstanding.put(parent_path, parent._replace(zxid=zxid, num_children=parent.num_children - 1))
+        self._outstanding.change(path, znode, zxid)
+        znode.exists = False
+        self._outstanding.change(parent_path, parent, zxid)
+        parent.num_children -= 1
 
+    @compiled
     def _check_quota(self, path: bytes, count: int, difference_bytes: int) -> None:
         """Refuse a write that exceeds a hard limit of the nearest quota. As in ZooKeeper, committed usage counts."""
         if not self._tree.quotas:
@@ -372,27 +388,31 @@ class TxnPreparer:
         if difference_bytes and -1 < allowed.data_bytes_hard < used.data_bytes + difference_bytes:
             raise QuotaExceededError(path)
 
-    def _check_acl(self, permission: int, acl: tuple[Acl, ...], context: RequestContext, path: bytes) -> None:
-        if not (self._skip_acl or acls.allows(acl, permission, context.identities, self._any_sasl_user)):
+    @compiled
+    def _check_acl(self, permission: i64, acl: tuple[Acl, ...], context: RequestContext, path: bytes) -> None:
+        if not (
+            acl is OPEN_ACL or self._skip_acl or acls.allows(acl, permission, context.identities, self._any_sasl_user)
+        ):
             raise NoAuthError(path)
 
 
-def stored_acl_bytes(request: object, identities: tuple[Identity, ...]) -> int:
+@compiled
+def stored_acl_bytes(request: object, identities: tuple[Identity, ...]) -> i64:
     """Return the size of the ACL that an operation would store. The open ACL is not stored, so it gives 0."""
-    if isinstance(request, _WITH_ACL) and request.acl != OPEN_ACL:
-        return acls.expanded_bytes(request.acl or (), identities)
-    return 0
+    acl = cast("SetAclRequest", request).acl if type(request) in _WITH_ACL else OPEN_ACL
+    return 0 if acl is OPEN_ACL or acl == OPEN_ACL else acls.expanded_bytes(acl or (), identities)
 
 
-def _stored_owner(context: RequestContext, opcode: int, request: CreateRequest | CreateTtlRequest) -> int:
+@compiled
+def _stored_owner(context: RequestContext, opcode: i64, request: CreateRequest | CreateTtlRequest) -> int:
     """Return the owner to store, which encodes the kind of znode. The opcode decides for containers and TTLs."""
-    if isinstance(request, CreateTtlRequest):
+    if type(request) is CreateTtlRequest:
         if request.flags not in _TTL or not 1 <= request.ttl_ms <= TTL_MS_MAX:
             raise BadArgumentsError(request.path)
         return ttl_owner(request.ttl_ms)
     if request.flags in _TTL:
         raise BadArgumentsError(request.path)
-    if opcode == Opcode.CREATE_CONTAINER:
+    if opcode == _CREATE_CONTAINER:
         return CONTAINER_OWNER
     if request.flags not in EPHEMERAL_MODES:
         return 0
@@ -401,11 +421,13 @@ def _stored_owner(context: RequestContext, opcode: int, request: CreateRequest |
     return context.session_id
 
 
-def _check_version(expected: int, actual: int, path: bytes) -> None:
+@compiled
+def _check_version(expected: i64, actual: i64, path: bytes) -> None:
     if expected not in (-1, actual):
         raise BadVersionError(path)
 
 
+@compiled
 def _valid_path(path: bytes | None) -> bytes:
     if path is None:
         raise BadArgumentsError(path)
@@ -413,7 +435,11 @@ def _valid_path(path: bytes | None) -> bytes:
     return path
 
 
+@compiled
 def _not_null(path: bytes | None) -> bytes:
     if path is None:
         raise MarshallingError
     return path
+
+
+use_compiled(__name__)

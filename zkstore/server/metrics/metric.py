@@ -63,7 +63,7 @@ class Scrape:
     @cached_property
     def operation_counts(self) -> Mapping[int, int]:
         """The number of requests by opcode."""
-        return self.requests.operation_counts()
+        return dict(self.requests.operations)
 
     @cached_property
     def crash_dumps(self) -> list[str]:

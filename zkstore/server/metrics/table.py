@@ -152,7 +152,7 @@ _OWN: Final = (
            lambda server: server.member.members.ensemble_version),
     Metric("zkstore_can_go_back", GAUGE, "1 if the ensemble can still be downgraded", _can_go_back),
     Metric("zkstore_extension", GAUGE, f"1 for the state of the C extension: {', '.join(native.ExtensionState)}",
-           lambda server: {native.state(is_wanted=server.config.compiled).value: 1}, label="state"),
+           lambda server: {native.load().state.value: 1}, label="state"),
 )
 
 _CONNECTIONS: Final = (

@@ -22,13 +22,12 @@ from zkstore import limits
 from zkstore.apache.conversion import password_of, quota_usage
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError, StorageError
-from zkstore.model import paths
+from zkstore.model import paths, quotas
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
-from zkstore.model.apply import is_stored_only
 from zkstore.model.escaping import quoted, shorten
 from zkstore.model.integers import INT32_MAX, INT32_MIN, hex_text, pack_int32, parse_int, parse_long
-from zkstore.model.quotas import Quota
+from zkstore.model.record import is_stored_only
 from zkstore.model.stat import Stat, children_created, wrap32
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
 from zkstore.storage.backup import compressed_files
@@ -210,7 +209,7 @@ class _LineParser:
         for path, text in quota_usage(self._records).items():
             record = self._records[path]
             stat, rest = records_.stat_of(record), record[records_.image_end(record) :]
-            if Quota.parse(records_.data_of(record))[:2] != Quota.parse(text)[:2]:
+            if quotas.parse(records_.data_of(record))[:2] != quotas.parse(text)[:2]:
                 stat = stat._replace(data_length=len(text))
                 self._records[path] = records_.make(text, stat, owner=stat.ephemeral_owner) + rest
 

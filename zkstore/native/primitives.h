@@ -1,0 +1,230 @@
+/* The C bodies of primitives.py, which documents them. Each checks its bounds, and accepts None for any bytes. */
+#include <endian.h>
+#include <errno.h>
+#include <stdint.h>
+#include <string.h>
+#include <sys/socket.h>
+
+typedef long i64;
+_Static_assert(sizeof(i64) == 8, "the extension needs a 64-bit platform");
+
+enum { STAT_BYTES = 68, COUNTS_BYTES = 32, SOCKETS_AT_ONCE = 32 };
+
+#define AT PyBytes_AS_STRING
+#define NEW(size) PyBytes_FromStringAndSize(NULL, size)
+#define SHARED static __attribute__((unused))
+#define REQUIRE(condition, failure) if (__builtin_expect(!(condition), 0)) return refuse(#condition), failure
+
+SHARED __attribute__((cold)) void refuse(const char *condition) {
+    PyObject *module = PyImport_ImportModule("struct"), *error = module ? PyObject_GetAttrString(module, "error") : NULL;
+    if (error) PyErr_Format(error, "a field does not fit (%s)", condition);
+    Py_XDECREF(error);
+    Py_XDECREF(module);
+}
+
+static inline i64 size_of(PyObject *data) { return data == Py_None ? 0 : PyBytes_GET_SIZE(data); }
+static inline int fits_int32(i64 value) { return value == (int32_t)value; }
+static inline int has_field(PyObject *data, i64 at, i64 size) { return at >= 0 && at <= size_of(data) - size; }
+
+static inline int32_t get32(const char *at) { uint32_t big; memcpy(&big, at, 4); return (int32_t)be32toh(big); }
+static inline char *put(char *at, const void *from, i64 size) { return (char *)memcpy(at, from, size) + size; }
+static inline char *put32(char *at, i64 value) { uint32_t big = htobe32((uint32_t)value); return put(at, &big, 4); }
+static inline char *put64(char *at, i64 value) { uint64_t big = htobe64((uint64_t)value); return put(at, &big, 8); }
+static inline char *put_data(char *at, PyObject *data) {
+    return data == Py_None ? put32(at, -1) : put(put32(at, size_of(data)), AT(data), size_of(data));
+}
+
+static inline i64 int32_at(PyObject *data, i64 at) {
+    if (at < 0) at += size_of(data);
+    REQUIRE(has_field(data, at, 4), -1);
+    return get32(AT(data) + at);
+}
+
+static inline i64 int64_at(PyObject *data, i64 at) {
+    uint64_t big;
+    if (at < 0) at += size_of(data);
+    REQUIRE(has_field(data, at, 8), -1);
+    memcpy(&big, AT(data) + at, 8);
+    return (i64)be64toh(big);
+}
+
+SHARED PyObject *cut(PyObject *data, i64 start, i64 stop) {
+    REQUIRE(data != Py_None, NULL);
+    i64 size = 0 <= start && start <= stop && stop <= size_of(data)
+        ? stop - start
+        : PySlice_AdjustIndices(size_of(data), &start, &stop, 1);
+    return size == size_of(data) ? Py_NewRef(data) : PyBytes_FromStringAndSize(AT(data) + start, size);
+}
+
+static inline i64 last_slash(PyObject *path) {
+    const char *slash = size_of(path) ? memrchr(AT(path), '/', size_of(path)) : NULL;
+    return slash ? slash - AT(path) : -1;
+}
+
+SHARED int contains(PyObject *data, PyObject *part) {
+    REQUIRE(data != Py_None && part != Py_None, -1);
+    return memmem(AT(data), size_of(data), AT(part), size_of(part)) != NULL;
+}
+
+SHARED int is_printable(PyObject *data) {
+    for (i64 at = 0, size = size_of(data); at < size; at++)
+        if ((unsigned char)(AT(data)[at] - 0x20) > 0x5e) return 0;
+    return 1;
+}
+
+SHARED PyObject *numbered(PyObject *path, i64 counter) {
+    REQUIRE(path != Py_None, NULL);
+    char text[24], *end = text + sizeof text, *at = end;
+    uint64_t left = counter < 0 ? -(uint64_t)counter : (uint64_t)counter;
+    for (; left || end - at < 10 - (counter < 0); left /= 10) *--at = (char)('0' + left % 10);
+    if (counter < 0) *--at = '-';
+    PyObject *made = NEW(size_of(path) + (end - at));
+    if (made) put(put(AT(made), AT(path), size_of(path)), at, end - at);
+    return made;
+}
+
+SHARED PyObject *sized(PyObject *data) {
+    REQUIRE(fits_int32(size_of(data)), NULL);
+    PyObject *made = NEW(4 + size_of(data));
+    if (made) put_data(AT(made), data);
+    return made;
+}
+
+SHARED PyObject *reply_frame(i64 xid, i64 zxid, i64 code, PyObject *body) {
+    i64 size = size_of(body);
+    REQUIRE(body != Py_None && fits_int32(16 + size) && fits_int32(xid) && fits_int32(code), NULL);
+    PyObject *made = NEW(20 + size);
+    if (made) put(put32(put64(put32(put32(AT(made), 16 + size), xid), zxid), code), AT(body), size);
+    return made;
+}
+
+SHARED i64 names_bytes(PyObject *paths, i64 name_at) {
+    PyObject *path;
+    i64 size = 4;
+    REQUIRE(paths != Py_None && fits_int32(name_at), -1);
+    for (Py_ssize_t position = 0; PyDict_Next(paths, &position, &path, NULL); size += 4 + size_of(path) - name_at)
+        REQUIRE(PyBytes_Check(path), -1);
+    return size;
+}
+
+SHARED PyObject *names(PyObject *paths, i64 name_at, i64 size) {
+    REQUIRE(paths != Py_None && size >= 4 && fits_int32(size), NULL);
+    PyObject *path, *made = NEW(size);
+    if (!made) return NULL;
+    char *at = put32(AT(made), PyDict_GET_SIZE(paths)), *end = AT(made) + size;
+    for (Py_ssize_t position = 0; PyDict_Next(paths, &position, &path, NULL);) {
+        REQUIRE(PyBytes_Check(path) && has_field(path, name_at, 0), (Py_DECREF(made), NULL));
+        i64 length = size_of(path) - name_at;
+        REQUIRE(4 + length <= end - at, (Py_DECREF(made), NULL));
+        at = put(put32(at, length), AT(path) + name_at, length);
+    }
+    memset(at, 0, end - at);
+    return made;
+}
+
+SHARED PyObject *new_image(PyObject *data, i64 zxid, i64 time_ms, i64 owner) {
+    REQUIRE(fits_int32(size_of(data)), NULL);
+    PyObject *made = NEW(4 + size_of(data) + STAT_BYTES);
+    if (!made) return NULL;
+    char *stat = memset(put_data(AT(made), data), 0, STAT_BYTES);
+    put64(put64(put64(put64(stat, zxid), zxid), time_ms), time_ms);
+    put32(put64(stat + 44, owner), size_of(data));
+    put64(stat + 60, zxid);
+    return made;
+}
+
+SHARED PyObject *with_data(PyObject *record, i64 end, PyObject *data, i64 zxid, i64 time_ms, i64 version) {
+    REQUIRE(STAT_BYTES <= end && end <= size_of(record) && fits_int32(size_of(data)) && fits_int32(version), NULL);
+    i64 kept = size_of(record) - end + STAT_BYTES;
+    PyObject *made = NEW(4 + size_of(data) + kept);
+    if (!made) return NULL;
+    char *stat = memcpy(put_data(AT(made), data), AT(record) + end - STAT_BYTES, kept);
+    put64(stat + 8, zxid);
+    put32(put64(stat + 24, time_ms), version);
+    put32(stat + 52, size_of(data));
+    return made;
+}
+
+SHARED PyObject *with_children(PyObject *record, i64 end, i64 changes, i64 difference, i64 zxid) {
+    REQUIRE(COUNTS_BYTES <= end && end <= size_of(record), NULL);
+    i64 at = end - COUNTS_BYTES, num_children = get32(AT(record) + at + 20) + difference;
+    REQUIRE(fits_int32(num_children), NULL);
+    PyObject *made = NEW(size_of(record));
+    if (!made) return NULL;
+    char *counts = (char *)memcpy(AT(made), AT(record), size_of(record)) + at;
+    put32(counts, get32(counts) + changes);
+    put64(put32(counts + 20, num_children), zxid);
+    return made;
+}
+
+/* Look up the descriptors of `count` sockets. Return 0 on an error. */
+SHARED int descriptors_of(PyObject *sockets, i64 first, i64 count, int *descriptors) {
+    for (i64 at = 0; at < count; at++)
+        if ((descriptors[at] = PyObject_AsFileDescriptor(PyTuple_GET_ITEM(sockets, first + at))) < 0) return 0;
+    return 1;
+}
+
+SHARED PyObject *receive_each(PyObject *given, i64 size) {
+    REQUIRE(size > 0 && fits_int32(size), NULL);
+    PyObject *sockets = PySequence_Tuple(given), *received = sockets ? PyList_New(PyTuple_GET_SIZE(sockets)) : NULL;
+    char *buffer = PyMem_RawMalloc(2 * size); /* Memory pages that receive no bytes are never touched. */
+    if (!buffer) PyErr_NoMemory();
+    for (i64 first = 0, done = 0; !PyErr_Occurred() && first < PyList_GET_SIZE(received); first += done) {
+        i64 count = Py_MIN(SOCKETS_AT_ONCE, PyList_GET_SIZE(received) - first), results[SOCKETS_AT_ONCE], used = 0;
+        int descriptors[SOCKETS_AT_ONCE];
+        if (!descriptors_of(sockets, first, count, descriptors)) break;
+        Py_BEGIN_ALLOW_THREADS
+        for (done = 0; done < count && used <= size; done++) {
+            i64 result = recv(descriptors[done], buffer + used, size, MSG_DONTWAIT);
+            results[done] = result < 0 ? -errno : result;
+            used += Py_MAX(result, 0);
+        }
+        Py_END_ALLOW_THREADS
+        for (i64 at = used = 0; at < done; at++) {
+            i64 result = results[at];
+            PyObject *item = result < 0 ? PyLong_FromLong(-result) : PyBytes_FromStringAndSize(buffer + used, result);
+            PyList_SET_ITEM(received, first + at, item);
+            used += Py_MAX(result, 0);
+        }
+    }
+    PyMem_RawFree(buffer);
+    Py_XDECREF(sockets);
+    if (PyErr_Occurred()) Py_CLEAR(received);
+    return received;
+}
+
+SHARED PyObject *send_each(PyObject *given_sockets, PyObject *given_outputs) {
+    /* The tuples keep every output alive while other threads run. */
+    PyObject *sockets = PySequence_Tuple(given_sockets), *outputs = sockets ? PySequence_Tuple(given_outputs) : NULL;
+    PyObject *counts = outputs ? PyList_New(PyTuple_GET_SIZE(outputs)) : NULL;
+    i64 total = counts ? PyList_GET_SIZE(counts) : 0;
+    if (counts && PyTuple_GET_SIZE(sockets) != total) PyErr_SetString(PyExc_ValueError, "one output for each socket");
+    for (i64 at = 0; at < total; at++)
+        if (!PyBytes_Check(PyTuple_GET_ITEM(outputs, at))) PyErr_BadArgument();
+    for (i64 first = 0; !PyErr_Occurred() && first < total; first += SOCKETS_AT_ONCE) {
+        i64 count = Py_MIN(SOCKETS_AT_ONCE, total - first), results[SOCKETS_AT_ONCE];
+        int descriptors[SOCKETS_AT_ONCE];
+        if (!descriptors_of(sockets, first, count, descriptors)) break;
+        Py_BEGIN_ALLOW_THREADS
+        for (i64 at = 0; at < count; at++) {
+            PyObject *output = PyTuple_GET_ITEM(outputs, first + at);
+            i64 result = send(descriptors[at], AT(output), size_of(output), MSG_DONTWAIT | MSG_NOSIGNAL);
+            results[at] = result < 0 ? -errno : result;
+        }
+        Py_END_ALLOW_THREADS
+        for (i64 at = 0; at < count; at++) PyList_SET_ITEM(counts, first + at, PyLong_FromLong(results[at]));
+    }
+    Py_XDECREF(sockets);
+    Py_XDECREF(outputs);
+    if (PyErr_Occurred()) Py_CLEAR(counts);
+    return counts;
+}
+
+SHARED PyObject *new_tuple(PyObject *kind, PyObject *fields) {
+    if (fields == Py_None || !PyType_Check(kind) || !PyType_FastSubclass((PyTypeObject *)kind, Py_TPFLAGS_TUPLE_SUBCLASS))
+        return PyErr_BadArgument(), NULL;
+    PyObject *made = ((PyTypeObject *)kind)->tp_alloc((PyTypeObject *)kind, PyTuple_GET_SIZE(fields));
+    for (i64 at = 0; made && at < PyTuple_GET_SIZE(fields); at++)
+        PyTuple_SET_ITEM(made, at, Py_NewRef(PyTuple_GET_ITEM(fields, at)));
+    return made;
+}

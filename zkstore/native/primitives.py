@@ -1,0 +1,142 @@
+"""The routines on bytes and sockets that compiled code calls in C. They decide nothing.
+
+Each has a second body in `primitives.h`, and `tests/native/test_primitives.py` compares the two. Both raise
+`struct.error` for a field outside of its bytes, and for a number that does not fit its field.
+"""
+
+from __future__ import annotations
+
+import io
+from struct import Struct
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from zkstore.native import i64
+
+if TYPE_CHECKING:
+    from socket import socket
+
+_Tuple = TypeVar("_Tuple", bound=tuple[object, ...])
+
+_pack_int32: Final = Struct(">i").pack
+_unpack_int32: Final = Struct(">i").unpack_from
+_unpack_int64: Final = Struct(">q").unpack_from
+_pack_reply: Final = Struct(">iiqi").pack
+_pack_new_stat: Final = Struct(">qqqq12xqi4xq").pack
+# A setData changes mzxid, mtime, version and data length. The other fields of the Stat are copied as bytes.
+_unpack_kept: Final = Struct(">8s8x8s8x4x16s4x12s").unpack_from
+_pack_set_stat: Final = Struct(">8sq8sqi16si12s").pack
+# The end of a Stat, with the fields that a child changes: cversion, numChildren and pzxid.
+_COUNTS: Final = Struct(">I16siq")
+_STAT_BYTES: Final = 68
+_NULL: Final = _pack_int32(-1)
+_PRINTABLE: Final = bytes(range(0x20, 0x7F))
+
+
+def int32_at(data: bytes, at: i64) -> i64:
+    """Return the signed big-endian 32-bit integer at an offset."""
+    value: int = _unpack_int32(data, at)[0]
+    return value
+
+
+def int64_at(data: bytes, at: i64) -> i64:
+    """Return the signed big-endian 64-bit integer at an offset."""
+    value: int = _unpack_int64(data, at)[0]
+    return value
+
+
+def cut(data: bytes, start: i64, stop: i64) -> bytes:
+    """Return `data[start:stop]`. In C this needs no slice object."""
+    return data[start:stop]
+
+
+def last_slash(path: bytes) -> i64:
+    """Return the offset of the last slash, or -1."""
+    return path.rfind(b"/")
+
+
+def contains(data: bytes, part: bytes) -> bool:
+    """Return whether `part` occurs in `data`."""
+    return data.find(part) >= 0
+
+
+def is_printable(data: bytes) -> bool:
+    """Return whether all bytes are ASCII, and none is a control character."""
+    return not data.translate(None, _PRINTABLE)
+
+
+def numbered(path: bytes, counter: i64) -> bytes:
+    """Append a number of at least ten characters: 0000000007, -000000007 or -2147483648."""
+    return b"%b%010d" % (path, counter)
+
+
+def sized(data: bytes) -> bytes:
+    """Prefix bytes with their length."""
+    return _pack_int32(len(data)) + data
+
+
+def reply_frame(xid: i64, zxid: i64, code: i64, body: bytes) -> bytes:
+    """Return a complete frame: its length, a ReplyHeader and the body."""
+    return _pack_reply(16 + len(body), xid, zxid, code) + body
+
+
+def names_bytes(paths: dict[bytes, None], name_at: i64) -> i64:
+    """Return the size of what `names` returns for these paths."""
+    return 4 + sum(map(len, paths)) + (4 - name_at) * len(paths)
+
+
+def names(paths: dict[bytes, None], name_at: i64, size: i64) -> bytes:
+    """Encode paths as a vector, each without its first `name_at` bytes. `size` is the result of `names_bytes`."""
+    vector = io.BytesIO(bytes(size))  # Joining a list of parts would take many times the memory.
+    write = vector.write
+    write(_pack_int32(len(paths)))
+    for path in paths:
+        write(_pack_int32(len(path) - name_at) + path[name_at:])
+    return vector.getvalue()
+
+
+def new_image(data: bytes | None, zxid: i64, time_ms: i64, owner: i64) -> bytes:
+    """Return the data and the Stat of a new znode, as `model.record` lays them out."""
+    stat = _pack_new_stat(zxid, zxid, time_ms, time_ms, owner, len(data) if data else 0, zxid)
+    return _NULL + stat if data is None else b"".join((_pack_int32(len(data)), data, stat))
+
+
+def with_data(record: bytes, end: i64, data: bytes | None, zxid: i64, time_ms: i64, version: i64) -> bytes:
+    """Return a record, whose Stat ends at `end`, with other data, mzxid, mtime and version."""
+    czxid, ctime, counts, last = _unpack_kept(record, end - _STAT_BYTES)
+    stat = _pack_set_stat(czxid, zxid, ctime, time_ms, version, counts, len(data) if data else 0, last)
+    return b"".join((_NULL if data is None else _pack_int32(len(data)), data or b"", stat, record[end:]))
+
+
+def with_children(record: bytes, end: i64, changes: i64, difference: i64, zxid: i64) -> bytes:
+    """Return a record, whose Stat ends at `end`, with cversion and numChildren increased, and another pzxid."""
+    at = end - _COUNTS.size
+    cversion, kept, num_children, _ = _COUNTS.unpack_from(record, at)
+    counts = _COUNTS.pack(cversion + changes & 0xFFFFFFFF, kept, num_children + difference, zxid)
+    return b"".join((record[:at], counts, record[end:]))
+
+
+def new_tuple(kind: type[_Tuple], fields: tuple[object, ...]) -> _Tuple:
+    """Return a NamedTuple with these fields, which must be complete. This skips its Python constructor."""
+    return tuple.__new__(kind, fields)
+
+
+def receive_each(sockets: list[socket], size: i64) -> list[bytes | int]:
+    """Receive up to `size` bytes from each non-blocking socket. An int is an errno. C releases the GIL only once."""
+    received: list[bytes | int] = []
+    for each in sockets:
+        try:
+            received.append(each.recv(size))
+        except OSError as error:
+            received.append(error.errno or 0)
+    return received
+
+
+def send_each(sockets: list[socket], outputs: list[bytes]) -> list[int]:
+    """Send each output to its non-blocking socket. Return the bytes sent, or minus the errno."""
+    counts = []
+    for each, output in zip(sockets, outputs, strict=True):
+        try:
+            counts.append(each.send(output))
+        except OSError as error:
+            counts.append(-(error.errno or 0))
+    return counts

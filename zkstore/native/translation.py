@@ -1,0 +1,316 @@
+"""Turns the `@compiled` parts of a module into Cython's input: a source with the same line numbers, and declarations.
+
+The declarations come from the ordinary annotations, and these rules follow from them:
+
+- `i64` and `bool` are machine words. `int` stays Python's, without a limit.
+- `bytes`, `dict`, `list`, `set`, `frozenset` and `tuple` mean exactly that class, or None. A subclass is a TypeError.
+- A marked class is a C struct. Its slots get their types from their first assignment. Its unmarked methods stay Python.
+- A call of a marked function, or of a marked method on a variable of a marked class, is a C call. Annotate a loop
+  variable, or an item taken from a container, to give it such a type.
+- Marked code has no closures, lambdas or generators.
+- Marked code reads the module's globals once, at `use_compiled`. So a test cannot patch them, and runs in Python alone
+  if it has to. An attribute of an imported module, such as `limits.X`, is read each time.
+- A table that is built before `use_compiled` holds the module's Python functions, so build it afterwards.
+"""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Iterator
+from functools import cache
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from zkstore.native import compiled_name
+
+ROOT: Final = Path(__file__).parents[2]
+PRIMITIVES: Final = "zkstore.native.primitives"
+
+_WORDS: Final = {"i64": "i64", "bool": "bint"}
+_CONTAINERS: Final = ("bytes", "dict", "list", "set", "frozenset", "tuple")
+_ARITHMETIC: Final = (ast.Constant, ast.BinOp, ast.UnaryOp, ast.operator, ast.unaryop)
+_C_INIT: Final = "_init"  # `__init__` cannot be a C method, so compiled callers use a copy under this name.
+
+
+class Source:
+    """A parsed module of the package, and the names at its top level."""
+
+    def __init__(self, name: str, path: Path) -> None:
+        self.name, self.path = name, path
+        self.text = path.read_text("utf-8")
+        self.body = ast.parse(self.text).body
+        self.definitions: dict[str, ast.stmt] = {}
+        self.imports: dict[str, tuple[str, str]] = {}
+        for node in self.body:
+            if isinstance(node, ast.FunctionDef | ast.ClassDef):
+                self.definitions[node.name] = node
+            elif isinstance(node, ast.AnnAssign):
+                self.definitions[ast.unparse(node.target)] = node
+            elif isinstance(node, ast.Assign):
+                self.definitions[ast.unparse(node.targets[0])] = node
+            elif isinstance(node, ast.Import | ast.ImportFrom):
+                module = getattr(node, "module", "")
+                self.imports |= {alias.asname or alias.name: (module, alias.name) for alias in node.names}
+
+
+class Definition(NamedTuple):
+    """The statement that defines a name, and the module that has it."""
+
+    source: Source
+    name: str
+    node: ast.stmt
+
+
+class Translated(NamedTuple):
+    """Cython's input for one module, and the files that it was derived from."""
+
+    code: str
+    declarations: str
+    paths: set[Path]
+
+
+@cache
+def _source(module: str) -> Source | None:
+    path = ROOT / f"{module.replace('.', '/')}.py"
+    return Source(module, path) if module.startswith("zkstore.") and path.exists() else None
+
+
+def compiled_modules() -> list[str]:
+    """Return the modules that call `use_compiled`."""
+    paths = (path for path in ROOT.glob("zkstore/**/[!.]*.py") if b"\nuse_compiled(__name__)" in path.read_bytes())
+    return sorted(".".join(path.relative_to(ROOT).with_suffix("").parts) for path in paths)
+
+
+def translate(module: str) -> Translated:
+    """Translate a module that calls `use_compiled`."""
+    source = _source(module)
+    assert source is not None, f"{module} is not a module of this package"
+    return _Translator(source).run()
+
+
+def translate_primitives() -> Translated:
+    """Return the declarations of the primitives, and a module that lets tests call their C bodies."""
+    source = _source(PRIMITIVES)
+    assert source is not None
+    translator = _Translator(source)
+    declarations = ['cdef extern from "primitives.h":', "    ctypedef long i64"]
+    code = [f"cimport {PRIMITIVES} as c", f"from {PRIMITIVES} cimport i64"]
+    for node in source.body:
+        if isinstance(node, ast.FunctionDef):
+            declarations.append(f"    {translator.signature(node)}")
+            arguments = ", ".join(each.arg for each in node.args.args)
+            code.append(f"def {node.name}({translator.parameters(node)}): return c.{node.name}({arguments})")
+    return Translated(_text(code), _text(declarations), {source.path, source.path.with_suffix(".h"), Path(__file__)})
+
+
+def _text(lines: list[str]) -> str:
+    return "\n".join(lines) + "\n"
+
+
+def _has_decorator(node: ast.stmt, name: str) -> bool:
+    return any(ast.unparse(each) == name for each in getattr(node, "decorator_list", ()))
+
+
+def _is_marked(node: ast.stmt) -> bool:
+    return _has_decorator(node, "compiled")
+
+
+def _arguments(node: ast.FunctionDef) -> list[tuple[ast.arg, ast.expr | None]]:
+    """Return each parameter with its default. C has no keyword-only parameters, so these count as ordinary ones."""
+    given = node.args
+    defaults = [*[None] * (len(given.args) - len(given.defaults)), *given.defaults, *given.kw_defaults]
+    return list(zip(given.args + given.kwonlyargs, defaults, strict=True))
+
+
+def _tuple_fields(node: ast.stmt) -> int:
+    """Return the number of fields if this defines a NamedTuple, or else 0."""
+    if isinstance(node, ast.ClassDef) and "NamedTuple" in map(ast.unparse, node.bases):
+        return sum(isinstance(each, ast.AnnAssign) for each in node.body)
+    return 0
+
+
+class _Translator:
+    """Translates one module. The code starts as blank lines, and marked definitions are copied to their places."""
+
+    def __init__(self, source: Source) -> None:
+        self._source = source
+        self._original = source.text.splitlines()
+        self._lines = [""] * (len(self._original) + 1)
+        self._paths = {source.path}
+        self._cimports = {"cimport cython", f"from {PRIMITIVES} cimport i64, new_tuple"}
+        self._globals: dict[str, str] = {}
+
+    def run(self) -> Translated:
+        marked = [node for node in self._source.body if isinstance(node, ast.FunctionDef | ast.ClassDef)]
+        marked = [node for node in marked if _is_marked(node)]
+        declarations = [f"cdef class {node.name}" for node in marked if isinstance(node, ast.ClassDef)]
+        for node in marked:
+            declarations += self._class(node) if isinstance(node, ast.ClassDef) else self._function(node, "")
+        replaced = [node.name for node in marked if isinstance(node, ast.ClassDef) or not node.name.startswith("_")]
+        self._lines[0] = "; ".join(
+            [
+                f"import cython, sys; _module = sys.modules[{self._source.name!r}]; REPLACES = {replaced}",
+                *(f"{name} = cython.declare({kind}, _module.{name})" for name, kind in self._globals.items()),
+            ]
+        )
+        return Translated(_text(self._lines), _text([*sorted(self._cimports), *declarations]), self._paths)
+
+    # --- names and types --------------------------------------------------------------------------
+
+    def _resolve(self, node: ast.expr, source: Source | None = None) -> Definition | None:
+        """Find the definition in this package that `name` or `module.name` refers to."""
+        source = source or self._source
+        if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node.value.id in source.imports:
+            module = _source(".".join(source.imports[node.value.id]))
+            return None if module is None else self._resolve(ast.Name(node.attr), module)
+        if not isinstance(node, ast.Name):
+            return None
+        if node.id in source.definitions:
+            return Definition(source, node.id, source.definitions[node.id])
+        origin, name = source.imports.get(node.id, ("", ""))
+        module = _source(origin)
+        return None if module is None else self._resolve(ast.Name(name), module)
+
+    def _c_name(self, found: Definition | None) -> str | None:
+        """Return the name under which C code reaches a marked definition or a primitive, or None for any other."""
+        if found is None or not (_is_marked(found.node) or found.source.name == PRIMITIVES):
+            return None
+        if found.source is self._source:
+            return found.name
+        module = PRIMITIVES if found.source.name == PRIMITIVES else compiled_name(found.source.name)
+        name = f"{module.rpartition('.')[2]}_{found.name}"
+        self._cimports.add(f"from {module} cimport {found.name} as {name}")
+        return name
+
+    def _type(self, annotation: ast.expr | None, source: Source | None = None) -> str:
+        if isinstance(annotation, ast.BinOp) and ast.unparse(annotation.right) == "None":
+            kind = self._type(annotation.left, source)
+            return "object" if kind in _WORDS.values() else kind
+        name = annotation.value if isinstance(annotation, ast.Subscript) else annotation
+        if not isinstance(name, ast.Name):
+            return "object"
+        if name.id in _CONTAINERS or name.id in _WORDS:
+            return _WORDS.get(name.id, name.id)
+        found = self._resolve(name, source)
+        return (found and isinstance(found.node, ast.ClassDef) and self._c_name(found)) or "object"
+
+    def _global_type(self, found: Definition | None) -> str:
+        """Return a constant's type: the one in `Final[...]`, or the evident one of a number, bytes or `int(...)`."""
+        if found is None or not isinstance(found.node, ast.AnnAssign) or found.node.value is None:
+            return "object"
+        annotation, value = found.node.annotation, found.node.value
+        if isinstance(annotation, ast.Subscript):
+            return self._type(annotation.slice, found.source)
+        if isinstance(value, ast.Call):
+            return {"int": "i64", "frozenset": "frozenset"}.get(ast.unparse(value.func), "object")
+        if all(isinstance(each, _ARITHMETIC) for each in ast.walk(value)):
+            constant = eval(ast.unparse(value))
+            is_word = type(constant) is int and abs(constant) < 1 << 62
+            return "i64" if is_word else "bytes" if type(constant) is bytes else "object"
+        return "object"
+
+    # --- declarations -----------------------------------------------------------------------------
+
+    def parameters(self, node: ast.FunctionDef) -> str:
+        return ", ".join(
+            "self" if each.arg == "self" else f"{self._type(each.annotation)} {each.arg}{'=*' if default else ''}"
+            for each, default in _arguments(node)
+        )
+
+    def signature(self, node: ast.FunctionDef, owner: str = "") -> str:
+        name, result = (_C_INIT, owner) if node.name == "__init__" else (node.name, self._type(node.returns))
+        return f"{result} {name}({self.parameters(node)}){' except? -1' if result in _WORDS.values() else ''}"
+
+    def _class(self, node: ast.ClassDef) -> Iterator[str]:
+        self._lines[node.lineno - 1] = f"class {node.name}:"
+        self._lines[node.lineno] = "    pass"
+        if _has_decorator(node, "final"):
+            yield "@cython.final"
+        yield f"cdef class {node.name}:"
+        yield from (f"    cdef public {kind} {slot}" for slot, kind in self._slots(node).items())
+        for method in node.body:
+            if isinstance(method, ast.FunctionDef) and _is_marked(method):
+                yield from (f"    {line}" for line in self._function(method, node.name))
+
+    def _slots(self, node: ast.ClassDef) -> dict[str, str]:
+        """Return the type of each of the `__slots__`, or of each field of a dataclass."""
+        assignments = {ast.unparse(each.targets[0]): each.value for each in node.body if isinstance(each, ast.Assign)}
+        if "__slots__" not in assignments:
+            fields = [each for each in node.body if isinstance(each, ast.AnnAssign)]
+            return {ast.unparse(each.target): self._type(each.annotation) for each in fields}
+        kinds: dict[str, ast.expr | None] = {}
+        for method in node.body:
+            if isinstance(method, ast.FunctionDef):
+                parameters = {each.arg: each.annotation for each, _ in _arguments(method)}
+                for each in ast.walk(method):
+                    if isinstance(each, ast.AnnAssign):
+                        kinds.setdefault(ast.unparse(each.target), each.annotation)
+                    elif isinstance(each, ast.Assign):
+                        kind = parameters.get(ast.unparse(each.value), getattr(each.value, "func", None))
+                        kinds.setdefault(ast.unparse(each.targets[0]), kind)
+        return {slot: self._type(kinds.get(f"self.{slot}")) for slot in ast.literal_eval(assignments["__slots__"])}
+
+    def _function(self, node: ast.FunctionDef, owner: str) -> Iterator[str]:
+        self._copy(node)
+        if _has_decorator(node, "property"):
+            self._lines[node.lineno - 2] = "    @property"
+            return
+        annotated = (each for each in ast.walk(node) if isinstance(each, ast.AnnAssign))
+        kinds = {each.target.id: self._type(each.annotation) for each in annotated if isinstance(each.target, ast.Name)}
+        if typed := ", ".join(f"{name}={kind}" for name, kind in kinds.items() if kind != "object"):
+            yield f"@cython.locals({typed})"
+        # Python callers of a private function keep the Python body, which saves compiling a wrapper.
+        yield f"{'cdef' if node.name.startswith('_') else 'cpdef'} {self.signature(node, owner)}"
+
+    # --- code -------------------------------------------------------------------------------------
+
+    def _copy(self, node: ast.FunctionDef) -> None:
+        """Copy a function to its lines, with a plain signature, and with its calls rewritten."""
+        indent, first, end = " " * node.col_offset, node.body[0].lineno - 1, node.end_lineno or 0
+        arguments = _arguments(node)
+        plain = ", ".join(f"{each.arg}={ast.unparse(default)}" if default else each.arg for each, default in arguments)
+        self._lines[node.lineno - 1] = f"{indent}def {_C_INIT if node.name == '__init__' else node.name}({plain}):"
+        self._lines[first:end] = self._original[first:end]
+        if node.name == "__init__":
+            self._lines[end] = f"{indent}    return self"
+        stored = (each for each in ast.walk(node) if isinstance(each, ast.Name) and isinstance(each.ctx, ast.Store))
+        local = {each.id for each in stored} | {each.arg for each, _ in arguments}
+        parts = [*node.body, *(default for _, default in arguments if default)]
+        edits = [edit for part in parts for edit in self._edits(part, local)]
+        for line, start, stop, text in sorted(edits, reverse=True):
+            old = self._lines[line - 1].encode()
+            self._lines[line - 1] = (old[:start] + text.encode() + old[stop:]).decode()
+
+    def _edits(self, node: ast.AST, local: set[str]) -> Iterator[tuple[int, int, int, str]]:
+        """Yield the replacements within a node as (line, start, stop, text), and collect the globals that it reads."""
+        children = [each for each in ast.iter_child_nodes(node) if each is not getattr(node, "annotation", None)]
+        if isinstance(node, ast.Call) and ast.unparse(node.func) == "cast":
+            yield node.lineno, node.col_offset, node.args[1].col_offset, "("
+            children = [node.args[1]]
+        elif isinstance(node, ast.Call) and (found := self._resolve(node.func)) and not self._is_local(node, local):
+            where = node.func.lineno, node.func.col_offset, node.func.end_col_offset or 0
+            name, methods = self._c_name(found), getattr(found.node, "body", ())
+            if name and any(_is_marked(each) and each.name == "__init__" for each in methods):
+                yield *where, f"cython.cast({name}, {name}.__new__({name})).{_C_INIT}"
+                children.remove(node.func)
+            elif name:
+                yield *where, name
+                children.remove(node.func)
+            elif len(node.args) == _tuple_fields(found.node) > 1 and ast.Starred not in map(type, node.args):
+                self._paths.add(found.source.path)
+                yield *where, f"new_tuple({ast.unparse(node.func)}, "
+                yield node.end_lineno or 0, node.end_col_offset or 0, node.end_col_offset or 0, ")"
+        elif isinstance(node, ast.Name) and node.id not in local:
+            found = self._resolve(node)
+            if found and isinstance(found.node, ast.ClassDef) and (name := self._c_name(found)):
+                yield node.lineno, node.col_offset, node.end_col_offset or 0, name
+            elif found and found.source is self._source and _is_marked(found.node):
+                pass  # Cython wraps the module's own function where it is used as a value.
+            elif node.id in self._source.definitions or node.id in self._source.imports:
+                self._globals[node.id] = self._global_type(found)
+        for child in children:
+            yield from self._edits(child, local)
+
+    @staticmethod
+    def _is_local(call: ast.Call, local: set[str]) -> bool:
+        return ast.unparse(call.func).partition(".")[0] in local
