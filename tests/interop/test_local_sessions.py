@@ -77,9 +77,9 @@ def test_a_session_stays_local_until_it_owns_something(make_ensemble: Callable[.
     for number, path in ((ensemble.followers()[0], b"/of-follower"), (ensemble.leader(), b"/of-leader")):
         server = ensemble.servers[number]
         others = [each for each in ensemble.servers.values() if each is not server]
-        before = zxid(ensemble.servers[ensemble.leader()])
+        before = max(map(zxid, ensemble.servers.values()))
         client = attach(server)
-        assert zxid(ensemble.servers[ensemble.leader()]) == before
+        assert max(map(zxid, ensemble.servers.values())) == before
         known = stats(server)[1]
         assert stats(server) == (1, known)
         assert all(stats(other)[0] == 0 for other in others)

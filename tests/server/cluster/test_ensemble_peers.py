@@ -111,7 +111,7 @@ async def test_an_acknowledged_write_is_on_all_disks_after_a_clean_shutdown(conf
     async with running(configs) as services:
         async with client_of(followers_of(services)[0]) as client:
             assert (await client.ask(create(1, b"/a", b"data"))).code == 0
-        end = leader_of(services).replica.tree.zxid
+        end = max(service.replica.tree.zxid for service in services.values())
         await until(lambda: all(service.replica.tree.zxid >= end for service in services.values()))
         digests = {service.replica.tree.digest for service in services.values()}
         assert len(digests) == 1

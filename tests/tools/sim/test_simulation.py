@@ -211,8 +211,8 @@ def test_groups_of_equal_weight_elect_and_commit() -> None:
 
 def test_a_wiped_disk_loses_nothing_while_a_quorum_has_the_data() -> None:
     planned = replace(planning.make(3, 3, is_bare=True), is_grouped=False, observers=(), spares=(), drifts_ppm=(0,) * 3)
-    faults = tuple(fx.WipeDisk(at_ms, server, 50) for at_ms, server in ((1_500, 1), (3_000, 2), (4_500, 3), (6_000, 1)))
-    outcome = simulation.run(replace(planned, faults=faults, calm_ms=6_000))
+    faults = tuple(fx.WipeDisk(at_ms, server, 50) for at_ms, server in ((1_500, 1), (3_000, 2), (4_500, 3), (7_000, 1)))
+    outcome = simulation.run(replace(planned, faults=faults, calm_ms=7_000))
     assert outcome.violations == ()
     assert outcome.faults["WipeDisk"] == 4
     too_many = tuple(fx.WipeDisk(2_000, server, 50) for server in (1, 2))

@@ -17,7 +17,7 @@ from zkstore.consensus.leading.discovery import ASKING, Discovery
 from zkstore.consensus.leading.leader import Leader
 from zkstore.consensus.leading.learner_handler import PLACED, LearnerHandler
 from zkstore.consensus.learning.learner import Learner
-from zkstore.protocol.messages import EpochAck, Join, Propose
+from zkstore.protocol.messages import ACK, Ack, EpochAck, Join, Propose
 
 Patch = pytest.MonkeyPatch
 
@@ -58,7 +58,7 @@ def a_learner_acknowledges_before_its_disk(patch: Patch) -> None:
         self: Learner, message: Propose, once: Callable[[Learner, Propose], str | None] = Learner._proposed
     ) -> str | None:
         wrong = once(self, message)
-        self._ack(self.core.end[0])
+        self._reply(Ack(ACK, self.core.end[0]))
         return wrong
 
     patch.setattr(Learner, "_proposed", proposed)
