@@ -149,6 +149,8 @@ def _shared(packed: bytes) -> Extras:
 
 def _unpacked(packed: bytes, acl_of: Callable[[AclEntries], tuple[Acl, ...]]) -> Extras:
     owner, entries, *more = msgpack.unpackb(packed, use_list=False)
+    if type(owner) is not int or not CONTAINER_OWNER <= owner < -CONTAINER_OWNER:
+        raise ValueError(f"an owner is {owner!r:.40}")
     return Extras(owner, acl_of(entries), *more)
 
 
