@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Any
 
 import pytest
 from hypothesis import given, settings
@@ -25,6 +26,7 @@ from tests.trials import trials
 from zkstore.errors import DamageError
 from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
+from zkstore.protocol import segment
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
@@ -277,6 +279,26 @@ def test_a_txn_that_does_not_fit_the_tree_is_refused(tmp_path: Path, history: Hi
     history.tree.add(b"/ghost", b"/", history.tree.records[b"/n0"])
     history.tree.touched.clear()  # Only this tree has the znode, and its digest does not include it.
     store.append([history.add(delete(b"/ghost"))])
+    store.close()
+    error = refusal(tmp_path)
+    assert "does not fit" in str(error)
+    assert error.zxid == EPOCH + 3
+
+
+@pytest.mark.request_path
+@pytest.mark.parametrize(
+    "changes",
+    [{"path": None}, {"path": 1}, {"path": "/x"}, {"data": 1}, {"time_ms": 1 << 63}, {"owner": b"x"}],
+    ids=str,
+)
+def test_a_txn_with_a_malformed_field_is_refused(tmp_path: Path, history: History, changes: dict[str, Any]) -> None:
+    store = Store.open(tmp_path)
+    store.recover()
+    store.append(history.fill(2))
+    tree = history.tree
+    position = {"prev_zxid": tree.zxid, "first_zxid": tree.zxid + 1, "prev_crc": store.log.end.crc}
+    txn = create(b"/new")._replace(**changes)
+    store.append([segment.encode([txn], digest_zxid=tree.zxid, digest=tree.digest, **position)])
     store.close()
     error = refusal(tmp_path)
     assert "does not fit" in str(error)

@@ -134,7 +134,9 @@ def use_compiled(module: str) -> None:
 
 
 def _copy_interpreted(source: type, target: type) -> None:
-    """Give a compiled class the methods and class attributes that were not compiled."""
+    """Give a compiled class the methods and class attributes that were not compiled, and let it be pickled."""
     for name, value in vars(source).items():
         if name in ("__module__", "__doc__") or not (name in vars(target) or isinstance(value, MemberDescriptorType)):
             setattr(target, name, value)
+    # Python refuses to pickle or copy a C struct by default. Here the slots are all of its state.
+    setattr(target, "__getstate__", lambda self: object.__getstate__(self))  # noqa: B010

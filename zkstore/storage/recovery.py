@@ -35,6 +35,9 @@ from zkstore.storage.segment_chain import ADVICE, SegmentEnd
 from zkstore.storage.snapshots import Snapshot, Snapshots
 from zkstore.storage.tree_image import ImageMark, gc_paused
 
+BAD_TXN_ERRORS: Final = (LookupError, ValueError, TypeError, AttributeError, OverflowError, AssertionError, StructError)
+"""What applying a malformed or misplaced txn raises. Compiled code and Python may raise different ones."""
+
 DIGESTS_KEPT: Final = 64
 """How many recent digests are kept to compare with those in later segments. A segment's digest lags by the segments
 that were in flight when it was proposed, which is only a handful.
@@ -174,7 +177,7 @@ def _apply(tree: Tree, segment: Segment, log: Log) -> int:
     try:
         txns = segments_.txns(segment)
         apply_segment(tree, segment.first_zxid, txns)
-    except (LookupError, ValueError, TypeError, AssertionError, StructError) as error:
+    except BAD_TXN_ERRORS as error:
         raise _damage(f"a txn of this segment does not fit the tree ({error!r})", log, segment.first_zxid) from error
     return len(txns)
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
-from struct import error as StructError
 from typing import Final
 
 from zkstore.common.checksum import crc32
@@ -30,7 +29,7 @@ from zkstore.model.txns import (
 )
 from zkstore.protocol import segment as segments_
 from zkstore.storage.inspection.protocols import SegmentLog, TreeImage
-from zkstore.storage.recovery import DIGESTS_KEPT
+from zkstore.storage.recovery import BAD_TXN_ERRORS, DIGESTS_KEPT
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.tree_image import TreeCounts
 
@@ -128,7 +127,7 @@ class Overlay:
             txns = segments_.txns(segment)[: zxid - segment.first_zxid + 1]
             try:
                 apply.apply_segment(tree, segment.first_zxid, txns)
-            except (LookupError, ValueError, TypeError, AssertionError, StructError) as error:
+            except BAD_TXN_ERRORS as error:
                 raise _damage(f"a txn does not fit the tree ({error!r})", segment.first_zxid) from error
             GUARD.get()()
             self.zxid = tree.zxid
