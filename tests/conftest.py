@@ -24,8 +24,7 @@ from hypothesis import HealthCheck, settings
 from tests.trials import trials
 from tools.harness import old_releases
 
-pytest_plugins = ["tests.plugins.selection", "tests.plugins.scheduling", "tests.plugins.own_process"]
-
+pytest_plugins = [f"tests.plugins.{name}" for name in ("selection", "scheduling", "own_process", "python_alone")]
 
 # Use the same examples in every run (--hypothesis-seed gives others), and never fail because the machine is busy.
 settings.register_profile(

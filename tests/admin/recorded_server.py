@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from types import SimpleNamespace
+from typing import Any
 
 from zkstore.common.summary import Summary
 from zkstore.consensus import membership
@@ -91,7 +91,9 @@ class RecordedServer:
         tree, settings = Tree.new(), ReplicaSettings(required_schemes=self.required_schemes)
         tree.special[b"/"] = tree.special[CONFIG]._replace(acl=self.acl)
         replica = Replica(tree, settings, now_ms=4_070, time_ms=0, last_crc=0, make_password=lambda: bytes(16))
-        replica.watches = SimpleNamespace(watch_count=5)
+        watcher: Any = object()
+        for number in range(5):
+            replica.watches.watch_data(b"/%d" % number, watcher)
         self.member, self.traffic, self.started_ms = standalone_member(replica), Traffic(replica), 0
         self.checkpoints_ms = self.stalls_ms = self.recovery_ms = self.recovered_txns = Summary()
         self.fsync_ms = Summary()

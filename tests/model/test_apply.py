@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import copy
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -12,7 +10,7 @@ from zkstore.model import apply
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.deferred_counts import LONG_BYTES
 from zkstore.model.paths import CONFIG
-from zkstore.model.record import CONTAINER_OWNER, data_of, extras_of, make, stat_bytes_of, ttl_owner
+from zkstore.model.record import CONTAINER_OWNER, data_of, extras_of, is_stored_only, make, ttl_owner
 from zkstore.model.stat import Stat
 from zkstore.model.tree import Tree
 from zkstore.model.txns import (
@@ -84,25 +82,10 @@ def test_a_create(tree: Tree, data: bytes | None, acl: object, owner: int, shown
     assert tree.zxid == 6
 
 
-@pytest.mark.parametrize("created_before", [0, (1 << 31) - 3])
-def test_siblings_are_what_creates_one_by_one_make(tree: Tree, created_before: int) -> None:
-    stat = tree.stat(b"/p")._replace(cversion=created_before)
-    tree.put(b"/p", make(PARENT_DATA, stat, OPEN_ACL))
-    apply.apply(tree, 6, create(b"/p/gone"))
-    tree.seal()
-    one_by_one = copy.deepcopy(tree)
-    txns = [create(b"/p/%d" % number, data) for number, data in enumerate([b"data", b"", None, b"more", b"x"])]
-    txns.append(create(b"/p/gone", b"again"))
-    for each in (tree, one_by_one):
-        apply.delete(each, 7, b"/p/gone")
-    siblings = apply.CreateBatch(tree, b"/p")
-    for zxid, txn in enumerate(txns, 8):
-        assert siblings.create(zxid, txn) == apply.create(one_by_one, zxid, txn)
-    siblings.finish()
-    for each in (tree, one_by_one):
-        each.seal()
-    for name in ("records", "children", "data_bytes", "digest", "dirty_count"):
-        assert getattr(tree, name) == getattr(one_by_one, name), name
+def test_a_parents_cversion_wraps_at_32_bits(tree: Tree) -> None:
+    tree.put(b"/p", make(PARENT_DATA, tree.stat(b"/p")._replace(cversion=(1 << 31) - 2), OPEN_ACL))
+    apply.apply_segment(tree, 6, [create(b"/p/%d" % number) for number in range(3)])
+    assert (tree.stat(b"/p").cversion, tree.stat(b"/p").num_children) == (-(1 << 31) + 1, 3)
 
 
 def test_a_delete(tree: Tree) -> None:
@@ -118,9 +101,8 @@ def test_a_delete(tree: Tree) -> None:
 def test_new_data(tree: Tree, data: bytes | None, acl: object) -> None:
     apply.apply(tree, 6, create(b"/p/n", b"before", acl))
     before, others = tree.stat(b"/p/n"), everything_but(tree, b"/p/n")
-    stat = apply.set_data(tree, 7, SetDataTxn(SET_DATA, 0, 0, 2_000, b"/p/n", data, 4))
-    record = tree.records[b"/p/n"]
-    assert stat_bytes_of(record) == stat
+    record = apply.set_data(tree, 7, SetDataTxn(SET_DATA, 0, 0, 2_000, b"/p/n", data, 4))
+    assert record == tree.records[b"/p/n"]
     assert tree.stat(b"/p/n") == before._replace(mzxid=7, mtime_ms=2_000, version=4, data_length=len(data or b""))
     assert data_of(record) == data
     assert tree.acl(b"/p/n") == (acl or OPEN_ACL)
@@ -264,9 +246,7 @@ def test_a_segment_with_an_old_zxid_is_an_impossible_state(tree: Tree) -> None:
         apply.apply_segment(tree, 5, [create(b"/a")])
 
 
-@pytest.mark.parametrize(
-    ("owner", "is_stored_only"), [(0, False), (SESSION, False), (-5, False), (CONTAINER_OWNER, True)]
-)
-def test_which_owners_a_stat_does_not_show(owner: int, is_stored_only: bool) -> None:
-    assert apply.is_stored_only(owner) is is_stored_only
-    assert apply.is_stored_only(ttl_owner(1))
+@pytest.mark.parametrize(("owner", "is_hidden"), [(0, False), (SESSION, False), (-5, False), (CONTAINER_OWNER, True)])
+def test_which_owners_a_stat_does_not_show(owner: int, is_hidden: bool) -> None:
+    assert is_stored_only(owner) is is_hidden
+    assert is_stored_only(ttl_owner(1))

@@ -17,8 +17,8 @@ from zkstore import native
 
 SLOW: Final = frozenset({"thorough", "heavy"})
 
-AGAIN: Final = {"without-passes": "request_path", "other-hosts": "localhost"}
-"""CI's later runs, and the marker of the tests that each takes."""
+AGAIN: Final = {"python-alone": {"request_path", "python_alone"}, "other-hosts": {"localhost"}}
+"""CI's later runs, and the markers of the tests that each takes."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -26,8 +26,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    if config.option.again == "without-passes" and (native.is_allowed() or not IN_CI):
-        raise pytest.UsageError("--again=without-passes needs CI=true and ZKSTORE_COMPILED=false")
+    if config.option.again == "python-alone" and (native.is_allowed() or not IN_CI):
+        raise pytest.UsageError("--again=python-alone needs CI=true and ZKSTORE_COMPILED=false")
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
@@ -50,7 +50,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     markers = {item: {marker.name for marker in item.iter_markers()} for item in items}
     taken = [item for item in items if "long" not in markers[item] or "long" in _asked_markers(config)]
     if config.option.again:
-        taken = [item for item in taken if AGAIN[config.option.again] in markers[item]]
+        taken = [item for item in taken if AGAIN[config.option.again] & markers[item]]
     if not _takes_slow_tests(config) and "long" not in _asked_markers(config):
         # If you ask for nothing but slow tests, you want them.
         taken = [item for item in taken if SLOW.isdisjoint(markers[item]) or item.path in named] or taken

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from zkstore import native
+
 pytestmark = pytest.mark.thorough
 
 ROOT = Path(__file__).parents[2]
@@ -26,6 +28,8 @@ def test_heavy(): pass
 def test_long(): pass
 @pytest.mark.request_path
 def test_request(): pass
+@pytest.mark.python_alone
+def test_patching(): pass
 """
 
 CROWD = """
@@ -49,13 +53,23 @@ def test_finds_its_process_unchanged():
     assert "CHANGED" not in os.environ
 """
 
+PATCHING = """
+import pytest
+from zkstore.model.watches import Watches
+@pytest.mark.python_alone
+def test_marked(monkeypatch): monkeypatch.setattr(Watches, "changed", None)
+def test_method(monkeypatch): monkeypatch.setattr(Watches, "changed", None)
+def test_global(monkeypatch): monkeypatch.setattr("zkstore.model.watches.ROOT", None)
+def test_interpreted_method(monkeypatch): monkeypatch.setattr(Watches, "by_path", None)
+"""
+
 
 def output_of(folder: Path, source: str, *arguments: str, **variables: str) -> str:
     """What pytest prints for a suite of one file, with this project's plugins and settings."""
     (folder / "tests").mkdir()
     (folder / "tests/test_it.py").write_text(source)
     (folder / "pyproject.toml").write_text((ROOT / "pyproject.toml").read_text().replace('["."]', f'["{ROOT}"]'))
-    plugins = ",".join(f"tests.plugins.{name}" for name in ("selection", "scheduling", "own_process"))
+    plugins = ",".join(f"tests.plugins.{name}" for name in ("selection", "scheduling", "own_process", "python_alone"))
     environ = os.environ | {"PYTHONPATH": str(ROOT), "PYTEST_PLUGINS": plugins, "CI": "true"} | variables
     command = [sys.executable, "-m", "pytest", "-q", f"--basetemp={folder / 'temporary'}", *arguments]
     return subprocess.run(command, cwd=folder, env=environ, text=True, stdout=subprocess.PIPE, check=False).stdout
@@ -64,13 +78,13 @@ def output_of(folder: Path, source: str, *arguments: str, **variables: str) -> s
 @pytest.mark.parametrize(
     ("ci", "arguments", "taken"),
     [
-        ("", "", "plain request"),
-        ("true", "", "plain thorough heavy request"),
+        ("", "", "plain request patching"),
+        ("true", "", "plain thorough heavy request patching"),
         ("", "-m thorough", "thorough"),
         ("", "-m long", "long"),
         ("", "-k test_heavy", "heavy"),
-        ("", "tests/test_it.py", "plain thorough heavy request"),
-        ("true", "--again=without-passes", "request"),
+        ("", "tests/test_it.py", "plain thorough heavy request patching"),
+        ("true", "--again=python-alone", "request patching"),
     ],
 )
 def test_markers_select_the_tests(tmp_path: Path, ci: str, arguments: str, taken: str) -> None:
@@ -87,3 +101,7 @@ def test_a_test_in_its_own_process_leaves_the_worker_unchanged_and_can_fail(tmp_
     printed = output_of(tmp_path, APART, "-n0")
     assert "1 failed, 2 passed" in printed
     assert "the second one fails" in printed
+
+
+def test_a_patch_that_compiled_code_would_ignore_needs_the_marker(tmp_path: Path) -> None:
+    assert ("2 failed, 1 passed, 1 skipped" if native.is_used() else "4 passed") in output_of(tmp_path, PATCHING, "-n0")

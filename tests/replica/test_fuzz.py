@@ -7,7 +7,6 @@ import struct
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.replica.client import Client
 from tests.replica.world import World
 from tests.trials import trials
 from zkstore.model.acl import OPEN_ACL
@@ -171,26 +170,17 @@ def set_bodies(draw: st.DrawFn) -> bytes:
 
 @moderate
 @given(bodies=st.lists(set_bodies(), min_size=1, max_size=12))
-def test_the_fast_path_of_a_set_matches_the_general_path(make_world: type[World], bodies: list[bytes]) -> None:
+def test_a_set_never_reads_into_the_next_request(make_world: type[World], bodies: list[bytes]) -> None:
+    frames = [framed((Opcode.SET_DATA, body), xid) for xid, body in enumerate(bodies, 1)]
     outcomes = []
-    for is_fast_path in (True, False):
+    for chunks in (frames, [b"".join(frames)]):
         world = make_world()
         client = world.client()
         client.create(b"/a")
         client.create(b"/mine", acl=((31, "ip", "127.0.0.1"),))
         client.get_data(b"/a", watch=True)
-        for xid, body in enumerate(bodies, 1):
-            send_set(client, xid, body, is_fast_path)
+        for chunk in chunks:
+            client.receive(chunk)
         world.run_disk()
-        outcomes.append((client.output(), world.tree.records, world.replica.stats.proposals))
+        outcomes.append((client.output(), world.tree.records))
     assert outcomes[0] == outcomes[1]
-
-
-def send_set(client: Client, xid: int, body: bytes, is_fast_path: bool) -> None:
-    """Send the request through the fast path, or through the general path that it falls back to."""
-    if is_fast_path:
-        client.receive(framed((Opcode.SET_DATA, body), xid))
-        return
-    connection, replica = client.connection, client.world.replica
-    proposal = replica.role.propose_request(connection, xid, Opcode.SET_DATA, jute.Reader(body))
-    connection.waiting.append(proposal)

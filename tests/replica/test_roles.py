@@ -134,8 +134,6 @@ def test_nobody_asks_a_server_that_serves_nobody() -> None:
     assert not replica.touch(1)
     asked = [
         lambda: role.propose_request(connection, 1, Opcode.DELETE, Reader(b"")),
-        lambda: role.propose_set(connection, 1, b"", 0, 0, -1),
-        lambda: role.propose_create(connection, 1, Opcode.CREATE, b"", 0, 0, -1),
         lambda: role.sync(connection, 1, b""),
     ]
     for ask in asked:

@@ -6,7 +6,6 @@ import pytest
 
 from zkstore import native
 from zkstore.testing import environment
-from zkstore.testing.servers.server import Server
 
 
 def test_a_server_inherits_no_settings_and_may_keep_what_it_compiles(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -22,11 +21,9 @@ def test_a_server_inherits_no_settings_and_may_keep_what_it_compiles(monkeypatch
 def test_one_variable_switches_the_extension_of_all_servers(monkeypatch: pytest.MonkeyPatch, is_on: bool) -> None:
     monkeypatch.setenv("ZKSTORE_COMPILED", str(is_on).lower())
     assert environment.for_servers()["ZKSTORE_COMPILED"] == str(is_on).lower()
-    with Server() as server:
-        assert server.run(lambda service: service.replica.extension) is (native.extension if is_on else None)
 
 
 @pytest.mark.parametrize(("given", "allows"), [("false", False), ("No", False), ("true", True), ("", True)])
-def test_it_also_switches_replicas_without_a_server(monkeypatch: pytest.MonkeyPatch, given: str, allows: bool) -> None:
+def test_it_also_switches_this_process(monkeypatch: pytest.MonkeyPatch, given: str, allows: bool) -> None:
     monkeypatch.setenv("ZKSTORE_COMPILED", given)
     assert native.is_allowed() is allows

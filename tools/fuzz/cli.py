@@ -5,7 +5,8 @@
     python tools/fuzz_wire.py INPUT ...
 
 The targets are every record's decoder and client connections to a replica (`targets.py`). If atheris is installed
-(`pip install atheris`), fuzzing is coverage-guided. Otherwise hypothesis generates the inputs.
+(`pip install atheris`), fuzzing is coverage-guided, and runs in Python alone unless ZKSTORE_COMPILED=true. Otherwise
+hypothesis generates the inputs.
 
 Inputs that reach new code are kept in DIR for the next run. tests/protocol/corpus holds some that reach code the seeds
 do not. An input that fails a check ends the run with a traceback, and is saved in DIR or the current directory. Pass
@@ -78,6 +79,7 @@ def guided(seconds: int, corpus: Path | None) -> int:
 
 
 def _run_atheris(seconds: int, found: Path, seeds: Path, failures: Path) -> None:
+    os.environ.setdefault("ZKSTORE_COMPILED", "false")  # atheris sees no coverage within compiled code.
     atheris = importlib.import_module("atheris")
     with atheris.instrument_imports(include=["zkstore"]):
         from tools.fuzz import targets

@@ -192,33 +192,11 @@ def fenced(client: Client) -> Client:
     return client
 
 
-def test_the_fast_path_of_a_plain_create_matches_the_general_path() -> None:
-    worlds = [World(), World(enforce_quota=True)]
-    for world in worlds:
-        client = world.client()
-        client.create(b"/a")
-        client.create(b"/a/b", b"data")
-        client.create(b"/a/s-", b"x", 2)
-        client.create(b"/a/", b"", 2)
-        client.create2(b"/", b"", 2)
-        client.create2(b"/a/b/c", b"y")
-        client.create(b"/a/b", b"twice")
-        client.create(b"/a/null", None)
-        client.create(b"/a/.", b"")
-        client.create(b"/a/\xc3\xa4", b"")
-        client.create(b"a", b"")
-        client.create(b"a/b", b"")
-        client.create(b"//b", b"")
-        client.create(b"/none/b", b"")
-        client.create(b"/e", b"", 1)
-        client.create(b"/e/b", b"")
-        client.create_container(b"/c")
-        client.create(b"/c/b", b"")
-    quick, general = (world.tree for world in worlds)
-    assert quick.records == general.records
-    assert (quick.digest, quick.zxid, quick.data_bytes) == (general.digest, general.zxid, general.data_bytes)
-    assert quick.children == general.children
-    assert b"/a/0000000002" in quick.records
+def test_a_sequential_create_may_have_an_empty_name(client: Client) -> None:
+    client.create(b"/a")
+    client.create(b"/a/b")
+    assert client.create(b"/a/", b"", 2).path == b"/a/0000000001"
+    assert client.create2(b"/", b"", 2).path == b"/0000000001"
 
 
 @pytest.mark.parametrize(

@@ -107,6 +107,7 @@ def refuse(segments: Any) -> None:
     raise DiskFullError("no space left")
 
 
+@pytest.mark.request_path
 async def test_an_acknowledged_write_is_on_all_disks_after_a_clean_shutdown(configs: dict[int, Config]) -> None:
     async with running(configs) as services:
         async with client_of(followers_of(services)[0]) as client:

@@ -19,6 +19,8 @@ from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import CreateRequest, PathWatchRequest
 
+pytestmark = pytest.mark.request_path
+
 CREATE = CreateRequest(b"/a", b"1", OPEN_ACL, 0).encode()
 GET = PathWatchRequest(b"/a", True).encode()
 CORPUS = Path(__file__).parents[2] / "protocol" / "corpus"
@@ -50,6 +52,7 @@ def test_the_stored_corpus_passes_all_checks() -> None:
         run_input(path.read_bytes())
 
 
+@pytest.mark.python_alone
 def test_a_failing_input_is_saved_and_fails_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Reader, "boolean", lambda reader: {}[reader])
     with pytest.raises((KeyError, TypeError)):
@@ -72,6 +75,7 @@ def test_the_requests_of_an_input_get_replies() -> None:
     world.check()
 
 
+@pytest.mark.python_alone
 def test_a_missing_reply_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     world = FuzzWorld()
     client = world.client()

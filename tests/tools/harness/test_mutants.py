@@ -10,7 +10,6 @@ import pytest
 from tests.tools.harness.mini_world import ALLOWANCES, MiniWorld, play
 from tools.harness.checkers.check import check
 from tools.harness.checkers.history import RunHistory
-from zkstore import native
 from zkstore.model.sessions import SessionTracker
 from zkstore.model.tree import Tree
 from zkstore.model.watches import Watches
@@ -19,6 +18,8 @@ from zkstore.protocol.segment import Segment
 from zkstore.replica.clients import reads
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.outstanding import Outstanding
+
+pytestmark = pytest.mark.python_alone
 
 SEEDS_MAX = 10
 
@@ -87,7 +88,6 @@ def _set_watches_that_tells_nothing(patch: Patch) -> None:
 
 
 def _an_impatient_leader(patch: Patch) -> None:
-    patch.setattr(native, "extension", None)  # The C extension would touch the sessions itself.
     touch = SessionTracker.touch
     patch.setattr(SessionTracker, "touch", lambda self, session_id, *_: touch(self, session_id, 0))
 
@@ -110,7 +110,9 @@ def _sequence_numbers_from_the_count_of_children(patch: Patch) -> None:
 
     def forgetful(self: Outstanding, path: bytes) -> Any:
         found = look(self, path)
-        return None if found is None else found._replace(created=found.num_children)
+        if found is not None:
+            found.created = found.num_children
+        return found
 
     patch.setattr(Outstanding, "get", forgetful)
 

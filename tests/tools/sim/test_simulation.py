@@ -11,7 +11,6 @@ from contextlib import closing
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -24,7 +23,6 @@ from tools.sim import simulation, workers
 from tools.sim.simulation import Outcome, Tally
 from tools.sim.workers import Run
 from zkstore import native
-from zkstore.replica.leading.leader import LeaderRole
 
 pytestmark = [pytest.mark.first, pytest.mark.request_path]
 
@@ -98,27 +96,6 @@ def test_the_same_seed_gives_the_same_run() -> None:
         assert (one.events, one.simulated_us, one.checks) == (other.events, other.simulated_us, other.checks)
 
 
-@pytest.mark.skipif(native.extension is None, reason="the C extension is not built, or is switched off")
-def test_the_c_extension_is_used_and_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    compiled = [first_run(seed) for seed in (*REPEATED, FULL)]
-    in_python = []
-    propose_set = LeaderRole.propose_set
-
-    def counting(leading: LeaderRole, *arguments: Any) -> Any:
-        in_python.append(leading.replica.extension is None)
-        return propose_set(leading, *arguments)
-
-    monkeypatch.setattr(LeaderRole, "propose_set", counting)
-    run_serving(REPEATED[0])
-    left_by_the_extension = len(in_python)
-    monkeypatch.setenv("ZKSTORE_COMPILED", "false")
-    for one in compiled:
-        other = run_serving(one.case.seed)
-        assert (one.digest, one.events, one.checks) == (other.digest, other.events, other.checks)
-        if one is compiled[0]:
-            assert sum(in_python) > left_by_the_extension
-
-
 def test_a_trace_changes_nothing() -> None:
     case = planning.make(REPEATED[0], is_bare=True)
     assert simulation.run(case).digest == simulation.run(case, with_trace=True).digest
@@ -132,7 +109,7 @@ def test_disks_are_full_in_some_runs() -> None:
     assert first_run(FULL).faults["DiskFull"] > 0
 
 
-def test_processes_that_hash_differently_agree() -> None:
+def test_a_process_of_the_other_build_that_hashes_differently_agrees() -> None:
     program = (
         "from tools.sim import simulation\n"
         "from tools.harness.plans import plan as planning\n"
@@ -142,6 +119,7 @@ def test_processes_that_hash_differently_agree() -> None:
     )
     hash_seed = "1" if os.environ.get("PYTHONHASHSEED") != "1" else "2"
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": str(ROOT)}
+    environment["ZKSTORE_COMPILED"] = str(not native.is_used())
     done = subprocess.run(
         [sys.executable, "-c", program], cwd=ROOT, env=environment, capture_output=True, text=True, check=True
     )

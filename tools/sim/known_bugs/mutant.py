@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 
 from tools.harness.checkers.invariants import INVARIANTS, Violation
 from tools.harness.checkers.verdict import RECIPE_RULES, RULES
+from tools.harness.compiled_code import ignores_patch
 from tools.harness.plans import plan as planning
 from tools.harness.plans.case import Case
 from tools.sim import simulation
@@ -34,6 +35,7 @@ class Patches:
 
     def set(self, owner: Any, name: str, value: Any) -> Any:
         """Replace an attribute of a class or module, and return its old value."""
+        assert not ignores_patch(owner, name), f"{name} is compiled, so this needs ZKSTORE_COMPILED=false"
         was = getattr(owner, name)
         self._before.append((owner, name, vars(owner).get(name, _ABSENT)))
         setattr(owner, name, value)

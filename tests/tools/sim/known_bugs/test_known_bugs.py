@@ -14,6 +14,7 @@ from tools.sim.known_bugs.biased_plans import Bias
 from tools.sim.known_bugs.mutant import Patches, case_of, mutant, violated_invariant
 
 ELSEWHERE = 10_000
+BUGS = [pytest.param(bug, marks=() if bug.is_bare else pytest.mark.python_alone) for bug in SERVER_MUTANTS]
 
 
 def by_name(one: Mutant) -> str:
@@ -25,7 +26,7 @@ def violations_without(bias: Bias | None, is_bare: bool, seed: int) -> tuple[Vio
     return simulation.run(case_of(seed, bias, is_bare=is_bare)).violations
 
 
-@pytest.mark.parametrize("bug", SERVER_MUTANTS, ids=by_name)
+@pytest.mark.parametrize("bug", BUGS, ids=by_name)
 def test_a_known_bug_is_found_and_its_seed_passes_without_it(bug: Mutant) -> None:
     found = bug.search()
     assert found is not None, f"{bug.seeds_max} seeds did not find it: {bug.description}"
@@ -33,7 +34,7 @@ def test_a_known_bug_is_found_and_its_seed_passes_without_it(bug: Mutant) -> Non
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("bug", SERVER_MUTANTS, ids=by_name)
+@pytest.mark.parametrize("bug", BUGS, ids=by_name)
 def test_other_seeds_find_it_as_well(bug: Mutant) -> None:
     assert bug.search(range(ELSEWHERE, ELSEWHERE + bug.seeds_max)) is not None
 
@@ -45,6 +46,7 @@ def test_every_mutant_has_an_origin_and_a_description() -> None:
     assert max(bug.seeds_max for bug in SERVER_MUTANTS) <= 200
 
 
+@pytest.mark.python_alone
 def test_a_bug_is_gone_when_its_run_is_over() -> None:
     case = planning.make(0, is_bare=True)
     before = simulation.run(case).digest

@@ -15,6 +15,8 @@ from tools.sim.world.with_clients import ServingWorld
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.learning import LearnerRole
 
+pytestmark = pytest.mark.request_path
+
 SEEDS = range(8000, 8000 + trials(8))
 SEEDS_MAX = 25
 
