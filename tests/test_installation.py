@@ -16,6 +16,8 @@ import tarfile
 import tomllib
 import zipfile
 from pathlib import Path
+from threading import Thread
+from types import SimpleNamespace
 
 import pytest
 
@@ -23,12 +25,14 @@ from tests.waiting import DEADLINE_S
 from zkstore import installation, native
 from zkstore.cli.main import main
 from zkstore.cli.status import program as status
+from zkstore.native import build, translation
 from zkstore.testing import environment
 
 ROOT = Path(__file__).parents[1]
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 BINARY = f"zkstore/native/_extension{sysconfig.get_config_var('EXT_SUFFIX')}"
 
-needs_extension = pytest.mark.skipif(native.extension is None, reason="the C extension is not built here")
+needs_extension = pytest.mark.skipif(not native.is_used(), reason="the C extension is not built, or is switched off")
 
 
 @pytest.fixture
@@ -37,6 +41,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("CC", "gcc -pthread")
     monkeypatch.delenv("SKIP_LMDB_CHECK", raising=False)
+    monkeypatch.delenv("ZKSTORE_COMPILED", raising=False)
     monkeypatch.setattr(sysconfig, "get_path", lambda _: str(tmp_path))
     return tmp_path
 
@@ -70,10 +75,12 @@ def test_the_advice_to_install_again_avoids_the_cache(state: str) -> None:
     assert "uv cache clean zkstore" in advice
 
 
+@needs_extension
 def test_uv_builds_again_when_a_source_of_the_extension_changes() -> None:
-    keys = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["uv"]["cache-keys"]
+    keys = PROJECT["tool"]["uv"]["cache-keys"]
     watched = {path for key in keys if "file" in key for path in ROOT.glob(key["file"])}
-    assert {ROOT / "pyproject.toml", *(ROOT / "zkstore" / "native").glob("*.[ch]")} <= watched
+    sources = sys.modules[native.EXTENSION].SOURCES
+    assert {ROOT / "pyproject.toml", Path(build.__file__), *(ROOT / each for each in sources)} <= watched
 
 
 def test_the_installation_names_the_tools_that_are_missing(machine: Path) -> None:
@@ -133,11 +140,10 @@ def test_other_errors_are_not_blamed_on_lmdb() -> None:
         ("#!/bin/sh", False, "this machine lacks Python's headers; install gcc"),
         ("#!/bin/sh\nexit 3", True, "gcc failed (exit code 3); install gcc"),
         ("#!/bin/sh\necho In a.c; echo fatal error: no stdio.h; exit 1", True, "gcc failed (fatal error: no stdio.h)"),
-        ("#!/bin/sh\nexit 0", True, "the compiler cannot be run ("),
         ("no program", True, "the compiler cannot be run ("),
     ],
 )
-def test_a_build_that_fails_says_why_in_one_line_and_leaves_no_old_binary(
+def test_without_a_working_compiler_the_build_says_why_needs_no_cython_and_leaves_no_old_binary(
     machine: Path,
     monkeypatch: pytest.MonkeyPatch,
     capfd: pytest.CaptureFixture[str],
@@ -154,39 +160,102 @@ def test_a_build_that_fails_says_why_in_one_line_and_leaves_no_old_binary(
     if has_headers:
         Path("Python.h").touch()
 
+    assert installation.get_requires_for_build_wheel() == []
     assert not installation.build_in_place()
     [line] = capfd.readouterr().err.splitlines()
     assert line.startswith(f"zkstore will run in pure Python, without its C extension: {why}")
     assert not Path(BINARY).exists()
 
 
+@pytest.fixture
+def idle_compiler(machine: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A machine with headers, and a compiler that accepts everything and writes nothing."""
+    monkeypatch.chdir(machine)
+    Path("Python.h").touch()
+    Path("gcc").touch(0o755)
+    Path("gcc").write_text("#!/bin/sh")
+
+
+@pytest.mark.usefixtures("idle_compiler")
+def test_with_a_compiler_the_build_asks_for_the_cython_that_the_tests_use() -> None:
+    [requirement] = installation.get_requires_for_build_editable()
+    assert requirement.startswith("Cython")
+    assert requirement in PROJECT["project"]["optional-dependencies"]["test"]
+
+
+@pytest.mark.usefixtures("idle_compiler")
 @pytest.mark.parametrize(
-    ("owner", "name", "value"),
-    [(sys, "platform", "darwin"), (sys, "abiflags", "t"), (sys.implementation, "name", "pypy")],
+    ("owner", "name", "value", "why"),
+    [
+        (sys, "platform", "darwin", "it needs Linux, and a 64-bit CPython with the GIL"),
+        (sys, "abiflags", "t", "it needs Linux"),
+        (sys, "maxsize", (1 << 31) - 1, "it needs Linux"),
+        (sys.implementation, "name", "pypy", "it needs Linux"),
+        (os, "environ", {"ZKSTORE_COMPILED": "false"}, "ZKSTORE_COMPILED switches it off"),
+    ],
 )
-def test_other_systems_and_pythons_get_no_extension(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], owner: object, name: str, value: str
+def test_other_pythons_and_users_who_opt_out_get_no_extension_and_need_no_cython(
+    capsys: pytest.CaptureFixture[str], owner: object, name: str, value: object, why: str
 ) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(owner, name, value)
-        assert installation.compile_extension(tmp_path) is None
-    assert capsys.readouterr().err.endswith(": it needs Linux, and CPython with the GIL\n")
+        assert installation.get_requires_for_build_wheel() == []
+        assert not installation.compile_extension(Path("build"), Path(BINARY))
+    assert f"without its C extension: {why}" in capsys.readouterr().err
 
 
-def test_the_client_does_not_load_the_extension() -> None:
-    check = "import sys, zkstore.client; assert 'zkstore.native' not in sys.modules"
-    subprocess.run([sys.executable, "-c", check], cwd=ROOT, check=True)
+@pytest.mark.usefixtures("idle_compiler")
+@pytest.mark.parametrize(
+    ("version", "program", "why"),
+    [
+        (None, "", "but none is installed"),
+        ("3.0.12", "", "but version 3.0.12 is installed"),
+        ("{}.0", "raise SystemExit('code\\na.py:1:2: no such name')", "Cython failed (a.py:1:2: no such name)"),
+        ("{}.0", "", "the build failed (FileNotFoundError("),
+    ],
+)
+def test_a_missing_or_failing_cython_is_named_as_the_reason(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], version: str | None, program: str, why: str
+) -> None:
+    module = version and SimpleNamespace(__version__=version.format(installation.CYTHON_SERIES))
+    monkeypatch.setitem(sys.modules, "Cython", module)
+    monkeypatch.setattr(translation, "compiled_modules", list)
+    monkeypatch.setenv("PYTHONPATH", str(Path.cwd()))
+    Path("cython.py").write_text(program)
+
+    assert not installation.build_in_place()
+    assert why in capsys.readouterr().err.splitlines()[-1]
+
+
+def printed_by(program: str) -> str:
+    variables = os.environ | {"ZKSTORE_COMPILED": "true"}
+    return subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, env=variables, text=True)
+
+
+def test_the_client_imports_nothing_that_only_the_build_needs() -> None:
+    imported = set(printed_by("import sys, zkstore.client; print(*sys.modules)").split())
+    assert "zkstore.native" in imported
+    assert not imported & {"Cython", "cython", build.__name__, translation.__name__, "subprocess", "sysconfig"}
+
+
+SHOW_STATE = (
+    "from zkstore import native; from zkstore.model import paths;"
+    " print(native.load().state, paths.parent_of(b'/a/b').decode(), flush=True)"
+)
 
 
 @needs_extension
-def test_an_extension_that_does_not_know_a_class_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("extension", "error", "_why_absent"):
-        monkeypatch.setattr(native, name, getattr(native, name))
-    native.bind(ClientSocket=int)
-
-    assert native.extension is None
-    assert native.state(is_wanted=True) is native.ExtensionState.STALE
-    assert "has no slot" in native.error
+@pytest.mark.parametrize(
+    "again",
+    [
+        "[sys.modules.pop(name) for name in list(sys.modules) if name.startswith('zkstore')]; exec(show)",
+        "import _testcapi; _testcapi.run_in_subinterp(f'import sys; sys.path[:] = {sys.path}; {show}')",
+    ],
+)
+def test_a_second_import_or_interpreter_runs_in_python_alone(again: str) -> None:
+    if "_testcapi" in again:
+        pytest.importorskip("_testcapi")
+    assert printed_by(f"import sys; show = {SHOW_STATE!r}; exec(show); {again}") == "used /a\nbroken /a\n"
 
 
 @pytest.fixture
@@ -222,9 +291,9 @@ def unpacked(wheel: Path, target: Path) -> dict[str, bytes]:
     return files
 
 
-def served(code: Path, capsys: pytest.CaptureFixture[str], *flags: str) -> tuple[str, str]:
+def served(code: Path, capsys: pytest.CaptureFixture[str], *flags: str, compiled: str = "") -> tuple[str, str]:
     """Run a server of this code, and write to it. Return what `status` and the server's log say about the extension."""
-    variables = environment.for_servers() | {"PYTHONPATH": str(code), "ZKSTORE_COMPILED": ""}
+    variables = environment.for_servers() | {"PYTHONPATH": str(code), "ZKSTORE_COMPILED": compiled}
     command = [sys.executable, "-m", "zkstore", "serve", "--host=127.0.0.1", "--client-port=0", "--until-stdin-ends"]
     command += ["--four-letter-words=*", *flags]
     pipe = subprocess.PIPE
@@ -245,11 +314,15 @@ def served(code: Path, capsys: pytest.CaptureFixture[str], *flags: str) -> tuple
 def test_a_wheel_for_this_machine_is_made_of_the_sdist_and_serves(
     checkout: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
+    # To save time, only one module is built. The others look as if they had been marked after the build.
+    for module in set(translation.compiled_modules()) - {"zkstore.model.paths"}:
+        path = checkout / f"{module.replace('.', '/')}.py"
+        path.write_text(path.read_text().replace("\nuse_compiled(__name__)", "\nuse_compiled( __name__ )"))
     with tarfile.open(built("build_sdist", checkout)) as sdist:
         assert not [name for name in sdist.getnames() if name.endswith(".so")]
     subprocess.run(["tar", "-xf", str(sdist.name)], cwd=tmp_path, check=True)
     [source] = tmp_path.glob("zkstore-*")
-    wheel = built("build_wheel", source, CFLAGS="-O0")  # This compiles sooner.
+    wheel = built("build_wheel", source)
 
     assert re.search(rf"-(cp3{sys.version_info.minor})-\1-linux_\w+\.whl$", wheel.name)
     assert BINARY in unpacked(wheel, tmp_path / "site")
@@ -276,18 +349,32 @@ def test_a_pure_wheel_has_nothing_of_earlier_builds_and_serves(
 
 @needs_extension
 @pytest.mark.thorough
-def test_a_server_runs_in_python_alone_where_the_extension_is_off_stale_or_broken(
+def test_a_flag_or_a_file_that_can_be_read_only_once_switches_the_extension(
+    checkout: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert served(checkout, capsys, "--compiled=true", compiled="false")[0] == "used"
+
+    os.mkfifo(pipe := tmp_path / "zoo.cfg")
+    Thread(target=pipe.write_text, args=("zkstore.compiled=false",), daemon=True).start()
+    state, line = served(checkout, capsys, str(pipe))
+    assert state == "switched_off"
+    assert "switched off" in line
+
+
+@needs_extension
+@pytest.mark.thorough
+def test_a_server_warns_and_runs_in_python_alone_if_the_extension_is_stale_or_broken(
     checkout: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert served(checkout, capsys, "--compiled=false")[0] == "switched_off"
-
-    with (checkout / "zkstore/native/objects.h").open("a") as header:
-        header.write("\n")
+    with (checkout / "zkstore/model/tree.py").open("a") as source:
+        source.write("\n")
     state, line = served(checkout, capsys)
     assert state == "stale"
     assert "install zkstore again" in line
+    assert json.loads(line)["level"] == "warning"
 
     (checkout / BINARY).write_text("no library")
     state, line = served(checkout, capsys)
     assert state == "broken"
     assert BINARY in line
+    assert json.loads(line)["level"] == "warning"

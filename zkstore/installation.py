@@ -1,17 +1,16 @@
 """The build backend: wraps setuptools, checks that lmdb is installable, and builds the optional C extension.
 
-setuptools builds the pure wheel. If the extension compiles, it is added, and the wheel is tagged for this platform.
+If the extension compiles, the wheel has it and is tagged for this platform. Otherwise the wheel is pure.
 `python -m zkstore.installation` rebuilds the extension in a checkout.
 
-This module may import only the standard library and `common.system`, because pip runs it before any dependency
-is installed.
+This module may import only the standard library, `common.system` and `native`, because pip runs it before any
+dependency is installed.
 """
 
 from __future__ import annotations
 
-import base64
-import hashlib
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -19,17 +18,19 @@ import sys
 import sysconfig
 import tempfile
 import traceback
-import zipfile
 from collections.abc import Mapping
-from concurrent.futures import ThreadPoolExecutor
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
+from zkstore import native
 from zkstore.common import system
 from zkstore.native import build
 
-_NATIVE: Final = Path("zkstore/native")  # An installer calls the hooks in the project's root.
+CYTHON_SERIES: Final = "3.3"
+"""`native.translation` depends on details of Cython that a feature release may change."""
+
+_CYTHON: Final = f"Cython=={CYTHON_SERIES}.*"
 _GET_COMPILER: Final = "install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev)"
 _NEWEST_WITH_WHEEL: Final = (3, 14)
 _SKIP: Final = "SKIP_LMDB_CHECK"
@@ -85,94 +86,94 @@ def _missing(*programs: str) -> list[str]:
 
 
 def _binary() -> Path:
-    return _NATIVE / f"_extension{sysconfig.get_config_var('EXT_SUFFIX')}"
+    """Return the extension's path from the project's root, which is where an installer calls the hooks."""
+    return Path(native.EXTENSION.replace(".", "/") + sysconfig.get_config_var("EXT_SUFFIX"))
 
 
-def compile_extension(scratch: Path) -> bytes | None:
-    """Compile the extension in `scratch` and return it. On failure, print the reason to stderr and return None."""
+def _obstacle() -> str | None:
+    """Return why the extension cannot be built here even with Cython, or None if it can."""
+    if not native.is_allowed():
+        return f"{native.VARIABLE} switches it off"
+    if not system.can_have_extension():
+        return "it needs Linux, and a 64-bit CPython with the GIL"
     try:
-        if not system.can_have_extension():
-            why = "it needs Linux, and CPython with the GIL"
-        elif missing := _missing(_compiler()[0]):
-            why = f"this machine lacks {' and '.join(missing)}; {_GET_COMPILER}"
-        else:
-            return _compile(scratch)
+        if missing := _missing(_compiler()[0]):
+            return f"this machine lacks {' and '.join(missing)}; {_GET_COMPILER}"
+        build.check_compiler(_compiler())
     except subprocess.CalledProcessError as error:
-        first_error = next(
-            (line for line in error.stdout.splitlines() if "error" in line), f"exit code {error.returncode}"
-        )
-        why = f"{error.cmd[0]} failed ({first_error}); {_GET_COMPILER}"
+        return f"{_describe(error)}; {_GET_COMPILER}"
     except (OSError, ValueError) as error:  # ValueError means an unclosed quote in CC or the flags.
-        why = f"the compiler cannot be run ({error}); {_GET_COMPILER}"
-    sys.stderr.write(f"zkstore will run in pure Python, without its C extension: {why}\n")
+        return f"the compiler cannot be run ({error}); {_GET_COMPILER}"
     return None
 
 
-def _compile(scratch: Path) -> bytes:
-    return build.build(_compiler(), scratch).read_bytes()
+def _describe(error: subprocess.CalledProcessError) -> str:
+    program = "Cython" if error.cmd[0] == sys.executable else error.cmd[0]
+    first_error = (line for line in error.stdout.splitlines() if re.search(r"error\b|Error: |\.pyx?:\d+:\d+: ", line))
+    return f"{program} failed ({next(first_error, f'exit code {error.returncode}')})"
 
 
-def build_wheel(
-    wheel_directory: str, config_settings: Mapping[str, Any] | None = None, metadata_directory: str | None = None
-) -> str:
-    """Build a wheel (PEP 517). It is platform-specific if the extension compiles, and pure otherwise (CC=false)."""
-    with tempfile.TemporaryDirectory() as name, ThreadPoolExecutor() as pool:
-        scratch = Path(name)
-        compiling = pool.submit(compile_extension, scratch)
-        for left in (*Path("build").glob("lib"), *Path("build").glob("bdist.*")):
-            shutil.rmtree(left)  # setuptools would pack whatever an earlier build has left there.
-        pure = scratch / _setuptools().build_wheel(name, config_settings, metadata_directory)
-        binary = compiling.result()
-        wheel = pure if binary is None else _with_extension(pure, binary)
-        Path(wheel_directory).mkdir(parents=True, exist_ok=True)
-        shutil.copyfile(wheel, Path(wheel_directory, wheel.name))
-    return wheel.name
+def compile_extension(directory: Path, target: Path) -> bool:
+    """Compile the extension in `directory`, and put it at `target`. On failure, print why and return False."""
+    target.unlink(missing_ok=True)  # Never overwrite in place: that would crash a server that has the file mapped.
+    why = _obstacle()
+    if why is None and not (found := build.cython_version()).startswith(f"{CYTHON_SERIES}."):
+        why = f"it needs {_CYTHON}, but {f'version {found}' if found else 'none'} is installed"
+    if why is None:
+        try:
+            binary = build.build(_compiler(), directory, system.usable_cores())
+            target.parent.mkdir(parents=True, exist_ok=True)
+            Path(shutil.copy(binary, target.with_suffix(".new.so"))).replace(target)
+            return True
+        except subprocess.CalledProcessError as error:
+            sys.stderr.write(error.stdout)
+            why = _describe(error)
+        except Exception as error:  # noqa: BLE001 - No fault of an optional part may prevent the installation.
+            traceback.print_exc()
+            why = f"the build failed ({error!r})"
+    sys.stderr.write(f"zkstore will run in pure Python, without its C extension: {why}\n")
+    return False
 
 
-def _with_extension(pure: Path, binary: bytes) -> Path:
-    """Return a copy of the wheel `pure` with the extension added, tagged for this Python and platform."""
-    python = f"cp{sys.version_info[0]}{sys.version_info[1]}"
-    tag = f"{python}-{python}{sys.abiflags}-{_platform()}"
-    wheel = pure.with_name(pure.name.replace("py3-none-any", tag))
-    rows = []
-    with zipfile.ZipFile(pure) as source, zipfile.ZipFile(wheel, "w") as target:
-        [record] = [entry for entry in source.infolist() if entry.filename.endswith(".dist-info/RECORD")]
-        added = zipfile.ZipInfo(_binary().as_posix(), record.date_time)
-        added.external_attr = 0o100755 << 16
-        files = [(added, binary), *((entry, source.read(entry)) for entry in source.infolist() if entry is not record)]
-        for entry, content in files:
-            if entry.filename.endswith(".dist-info/WHEEL"):
-                content = content.replace(b"Purelib: true", b"Purelib: false").replace(b"py3-none-any", tag.encode())
-            target.writestr(entry, content, zipfile.ZIP_DEFLATED)
-            digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).rstrip(b"=").decode()
-            rows.append(f"{entry.filename},sha256={digest},{len(content)}\n")
-        target.writestr(record, "".join(rows) + f"{record.filename},,\n")
-    return wheel
+def build_in_place() -> bool:
+    """Rebuild the extension in a checkout, reusing what is unchanged. Return whether that succeeded."""
+    return compile_extension(Path("build/native"), _binary())
 
 
-def _platform() -> str:
-    """Return pip's platform tag. sysconfig reports the kernel's architecture, even for a 32-bit Python."""
-    name = sysconfig.get_platform().replace("-", "_").replace(".", "_")
-    return name if sys.maxsize > 1 << 32 else name.replace("x86_64", "i686").replace("aarch64", "armv7l")
+# --- the hooks of PEP 517 and PEP 660 -------------------------------------------------------------
+
+
+def get_requires_for_build_wheel(config_settings: Mapping[str, Any] | None = None) -> list[str]:
+    """Ask the installer for Cython, but only where the extension can be built."""
+    return [] if _obstacle() else [_CYTHON]
+
+
+get_requires_for_build_editable = get_requires_for_build_wheel
 
 
 def build_editable(
     wheel_directory: str, config_settings: Mapping[str, Any] | None = None, metadata_directory: str | None = None
 ) -> str:
-    """Build an editable wheel (PEP 660). The extension is built next to its sources."""
+    """Build an editable wheel. The extension is built next to its sources."""
     build_in_place()
     return str(_setuptools().build_editable(wheel_directory, config_settings, metadata_directory))
 
 
-def build_in_place() -> bool:
-    """Rebuild the extension in a checkout, and return whether that succeeded."""
-    _binary().unlink(missing_ok=True)  # Never overwrite in place: that would crash a server that has the file mapped.
-    binary = compile_extension(Path("build/native"))
-    if binary is not None:
-        unfinished = _binary().with_suffix(".new.so")
-        unfinished.write_bytes(binary)
-        unfinished.replace(_binary())
-    return binary is not None
+def _wheel_command() -> type:
+    """Return the `bdist_wheel` that pyproject.toml names. It is made on demand, because a server has no setuptools."""
+
+    class bdist_wheel(import_module("setuptools.command.bdist_wheel").bdist_wheel):  # type: ignore[misc]
+        def run(self) -> None:
+            contents = Path(self.get_finalized_command("build").build_lib)
+            for left in (contents, self.bdist_dir):  # setuptools would pack whatever an earlier build has left there.
+                shutil.rmtree(left, ignore_errors=True)
+            with tempfile.TemporaryDirectory() as scratch:
+                if compile_extension(Path(scratch), contents / _binary()):
+                    self.root_is_pure = False
+                    self.distribution.has_ext_modules = lambda: True
+            super().run()
+
+    return bdist_wheel
 
 
 def _setuptools() -> Any:
@@ -184,6 +185,8 @@ def __getattr__(hook: str) -> Any:
 
     An installer requests the metadata before it installs dependencies, so that hook runs the lmdb check.
     """
+    if hook == "bdist_wheel":
+        return _wheel_command()
     if not hook.startswith(("build_", "get_requires_for_build_", "prepare_metadata_for_build_")):
         raise AttributeError(hook)
     if hook.startswith("prepare_metadata"):

@@ -6,6 +6,7 @@ import pytest
 
 from zkstore import native
 from zkstore.testing import environment
+from zkstore.testing.servers.server import Server
 
 
 def test_a_server_inherits_no_settings_and_may_keep_what_it_compiles(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -17,13 +18,21 @@ def test_a_server_inherits_no_settings_and_may_keep_what_it_compiles(monkeypatch
     assert not {"ZKSTORE_CLIENT_PORT", "ZOO_MY_ID", "NOTIFY_SOCKET", "PYTHONDONTWRITEBYTECODE"} & set(found)
 
 
-@pytest.mark.parametrize("is_on", [True, False])
-def test_one_variable_switches_the_extension_of_all_servers(monkeypatch: pytest.MonkeyPatch, is_on: bool) -> None:
-    monkeypatch.setenv("ZKSTORE_COMPILED", str(is_on).lower())
-    assert environment.for_servers()["ZKSTORE_COMPILED"] == str(is_on).lower()
-
-
-@pytest.mark.parametrize(("given", "allows"), [("false", False), ("No", False), ("true", True), ("", True)])
-def test_it_also_switches_this_process(monkeypatch: pytest.MonkeyPatch, given: str, allows: bool) -> None:
+@pytest.mark.parametrize(
+    ("given", "allows"), [("false", False), ("No", False), ("f", False), ("true", True), ("", True)]
+)
+def test_one_variable_switches_the_extension_of_this_process_and_its_servers(
+    monkeypatch: pytest.MonkeyPatch, given: str, allows: bool
+) -> None:
     monkeypatch.setenv("ZKSTORE_COMPILED", given)
     assert native.is_allowed() is allows
+    assert environment.for_servers()["ZKSTORE_COMPILED"] == given
+
+
+@pytest.mark.parametrize("differs", [True, False])
+def test_a_server_in_this_process_warns_if_its_setting_cannot_switch_the_extension(
+    caplog: pytest.LogCaptureFixture, differs: bool
+) -> None:
+    with Server(compiled=native.is_switched_off() == differs) as server:
+        server.wait_until_serving()
+    assert ("has no effect on a server inside this process" in caplog.text) is differs

@@ -435,7 +435,13 @@ _IMPORTED_S: Final = time.time()
 
 def can_have_extension() -> bool:
     """Return whether the C extension can be built for this system and this Python."""
-    return _is_linux() and sys.implementation.name == "cpython" and "t" not in sys.abiflags
+    return _is_linux() and sys.implementation.name == "cpython" and "t" not in sys.abiflags and sys.maxsize > 1 << 32
+
+
+def usable_cores() -> int:
+    """Return the number of cores that this process may run on."""
+    affinity = getattr(os, "sched_getaffinity", None)
+    return (os.cpu_count() or 1) if affinity is None else len(affinity(0))
 
 
 def clock_s() -> float:

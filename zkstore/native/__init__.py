@@ -29,6 +29,7 @@ i64: TypeAlias = int
 """An int that always fits into a signed 64-bit word. Compiled code does not check its arithmetic for overflow."""
 
 EXTENSION: Final = f"{__name__}._extension"
+VARIABLE: Final = "ZKSTORE_COMPILED"
 _ROOT: Final = __file__.rsplit(os.sep, 3)[0]
 
 
@@ -68,7 +69,7 @@ class Loaded(NamedTuple):
 
 def is_allowed() -> bool:
     """Return whether the environment lets this process use the extension."""
-    return os.environ.get("ZKSTORE_COMPILED", "").strip().lower() not in ("false", "no", "off", "0")
+    return os.environ.get(VARIABLE, "").strip().lower() not in ("false", "no", "off", "0", "f", "n")
 
 
 def source_crc(paths: Iterable[str]) -> int:
@@ -106,6 +107,11 @@ def is_used() -> bool:
     return load().extension is not None
 
 
+def is_switched_off() -> bool:
+    """Return whether the environment forbade the extension when this process made its choice."""
+    return load().state is ExtensionState.SWITCHED_OFF
+
+
 def compiled(marked: _Marked) -> _Marked:
     """Mark a function, method or class for compilation. `translation` has the rules."""
     return marked
@@ -119,7 +125,7 @@ def compiled_name(module: str) -> str:
 def use_compiled(module: str) -> None:
     """Replace a module's marked functions and classes with the compiled ones, if the extension is used."""
     extension = load().extension
-    if extension is None:
+    if extension is None or f"{module.replace('.', '/')}.py" not in extension.SOURCES:  # It was marked after the build.
         return
     name, path = compiled_name(module), str(extension.__file__)
     loader = ExtensionFileLoader(name, path)

@@ -1,4 +1,4 @@
-"""Builds the C extension: translates each compiled module, runs Cython and the C compiler on all cores, and links.
+"""Builds the C extension: translates each compiled module, runs Cython and the C compiler in parallel, and links.
 
 Files that an earlier build has left in the same directory are reused if their input is unchanged.
 """
@@ -10,7 +10,8 @@ import shlex
 import subprocess
 import sys
 import sysconfig
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
+from importlib import import_module
 from pathlib import Path
 from typing import Final
 
@@ -28,40 +29,74 @@ _FLAGS: Final = (
     "-DCYTHON_USE_TYPE_SPECS=1",  # `use_compiled` can add methods only to heap types.
     "-DCYTHON_CLINE_IN_TRACEBACK=0", "-DCYTHON_COMPRESS_STRINGS=0",
 )  # fmt: skip
+_PYTHON_H: Final = "#define PY_SSIZE_T_CLEAN\n#include <Python.h>\n"
+_JOBS_MAX: Final = 8  # Each takes over 100 MB, and a container may see many more cores than its quota allows.
 
 
-def build(compiler: list[str], directory: Path) -> Path:
+def check_compiler(compiler: list[str]) -> None:
+    """Raise CalledProcessError or OSError unless the compiler can read Python's headers."""
+    _run([*_command(compiler), "-fsyntax-only", "-x", "c", "-"], stdin=_PYTHON_H)
+
+
+def build(compiler: list[str], directory: Path, cores: int = 1) -> Path:
     """Build in `directory`, and return the binary's path. Raises CalledProcessError, whose `stdout` has the reason."""
     directory = directory.absolute()
-    sources = _write_sources(directory)
-    headers = [f"-I{path}" for path in (directory, *map(sysconfig.get_path, ("include", "platinclude")))]
-    command = [*compiler, *_FLAGS, *headers, *shlex.split(os.environ.get("CFLAGS", ""))]
-    _write(directory / "command", shlex.join(command))
-    inputs = [directory / "command", directory / "primitives.h", *directory.glob("**/*.pxd")]
-    newest_ns = max(path.stat().st_mtime_ns for path in inputs)
-    due = [each for each in sources if _is_older(each.with_suffix(".o"), max(newest_ns, each.stat().st_mtime_ns))]
-    due.sort(key=lambda path: path.stat().st_size, reverse=True)
-    cores = os.cpu_count() or 1
+    sources, command = _write_sources(directory), _command(compiler)
+    options, header = directory / "options", directory / "python.h"
+    _write(options, shlex.join([*command, *_CYTHON, cython_version(), sys.version]))
+    _write(header, _PYTHON_H)
+    declarations = [options, *directory.glob("**/*.pxd")]
+    by_size = sorted(sources, key=lambda path: path.stat().st_size, reverse=True)
+    jobs = min(cores, _JOBS_MAX)
 
     def run(*words: str | Path) -> None:
-        subprocess.run(words, cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=True)
+        # With relative paths, the binary does not depend on where it was built.
+        _run([str(each.relative_to(directory)) if isinstance(each, Path) else each for each in words], directory)
 
-    def translate(paths: list[Path]) -> None:
-        run(sys.executable, *_CYTHON, *(path.relative_to(directory) for path in paths))
+    def translate(paths: list[Path]) -> list[Path]:
+        if due := [each for each in paths if _is_outdated(each.with_suffix(".c"), each, *declarations)]:
+            run(sys.executable, *_CYTHON, *due)
+        return paths
 
     def compile_one(path: Path) -> None:
-        code = path.with_suffix(".c")
         # Tracebacks then show the real source, whose line numbers are the same.
-        code.write_bytes(code.read_bytes().replace(bytes(path.relative_to(directory)), sources[path].encode()))
-        run(*command, "-c", code, "-o", path.with_suffix(".o"))
+        text = path.with_suffix(".c").read_text("utf-8").replace(str(path.relative_to(directory)), sources[path])
+        code, target = path.with_suffix(".final.c"), path.with_suffix(".o")
+        _write(code, text)
+        if _is_outdated(target, code, options, directory / "primitives.h"):
+            run(*command, "-include", header, "-c", code, "-o", target)
 
-    with ThreadPoolExecutor(cores) as pool:
-        list(pool.map(translate, filter(None, (due[first::cores] for first in range(cores)))))
-        list(pool.map(compile_one, due))
+    run(*command, header, "-o", header.with_suffix(".h.gch"))  # The compiler reads this in place of the header.
+    pool = ThreadPoolExecutor(jobs)
+    try:
+        batches = [pool.submit(translate, by_size[first::jobs]) for first in range(jobs)]
+        compiling = [pool.submit(compile_one, path) for batch in as_completed(batches) for path in batch.result()]
+        for each in compiling:
+            each.result()
+    finally:
+        pool.shutdown(cancel_futures=True)
     binary = directory / "extension.so"
     objects = [path.with_suffix(".o") for path in sources]
     run(*command, "-shared", *objects, *shlex.split(os.environ.get("LDFLAGS", "")), "-o", binary)
     return binary
+
+
+def cython_version() -> str:
+    """Return the version of the installed Cython, or "" if there is none."""
+    try:
+        return str(import_module("Cython").__version__)
+    except ImportError:
+        return ""
+
+
+def _command(compiler: list[str]) -> list[str]:
+    headers = [f"-I{path}" for path in (".", *map(sysconfig.get_path, ("include", "platinclude")))]
+    return [*compiler, *_FLAGS, *headers, *shlex.split(os.environ.get("CFLAGS", ""))]
+
+
+def _run(command: list[str], directory: Path | None = None, stdin: str = "") -> None:
+    pipe, same = subprocess.PIPE, subprocess.STDOUT
+    subprocess.run(command, cwd=directory, input=stdin, stdout=pipe, stderr=same, errors="replace", check=True)
 
 
 def _write_sources(directory: Path) -> dict[Path, str]:
@@ -96,5 +131,5 @@ def _write(path: Path, text: str) -> None:
         path.write_text(text, "utf-8")
 
 
-def _is_older(path: Path, than_ns: int) -> bool:
-    return not path.exists() or path.stat().st_mtime_ns < than_ns
+def _is_outdated(target: Path, *inputs: Path) -> bool:
+    return not target.exists() or any(target.stat().st_mtime_ns < each.stat().st_mtime_ns for each in inputs)

@@ -343,7 +343,7 @@ async def open_service(config: Config, words_of: WordsFactory) -> AsyncIterator[
     del recovered
     try:
         _log_recovery(at_start[0], (time.perf_counter() - started_s) * 1000)
-        _log_extension(config)
+        _log_extension()
         with memory.limited_to(config.memory_bytes_max):
             service = Service(config, auth, store, at_start[0], words_of)
             at_start.clear()
@@ -415,7 +415,7 @@ def _tune_interpreter() -> None:
     gc.set_threshold(*_GC_THRESHOLDS)
 
 
-def _log_extension(config: Config) -> None:
+def _log_extension() -> None:
     """Log the state of the C extension. pip hides the build's output, so users learn here if it is missing."""
     state, _, error = native.load()
     if state in (native.ExtensionState.STALE, native.ExtensionState.BROKEN):

@@ -6,13 +6,14 @@ import os
 from pathlib import Path
 
 import zkstore
+from zkstore import native
 
 _SERVER_PREFIXES = ("ZKSTORE_", "ZOO_", "NOTIFY_")
 
 
 def inherited() -> dict[str, str]:
     """Return ZKSTORE_COMPILED if set. Test servers inherit only this, so that a suite can run in pure Python."""
-    return {name: value for name, value in os.environ.items() if name == "ZKSTORE_COMPILED"}
+    return {name: value for name, value in os.environ.items() if name == native.VARIABLE}
 
 
 def for_servers() -> dict[str, str]:

@@ -9,10 +9,12 @@ import sys
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
+from importlib import import_module
 from pathlib import Path
 
 import trio
 
+from zkstore import native
 from zkstore.admin import side_services
 from zkstore.admin.four_letter_words import word_handlers
 from zkstore.cli.serve import hide_arguments
@@ -67,7 +69,27 @@ def main(
     except ZkStoreError as error:
         logger.critical("%s", error)
         return 1
+    if config.compiled == native.is_switched_off():
+        return _run_after_new_import(config)
     return run(config)
+
+
+def _run_after_new_import(config: Config) -> int:
+    """Import zkstore again, with or without the C extension as `config` says, and run the server.
+
+    The first import chose by the variable alone, before the flags and the file were read. An exec would have to read
+    the file again, which may be a pipe, and would change the process's name.
+    """
+    import pickle
+
+    pickled = pickle.dumps(config)
+    os.environ[native.VARIABLE] = str(config.compiled).lower()
+    for name in [name for name in sys.modules if name.partition(".")[0] == "zkstore"]:
+        del sys.modules[name]
+    program = import_module(__name__)
+    program.failpoints.arm_from(os.environ)
+    code: int = program.run(pickle.loads(pickled))
+    return code
 
 
 def run(config: Config) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import shutil
 import tempfile
 import threading
@@ -17,6 +18,7 @@ from typing import Final, TypeVar
 import outcome
 import trio
 
+from zkstore import native
 from zkstore.admin import side_services
 from zkstore.admin.four_letter_words import word_handlers
 from zkstore.errors import ConfigError, ZkStoreError
@@ -31,6 +33,8 @@ from zkstore.server.member import boot
 from zkstore.server.service import Service
 from zkstore.testing import environment
 from zkstore.testing.ports import HeldPort
+
+logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
@@ -55,6 +59,8 @@ class Server:
     `settings` are the flags of `zkstore serve`, with underscores: `Server(tick_ms=200, super_digest=...)`. Without
     `data_dir`, the data is stored in a temporary directory, which `close` removes. The port is chosen at the first
     start, and kept across restarts. On failure, methods raise ServerFailedError with the server's error message.
+
+    The setting `compiled` cannot switch a running process. If it differs from ZKSTORE_COMPILED, a warning is logged.
 
     Attributes:
         data_dir: the data directory.
@@ -224,6 +230,12 @@ class Server:
             config, _ = loading.load(path, values, environment.inherited())
         except (ConfigError, OSError) as error:
             raise ServerFailedError(f"server {self.server_id}: {error}") from error
+        if "compiled" in values and config.compiled == native.is_switched_off():
+            logger.warning(
+                "compiled=%s has no effect on a server inside this process; set %s before Python starts",
+                config.compiled,
+                native.VARIABLE,
+            )
         return config
 
 
