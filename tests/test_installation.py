@@ -209,15 +209,16 @@ def test_other_pythons_and_users_who_opt_out_get_no_extension_and_need_no_cython
     ("version", "program", "why"),
     [
         (None, "", "but none is installed"),
-        ("3.0.12", "", "but version 3.0.12 is installed"),
-        ("{}.0", "raise SystemExit('code\\na.py:1:2: no such name')", "Cython failed (a.py:1:2: no such name)"),
-        ("{}.0", "", "the build failed (FileNotFoundError("),
+        ("3.3.0", "", "but version 3.3.0 is installed"),
+        ("3.4.2", "", "but version 3.4.2 is installed"),
+        ("3.3.2", "raise SystemExit('code\\na.py:1:2: no such name')", "Cython failed (a.py:1:2: no such name)"),
+        ("3.3.10", "", "the build failed (FileNotFoundError("),
     ],
 )
 def test_a_missing_or_failing_cython_is_named_as_the_reason(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], version: str | None, program: str, why: str
 ) -> None:
-    module = version and SimpleNamespace(__version__=version.format(installation.CYTHON_SERIES))
+    module = version and SimpleNamespace(__version__=version)
     monkeypatch.setitem(sys.modules, "Cython", module)
     monkeypatch.setattr(translation, "compiled_modules", list)
     monkeypatch.setenv("PYTHONPATH", str(Path.cwd()))

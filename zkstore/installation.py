@@ -27,10 +27,8 @@ from zkstore import native
 from zkstore.common import system
 from zkstore.native import build
 
-CYTHON_SERIES: Final = "3.3"
-"""`native.translation` depends on details of Cython that a feature release may change."""
-
-_CYTHON: Final = f"Cython=={CYTHON_SERIES}.*"
+_CYTHON: Final = "Cython~=3.3.2"  # 3.3.0 writes invalid C, and a feature release may change what `translation` uses.
+_CYTHON_VERSIONS: Final = r"3\.3\.([2-9]|\d\d)\b"  # The same range, for builds without isolation.
 _GET_COMPILER: Final = "install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev)"
 _NEWEST_WITH_WHEEL: Final = (3, 14)
 _SKIP: Final = "SKIP_LMDB_CHECK"
@@ -117,7 +115,7 @@ def compile_extension(directory: Path, target: Path) -> bool:
     """Compile the extension in `directory`, and put it at `target`. On failure, print why and return False."""
     target.unlink(missing_ok=True)  # Never overwrite in place: that would crash a server that has the file mapped.
     why = _obstacle()
-    if why is None and not (found := build.cython_version()).startswith(f"{CYTHON_SERIES}."):
+    if why is None and not re.match(_CYTHON_VERSIONS, found := build.cython_version()):
         why = f"it needs {_CYTHON}, but {f'version {found}' if found else 'none'} is installed"
     if why is None:
         try:
