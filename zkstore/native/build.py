@@ -27,6 +27,7 @@ _FLAGS: Final = (
     "-O1",  # -O2 takes a third longer to build, and gains less than a tenth.
     "-fPIC", "-fwrapv", "-fvisibility=hidden", "-fno-plt", "-DNDEBUG", "-w",
     "-DCYTHON_USE_TYPE_SPECS=1",  # `use_compiled` can add methods only to heap types.
+    "-DCYTHON_VECTORCALL_TPNEW=0",  # From Python 3.14 on, it would skip the `__init__` that is added there.
     "-DCYTHON_CLINE_IN_TRACEBACK=0", "-DCYTHON_COMPRESS_STRINGS=0",
 )  # fmt: skip
 _PYTHON_H: Final = "#define PY_SSIZE_T_CLEAN\n#include <Python.h>\n"
