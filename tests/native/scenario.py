@@ -1,61 +1,53 @@
 """A random scenario of clients, disk and clock, on a standalone server or on a leader and its learner.
 
-The seed decides everything, so two scenarios with one seed get the same bytes as long as their replicas behave alike.
+It drives `replay.Replicas`, which records a script that another build or release can replay.
 """
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from functools import partial
 from random import Random
 from typing import Any
 
+from tests.native.replay import TOP, ZNODES, Replicas
 from tests.replica.client import Ops, Verbs
-from zkstore.model import apply, record
 from zkstore.model.acl import OPEN_ACL, Acl
-from zkstore.model.tree import Tree
-from zkstore.model.txns import CREATE, CreateTxn
+from zkstore.model.record import TTL_MS_MAX
 from zkstore.protocol import jute
 from zkstore.protocol.history import HISTORY
-from zkstore.protocol.messages import Forwards, LinkMessage
+from zkstore.protocol.multi import Op
 from zkstore.protocol.opcodes import XID_AUTH, XID_PING, Opcode
-from zkstore.protocol.records import AuthPacket, ConnectRequest
-from zkstore.protocol.segment import Segment
-from zkstore.replica.connection import ClientConnection
-from zkstore.replica.proposal import Proposal
-from zkstore.replica.replica import Replica
-from zkstore.replica.role import NoPeers
-from zkstore.replica.settings import ReplicaSettings
-from zkstore.replica.waiting import ConnectionState, HistoryRead
+from zkstore.protocol.records import (
+    AuthPacket,
+    ConnectRequest,
+    CreateRequest,
+    CreateTtlRequest,
+    ReconfigRequest,
+    SaslPacket,
+    SetWatches,
+    SetWatches2,
+)
+from zkstore.replica.waiting import ConnectionState
 
-_TOP = 2**31 - 1
-_LINK, _LEARNER_ID = 7, 2
-_ZNODES: dict[bytes, tuple[bytes | None, dict[str, int]]] = {
-    b"/a": (b"a", {}),
-    b"/b": (None, {}),
-    b"/a/b": (b"", {}),
-    b"/leaf": (b"", {}),
-    b"/leaf/x": (b"x", {}),
-    b"/long": (b"l" * 4_100, {}),
-    b"/large": (b"L" * 8_200, {}),
-    b"/old": (b"", {"version": _TOP - 3, "cversion": _TOP - 3}),
-    b"/full": (b"", {"version": -4, "cversion": -6}),  # Its sequence counter is just below 2**31.
+KINDS: dict[str, dict[str, Any]] = {
+    "usual": {},
+    "overloaded": {"outstanding_max": 12, "frame_bytes_max": 8_180},
+    "enforcing quotas": {"enforce_quota": True},
+    "with local sessions": {"local_sessions": True, "local_sessions_upgrading": True},
+    "checking ACLs eagerly": {"eager_acl_check": True},
+    "at the top of 64 bits": {"leader_id": 254, "epoch": TOP, "time_ms": (1 << 63) - (1 << 41)},
 }
+"""The arguments of `Replicas` for each kind of scenario."""
+
 _NAMES = (b"a", b"b", b"c", b"Z-_:9")
 _ODD_NAMES = (b"", b".", b"..", b"x.y", b"\xc3\xa4", b"\xff", b"\0", b"/x", b"x/", b"a b")
 _ODD_PATHS = (b"", b"a", b"x/a", b"//", b"/zookeeper", b"/zookeeper/config", b"/zookeeper/quota", b"/none")
-_ACLS = (OPEN_ACL, (Acl(1, "world", "anyone"),), (Acl(31, "ip", "10.0.0.1"),), (Acl(31, "ip", "10.0.0.0/8"),))
-
-
-def _tree() -> Tree:
-    tree = Tree.new()
-    for zxid, (path, (data, counts)) in enumerate(_ZNODES.items(), 1):
-        apply.apply(tree, zxid, CreateTxn(CREATE, 0, 0, 0, path, data, None, 0))
-        tree.put(path, record.make(data, tree.stat(path)._replace(**counts), OPEN_ACL))
-    tree.seal()
-    return tree
+_ACLS = (
+    *(OPEN_ACL, (Acl(1, "world", "anyone"),), (Acl(31, "ip", "10.0.0.1"),), (Acl(31, "ip", "10.0.0.0/8"),)),
+    *(((31, "auth", None),), ((30, "digest", "user:x"), (1, "ip", "10.0.0.2")), ((31, "none", ""),), (), None),
+)
+_TTLS_MS = (100, 100, 1, 0, -1, TTL_MS_MAX, TTL_MS_MAX + 1, -(1 << 63))
 
 
 class Frames(Verbs[bytes]):
@@ -65,7 +57,7 @@ class Frames(Verbs[bytes]):
         self.xid = 0
 
     def _do(self, opcode: int, body: bytes) -> bytes:
-        self.xid = self.xid + 1 if self.xid < _TOP else -_TOP - 1
+        self.xid = self.xid + 1 if self.xid < TOP else -TOP - 1
         return frame(self.xid, opcode, body)
 
 
@@ -73,192 +65,94 @@ def frame(xid: int, opcode: int, body: bytes) -> bytes:
     return jute.buffer(jute.int32(xid) + jute.int32(opcode) + body)
 
 
-class Link(NoPeers):
-    """The messages from one server to the other, in order. A zxid stands for a commit."""
-
-    def __init__(self) -> None:
-        self.sent: deque[Any] = deque()
-
-    def relay(self, link: int, message: LinkMessage) -> None:
-        self.sent.append(message)
-
-
-class Audit:
-    """Records its last call."""
-
-    def __call__(self, proposals: Sequence[Proposal], *, has_failed: bool = False) -> None:
-        self.told = has_failed, list(proposals)
-
-
 @dataclass
-class FakeClient:
-    """A client, and the bytes that it has sent and the server has not yet received."""
+class _Client:
+    """A connection's number and server, and the bytes that its client has sent and the server has not yet received."""
 
-    replica: Replica
-    connection: ClientConnection
+    number: int
+    server: int
     unsent: bytes = b""
     frames: Frames = field(default_factory=Frames)
 
 
-class Scenario:
-    """One scenario. `oddness` is the share of unusual requests, and `settings` go to the replicas."""
+def run(kind: str, seed: int, steps: int = 60) -> Replicas:
+    """Run a scenario. Odd seeds have a learner, and the seed also decides the share of unusual requests."""
+    replicas = Replicas({"has_learner": bool(seed % 2), **KINDS[kind]})
+    _Scenario(replicas, Random(f"{kind} {seed}"), oddness=(0.3, 0.1, 0.5)[seed % 3]).run(steps)
+    return replicas
 
-    def __init__(
-        self, seed: int | str, *, has_learner: bool, oddness: float, audits: bool = False, **settings: Any
-    ) -> None:
-        self._random = Random(seed)
-        self._oddness = oddness
-        self.clients: list[FakeClient] = []
-        self.sealed: deque[Segment] = deque()
-        self.lookups: deque[HistoryRead] = deque()
-        self.up, self.down = Link(), Link()
-        self.leader = self._replica(1, audits, settings)
-        self.leading = self.leader.lead(1, self.down) if has_learner else self.leader.lead()
-        self.learner = self._replica(_LEARNER_ID, audits, settings) if has_learner else None
-        self.learning = None if self.learner is None else self.learner.follow(self.up, _LINK, 1)
-        self.replicas = [each for each in (self.leader, self.learner) if each is not None]
 
-    def _replica(self, server_id: int, audits: bool, settings: dict[str, Any]) -> Replica:
-        chosen = ReplicaSettings(server_id=server_id, **settings)
-        replica = Replica(_tree(), chosen, now_ms=1_000, time_ms=1 << 40, last_crc=0, make_password=partial(bytes, 16))
-        replica.read_history = self.lookups.append
-        if audits:
-            replica.audit = Audit()
-        return replica
+class _Scenario:
+    def __init__(self, replicas: Replicas, random: Random, oddness: float) -> None:
+        self._replicas, self._do = replicas, replicas.do
+        self._random, self._oddness = random, oddness
+        self._servers = range(len(replicas.servers))
+        self._clients: list[_Client] = []
 
-    def state(self) -> list[object]:
-        """Return all state and output of the replicas."""
-        connections = [client.connection for client in self.clients]
-        return [*self.replicas, connections, self.sealed, self.up, self.down]
-
-    def steps(self, count: int) -> Iterator[str]:
-        """Run random steps, and yield the name of each."""
-        for replica in (self.replicas * 4)[:4]:
-            self._connect(replica)
-        self.finish()
-        yield "the beginning"
-        weights: dict[Callable[[], None], float] = {self._ask: 36, self._read: 14, self._seal: 8, self._commit: 8}
-        weights |= {self.finish: 8, self._wait: 8, self._upset: 20 * self._oddness, self._connect: 2}
-        if self.learner is not None:
-            weights |= {self._forward: 12, self._learn: 8}
+    def run(self, count: int) -> None:
+        for server in ([*self._servers] * 4)[:4]:
+            self._connect(server)
+        self._finish()
+        weights: dict[Callable[[], None] | str, float] = {self._ask: 36, self._read: 14, "seal": 8, "commit": 8}
+        weights |= {self._finish: 12, self._wait: 8, self._upset: 6 * self._oddness, self._connect: 4}
+        if len(self._servers) > 1:
+            weights |= {"forward": 12, "learn": 8}
         for step in self._random.choices(list(weights), list(weights.values()), k=count):
-            step()
-            for replica in self.replicas:
-                replica.resume_clients()
-            yield step.__name__
-        self.finish()
-        yield "the end"
+            if isinstance(step, str):
+                self._do(step)
+            else:
+                step()
+        self._finish()
+        for number in range(len(self._replicas.connections)):
+            self._do("read", number)
 
     # --- steps ------------------------------------------------------------------------------------
 
-    def _connect(self, replica: Replica | None = None) -> None:
-        random = self._random
-        self.clients = [client for client in self.clients if client.connection.state is not ConnectionState.ENDED][-5:]
-        session_id = random.choice(self.clients).connection.session_id if self.clients and self._is_odd() else 0
-        replica = replica or random.choice(self.replicas)
-        connection = replica.open_connection((f"10.0.0.{random.randint(1, 2)}", random.randrange(1 << 16)))
-        if self._is_odd():
-            connection.unsent_bytes_max = 400
-        client = FakeClient(replica, connection)
-        client.frames.xid = _TOP - 5 if self._is_odd() else 0
-        self.clients.append(client)
+    def _connect(self, server: int | None = None) -> None:
+        random, connections = self._random, self._replicas.connections
+        self._clients = [each for each in self._clients if connections[each.number].state != ConnectionState.ENDED]
+        del self._clients[:-5]
+        resumes = server is None and self._is_odd()
+        session_id = random.choice(connections).session_id if resumes else 0
+        client = _Client(len(connections), random.choice(self._servers) if server is None else server)
+        client.frames.xid = TOP - 5 if self._is_odd() else 0
+        self._clients.append(client)
+        self._do("connect", client.server, f"10.0.0.{random.randint(1, 2)}", random.randrange(1 << 16))
         request = ConnectRequest(0, 0, random.choice((4_000, 30_000, 30_000)), session_id, bytes(16), False)
-        replica.receive(connection, jute.buffer(request.encode()))
+        self._do("receive", client.server, [(client.number, jute.buffer(request.encode()))])
 
     def _ask(self) -> None:
         random = self._random
-        replica = random.choice(self.replicas)
+        server = random.choice(self._servers)
         arrivals = []
-        for client in self.clients:
-            if client.replica is replica and random.random() < 0.6:
-                requests = [self._request(client) for _ in range(random.choice((1, 1, 1, 2, 3, 5, 11)))]
-                # Python handles all that follows an unusual request. If requests arrive singly, the C code sees each.
-                for piece in requests if random.random() < 0.5 else [b"".join(requests)]:
-                    client.unsent += piece
-                    cut = random.randint(1, len(client.unsent)) if random.random() < 0.1 else len(client.unsent)
-                    arrivals.append((client.connection, client.unsent[:cut]))
-                    client.unsent = client.unsent[cut:]
-        if len(arrivals) == 1:
-            replica.receive(*arrivals[0])
-        else:
-            replica.receive_all(arrivals)
+        for client in self._clients:
+            if client.server == server and random.random() < 0.6:
+                client.unsent += b"".join([self._request(client) for _ in range(random.choice((1, 1, 2, 3, 5, 17)))])
+                cut = random.randint(1, len(client.unsent)) if random.random() < 0.1 else len(client.unsent)
+                arrivals.append((client.number, client.unsent[:cut]))
+                client.unsent = client.unsent[cut:]
+        self._do("receive", server, arrivals)
 
     def _read(self) -> None:
-        """Do what the client port does once all output is sent."""
-        while self.lookups:
-            self.lookups.popleft().reply(0, b"the past")
-        for client in self.clients:
-            connection = client.connection
+        for client in self._clients:
             if self._random.random() < 0.8:
-                connection.out.clear()
-                connection.out_bytes = 0
-                client.replica.ready.pop(connection, None)
-                if connection.paused and not client.replica.is_blocked(connection):
-                    client.replica.receive(connection, b"")
+                self._do("read", client.number)
 
-    def _seal(self) -> None:
-        if (sealed := self.leading.next_segment()) is not None:
-            self.sealed.append(sealed)
-            if self.learner is not None:
-                self.down.sent.append([sealed, self.leading.claims.get(_LINK, ())])
-
-    def _commit(self) -> None:
-        if self.sealed:
-            zxid = self.sealed.popleft().last_zxid
-            self.leader.commit_to(zxid)
-            if self.learner is not None:
-                self.down.sent.append(zxid)
-
-    def _forward(self) -> None:
-        if self.learning is not None:
-            self.learning.send()
-        while self.up.sent:
-            message = self.up.sent.popleft()
-            if isinstance(message, Forwards) and self._is_odd():
-                *others, last = message.forwards
-                changes: dict[str, Any] = self._random.choice(({"xid": 1 << 40}, {"xid": 1 << 63}, {"port": 1}))
-                message = message._replace(forwards=(*others, last._replace(**changes)))
-            self.leading.on_message(_LINK, _LEARNER_ID, message)
-
-    def _learn(self) -> None:
-        while self.down.sent and self.learner is not None and self.learning is not None:
-            message = self.down.sent.popleft()
-            if isinstance(message, int):
-                self.learner.commit_to(message)
-            elif isinstance(message, list):
-                self.learner.learn(*message)
-            else:
-                self.learning.on_message(message)
-
-    def finish(self) -> None:
+    def _finish(self) -> None:
         """Complete everything that is in flight."""
-        self._forward()
-        self._seal()
-        while self.sealed:
-            self._commit()
-        self._learn()
+        self._do("forward")
+        self._do("seal")
+        while self._replicas.sealed:
+            self._do("commit")
+        self._do("learn")
 
     def _wait(self) -> None:
-        by_ms = 3_000 if self._is_odd() else self._random.choice((1, 1, 7, 300))
-        for replica in self.replicas:
-            replica.now_ms += by_ms
-            replica.time_ms += by_ms
-            replica.tick()
+        self._do("wait", 3_000 if self._is_odd() else self._random.choice((1, 1, 7, 300)))
 
     def _upset(self) -> None:
-        kind = self._random.randrange(5)
-        if kind == 0:
-            self._random.choice(self.clients).connection.on_socket_closed()
-        elif kind == 1:
-            self.leader.extend_sessions(500)
-        elif kind == 2:
-            self.leader.is_memory_tight = not self.leader.is_memory_tight
-            self.leading.on_memory_changed()
-        elif kind == 3 and self.learner is None:
-            self.sealed.clear()
-            self.leading.abort_proposals()
-        else:
-            self._connect()
+        steps = [("drop", self._random.choice(self._clients).number), ("extend_sessions", 500), ("wait", 61_000)]
+        self._do(*self._random.choice(steps if len(self._servers) > 1 else [*steps, ("fill_disk",)]))
+        self._connect()
 
     # --- requests ---------------------------------------------------------------------------------
 
@@ -268,8 +162,9 @@ class Scenario:
     def _path(self) -> bytes:
         random = self._random
         if self._is_odd():
-            return random.choice((*_ODD_PATHS, *_ZNODES, *_ZNODES, b"/a/c", b"/c"))
-        return random.choice((b"/", b"/a", b"/b", b"/leaf/x", b"/old", b"/full", *list(self.leader.tree.records)[-2:]))
+            return random.choice((*_ODD_PATHS, *ZNODES, *ZNODES, b"/a/c", b"/c"))
+        newest = list(self._replicas.servers[0].tree.records)[-3:]
+        return random.choice((b"/", b"/a", b"/b", b"/leaf/x", b"/old", b"/full", *newest))
 
     def _new_path(self) -> bytes:
         return self._path().removesuffix(b"/") + b"/" + self._random.choice(_ODD_NAMES if self._is_odd() else _NAMES)
@@ -278,48 +173,76 @@ class Scenario:
         size = self._random.choice((-1, -1, 300, 4_024, 4_025, 8_120, 8_200) if self._is_odd() else (0, 1, 20))
         return None if size < 0 else self._random.randbytes(size)
 
-    def _request(self, client: FakeClient) -> bytes:
+    def _request(self, client: _Client) -> bytes:
         random, say, path = self._random, client.frames, self._path()
         if self._is_odd():
             return self._odd_request(say, path)
-        kind = random.random()
-        if kind < 0.35:
-            return say.get_data(path)
-        if kind < 0.7:
-            path = random.choice((path, b"/leaf", b"/leaf/x"))  # Where nothing is being created.
-            knows_version = path in client.replica.tree.records and random.random() < 0.2
-            return say.set_data(path, self._data(), client.replica.tree.stat(path).version if knows_version else -1)
-        return random.choice((say.create, say.create2))(self._new_path(), self._data(), random.choice((0, 2, 2)))
+        tree = self._replicas.servers[client.server].tree
+        version = tree.stat(path).version if path in tree.records and random.random() < 0.3 else -1
+        choices = (
+            lambda: random.choice((say.get_data, say.exists, say.get_children))(path, random.random() < 0.3),
+            lambda: say.set_data(path, self._data(), version),
+            lambda: random.choice((say.create, say.create2))(self._new_path(), self._data(), random.randrange(4)),
+            lambda: say.delete(self._new_path()),
+            lambda: say.multi(*[self._operation() for _ in range(random.randrange(4))]),
+        )
+        return random.choices(choices, (3, 3, 3, 1, 1))[0]()
+
+    def _operation(self) -> Op:
+        random, path, new = self._random, self._path(), self._new_path()
+        version = random.randint(0, 1) if self._is_odd() else -1
+        usual = (
+            Ops.set_data(path, self._data(), version),
+            Ops.check(path, version),
+            Ops.create(new, self._data(), random.randrange(5), random.choice((Opcode.CREATE, Opcode.CREATE2))),
+        )
+        odd = (
+            Ops.delete(random.choice((path, new)), version),
+            Op(Opcode.CREATE, CreateRequest(new, b"", random.choice(_ACLS), random.choice((2, 2, 5)))),
+            Op(Opcode.CREATE_TTL, CreateTtlRequest(new, b"", OPEN_ACL, random.randrange(7), random.choice(_TTLS_MS))),
+        )
+        return random.choice(odd if self._is_odd() else usual)
 
     def _odd_request(self, say: Frames, path: bytes) -> bytes:
         random, new = self._random, self._new_path()
-        quota, limit = b"/zookeeper/quota/a", random.choice((b"count=3,bytes=-1", b"count=-1,byteHardLimit=30"))
+        quota, limit = (
+            b"/zookeeper/quota/a",
+            random.choice((b"count=3,bytes=-1=;countHardLimit=3", b"count=-1,byteHardLimit=30")),
+        )
         parts = quota + b"/zookeeper_limits", quota + b"/zookeeper_stats"
         choices = (
             (6, lambda: say.get_data(path, watch=True)),
             (3, lambda: say.exists(random.choice((path, new)), watch=True)),
             (4, lambda: say.get_children2(path, watch=True)),
             (2, lambda: say.add_watch(path, random.randrange(2))),
-            (1, lambda: say.remove_watches(path, 3)),
+            (2, lambda: random.choice((say.remove_watches, say.check_watches))(path, random.randrange(7))),
+            (1, lambda: say.set_watches(SetWatches(random.randrange(20), (path,), (new,), (self._path(),)))),
+            (1, lambda: say.set_watches(SetWatches2(1 << 62, (path,), (), (), (new,), (self._path(),)))),
+            (3, lambda: random.choice((say.get_acl, say.get_ephemerals, say.get_all_children_number))(path)),
+            (0.5, say.who_am_i),
+            (0.5, lambda: frame(8, Opcode.RECONFIG, ReconfigRequest(None, None, None, -1).encode())),
+            (0.2, lambda: frame(9, Opcode.SASL, SaslPacket(b"").encode())),
+            (1, lambda: frame(10, random.choice((Opcode.CHECK, Opcode.DELETE_CONTAINER)), jute.buffer(path))),
+            (0.5, lambda: frame(11, random.choice((TOP, -TOP - 1)), b"")),
             (4, lambda: say.delete(path)),
             (4, lambda: say.create(new, self._data(), random.choice((1, 3)))),
             (2, lambda: say.create2(new, self._data(), 0, random.choice(_ACLS))),
             (1, lambda: say.create(random.choice((path, b"a", b"//a")), b"", random.choice((0, 2, 99)))),
             (1, lambda: say.create_container(new)),
-            (1, lambda: say.create_ttl(new, 100)),
+            (1, lambda: say.create_ttl(new, random.choice(_TTLS_MS), random.choice((5, 6, 0)))),
             (3, lambda: say.set_acl(path, random.choice(_ACLS))),
-            (2, lambda: say.set_data(path, b"", random.choice((-2, 0, 1, _TOP)))),
-            (2, lambda: say.multi(Ops.set_data(path, b"m"), Ops.create(new), Ops.check(path, random.randint(-1, 0)))),
+            (2, lambda: say.set_data(path, b"", random.choice((-2, 0, 1, TOP)))),
             (1, lambda: say.multi_read(Ops.get_data(path), Ops.get_children(path))),
             (2, lambda: say.sync(path)),
             (1, lambda: frame(7, HISTORY, b"")),
             (3, lambda: frame(XID_PING, Opcode.PING, b"")),
             (1, lambda: frame(XID_AUTH, Opcode.AUTH, AuthPacket(0, "digest", b"user:" + path).encode())),
-            (0.5, lambda: say.create(quota) + say.create(parts[0], limit) + say.create(parts[1], b"count=0,bytes=0")),
+            (2, lambda: say.create(quota) + say.create(parts[0], limit) + say.create(parts[1], b"count=0,bytes=0")),
             (1, lambda: say.delete(parts[0]) + say.delete(parts[1]) + say.delete(quota)),
             (0.5, say.close),
-            (0.3, lambda: jute.int32(random.choice((-1, 0, 7, _TOP))) + say.get_data(path)[4:]),
-            (8, lambda: self._spoil(random.choice((say.get_data(path), say.set_data(path, b"x"), say.create(new))))),
+            (0.3, lambda: jute.int32(random.choice((-1, 0, 7, TOP))) + say.get_data(path)[4:]),
+            (8, lambda: self._spoil(random.choice((say.get_data, say.set_data, say.create, say.delete))(path))),
+            (2, lambda: self._spoil(say.multi(self._operation(), self._operation()))),
         )
         ((_, make),) = random.choices(choices, [weight for weight, _ in choices])
         return make()
@@ -329,7 +252,7 @@ class Scenario:
         random, head, body = self._random, whole[4:12], whole[12:]
         length = int.from_bytes(body[:4])
         at = random.choice((0, 4 + length))
-        wrong = jute.int32(random.choice((-1, -2, 0, length + 1, len(body), _TOP, -_TOP - 1)))
+        wrong = jute.int32(random.choice((-1, -2, 0, length + 1, len(body), TOP, -TOP - 1)))
         spoilt = (
             body[: random.randrange(len(body))],
             body + bytes(random.randint(1, 4)),

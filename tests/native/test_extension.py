@@ -1,0 +1,90 @@
+"""The built extension replaces all that is marked, behaves as Python's objects do, and leaks nothing."""
+
+from __future__ import annotations
+
+import ast
+import pickle
+import subprocess
+import sys
+import traceback
+from copy import deepcopy
+from importlib import import_module
+from pathlib import Path
+from types import BuiltinFunctionType, FunctionType, GetSetDescriptorType, MethodDescriptorType
+
+import pytest
+
+from tests.native import leaks, scenario
+from zkstore.common.summary import Summary
+from zkstore.errors import BadArgumentsError
+from zkstore.model import paths
+from zkstore.model.tree import Tree
+from zkstore.native import translation
+from zkstore.native.translation import ROOT
+
+pytestmark = pytest.mark.usefixtures("extension")
+
+
+def marked(body: list[ast.stmt]) -> list[ast.FunctionDef | ast.ClassDef]:
+    definitions = [node for node in body if isinstance(node, ast.FunctionDef | ast.ClassDef)]
+    return [node for node in definitions if "compiled" in map(ast.unparse, node.decorator_list)]
+
+
+def test_the_modules_with_marks_are_those_that_call_use_compiled() -> None:
+    lines = {path: map(str.strip, path.read_text().splitlines()) for path in ROOT.glob("zkstore/**/*.py")}
+    with_marks = [path.relative_to(ROOT).with_suffix("") for path in lines if "@compiled" in lines[path]]
+    assert sorted(".".join(path.parts) for path in with_marks) == translation.compiled_modules()
+
+
+@pytest.mark.parametrize("name", translation.compiled_modules())
+def test_every_marked_definition_is_compiled_and_every_public_one_replaced(name: str) -> None:
+    module, code = import_module(name), translation.translate(name).code.splitlines()
+    lines = Path(module.__file__).read_text().splitlines()
+    definitions = marked(ast.parse("\n".join(lines)).body)
+    methods = [(node.name, method) for node in definitions for method in marked(node.body)]
+    assert len(definitions) + len(methods) == [line.strip() for line in lines].count("@compiled"), "a mark is ignored"
+    for node in [*definitions, *(method for _, method in methods)]:
+        assert code[node.lineno - 1].lstrip().startswith(("def ", "class ")), node.name
+    for node in definitions:
+        found = getattr(module, node.name)
+        if isinstance(node, ast.ClassDef):
+            assert any(isinstance(each, GetSetDescriptorType) for each in vars(found).values()), node.name
+        elif not node.name.startswith("_"):
+            assert isinstance(found, BuiltinFunctionType), node.name
+    for owner, method in methods:
+        if not method.name.startswith("_"):
+            found = vars(getattr(module, owner))[method.name]
+            assert isinstance(found, MethodDescriptorType | GetSetDescriptorType), method.name
+
+
+def test_no_table_holds_a_python_function_that_has_been_replaced() -> None:
+    modules = [module for name, module in list(sys.modules.items()) if name.startswith("zkstore.")]
+    tables = [each for module in modules for each in vars(module).values() if type(each) in (dict, list, tuple)]
+    entries = [each for table in tables for each in (table.values() if isinstance(table, dict) else table)]
+    for function in entries:
+        if isinstance(function, FunctionType) and function.__module__ in sys.modules:
+            current = getattr(sys.modules[function.__module__], function.__name__, None)
+            assert not isinstance(current, BuiltinFunctionType), function
+
+
+def test_a_traceback_shows_the_real_file_and_line() -> None:
+    with pytest.raises(BadArgumentsError) as raised:
+        paths.check(b"relative")
+    frame = traceback.extract_tb(raised.tb)[-1]
+    assert (frame.filename, frame.line) == ("zkstore/model/paths.py", "raise BadArgumentsError(path)")
+
+
+def test_compiled_objects_can_be_copied_and_pickled() -> None:
+    tree = scenario.run("usual", 0).servers[0].tree
+    copy = deepcopy(tree)
+    assert all(getattr(copy, name) == getattr(tree, name) for name in set(Tree.__slots__) - {"deferred_counts"})
+    assert copy.records is not tree.records
+    summary = Summary()
+    summary.add(3, times=2)
+    assert pickle.loads(pickle.dumps(summary)).sum == 6
+
+
+@pytest.mark.thorough
+def test_scenarios_leak_no_objects_and_no_references() -> None:
+    printed = subprocess.check_output([sys.executable, "-m", leaks.__name__], cwd=ROOT, text=True)
+    assert printed.split() == ["0"] * (1 + len(leaks.SHARED))

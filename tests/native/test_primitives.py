@@ -1,0 +1,150 @@
+"""The C body and the Python body of each primitive give the same result, or the same error."""
+
+from __future__ import annotations
+
+import errno
+import socket
+import struct
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, suppress
+from inspect import getmembers, isfunction
+from random import Random
+from types import ModuleType
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from tests.trials import trials
+from zkstore.model.stat import STAT_BYTES
+from zkstore.model.txns import CreateTxn, DeleteTxn
+from zkstore.native import primitives
+
+EDGES = [sign * (1 << bits) + by for bits in (0, 31, 32, 62) for sign in (1, -1) for by in (-1, 0, 1)]
+WORDS = st.sampled_from([*EDGES, -(1 << 63), (1 << 63) - 1]) | st.integers(-(1 << 63), (1 << 63) - 1)
+COUNTS = st.sampled_from(EDGES) | st.integers(-3, 3)
+OFFSETS = st.integers(-20, 20) | WORDS
+BYTES = st.binary(max_size=20) | st.lists(st.sampled_from(b"/.\0\x1f a~\x7f\x80\xff"), max_size=9).map(bytes)
+DATA = st.none() | BYTES
+FIELDS = st.sampled_from([struct.pack(">I", word % (1 << 32)) for word in EDGES]) | st.binary(min_size=4, max_size=4)
+RECORDS = st.lists(FIELDS, min_size=16, max_size=21).map(b"".join)
+ENDS = st.sampled_from([68, 72, 76]) | st.integers(STAT_BYTES, 90) | st.just((1 << 63) - 1)  # An image has a Stat.
+
+
+@st.composite
+def siblings(draw: st.DrawFn) -> tuple[dict[bytes, None], int]:
+    prefix = draw(BYTES)
+    return dict.fromkeys(prefix + name for name in draw(st.lists(BYTES, max_size=5))), len(prefix)
+
+
+ARGUMENTS: dict[str, st.SearchStrategy[tuple[Any, ...]]] = {
+    "int32_at": st.tuples(BYTES, OFFSETS),
+    "int64_at": st.tuples(BYTES, OFFSETS),
+    "cut": st.tuples(BYTES, OFFSETS, OFFSETS),
+    "last_slash": st.tuples(BYTES),
+    "contains": st.tuples(BYTES, BYTES.map(lambda part: part[:2])),
+    "is_printable": st.tuples(BYTES),
+    "numbered": st.tuples(BYTES, WORDS | st.integers(-20, 20)),
+    "sized": st.tuples(BYTES),
+    "reply_frame": st.tuples(COUNTS, WORDS, COUNTS, BYTES),
+    "names_bytes": siblings(),
+    "names": siblings().map(lambda each: (*each, primitives.names_bytes(*each))),
+    "new_image": st.tuples(DATA, WORDS, WORDS, WORDS),
+    "with_data": st.tuples(RECORDS, ENDS, DATA, WORDS, WORDS, COUNTS),
+    "with_children": st.tuples(RECORDS, ENDS, COUNTS, COUNTS, WORDS),
+    "new_tuple": st.tuples(st.sampled_from([tuple, CreateTxn, DeleteTxn, list]), st.lists(DATA).map(tuple)),
+}
+ON_SOCKETS = {"receive_each", "send_each"}
+
+
+def outcome(function: Callable[..., object], arguments: tuple[Any, ...]) -> tuple[type, object]:
+    try:
+        result = function(*arguments)
+    except (struct.error, TypeError) as error:
+        return type(error), None
+    return type(result), result
+
+
+def test_every_primitive_is_compared() -> None:
+    defined = {name for name, each in getmembers(primitives, isfunction) if each.__module__ == primitives.__name__}
+    assert defined == ARGUMENTS.keys() | ON_SOCKETS
+
+
+@pytest.mark.parametrize("name", ARGUMENTS)
+@settings(max_examples=trials(400))
+@given(data=st.data())
+def test_both_bodies_agree(extension: ModuleType, name: str, data: st.DataObject) -> None:
+    arguments = data.draw(ARGUMENTS[name])
+    assert outcome(getattr(extension, name), arguments) == outcome(getattr(primitives, name), arguments)
+
+
+@pytest.mark.parametrize(
+    ("name", "arguments"),
+    [
+        ("int32_at", (None, 0)),
+        ("cut", (None, 0, 0)),
+        ("contains", (None, b"")),
+        ("numbered", (None, 0)),
+        ("reply_frame", (0, 0, 0, None)),
+        ("names_bytes", ({"text": None}, 0)),
+        ("names", ({b"/a": None}, 3, 9)),
+        ("names", ({b"/a": None}, -1, 99)),
+        ("names", ({b"/a": None}, 1, 8)),
+        ("names", ({}, 0, 3)),
+        ("with_data", (bytes(80), 67, b"", 0, 0, 0)),
+        ("with_children", (bytes(80), 31, 0, 0, 0)),
+        ("receive_each", ([], 0)),
+        ("receive_each", ([None], 1)),
+        ("send_each", ([0], [])),
+        ("send_each", ([-1], ["text"])),
+    ],
+)
+def test_c_refuses_what_no_caller_may_pass(extension: ModuleType, name: str, arguments: tuple[Any, ...]) -> None:
+    with pytest.raises((struct.error, TypeError, ValueError)):
+        getattr(extension, name)(*arguments)
+
+
+# --- sockets --------------------------------------------------------------------------------------
+
+Pairs = tuple[list[socket.socket], list[socket.socket]]
+
+
+@pytest.fixture(params=["C", "Python"])
+def body(request: pytest.FixtureRequest) -> ModuleType:
+    return request.getfixturevalue("extension") if request.param == "C" else primitives
+
+
+@pytest.fixture
+def pairs() -> Iterator[Pairs]:
+    """The two ends of more connections than C serves in one batch."""
+    with ExitStack() as stack:
+        ends = [stack.enter_context(end) for _ in range(70) for end in socket.socketpair()]
+        for end in ends:
+            end.setblocking(False)
+        yield ends[::2], ends[1::2]
+
+
+def test_each_socket_gives_its_bytes_its_end_or_its_errno(body: ModuleType, pairs: Pairs) -> None:
+    ours, theirs = pairs
+    sent = [Random(number).randbytes((1, 600, 1_000, 1_001)[number % 4] if number < 20 else 5) for number in range(67)]
+    for end, data in zip(theirs[3:], sent, strict=True):
+        end.sendall(data)
+    ours[2].send(b"unread")
+    theirs[1].close()
+    theirs[2].close()
+    assert body.receive_each(ours, 1_000) == [errno.EAGAIN, b"", errno.ECONNRESET, *(data[:1_000] for data in sent)]
+
+
+def test_each_socket_takes_all_a_part_or_nothing(body: ModuleType, pairs: Pairs) -> None:
+    ours, theirs = pairs
+    with suppress(BlockingIOError):
+        while True:
+            ours[0].send(bytes(1 << 16))
+    theirs[1].close()
+    ours[2].setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4_096)
+    outputs = [b"full", b"closed", bytes(1 << 20), *(b"%d" % number for number in range(67))]
+    full, closed, part, *counts = body.send_each(ours, outputs)
+    assert (full, closed, counts) == (-errno.EAGAIN, -errno.EPIPE, list(map(len, outputs[3:])))
+    assert [end.recv(1 << 20) for end in theirs[2:]] == [bytes(part), *outputs[3:]]
+    assert 0 < part < 1 << 20

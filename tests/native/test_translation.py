@@ -1,0 +1,99 @@
+"""The rules by which a module becomes Cython's input, on a small sample."""
+
+from __future__ import annotations
+
+import ast
+
+import pytest
+
+from zkstore.native import translation
+from zkstore.native.translation import Source, Translated
+
+SAMPLE = """\
+from zkstore import limits
+from zkstore.model.tree import Tree
+from zkstore.model.txns import DeleteTxn
+from zkstore.native.primitives import cut
+
+SMALL: Final = 1 << 10
+HUGE: Final = 1 << 63
+NAME: Final = b"name"
+UNUSED: Final = 1
+
+@compiled
+@final
+class Box:
+    __slots__ = ("anything", "count", "data", "limit")
+
+    @compiled
+    def __init__(self, data: bytes, limit: i64 | None = None) -> None:
+        self.data, self.anything = data, 0
+        self.count: i64 = 0
+        self.limit = limit
+
+    def cold(self) -> None:
+        self.data = NAME
+
+@compiled
+def pack(tree: Tree, paths: dict[bytes, None], number: int, *, is_new: bool = False) -> i64:
+    path: bytes
+    for path in paths:
+        box = Box(cut(path, 0, SMALL) + NAME)
+        print("ä", _txn(cast("bytes", path)), HUGE, limits.RECEIVE_BYTES)
+    return box.count
+
+@compiled
+def _txn(path: bytes) -> DeleteTxn:
+    return DeleteTxn(4, 0, 0, 0, path)
+
+def cold() -> int:
+    return UNUSED
+"""
+
+
+@pytest.fixture(scope="module")
+def sample(tmp_path_factory: pytest.TempPathFactory) -> Translated:
+    path = tmp_path_factory.mktemp("sample") / "sample.py"
+    path.write_text(SAMPLE, "utf-8")
+    return translation._Translator(Source("zkstore.sample", path)).run()
+
+
+def line_of(sample: Translated, original: str) -> str:
+    """Return the translation of the line that contains these words. It has the same number."""
+    return sample.code.splitlines()[SAMPLE[: SAMPLE.index(original)].count("\n")].strip()
+
+
+def test_marked_code_keeps_its_lines_and_the_rest_is_left_out(sample: Translated) -> None:
+    ast.parse(sample.code)
+    assert line_of(sample, "return box.count") == "return box.count"
+    assert "cold" not in sample.code + sample.declarations
+
+
+def test_annotations_give_the_c_types(sample: Translated) -> None:
+    declared = [line.strip() for line in sample.declarations.splitlines()]
+    assert "cpdef i64 pack(_model_tree_Tree tree, dict paths, object number, bint is_new=*) except? -1" in declared
+    assert "@cython.locals(path=bytes)" in declared
+    slots = {"cdef public i64 count", "cdef public object limit", "cdef public object anything"}
+    assert {"@cython.final", *slots} <= set(declared)
+
+
+def test_only_classes_and_public_functions_are_replaced(sample: Translated) -> None:
+    assert "REPLACES = ['Box', 'pack']" in sample.code
+    assert "cdef object _txn(bytes path)" in sample.declarations.splitlines()
+
+
+def test_the_globals_that_are_read_become_c_variables_if_they_fit(sample: Translated) -> None:
+    for name, kind in {"SMALL": "i64", "HUGE": "object", "NAME": "bytes", "limits": "object"}.items():
+        assert f"{name} = cython.declare({kind}, _module.{name})" in sample.code
+    assert "UNUSED" not in sample.code
+
+
+def test_calls_of_classes_primitives_and_casts_are_rewritten(sample: Translated) -> None:
+    made = "box = cython.cast(Box, Box.__new__(Box))._init(primitives_cut(path, 0, SMALL) + NAME)"
+    assert line_of(sample, "box = Box") == made
+    assert line_of(sample, "print(") == 'print("ä", _txn((path)), HUGE, limits.RECEIVE_BYTES)'
+
+
+def test_a_named_tuple_is_built_directly_so_its_file_belongs_to_the_sources(sample: Translated) -> None:
+    assert line_of(sample, "return DeleteTxn") == "return new_tuple(DeleteTxn, (4, 0, 0, 0, path))"
+    assert translation.ROOT / "zkstore/model/txns.py" in sample.paths
