@@ -58,12 +58,12 @@ ARGUMENTS: dict[str, st.SearchStrategy[tuple[Any, ...]]] = {
 ON_SOCKETS = {"receive_each", "send_each"}
 
 
-def outcome(function: Callable[..., object], arguments: tuple[Any, ...]) -> tuple[type, object]:
+def outcome(function: Callable[..., object], arguments: tuple[Any, ...]) -> tuple[object, ...]:
     try:
         result = function(*arguments)
     except (struct.error, TypeError) as error:
-        return type(error), None
-    return type(result), result
+        return (type(error),)
+    return type(result), result, hash(result)  # C must leave a cached hash unset.
 
 
 def test_every_primitive_is_compared() -> None:

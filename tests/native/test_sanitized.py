@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.trials import missing, require
+from zkstore.common import system
 from zkstore.native import build, translation
 from zkstore.native.translation import ROOT
 
@@ -43,11 +44,12 @@ def run_sanitized(folder: Path, runtime: str, *tests: str, is_whole: bool) -> No
         patch.setenv("CFLAGS", FLAGS)
         if not is_whole:
             patch.setattr(translation, "compiled_modules", list)
-        build.build(["gcc"], folder / "build").rename(folder / "_extension.so")
+        build.build(["gcc"], folder / "build", system.usable_cores()).rename(folder / "_extension.so")
     # Python's own allocator would hide its objects from the sanitizer. Leaks are counted by a test that needs it.
     watched = {"LD_PRELOAD": runtime, "PYTHONMALLOC": "malloc", "CI": "", "ZKSTORE_COMPILED": "true"}
     watched["ASAN_OPTIONS"] = "detect_leaks=0:malloc_context_size=0:quarantine_size_mb=32"
-    options = "-n0", "-qxs", f"--basetemp={folder / 'inner'}", "-m", "not python_alone and not thorough and not heavy"
+    options = ["-n0", "-qxs", "--assert=plain", f"--basetemp={folder / 'inner'}"]
+    options += ["-m", "not python_alone and not thorough and not heavy and not long"]
     done = subprocess.run(
         [sys.executable, "-c", PROGRAM, folder, str(is_whole), *options, *tests],
         cwd=ROOT,
