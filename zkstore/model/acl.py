@@ -59,6 +59,7 @@ MEMORY_PER_BYTE: Final = 8
 """A stored ACL takes up to this multiple of its wire size, because it is kept both encoded and as objects."""
 
 _ENTRY_BYTES: Final = 12  # an entry's fixed wire size: the permissions and two lengths
+_IP_TEXTS_CACHED: Final = 1024  # distinct ACL ids and client addresses; a miss is cheap
 
 DIGEST_ALGORITHM: Final = "sha1"
 """The hashlib name of the default hash for ids of the digest scheme."""
@@ -258,6 +259,7 @@ def digest_id(credential: bytes, algorithm: str = DIGEST_ALGORITHM) -> str:
     return f"{text.partition(':')[0]}:{base64.b64encode(digest).decode()}"
 
 
+@functools.lru_cache(maxsize=_IP_TEXTS_CACHED)
 def ip_identity(address: str) -> Identity:
     """Return the identity of a connection from `address`, in Java's format so that ACLs written for Apache match.
 
@@ -296,7 +298,6 @@ class _Network(NamedTuple):
 
 _DECIMAL: Final = re.compile(r"\+?[0-9]{1,9}")  # Java accepts a leading plus sign.
 _IP_LETTERS_MAX: Final = 100  # No address is this long. The check keeps long invalid ids out of the cache.
-_IP_TEXTS_CACHED: Final = 1024  # distinct ACL ids and client addresses; a miss is cheap
 
 
 @functools.lru_cache(maxsize=_IP_TEXTS_CACHED)

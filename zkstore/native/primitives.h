@@ -224,6 +224,9 @@ SHARED PyObject *new_tuple(PyObject *kind, PyObject *fields) {
     if (fields == Py_None || !PyType_Check(kind) || !PyType_FastSubclass((PyTypeObject *)kind, Py_TPFLAGS_TUPLE_SUBCLASS))
         return PyErr_BadArgument(), NULL;
     PyObject *made = ((PyTypeObject *)kind)->tp_alloc((PyTypeObject *)kind, PyTuple_GET_SIZE(fields));
+#if PY_VERSION_HEX >= 0x030E0000
+    if (made) ((PyTupleObject *)made)->ob_hash = -1; /* Python would take the zero for a cached hash. */
+#endif
     for (i64 at = 0; made && at < PyTuple_GET_SIZE(fields); at++)
         PyTuple_SET_ITEM(made, at, Py_NewRef(PyTuple_GET_ITEM(fields, at)));
     return made;

@@ -164,7 +164,7 @@ def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader
     for op in decode_ops(body, is_read=True):
         path = _path(op.request.path)
         record: bytes | None = replica.tree.records.get(path)
-        if record is None or not _may_read(replica, connection, path, record):
+        if record is None or not _may_read(replica, connection, path):
             results.write(encode_error(NoNodeError.code if record is None else NoAuthError.code))
             continue
         is_data: bool = op.opcode == _GET_DATA
@@ -288,15 +288,14 @@ def _watch_path(path: bytes | None) -> bytes:
 def _readable_record(replica: ReplicaState, connection: ClientConnection, path: bytes) -> bytes | None:
     """Return a znode's record, or None if there is none. Raise NoAuthError if the client may not read it."""
     record: bytes | None = replica.tree.records.get(path)
-    if record is not None and not _may_read(replica, connection, path, record):
+    if record is not None and path in replica.tree.special and not _may_read(replica, connection, path):
         raise NoAuthError(path)
     return record
 
 
 @compiled
-def _may_read(replica: ReplicaState, connection: ClientConnection, path: bytes, record: bytes) -> bool:
-    """Return whether the client may read a znode. One without extras has the open ACL."""
-    return image_end(record) == len(record) or replica.allows(replica.tree.acl(path), acls.READ, connection.identities)
+def _may_read(replica: ReplicaState, connection: ClientConnection, path: bytes) -> bool:
+    return replica.allows(replica.tree.acl(path), acls.READ, connection.identities)
 
 
 @compiled
