@@ -1,8 +1,8 @@
 """The server side of mirrors, which stream a subtree's changes to clients. `protocol.mirror` describes the protocol.
 
-A segment is published just before it is applied. So the tree still has the old ACLs, a client sees its own write before
-the reply, and the commit can take its fast path. Only a segment that sets an ACL in a mirrored subtree is published txn
-by txn, because the znodes that become readable must be read at exactly that txn.
+A segment is published just before it is applied. So the tree still has the old ACLs, and a client sees its own write
+before the reply. Only a segment that sets an ACL in a mirrored subtree is published txn by txn, because the znodes that
+become readable must be read at exactly that txn.
 
 Data that exceeds a client's flow-control window is queued in its `MirrorStream`. If the queue grows too long, the
 stream ends, and the client resumes from the log. So a slow client costs bounded memory, and misses nothing.
