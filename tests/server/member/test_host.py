@@ -414,3 +414,20 @@ def test_clients_that_were_answered_together_are_gathered_again(monkeypatch: pyt
     now_s = 0.001
     assert leader.batching.before_wait() > 0
     assert leader.sealed == [5, 5, 1]
+
+
+def test_a_batch_is_awaited_only_while_its_requests_keep_coming(monkeypatch: pytest.MonkeyPatch) -> None:
+    now_s = 0.0
+    monkeypatch.setattr(host, "time", SimpleNamespace(perf_counter=lambda: now_s))
+    leader = FakeMember()
+    leader.ask(10)
+    leader.batching.gather()
+    leader.answer()
+    for _ in range(6):
+        leader.ask(1)
+        assert leader.batching.before_wait() == 0.0
+        now_s += 0.00004
+        assert leader.batching.before_wait() == 0.0
+    now_s += 0.00002
+    assert leader.batching.before_wait() > 0
+    assert leader.sealed == [10, 6]

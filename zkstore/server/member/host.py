@@ -57,7 +57,9 @@ _REPORTED_OTHERWISE: Final = frozenset({Probe, Install, MarkLinesOutdated, MarkE
 
 _WAIT_FOR_CLIENTS_S: Final = 0.001  # The resolution of epoll's timeout.
 _WAIT_FOR_QUORUM_S: Final = 0.004  # Other trio tasks are delayed this long, but no longer than they are under load.
-_LINGER_S: Final = 0.0005  # How long to wait for a fuller batch. Clients react to a reply within microseconds.
+# How long to wait for one more request of a batch. Clients that got their replies together send again in a burst, so a
+# longer gap means that the rest is not coming.
+_LINGER_S: Final = 0.00005
 # The largest batch to wait for. While the disk writes it, the loop prepares the next one.
 _BATCH_TARGET_MAX: Final = 16
 _LARGE_BATCH: Final = 64  # A segment's fixed cost is small beside the cost of this many txns.
@@ -265,7 +267,8 @@ class Batching:
         self._replica = member.replica
         self._run_effects = run_effects
         self._batch_target = 0
-        self._linger_until_s: float | None = None
+        self._lingering_count = 0
+        self._linger_until_s = 0.0
 
     def gather(self) -> None:
         """After reading input, forward requests, and propose the open batch if it is due."""
@@ -300,8 +303,8 @@ class Batching:
             return _WAIT_FOR_QUORUM_S if awaits_leader else _WAIT_FOR_CLIENTS_S
         if open_count < self._batch_target:
             now_s = time.perf_counter()
-            if self._linger_until_s is None:
-                self._linger_until_s = now_s + _LINGER_S
+            if open_count != self._lingering_count:
+                self._lingering_count, self._linger_until_s = open_count, now_s + _LINGER_S
             if now_s < self._linger_until_s:
                 return 0.0
         self.seal()
@@ -312,7 +315,7 @@ class Batching:
 
         The same clients are likely to send again after their replies, so this batch's size is the next one's target.
         """
-        self._linger_until_s = None
+        self._lingering_count = 0
         self._batch_target = min(self._replica.role.unsealed_count, _BATCH_TARGET_MAX)
         self._member.flush()
         self._run_effects()
