@@ -100,7 +100,7 @@ def _peer_state(
         sync_limit=ensemble.sync_limit,
         local_members=wanted,
         reconfig_enabled=config.reconfig_enabled,
-        ability=versions.DEFAULT_SUPPORT._replace(holds=ensemble.holds_version),
+        ability=versions.VersionSupport(versions.SUPPORTED, ensemble.holds_version, takes_leader_acks=True),
     )
     state = DurableState(
         promised_epoch=log.epochs.accepted,
