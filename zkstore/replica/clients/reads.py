@@ -3,8 +3,8 @@
 Each handler takes the replica, the connection and the request's body. It returns the response's body, or raises a
 RequestError. A missing znode is so common that the frequent reads return None for it, which is cheaper.
 
-As in ZooKeeper, reads do not validate paths: an invalid path simply does not exist. A watch or a long
-reply for which the connection has no memory left is refused with SystemError.
+As in ZooKeeper, reads do not validate paths: an invalid path simply does not exist. A watch or a long reply for which
+the connection has no memory left is refused with SystemError.
 """
 
 from __future__ import annotations

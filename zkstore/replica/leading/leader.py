@@ -250,7 +250,7 @@ class LeaderRole:
         if opcode == _CLOSE_SESSION:
             self._begin_closing(session_id)
         elif requester.is_local and isinstance(requester, ClientConnection):
-            self._upgrade_for(requester, opcode, body.rest())
+            self._upgrade_for(requester, opcode, body)
         proposal = Proposal(UNKNOWN_TXN, requester, xid, opcode, replica.now_ms, body.end - body.offset)
         if replica.audit is not None:
             proposal.request = body.rest()
@@ -598,13 +598,13 @@ class LeaderRole:
 
         self._revalidate_session(session_id, password, timeout_ms, replica.settings.server_id, tell)
 
-    def _upgrade_for(self, connection: ClientConnection, opcode: int, body: bytes) -> None:
+    def _upgrade_for(self, connection: ClientConnection, opcode: int, body: Reader) -> None:
         """Upgrade a local session if this request creates an ephemeral znode.
 
         The session is tracked at once, because its client keeps sending requests.
         """
         replica, session_id = self.replica, connection.session_id
-        if not (replica.settings.local_sessions_upgrading and local_sessions.creates_ephemeral(opcode, body)):
+        if not (replica.settings.local_sessions_upgrading and local_sessions.creates_ephemeral(opcode, body.rest())):
             return
         timeout_ms, password = replica.local_sessions.remove_for_upgrade(connection)
         replica.tracker.add(session_id, timeout_ms, replica.now_ms)
