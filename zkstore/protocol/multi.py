@@ -2,6 +2,8 @@
 
 Requests and responses are sequences of a MultiHeader (int type, boolean done, int code) and a record. A header with
 `done` set ends the sequence.
+
+ClickHouse Keeper's form of multiRead allows more kinds of reads. A failed read keeps its type there, and has no record.
 """
 
 from __future__ import annotations
@@ -20,9 +22,25 @@ from zkstore.protocol.records import (
     Operation,
     decode_operation,
 )
-from zkstore.protocol.responses import ChildrenResponse, CreatedResponse, DataResponse, PathResponse, StatResponse
+from zkstore.protocol.responses import (
+    Children2Response,
+    ChildrenResponse,
+    CreatedResponse,
+    DataResponse,
+    ListWithDataResponse,
+    PathResponse,
+    StatResponse,
+)
 
-OpResponse = PathResponse | CreatedResponse | StatResponse | DataResponse | ChildrenResponse
+OpResponse = (
+    PathResponse
+    | CreatedResponse
+    | StatResponse
+    | DataResponse
+    | ChildrenResponse
+    | Children2Response
+    | ListWithDataResponse
+)
 
 _HEADER: Final = struct.Struct(">i?i")
 
@@ -44,6 +62,16 @@ _RESPONSES: Final[dict[int, type[OpResponse] | None]] = {
     Opcode.CHECK: None,
     Opcode.GET_DATA: DataResponse,
     Opcode.GET_CHILDREN: ChildrenResponse,
+    Opcode.EXISTS: StatResponse,
+    Opcode.GET_CHILDREN2: Children2Response,
+    Opcode.FILTERED_LIST: Children2Response,
+    Opcode.CHECK_NOT_EXISTS: None,
+    Opcode.CREATE_IF_NOT_EXISTS: PathResponse,
+    Opcode.REMOVE_RECURSIVE: None,
+    Opcode.CHECK_STAT: None,
+    Opcode.TRY_REMOVE: None,
+    Opcode.LIST_WITH_STAT_AND_DATA: ListWithDataResponse,
+    Opcode.GET_CHILDREN_RECURSIVE: ChildrenResponse,
 }
 
 _FLAGS: Final = frozenset(CreateMode)
@@ -91,14 +119,19 @@ class MultiResponse(NamedTuple):
 
     @classmethod
     def decode(cls, reader: Reader) -> MultiResponse:
-        """Decode results up to the terminator. An unknown type raises `ProtocolError`, as its length is unknown."""
+        """Decode results up to the terminator. A failed read gives the same `Result` in Apache's and Keeper's form.
+
+        An unknown type raises `ProtocolError`, as its length is unknown.
+        """
         results: list[Result] = []
         while True:
-            kind, done, _ = reader.int32(), reader.boolean(), reader.int32()
+            kind, done, code = reader.int32(), reader.boolean(), reader.int32()
             if done:
                 return cls(tuple(results))
             if kind == Opcode.ERROR:
                 results.append(Result(kind, reader.int32(), None))
+            elif code and kind in _RESPONSES:
+                results.append(Result(Opcode.ERROR, code, None))
             elif kind in _RESPONSES:
                 record = _RESPONSES[kind]
                 results.append(Result(kind, 0, None if record is None else record.decode(reader)))

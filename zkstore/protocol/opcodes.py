@@ -42,10 +42,27 @@ class Opcode(IntEnum):
     SET_WATCHES2 = 105
     ADD_WATCH = 106
     WHO_AM_I = 107
+    # ClickHouse Keeper's requests; see `zkstore.protocol.keeper`.
+    FILTERED_LIST = 500
+    CHECK_NOT_EXISTS = 501
+    CREATE_IF_NOT_EXISTS = 502
+    REMOVE_RECURSIVE = 503
+    CHECK_STAT = 504
+    TRY_REMOVE = 505
+    LIST_WITH_STAT_AND_DATA = 506
+    GET_CHILDREN_RECURSIVE = 507
     ERROR = -1  # as the type of a multi's result, and of its terminator
     CREATE_SESSION = -10  # internal to servers
     CLOSE_SESSION = -11
 
+
+KEEPER_READS: Final = frozenset({Opcode.FILTERED_LIST, Opcode.LIST_WITH_STAT_AND_DATA, Opcode.GET_CHILDREN_RECURSIVE})
+KEEPER_CHECKS: Final = frozenset({Opcode.CHECK_NOT_EXISTS, Opcode.CHECK_STAT})
+CONDITIONAL_WRITES: Final = frozenset({Opcode.CREATE_IF_NOT_EXISTS, Opcode.REMOVE_RECURSIVE, Opcode.TRY_REMOVE})
+"""Keeper's writes, for which the request does not tell how many znodes change."""
+
+KEEPER_WRITES: Final = KEEPER_CHECKS | CONDITIONAL_WRITES
+KEEPER_OPCODES: Final = KEEPER_READS | KEEPER_WRITES
 
 WRITES: Final = frozenset(
     {

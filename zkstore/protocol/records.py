@@ -10,6 +10,7 @@ import struct
 from typing import Final, NamedTuple, Self, cast
 
 from zkstore.errors import MarshallingError
+from zkstore.model.stat import STAT, STAT_BYTES, Stat
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol import jute
 from zkstore.protocol.jute import AclList, Reader
@@ -17,6 +18,7 @@ from zkstore.protocol.opcodes import Opcode
 
 _REQUEST_HEADER: Final = struct.Struct(">ii")
 _REPLY_HEADER: Final = struct.Struct(">iqi")
+_UINT32: Final = struct.Struct(">I")
 
 
 # --- the handshake and the headers ----------------------------------------------------------------
@@ -118,7 +120,7 @@ class ReplyHeader(NamedTuple):
 
 
 class CreateRequest(NamedTuple):
-    """The request of create, create2 and createContainer. `flags` should be a `CreateMode`."""
+    """The request of create, create2, createContainer and createIfNotExists. `flags` should be a `CreateMode`."""
 
     path: bytes | None
     data: bytes | None
@@ -151,7 +153,7 @@ class CreateTtlRequest(NamedTuple):
 
 
 class DeleteRequest(NamedTuple):
-    """The request of delete. A `version` of -1 matches any."""
+    """The request of delete and tryRemove. A `version` of -1 matches any."""
 
     path: bytes | None
     version: int
@@ -165,7 +167,10 @@ class DeleteRequest(NamedTuple):
 
 
 class CheckVersionRequest(NamedTuple):
-    """A check in a multi, which fails the multi unless the znode exists with this `version`. -1 matches any."""
+    """A check, which fails unless the znode exists with this `version`, or its opposite, checkNotExists.
+
+    A `version` of -1 matches any.
+    """
 
     path: bytes | None
     version: int
@@ -255,7 +260,84 @@ class PathWatchRequest(NamedTuple):
         return jute.buffer(self.path) + jute.boolean(self.watch)
 
 
-Operation = CreateRequest | CreateTtlRequest | DeleteRequest | SetDataRequest | CheckVersionRequest | PathWatchRequest
+# --- ClickHouse Keeper's requests -----------------------------------------------------------------
+
+
+class FilteredListRequest(NamedTuple):
+    """The request of filteredList. `kind` should be a `keeper.ListKind`."""
+
+    path: bytes | None
+    watch: bool
+    kind: int
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cast("Self", decode_operation(Opcode.FILTERED_LIST, reader))
+
+    def encode(self) -> bytes:
+        return PathWatchRequest(self.path, self.watch).encode() + bytes([self.kind])
+
+
+class ListWithDataRequest(NamedTuple):
+    """The request of listWithStatAndData: a filteredList that can also return each child's Stat and data."""
+
+    path: bytes | None
+    watch: bool
+    kind: int
+    with_stat: bool
+    with_data: bool
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cast("Self", decode_operation(Opcode.LIST_WITH_STAT_AND_DATA, reader))
+
+    def encode(self) -> bytes:
+        return FilteredListRequest(*self[:3]).encode() + jute.boolean(self.with_stat) + jute.boolean(self.with_data)
+
+
+class SubtreeRequest(NamedTuple):
+    """The request of removeRecursive and getChildrenRecursive. `znodes_max` is unsigned, and has 32 bits."""
+
+    path: bytes | None
+    znodes_max: int
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cast("Self", decode_operation(Opcode.REMOVE_RECURSIVE, reader))
+
+    def encode(self) -> bytes:
+        return jute.buffer(self.path) + _UINT32.pack(self.znodes_max)
+
+
+class CheckStatRequest(NamedTuple):
+    """The request of checkStat: a check that also compares each field of `stat` that is not -1."""
+
+    path: bytes | None
+    version: int
+    stat: Stat
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cast("Self", decode_operation(Opcode.CHECK_STAT, reader))
+
+    def encode(self) -> bytes:
+        return jute.buffer(self.path) + jute.int32(self.version) + STAT.pack(*self.stat)
+
+
+# --- operations -----------------------------------------------------------------------------------
+
+Operation = (
+    CreateRequest
+    | CreateTtlRequest
+    | DeleteRequest
+    | SetDataRequest
+    | CheckVersionRequest
+    | PathWatchRequest
+    | FilteredListRequest
+    | ListWithDataRequest
+    | SubtreeRequest
+    | CheckStatRequest
+)
 """A request that can be part of a multi or a multiRead."""
 
 _CREATE_TTL: Final = int(Opcode.CREATE_TTL)
@@ -263,8 +345,16 @@ _DELETE: Final = int(Opcode.DELETE)
 _SET_DATA: Final = int(Opcode.SET_DATA)
 _SET_ACL: Final = int(Opcode.SET_ACL)
 _CHECK: Final = int(Opcode.CHECK)
+_EXISTS: Final = int(Opcode.EXISTS)
 _GET_DATA: Final = int(Opcode.GET_DATA)
 _GET_CHILDREN: Final = int(Opcode.GET_CHILDREN)
+_GET_CHILDREN2: Final = int(Opcode.GET_CHILDREN2)
+_FILTERED_LIST: Final = int(Opcode.FILTERED_LIST)
+_CHECK_NOT_EXISTS: Final = int(Opcode.CHECK_NOT_EXISTS)
+_CREATE_IF_NOT_EXISTS: Final = int(Opcode.CREATE_IF_NOT_EXISTS)
+_CHECK_STAT: Final = int(Opcode.CHECK_STAT)
+_TRY_REMOVE: Final = int(Opcode.TRY_REMOVE)
+_LIST_WITH_STAT_AND_DATA: Final = int(Opcode.LIST_WITH_STAT_AND_DATA)
 
 
 @compiled
@@ -277,13 +367,30 @@ def decode_operation(opcode: i64, reader: Reader) -> Operation | SetAclRequest:
         return DeleteRequest(path, reader.int32())
     if opcode == _CHECK:
         return CheckVersionRequest(path, reader.int32())
-    if opcode in (_GET_DATA, _GET_CHILDREN):
+    if opcode >= _FILTERED_LIST and opcode != _CREATE_IF_NOT_EXISTS:
+        return _decode_keeper_operation(opcode, path, reader)
+    if opcode in (_GET_DATA, _GET_CHILDREN, _EXISTS, _GET_CHILDREN2):
         return PathWatchRequest(path, reader.boolean())
     if opcode == _SET_ACL:
         return SetAclRequest(path, reader.acl(), reader.int32())
     if opcode == _CREATE_TTL:
         return CreateTtlRequest(path, reader.buffer(), reader.acl(), reader.int32(), reader.int64())
     return CreateRequest(path, reader.buffer(), reader.acl(), reader.int32())
+
+
+@compiled
+def _decode_keeper_operation(opcode: i64, path: bytes | None, reader: Reader) -> Operation:
+    if opcode == _CHECK_NOT_EXISTS:
+        return CheckVersionRequest(path, reader.int32())
+    if opcode == _TRY_REMOVE:
+        return DeleteRequest(path, reader.int32())
+    if opcode == _FILTERED_LIST:
+        return FilteredListRequest(path, reader.boolean(), reader.fixed(1)[0])
+    if opcode == _LIST_WITH_STAT_AND_DATA:
+        return ListWithDataRequest(path, reader.boolean(), reader.fixed(1)[0], reader.boolean(), reader.boolean())
+    if opcode == _CHECK_STAT:
+        return CheckStatRequest(path, reader.int32(), Stat._make(STAT.unpack(reader.fixed(STAT_BYTES))))
+    return SubtreeRequest(path, _UINT32.unpack(reader.fixed(4))[0])
 
 
 # --- identities -----------------------------------------------------------------------------------

@@ -32,7 +32,7 @@ def _paths(reader: Reader) -> tuple[bytes, ...]:
 
 
 class PathResponse(NamedTuple):
-    """The response to create, with the actual path, and to sync, with the requested path."""
+    """The response to create and createIfNotExists, with the actual path, and to sync, with the requested path."""
 
     path: bytes | None
 
@@ -100,7 +100,7 @@ class AclResponse(NamedTuple):
 
 
 class ChildrenResponse(NamedTuple):
-    """The response to getChildren, with names, and to getEphemerals, with full paths. The order is unspecified."""
+    """The response to getChildren, with names, and to getEphemerals and getChildrenRecursive, with full paths."""
 
     children: tuple[bytes, ...]
 
@@ -113,7 +113,7 @@ class ChildrenResponse(NamedTuple):
 
 
 class Children2Response(NamedTuple):
-    """The response to getChildren2."""
+    """The response to getChildren2 and filteredList."""
 
     children: tuple[bytes, ...]
     stat: Stat
@@ -124,6 +124,23 @@ class Children2Response(NamedTuple):
 
     def encode(self) -> bytes:
         return jute.buffers(self.children) + STAT.pack(*self.stat)
+
+
+class ListWithDataResponse(NamedTuple):
+    """The response to listWithStatAndData. `stats` and `values` follow `children`, or are empty if not requested."""
+
+    children: tuple[bytes, ...]
+    stat: Stat
+    stats: tuple[Stat, ...]
+    values: tuple[bytes | None, ...]
+
+    @classmethod
+    def decode(cls, reader: Reader) -> Self:
+        return cls(_paths(reader), _stat(reader), reader.vector(_stat) or (), reader.vector(Reader.buffer) or ())
+
+    def encode(self) -> bytes:
+        stats = jute.vector([STAT.pack(*stat) for stat in self.stats])
+        return Children2Response(self.children, self.stat).encode() + stats + jute.buffers(self.values)
 
 
 class NumberResponse(NamedTuple):

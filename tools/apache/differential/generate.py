@@ -11,7 +11,7 @@ from typing import Any
 from tools.apache.differential import values
 from tools.apache.differential.bodies import Bodies
 from tools.apache.differential.script import Body, CloseLink, Connect, Frame, SendRequest, Step
-from zkstore.protocol.opcodes import XID_AUTH, XID_PING, Opcode
+from zkstore.protocol.opcodes import KEEPER_OPCODES, XID_AUTH, XID_PING, Opcode
 from zkstore.protocol.records import (
     AddWatchRequest,
     CreateRequest,
@@ -34,6 +34,7 @@ _NOT_FOR_NOISE = (Opcode.GET_ALL_CHILDREN_NUMBER, Opcode.CHECK_WATCHES, Opcode.A
 
 _MANGLED = sorted(
     set(Opcode)
+    - KEEPER_OPCODES
     - {op for op in Opcode if op <= 0}
     - {Opcode.CHECK, Opcode.DELETE_CONTAINER}
     - {Opcode.AUTH, Opcode.SASL}

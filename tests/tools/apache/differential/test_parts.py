@@ -25,7 +25,7 @@ from tools.apache.differential.run import bursts, shrink
 from tools.apache.differential.script import CloseLink, Connect, SendRequest, describe, encode
 from zkstore.model.stat import Stat
 from zkstore.protocol.multi import MultiResponse, Result
-from zkstore.protocol.opcodes import XID_NOTIFICATION, XID_PING, Opcode
+from zkstore.protocol.opcodes import KEEPER_OPCODES, XID_NOTIFICATION, XID_PING, Opcode
 from zkstore.protocol.records import (
     ConnectResponse,
     DeleteRequest,
@@ -56,7 +56,7 @@ def test_a_seed_decides_the_whole_script() -> None:
 def test_scripts_cover_every_opcode_that_a_client_may_send() -> None:
     steps = [step for seed in range(30) for step in Generator(seed).script(100)]
     asked = {step.opcode for step in steps if isinstance(step, SendRequest)}
-    assert asked >= set(Opcode) - SERVERS_OWN
+    assert asked >= set(Opcode) - SERVERS_OWN - KEEPER_OPCODES
     assert any(isinstance(step, CloseLink) for step in steps)
     assert {(step.is_new, step.password_is_right) for step in steps if isinstance(step, Connect)} >= {
         (True, True),

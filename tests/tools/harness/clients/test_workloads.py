@@ -43,7 +43,7 @@ def test_the_workload_covers_all_kinds_of_replies_txns_and_events(runs: list[tup
     for _, verdict in runs:
         seen += verdict.seen
     must = {f"event {int(event_type)}" for event_type in EventType if event_type <= EventType.NODE_CHILDREN_CHANGED}
-    must |= {f"{opcode.name} 0" for opcode in Opcode if opcode.name not in UNUSED}
+    must |= {f"{opcode.name} 0" for opcode in Opcode if opcode.name not in UNUSED and opcode < Opcode.FILTERED_LIST}
     must |= {"HISTORY 0", "HISTORY -101", "HISTORY -102"}
     must |= {"CREATE -101", "CREATE -102", "CREATE -108", "CREATE -110", "DELETE -111", "SET_DATA -103"}
     must |= {"REMOVE_WATCHES -121", "multi that failed", "multi that succeeded", "events that setWatches made up"}
