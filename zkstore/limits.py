@@ -118,6 +118,9 @@ HISTORY_BYTES_MAX: Final = 1 << 30
 ORIGINS_REPEAT_BYTES: Final = HISTORY_BYTES_MAX >> 5
 """Clients' origins are logged again after this much log, at about 60 bytes each."""
 
+TURN_NS: Final = 3_000_000
+"""The work that a server does for new input, and then for heavy clients, before it looks for input again."""
+
 OUTSTANDING_REQUESTS_MAX: Final = 20_000
 """The most writes proposed but not yet applied. Beyond it, connections with an outstanding write are not read."""
 

@@ -14,6 +14,7 @@ from trio.testing import MockClock
 
 from tests.net.peers.ensemble import Ensemble, Server, ensemble_of
 from tools.harness.raw_client import Reply, connect_request, create
+from zkstore import limits
 from zkstore.model.tree import Tree
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.clients.client_socket import PortSettings
@@ -50,7 +51,7 @@ class World:
         self.segment_sizes: list[int] = []
         self.replica = Replica(
             Tree.new(),
-            ReplicaSettings(),
+            ReplicaSettings(turn_ns=limits.TURN_NS),
             now_ms=self.now_ms,
             time_ms=self.now_ms,
             last_crc=0,

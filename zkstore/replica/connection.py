@@ -71,6 +71,9 @@ class ClientConnection:
         unsent_bytes_max: the connection's memory is measured again when `out_bytes` or `queued_bytes` exceeds this.
         fixed_bytes: the memory that the connection takes while idle.
         paused: whether received requests are waiting for backpressure to end.
+        is_queued: whether they are waiting for the connection's turn (`turns`).
+        work_ns: the work that the connection has caused. `backlog_ns` is the part that is still in flight.
+        finish_ns: its place in the fair queue, which grows with the work that it gets there.
         state: see the module's docstring.
         end_reason: why the connection was ended, for the log, or None if that is not worth logging.
         peer: the client's host and port.
@@ -94,15 +97,18 @@ class ClientConnection:
         "_memory",
         "_ready",
         "_was_refused",
+        "backlog_ns",
         "deferred_bytes",
         "end_reason",
         "established_ms",
+        "finish_ns",
         "fixed_bytes",
         "identities",
         "identities_bytes",
         "inbox",
         "is_local",
         "is_preauthenticated",
+        "is_queued",
         "last_latency_ms",
         "last_opcode",
         "last_response_ms",
@@ -128,6 +134,7 @@ class ClientConnection:
         "wants_read_only_byte",
         "withheld",
         "withheld_bytes",
+        "work_ns",
     )
 
     def __init__(
@@ -158,6 +165,10 @@ class ClientConnection:
         self.out_bytes: i64 = 0
         self.unsent_bytes_max: i64 = 0
         self.paused: bool = False
+        self.is_queued: bool = False
+        self.work_ns: i64 = 0
+        self.backlog_ns: i64 = 0
+        self.finish_ns: i64 = 0
         self.waiting: deque[Proposal | Deferred | PendingSync | HistoryRead] = deque()
         self.deferred_bytes: i64 = 0
         self.throttled: list[bytes] = []

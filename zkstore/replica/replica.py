@@ -8,6 +8,7 @@ same code (`commit`) applies them and replies.
     commit_to(zxid)            apply what a quorum has, fire watches and reply
     drop_after(zxid)           discard segments that will never be committed
     resume_clients()           after each outside event, continue with requests that had to wait
+    turns.begin(), take_turn() before and after a round of clients' input; repeat them while `turns.is_busy`
 
 Before each event, the server sets `now_ms` (monotonic, for sessions and latencies) and `time_ms` (wall clock, for
 txns). It also calls `tick` periodically.
@@ -27,7 +28,7 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
 from zkstore.protocol import segment as segments
 from zkstore.protocol.segment import Segment
-from zkstore.replica.clients import pending_connections, requests, sessions
+from zkstore.replica.clients import history_request, pending_connections, requests, sessions
 from zkstore.replica.clients.request_throttle import RequestThrottle
 from zkstore.replica.commit import Committer
 from zkstore.replica.connection import ClientConnection
@@ -41,6 +42,7 @@ from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
 _DIGESTS_KEPT: Final = 1024  # How many recent digests are kept for comparison with the leader's.
+_PINGS_PER_TIMEOUT: Final = 4
 
 
 class Replica(ReplicaState):
@@ -72,6 +74,7 @@ class Replica(ReplicaState):
         self._serve = requests.serve if self._throttle is None else self._throttle.serve
         self._idle_since_ms = now_ms
         self._replies_early = False
+        self.turns.resume = self._resume
 
     def _set_tree(self, tree: Tree, crc: int) -> None:
         super()._set_tree(tree, crc)
@@ -156,6 +159,7 @@ class Replica(ReplicaState):
         self.role.tick()
         pending_connections.release_overdue(self)
         self.mirrors.tick()
+        self._keep_queued_alive()
         if self.local_sessions and self.role.is_serving:
             sessions.expire_local(self)
         self.resume_clients()
@@ -194,6 +198,22 @@ class Replica(ReplicaState):
     def is_blocked(self, connection: ClientConnection) -> bool:
         """Return whether to apply backpressure, by leaving the client's bytes in the socket until replies are sent."""
         return requests.is_blocked(self, connection)
+
+    def take_turn(self) -> None:
+        """Do a turn's worth of the queued work: heavy clients' requests, and jobs."""
+        self.turns.advance()
+
+    def _resume(self, connection: ClientConnection) -> None:
+        if connection.state is ConnectionState.SERVING and not self.is_blocked(connection):
+            self.receive(connection, b"")
+        self.ready[connection] = None  # The network layer then checks whether to resume reading.
+
+    def _keep_queued_alive(self) -> None:
+        """Keep alive the clients that the server itself delays, because their pings wait too."""
+        for connection in self.turns.waiting():
+            is_due = self.now_ms - connection.last_response_ms > connection.timeout_ms // _PINGS_PER_TIMEOUT
+            if is_due and connection.state is ConnectionState.SERVING and connection.paused and not connection.out:
+                history_request.keep_alive(self, connection)
 
     def resume_clients(self) -> None:
         """Continue with throttled and stalled requests, and with those that followed a ConnectRequest.

@@ -41,6 +41,7 @@ class ReplicaSettings:
         sasl: the SASL settings, or None if SASL is disabled.
         any_sasl_user: the ACL id that matches every client authenticated by SASL.
         requests: the limits of the request throttle, or None if it is disabled.
+        turn_ns: the work of each part of a turn (`turns`), or None if the caller does not take turns.
         reconfig_enabled: whether clients may change the membership.
         standalone_enabled: whether a reconfig must leave at least two voters.
         eager_acl_check: whether the receiving server rejects unauthorized writes (`clients.eager_acl_check`).
@@ -82,6 +83,7 @@ class ReplicaSettings:
     container_reaps_per_minute: int = limits.CONTAINER_REAPS_PER_MINUTE
     throttle: TokenBucket = UNLIMITED
     requests: RequestLimits | None = None
+    turn_ns: int | None = None
 
     def is_authenticated(self, identities: Iterable[Identity]) -> bool:
         """Return whether a client with these identities satisfies `required_schemes`."""

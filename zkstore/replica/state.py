@@ -30,6 +30,7 @@ from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import IdleRole, Role
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.stats import Stats
+from zkstore.replica.turns import Turns
 from zkstore.replica.waiting import HistoryRead, SyncQueue
 
 _DIGEST_EVERY_TXNS: Final = 128
@@ -71,6 +72,7 @@ class ReplicaState:
         outstanding_bytes: the size of this server's writes in flight.
         outstanding_bytes_max: above this, clients have to wait. The server lowers it if it has little memory.
         stalled: the connections whose next write is waiting for that reason, in order.
+        turns: counts work, and queues the connections and jobs that have much of it.
         memory: accounts for the connections' memory.
         learned_zxid, learned_crc: the end of the last segment that was received or proposed.
         applied_crc: the CRC of the last segment that was applied.
@@ -147,6 +149,7 @@ class ReplicaState:
         "time_ms",
         "tracker",
         "tree",
+        "turns",
         "watches",
         "words",
     )
@@ -166,6 +169,7 @@ class ReplicaState:
         self.now_ms: i64 = now_ms
         self.time_ms: i64 = time_ms
         self.frame_bytes_max: i64 = settings.frame_bytes_max
+        self.turns = Turns(settings.turn_ns)
         self.watches: Watches[ClientConnection] = Watches()
         self.mirrors = Mirrors(self)
         self.memory = ConnectionMemory(self)
@@ -241,6 +245,7 @@ class ReplicaState:
         self.watches.drop(connection)
         self.mirrors.drop(connection)
         connection.waiting.clear()
+        self.turns.remove_backlog(connection, connection.backlog_ns)
         self.just_connected.pop(connection, None)
         self.stalled.pop(connection, None)
         self.pending_connections.pop(connection, None)

@@ -31,7 +31,7 @@ class ConnectionState(IntEnum):
 class Deferred(NamedTuple):
     """A read that is queued behind its connection's writes, with the identities that the client had when it sent it.
 
-    Its last field is the estimated size of the reply.
+    Its last fields are the estimated size of the reply, and the estimated work.
     """
 
     xid: int
@@ -39,6 +39,7 @@ class Deferred(NamedTuple):
     body: bytes
     identities: tuple[Identity, ...]
     reply_bytes: int = 0
+    cost_ns: int = 0
 
 
 @dataclass(slots=True, eq=False)

@@ -63,6 +63,7 @@ _LIMIT_CHECK_INTERVAL_MS: Final = 1_000
 _TRIM_INTERVAL_MS: Final = 500
 _LISTINGS_DIVISOR: Final = 32
 _PLENTY_DIVISOR: Final = 4
+_PYTHON_SLOWDOWN: Final = 3  # Work is counted as the compiled build would take it.
 
 # A thread that has finished a commit must not wait for the GIL for 5 ms, Python's default. That would severely limit
 # the write throughput.
@@ -397,6 +398,7 @@ def replica_settings(config: Config, auth: Authentication) -> ReplicaSettings:
         container_reaps_per_minute=config.container_reaps,
         throttle=config.connection_throttle(),
         requests=config.request_limits(),
+        turn_ns=limits.TURN_NS if native.is_used() else limits.TURN_NS // _PYTHON_SLOWDOWN,
         reconfig_enabled=config.reconfig_enabled,
         standalone_enabled=config.ensemble is None or config.ensemble.standalone_enabled,
         eager_acl_check=config.checks_acl_early and config.ensemble is not None,

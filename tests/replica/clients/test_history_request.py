@@ -9,16 +9,16 @@ from tests.replica.world import World
 from zkstore.errors import UnimplementedError
 from zkstore.protocol.history import HISTORY, HistoryRequest, Kind
 from zkstore.protocol.opcodes import XID_PING
-from zkstore.replica.clients.history_request import PendingHistoryRead
+from zkstore.replica.clients.history_request import BlockingRead
 from zkstore.replica.settings import RequestLimits
 
 ASKED = HistoryRequest(Kind.FACTS).encode()
 
 
 @pytest.fixture
-def begun(world: World) -> list[PendingHistoryRead]:
+def begun(world: World) -> list[BlockingRead]:
     """Enable history on the server, and return the list of reads that it has started."""
-    history_reads: list[PendingHistoryRead] = []
+    history_reads: list[BlockingRead] = []
     world.replica.read_history = history_reads.append
     return history_reads
 
@@ -37,7 +37,7 @@ def test_a_server_that_offers_none_answers_as_to_any_unknown_opcode(world: World
     assert outcome(client) == [(xid, UnimplementedError.code)]
 
 
-def test_later_requests_wait_until_it_is_answered(world: World, begun: list[PendingHistoryRead]) -> None:
+def test_later_requests_wait_until_it_is_answered(world: World, begun: list[BlockingRead]) -> None:
     client = world.client()
     first, second = ask(client), client.send.create(b"/a")
     world.run_disk()
@@ -50,7 +50,7 @@ def test_later_requests_wait_until_it_is_answered(world: World, begun: list[Pend
     assert outcome(client) == [(first, 0), (second, 0)]
 
 
-def test_it_begins_when_the_writes_before_it_are_applied(world: World, begun: list[PendingHistoryRead]) -> None:
+def test_it_begins_when_the_writes_before_it_are_applied(world: World, begun: list[BlockingRead]) -> None:
     client = world.client()
     write, read, asked = client.send.create(b"/a"), client.send.exists(b"/a"), ask(client)
     assert begun == []
@@ -61,7 +61,7 @@ def test_it_begins_when_the_writes_before_it_are_applied(world: World, begun: li
     assert outcome(client) == [(write, 0), (read, 0), (asked, 0)]
 
 
-def test_it_begins_after_a_sync(world: World, begun: list[PendingHistoryRead]) -> None:
+def test_it_begins_after_a_sync(world: World, begun: list[BlockingRead]) -> None:
     client = world.client()
     write, sync, asked = client.send.create(b"/a"), client.send.sync(), ask(client)
     world.run_disk()
@@ -69,9 +69,7 @@ def test_it_begins_after_a_sync(world: World, begun: list[PendingHistoryRead]) -
     assert outcome(client) == [(write, 0), (sync, 0), (asked, 0)]
 
 
-def test_a_waiting_client_gets_ping_replies_and_keeps_its_session(
-    world: World, begun: list[PendingHistoryRead]
-) -> None:
+def test_a_waiting_client_gets_ping_replies_and_keeps_its_session(world: World, begun: list[BlockingRead]) -> None:
     client = world.client()
     asked = ask(client)
     begun[0].keep_alive()
@@ -80,7 +78,7 @@ def test_a_waiting_client_gets_ping_replies_and_keeps_its_session(
     assert outcome(client) == [(XID_PING, 0), (asked, 0)]
 
 
-def test_the_reply_to_a_disconnected_client_is_dropped(world: World, begun: list[PendingHistoryRead]) -> None:
+def test_the_reply_to_a_disconnected_client_is_dropped(world: World, begun: list[BlockingRead]) -> None:
     client = world.client()
     ask(client)
     client.disconnect()
@@ -92,7 +90,7 @@ def test_the_reply_to_a_disconnected_client_is_dropped(world: World, begun: list
 
 def test_requests_that_are_let_in_after_it_keep_their_order() -> None:
     world = World(requests=RequestLimits(1))
-    begun: list[PendingHistoryRead] = []
+    begun: list[BlockingRead] = []
     world.replica.read_history = begun.append
     client = world.client()
     sent = [client.send.create(b"/a"), ask(client), client.send.create(b"/b"), client.send.create(b"/c")]

@@ -11,8 +11,9 @@ Ready connections are served in batches: receive from all, process all, then sen
 code than the CPU's innermost caches hold, so batching is faster than serving one client at a time.
 
 The order within a turn (one iteration of the loop) matters. All input comes first, so that its writes share one group
-commit. Disk completions come next, through another descriptor in the same epoll set. `after_input` and the resulting
-replies come last.
+commit. Disk completions come next, through another descriptor in the same epoll set. Then heavy clients and jobs get
+their share (`replica.turns`), and `after_input` and the resulting replies come last. The port's own heavy work takes
+turns too: long replies, events for thousands of sockets, and TLS handshakes.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ import socket
 import struct
 import time
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import accumulate
 from typing import TYPE_CHECKING, Final
@@ -50,6 +51,7 @@ from zkstore.replica.clients.authentication import add_identities, authenticate_
 from zkstore.replica.clients.requests import SOFT_UNSENT_BYTES
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.replica import Replica
+from zkstore.replica.turns import SLICE_NS
 from zkstore.replica.waiting import ConnectionState
 
 if TYPE_CHECKING:
@@ -62,6 +64,11 @@ _BATCH_MAX: Final = 32  # connections per batch
 _BATCH_MIN: Final = 4
 _JOINED_BYTES_MAX: Final = 256 << 10
 _FRAMES_AT_ONCE: Final = 1024  # the most buffers that one sendmsg call accepts
+_LONG_OUTPUT_BYTES: Final = 128 << 10  # Sending more than this takes turns.
+_SEND_NS: Final = 8_000  # the work of a short send
+_SENDS_PER_SLICE: Final = SLICE_NS // _SEND_NS
+_SENDS_AT_ONCE: Final = 4 * _SENDS_PER_SLICE
+_TLS_HANDSHAKE_NS: Final = 700_000  # the work of one of a handshake's two steps
 _TURN_BEFORE_TRIO_S: Final = 0.004  # the longest that other trio tasks wait while the port is busy
 _BUSY_POLL_S: Final = 0.00006
 _SLEEPS_MAX: Final = 255  # the most blocking waits between two attempts at busy polling
@@ -123,6 +130,10 @@ class ClientPort:
         self._is_sampling = False
         self._wait_s = 0.0  # the result of `before_wait`, while it is still valid
         self._sleeps = self._sleeps_left = 0
+        self._turns = replica.turns
+        self._is_asleep = False
+        self._wakeup = system.Wakeup()
+        self.add_source(self._wakeup.descriptor, self._wakeup.clear)
 
     def add_source(self, descriptor: int, ready: Callable[[], None]) -> None:
         """Call `ready` whenever `descriptor` is readable. The disk reports its completions this way."""
@@ -132,7 +143,10 @@ class ClientPort:
     async def run(self) -> None:
         """Serve until cancelled. Errors that clients cause are handled here, and all others propagate."""
         while True:
-            await trio.lowlevel.wait_readable(self._epoll.fileno())
+            if not self._turns.is_busy:
+                self._is_asleep = True
+                await trio.lowlevel.wait_readable(self._epoll.fileno())
+                self._is_asleep = False
             busy = True
             while busy:
                 back_to_trio_s = time.monotonic() + _TURN_BEFORE_TRIO_S
@@ -144,7 +158,8 @@ class ClientPort:
 
     def turn(self, may_wait: bool) -> bool:
         """Serve everything that is ready, and return whether there was any work. `may_wait` allows a short wait."""
-        wait_s = self._wait_s if may_wait else 0.0
+        turns = self._turns
+        wait_s = self._wait_s if may_wait and not turns.has_work() else 0.0
         self._wait_s = 0.0
         events = self._wait_after_reads(wait_s) if wait_s else self._epoll.poll(0, _EVENTS_PER_TURN)
         if wait_s and not events:
@@ -154,13 +169,17 @@ class ClientPort:
             # `before_wait` proposed the pending writes, and a fast disk has already synced them.
             if self._replica.ready:
                 self.settle()
-                return True
+                if not turns.has_work():
+                    return True
+            if turns.has_work():
+                break
             if not may_wait:
                 return False
             events = self._epoll.poll(wait_s, _EVENTS_PER_TURN)
             if wait_s and not events:
                 return False
         self._clock()
+        turns.begin()
         is_sampling = self._is_sampling and not self.clients.keys().isdisjoint(dict(events))
         if is_sampling:
             self.traffic.begin_turn(time.perf_counter())
@@ -175,6 +194,10 @@ class ClientPort:
             self._wait_s = wait_s
         for report in reports:
             report()
+        if turns.has_work():
+            self._wait_s = 0.0
+            self.settle()  # The light clients' writes and replies need not wait for the heavy ones'.
+            self._replica.take_turn()
         self.settle()
         return True
 
@@ -209,7 +232,23 @@ class ClientPort:
             failpoints.hit("client.before_answers")
             ready = list(self._replica.ready)
             self._replica.ready.clear()
-            self._flush_all(ready)
+            self._flush_all(ready if len(ready) <= _SENDS_AT_ONCE else self._postpone_events(ready))
+        if self._is_asleep and self._turns.has_work():
+            self._is_asleep = False
+            self._wakeup.set()
+
+    def _postpone_events(self, ready: list[ClientConnection]) -> list[ClientConnection]:
+        """Return the connections that have just got a reply. Flush the others in slices, as a job."""
+        now_ms = self._replica.now_ms
+        others = [connection for connection in ready if connection.last_response_ms != now_ms]
+        replied = [connection for connection in ready if connection.last_response_ms == now_ms]
+        self._turns.start(self._flush_in_slices(others))
+        return replied
+
+    def _flush_in_slices(self, connections: list[ClientConnection]) -> Iterator[int]:
+        for at in range(0, len(connections), _SENDS_PER_SLICE):
+            self._flush_all(part := connections[at : at + _SENDS_PER_SLICE])
+            yield _SEND_NS * len(part)
 
     # --- receiving ------------------------------------------------------------------------------
 
@@ -223,14 +262,13 @@ class ClientPort:
             elif not data:
                 self._handle_eof(client)
             elif client.channel is not None and client.draining_until_ms is None:
+                if not client.channel.is_established and not self._may_shake_hands(client, data):
+                    continue
                 arrived.append((client.connection, self._decrypt(client, client.channel, data)))
                 if client.channel is not None and client.channel.is_closed:
                     closed.append(client)
         if arrived:
-            self._replica.receive_all(arrived)
-            if self._is_sampling:
-                self.traffic.sample(arrived)
-            self._flush_all([connection for connection, _ in arrived])
+            self._process(arrived)
         for client in closed:
             self._handle_eof(client)
         for descriptor, _ in events:
@@ -240,6 +278,33 @@ class ClientPort:
                 reports.append(self._sources[descriptor])
             elif descriptor in self._acceptor:
                 self._accept(descriptor)
+
+    def _process(self, arrived: list[tuple[ClientConnection, bytes]]) -> None:
+        self._replica.receive_all(arrived)
+        if self._is_sampling:
+            self.traffic.sample(arrived)
+        # A queued connection is flushed at the end of the turn, in which it may well be served.
+        self._flush_all([connection for connection, _ in arrived if not connection.is_queued])
+
+    def _may_shake_hands(self, client: ClientSocket, data: bytes) -> bool:
+        """Return whether the turn has room for a step of a TLS handshake. Otherwise queue that step."""
+        if client.postponed_input is None and self._turns.work_ns < self._turns.end_ns:
+            self._turns.work_ns += _TLS_HANDSHAKE_NS
+            return True
+        if client.postponed_input is None:
+            self._turns.start(self._shake_hands_later(client))
+            self._set_interest(client, 0)
+        client.postponed_input = (client.postponed_input or b"") + data
+        return False
+
+    def _shake_hands_later(self, client: ClientSocket) -> Iterator[int]:
+        data, client.postponed_input = client.postponed_input, None
+        if data and (channel := client.channel) is not None and client.socket.fileno() >= 0:
+            self._turns.work_ns += _TLS_HANDSHAKE_NS
+            self._process([(client.connection, self._decrypt(client, channel, data))])
+            if channel.is_closed:
+                self._handle_eof(client)
+        yield from ()
 
     def _handle_eof(self, client: ClientSocket) -> None:
         """Handle the client's end of file. The client may be gone, or may still be waiting for its replies."""
@@ -309,7 +374,8 @@ class ClientPort:
             self._lose(client, None)
             return
         is_reading = not (self._replica.is_blocked(connection) or client.is_half_closed)
-        self._set_interest(client, (_IN if is_reading else 0) | (_OUT if connection.out else 0))
+        is_writing = connection.out and not client.has_postponed_output
+        self._set_interest(client, (_IN if is_reading else 0) | (_OUT if is_writing else 0))
 
     def _set_interest(self, client: ClientSocket, interest: int) -> None:
         if interest != client.interest:
@@ -317,12 +383,17 @@ class ClientPort:
             self._epoll.modify(client.socket.fileno(), interest)
 
     def _send(self, client: ClientSocket) -> bool:
-        """Send as much as the socket accepts, and return whether everything was sent."""
-        connection = client.connection
+        """Send as much as the socket and the turn allow, and return whether everything was sent."""
+        connection, turns = client.connection, self._turns
         has_progress = False
         try:
-            while connection.out:
+            while connection.out and not client.has_postponed_output:
+                if connection.out_bytes > _LONG_OUTPUT_BYTES and turns.work_ns >= turns.end_ns:
+                    client.has_postponed_output = True
+                    turns.start(self._send_later(client), connection, min(connection.out_bytes // 2, SLICE_NS))
+                    break
                 sent, is_full = _send_some(client)
+                turns.charge(connection, sent // 2 if client.channel is None else 2 * sent)
                 has_progress = has_progress or sent > 0
                 if is_full:
                     break
@@ -337,6 +408,12 @@ class ClientPort:
         if has_progress and connection.session_id:
             self._replica.touch(connection.session_id)  # a slow reader counts as alive while it keeps reading
         return False
+
+    def _send_later(self, client: ClientSocket) -> Iterator[int]:
+        client.has_postponed_output = False
+        if client.socket.fileno() >= 0:
+            self._flush(client)
+        yield from ()
 
     # --- accepting ------------------------------------------------------------------------------
 
@@ -500,6 +577,9 @@ class ClientPort:
         for client in list(self.clients.values()):
             _discard_input(client.socket)
             self._drop(client, None)
+        if not self._epoll.closed:
+            self._is_asleep = False
+            self._wakeup.close()
         self._epoll.close()
 
 

@@ -54,6 +54,8 @@ class ClientSocket:
         unread_bytes: the unacknowledged bytes at the time when `give_up_ms` was set.
         sent_bytes: how much of the first queued frame has been sent.
         is_half_closed: the client has shut down its side, and is waiting for outstanding replies.
+        postponed_input: bytes of a TLS handshake that wait for their turn.
+        has_postponed_output: a long reply waits for its turn to be sent.
     """
 
     socket: socket.socket
@@ -67,6 +69,8 @@ class ClientSocket:
     unread_bytes: int = 0
     sent_bytes: i64 = 0
     is_half_closed: bool = False
+    postponed_input: bytes | None = None
+    has_postponed_output: bool = False
 
 
 @compiled

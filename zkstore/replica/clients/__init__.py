@@ -6,9 +6,11 @@ sessions              creates and resumes sessions
 pending_connections   holds connecting clients during a leader election
 authentication        auth packets, SASL and certificates
 reads                 the requests that do not change the tree
+descendants           counts a subtree
+costs                 estimates the work of a request, for fair turns
 replies               keeps replies in request order
 events                decides which clients receive a watch event
 eager_acl_check       rejects forbidden writes before they reach the leader
-history_request       requests that have to read files
+history_request       reads that take a while, and block their connection
 request_throttle      limits the number of requests in flight
 """

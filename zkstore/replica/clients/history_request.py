@@ -1,10 +1,13 @@
-"""A client's history request. It waits for its turn on the connection, and then for the server to read files.
+"""Reads that take a while: those that run as a job (`replica.turns`), and history requests, which read files.
 
-The connection's later requests are not read until the reply is sent, so nothing queues behind it and no reply overtakes
-it. That includes pings, so `keep_alive` sends unsolicited ping replies in the meantime.
+Such a read waits for the connection's earlier requests. Later ones are not read until its reply is sent, so nothing
+queues behind it and no reply overtakes it. That includes pings, so `keep_alive` sends unsolicited ping replies in the
+meantime.
 """
 
 from __future__ import annotations
+
+from collections.abc import Callable
 
 from zkstore.model.acl import Identity
 from zkstore.protocol.opcodes import XID_PING
@@ -13,17 +16,25 @@ from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
 
-class PendingHistoryRead:
-    """One history request. `body` is its record, and `identities` are those that the client had when it was read."""
+class BlockingRead:
+    """One such read. `body` is its record, and `identities` are those that the client had when it was read."""
 
-    __slots__ = ("body", "connection", "identities", "replica", "xid")
+    __slots__ = ("_start", "body", "connection", "identities", "replica", "xid")
 
-    def __init__(self, replica: ReplicaState, connection: ClientConnection, xid: int, body: bytes) -> None:
+    def __init__(
+        self,
+        replica: ReplicaState,
+        connection: ClientConnection,
+        xid: int,
+        body: bytes,
+        start: Callable[[BlockingRead], None],
+    ) -> None:
         self.replica = replica
         self.connection = connection
         self.xid = xid
         self.body = body
         self.identities: tuple[Identity, ...] = connection.identities
+        self._start = start
 
     @property
     def is_wanted(self) -> bool:
@@ -32,26 +43,31 @@ class PendingHistoryRead:
         return self.connection.state is not ConnectionState.ENDED and bool(waiting) and waiting[0] is self
 
     def begin(self) -> None:
-        """Hand the request to the server. All earlier requests of the connection have been replied to."""
-        assert self.replica.read_history is not None, "this server does not serve history requests"
-        self.replica.read_history(self)
+        """Start the work. All earlier requests of the connection have been replied to."""
+        self._start(self)
 
     def keep_alive(self) -> None:
-        """Touch the session and send a ping reply, so that neither side times out during a slow request."""
-        if self.is_wanted and self.replica.touch(self.connection.session_id):
-            self.connection.reply(XID_PING, self.replica.tree.zxid, 0, b"")
+        """Keep both sides from timing out during a slow request."""
+        if self.is_wanted:
+            keep_alive(self.replica, self.connection)
+
+    def unblock(self) -> None:
+        """Leave the connection's queue. The caller must send the reply at once."""
+        self.connection.waiting.popleft()
+        self.connection.deferred_bytes -= len(self.body)
 
     def reply(self, code: int, body: bytes) -> None:
         """Send the reply, which unblocks the connection. Do nothing if the connection has ended."""
         if self.is_wanted:
-            self.connection.waiting.popleft()
-            self.connection.deferred_bytes -= len(self.body)
+            self.unblock()
             self.connection.reply(self.xid, self.replica.tree.zxid, code, body)
 
 
-def enqueue(replica: ReplicaState, connection: ClientConnection, xid: int, body: bytes) -> None:
-    """Queue a history request, and pause the connection until it is replied to."""
-    request = PendingHistoryRead(replica, connection, xid, body)
+def enqueue(
+    replica: ReplicaState, connection: ClientConnection, xid: int, body: bytes, start: Callable[[BlockingRead], None]
+) -> None:
+    """Queue a read that `start` begins to serve, and pause the connection until it is replied to."""
+    request = BlockingRead(replica, connection, xid, body, start)
     connection.waiting.append(request)
     connection.deferred_bytes += len(body)
     connection.paused = True
@@ -60,5 +76,12 @@ def enqueue(replica: ReplicaState, connection: ClientConnection, xid: int, body:
 
 
 def is_in_flight(connection: ClientConnection) -> bool:
-    """Return whether the connection is waiting for a history request."""
-    return bool(connection.waiting) and type(connection.waiting[-1]) is PendingHistoryRead
+    """Return whether the connection is waiting for a blocking read."""
+    return bool(connection.waiting) and type(connection.waiting[-1]) is BlockingRead
+
+
+def keep_alive(replica: ReplicaState, connection: ClientConnection) -> None:
+    """Touch the session of a client whose pings are not being read, and send it a ping reply."""
+    if replica.touch(connection.session_id):
+        connection.last_response_ms = replica.now_ms
+        connection.reply(XID_PING, replica.tree.zxid, 0, b"")

@@ -10,8 +10,8 @@ the connection has no memory left is refused with SystemError.
 from __future__ import annotations
 
 import io
-from collections.abc import Callable, Iterable, Sequence
-from functools import cache, partial
+from collections.abc import Callable, Generator, Sequence
+from functools import partial
 from typing import Final
 
 from zkstore import limits
@@ -29,10 +29,10 @@ from zkstore.model import acl as acls
 from zkstore.model import paths
 from zkstore.model.integers import pack_int32
 from zkstore.model.record import image_end, stat_bytes_of
-from zkstore.model.stat import STAT_BYTES
+from zkstore.model.stat import MZXID_FROM_END, PZXID_FROM_END, STAT_BYTES
 from zkstore.model.watches import WATCH_BYTES, EventType
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import cut
+from zkstore.native.primitives import cut, int64_at
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.mirror import MIRROR, PROBE
@@ -47,11 +47,16 @@ from zkstore.protocol.records import (
 )
 from zkstore.protocol.responses import ClientInfo, WhoAmIResponse
 from zkstore.replica import children_cache
-from zkstore.replica.clients import events
+from zkstore.replica.clients import descendants, events
+from zkstore.replica.clients.costs import READ_NS
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 
 _GET_DATA: Final = int(Opcode.GET_DATA)
+
+SlicedRead = Generator[int, None, bytes]
+"""A job (`replica.turns`) that returns the response's body. `costs` must list its request as a walk."""
+Response = bytes | tuple[bytes, ...] | SlicedRead | None
 
 
 @compiled
@@ -120,31 +125,19 @@ def sync(replica: ReplicaState, connection: ClientConnection, body: Reader) -> b
     return jute.buffer(PathRequest.decode(body).path)
 
 
-def get_all_children_number(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
-    """Serve getAllChildrenNumber. It counts the descendants that this client could find with getChildren."""
+def get_all_children_number(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes | SlicedRead:
+    """Serve getAllChildrenNumber."""
     path = _path(PathRequest.decode(body).path)
     if _readable_record(replica, connection, path) is None:
         raise NoNodeError(path)
-    children, special = replica.tree.children, replica.tree.special
-    may_read = cache(partial(replica.allows, permission=acls.READ, identities=connection.identities))
-
-    def is_open(parent: bytes) -> bool:
-        return parent not in special or may_read(special[parent].acl)
-
-    if path == paths.ROOT and all(map(is_open, special.keys() & children.keys())):
-        return pack_int32(len(replica.tree.records) - 1)
-    count, generation = 0, [path]
-    while generation:
-        parents = filter(is_open, filter(children.__contains__, generation))
-        generation = [child for parent in parents for child in children[parent]]
-        count += len(generation)
-    return pack_int32(count)
+    return descendants.count(replica, connection, path)
 
 
 def get_ephemerals(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve getEphemerals: list this session's ephemeral znodes that match a plain string prefix."""
     prefix = PathRequest.decode(body).path or b""
     owned = replica.tree.ephemerals.get(connection.session_id, {})
+    replica.turns.work_ns += READ_NS // 20 * len(owned)
     found = owned if prefix.strip() in (b"", b"/") else {path: None for path in owned if path.startswith(prefix)}
     return children_cache.encode(found, 0, partial(_reserve_reply, replica, connection, prefix))
 
@@ -162,6 +155,7 @@ def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader
     size: i64 = 0
     granted: i64 = 0
     for op in decode_ops(body, is_read=True):
+        replica.turns.work_ns += READ_NS
         path = _path(op.request.path)
         record: bytes | None = replica.tree.records.get(path)
         if record is None or not _may_read(replica, connection, path):
@@ -186,7 +180,7 @@ def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader
 def set_watches(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve setWatches: restore a reconnected client's watches, and send the missed events that it may see."""
     request = SetWatches.decode(body)
-    _reserve_watches(connection, request[1:])
+    _reserve_watches(replica, connection, request[1:])
     _set_watches(replica, connection, request)
     return b""
 
@@ -195,7 +189,7 @@ def set_watches2(replica: ReplicaState, connection: ClientConnection, body: Read
     """Serve setWatches2, which also restores persistent watches. These get no missed events."""
     request = SetWatches2.decode(body)
     # Persistent watches count twice: a plain one is in two tables, a recursive one in a table and an index.
-    _reserve_watches(connection, (*request[1:], request.persistent, request.persistent_recursive))
+    _reserve_watches(replica, connection, (*request[1:], request.persistent, request.persistent_recursive))
     for path in request.persistent:
         replica.watches.add_persistent(path, connection, recursive=False)
     for path in request.persistent_recursive:
@@ -204,31 +198,39 @@ def set_watches2(replica: ReplicaState, connection: ClientConnection, body: Read
     return b""
 
 
+@compiled
 def _set_watches(replica: ReplicaState, connection: ClientConnection, request: SetWatches) -> None:
-    tree, watches, seen_zxid = replica.tree, replica.watches, request.relative_zxid
+    records, watches, seen_zxid = replica.tree.records, replica.watches, request.relative_zxid
     after_zxid, before_zxid = replica.settings.given_up_zxids
     if after_zxid < seen_zxid < before_zxid:
         seen_zxid = -1  # A restore has undone txns that the client saw, so any znode may differ from its view.
     missed: list[tuple[EventType, bytes]] = []
-    for path in map(_path, request.data):
-        if path not in tree.records:
+    record: bytes | None
+    for given in request.data:
+        path = _path(given)
+        record = records.get(path)
+        if record is None:
             missed.append((EventType.NODE_DELETED, path))
-        elif tree.stat(path).mzxid > seen_zxid:
+        elif int64_at(record, image_end(record) - MZXID_FROM_END) > seen_zxid:
             missed.append((EventType.NODE_DATA_CHANGED, path))
         else:
             watches.watch_data(path, connection)
-    for path in map(_path, request.exist):
-        if path in tree.records:
+    for given in request.exist:
+        path = _path(given)
+        if path in records:
             missed.append((EventType.NODE_CREATED, path))
         else:
             watches.watch_data(path, connection)
-    for path in map(_path, request.child):
-        if path not in tree.records:
+    for given in request.child:
+        path = _path(given)
+        record = records.get(path)
+        if record is None:
             missed.append((EventType.NODE_DELETED, path))
-        elif tree.stat(path).pzxid > seen_zxid:
+        elif int64_at(record, image_end(record) - PZXID_FROM_END) > seen_zxid:
             missed.append((EventType.NODE_CHILDREN_CHANGED, path))
         else:
             watches.watch_children(path, connection)
+    replica.turns.work_ns += READ_NS * len(missed)
     # Send events last: too many of them close the connection, which must not register watches afterwards.
     for event_type, path in missed:
         events.send_missed(replica, connection, event_type, path)
@@ -316,11 +318,12 @@ def _reserve_watch(connection: ClientConnection, path: bytes) -> None:
         raise SystemFailureError(path)
 
 
-def _reserve_watches(connection: ClientConnection, lists: Iterable[Sequence[bytes]]) -> None:
-    """Reserve memory for restored watches, or close the connection.
+def _reserve_watches(replica: ReplicaState, connection: ClientConnection, lists: Sequence[Sequence[bytes]]) -> None:
+    """Count the work of restoring watches, and reserve memory for them, or close the connection.
 
     An error reply would not do: clients ignore errors of setWatches, and would wait for events forever.
     """
+    replica.turns.work_ns += READ_NS * sum(map(len, lists))
     size = sum(WATCH_BYTES * len(each) + sum(map(len, filter(None, each))) for each in lists)
     if not connection.try_reserve(size):
         connection.end("the server has no memory to restore the client's watches")
@@ -348,7 +351,7 @@ def _check_reply_size(replica: ReplicaState, path: bytes, size: i64) -> None:
 
 use_compiled(__name__)
 
-READS: Final[dict[int, Callable[[ReplicaState, ClientConnection, Reader], bytes | tuple[bytes, ...] | None]]] = {
+READS: Final[dict[int, Callable[[ReplicaState, ClientConnection, Reader], Response]]] = {
     Opcode.EXISTS: exists,
     Opcode.GET_DATA: get_data,
     Opcode.GET_CHILDREN: get_children,

@@ -1,11 +1,14 @@
 """Sends replies in request order, by working through each connection's queue.
 
 After a write is applied and replied to, the reads queued behind it are served before the next txn is applied. So they
-see that write, and none of the client's later ones.
+see that write, and none of the client's later ones. A long read would hold up the commit, so it blocks its connection
+instead, and is served in its turn.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final
 
 from zkstore.errors import (
@@ -18,29 +21,22 @@ from zkstore.errors import (
     UnimplementedError,
 )
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import cut, reply_frame
+from zkstore.native.primitives import reply_frame
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.multi import decode_ops
 from zkstore.protocol.opcodes import Opcode
-from zkstore.replica.clients import events
-from zkstore.replica.clients.history_request import PendingHistoryRead
-from zkstore.replica.clients.reads import READS
+from zkstore.replica.clients import costs, events, history_request
+from zkstore.replica.clients.history_request import BlockingRead
+from zkstore.replica.clients.reads import READS, SlicedRead
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
+from zkstore.replica.turns import SLICE_NS
 from zkstore.replica.waiting import ConnectionState, Deferred, PendingSync
 
-_GET_DATA: Final = int(Opcode.GET_DATA)
-_MULTI_READ: Final = int(Opcode.MULTI_READ)
-_GET_EPHEMERALS: Final = int(Opcode.GET_EPHEMERALS)
-_LISTINGS: Final = frozenset({Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2})
 _SETTING_WATCHES: Final = frozenset({Opcode.SET_WATCHES, Opcode.SET_WATCHES2})
 _CLOSE_SESSION: Final = Opcode.CLOSE_SESSION
 _ENDED: Final = ConnectionState.ENDED
 _NO_NODE: Final[i64] = NoNodeError.code
-# Above this many outstanding bytes, assume that a queued read returns a value that is being written. Below it, even
-# many reads of such values take little memory.
-_HEAVY_WRITES_BYTES: Final = 1 << 20
 
 THROTTLED: Final = 1 << 32
 """A pseudo-opcode for a request that was throttled instead of executed. It does not fit the wire's 32 bits."""
@@ -62,8 +58,10 @@ def serve_read(replica: ReplicaState, connection: ClientConnection, xid: i64, op
         connection.reply(xid, replica.tree.zxid, _NO_NODE, b"")
     elif isinstance(reply, bytes):
         connection.reply(xid, replica.tree.zxid, 0, reply)
-    else:
+    elif isinstance(reply, tuple):
         connection.reply_in_parts(xid, replica.tree.zxid, 0, reply)
+    else:
+        _continue_in_slices(replica, connection, xid, reply)
 
 
 def _reply_without_handler(replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int) -> None:
@@ -94,6 +92,7 @@ def reply_to_write(
         return
     first = connection.waiting.popleft()
     assert first is proposal, f"{connection!r} expected a reply to {first}, not to {proposal}"
+    replica.turns.remove_backlog(connection, costs.write_ns(proposal))
     latency_ms = replica.now_ms - proposal.started_ms
     connection.last_zxid, connection.last_response_ms, connection.last_latency_ms = zxid, replica.now_ms, latency_ms
     connection.latency_total_ms += latency_ms
@@ -127,49 +126,49 @@ def reply_to_syncs(replica: ReplicaState, connection: ClientConnection) -> None:
 @compiled
 def defer(replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, body: bytes) -> None:
     """Queue a read behind this connection's outstanding writes, and estimate the size of its reply."""
-    size: i64 = 0
-    if opcode == _GET_DATA:
-        size = len(replica.tree.records.get(cut(body, 4, -1), b""))
-        if replica.outstanding_bytes > _HEAVY_WRITES_BYTES:
-            size = max(size, _average_write_bytes(replica))
-    elif opcode in _LISTINGS:
-        size = _listing_bytes(replica, cut(body, 4, -1))
-    elif opcode == _MULTI_READ:
-        size = _multi_read_bytes(replica, body)
-    elif opcode == _GET_EPHEMERALS and (owned := replica.tree.ephemerals.get(connection.session_id)):
-        size = len(owned) * (len(next(iter(owned))) + 4)
+    size = costs.reply_bytes(replica, connection, opcode, body)
+    cost_ns = costs.read_ns(opcode, len(body), size)
+    if cost_ns >= SLICE_NS and replica.settings.turn_ns is not None:
+        _defer_long_read(replica, connection, xid, opcode, body, cost_ns)
+        return
     size += len(body)
     connection.deferred_bytes += size
-    connection.waiting.append(Deferred(xid, opcode, body, connection.identities, size))
+    connection.waiting.append(Deferred(xid, opcode, body, connection.identities, size, cost_ns))
+    replica.turns.add_backlog(connection, cost_ns)
 
 
-@compiled
-def _listing_bytes(replica: ReplicaState, path: bytes) -> i64:
-    children = replica.tree.children.get(path)
-    return len(children) * (len(next(iter(children))) - len(path) + 3) if children else 0
+def _defer_long_read(
+    replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, body: bytes, cost_ns: int
+) -> None:
+    def serve(read: BlockingRead) -> Iterator[int]:
+        if read.is_wanted:
+            read.unblock()
+            serve_read(replica, connection, xid, opcode, Reader(body))
+            yield costs.READ_NS + connection.out_bytes // 4
+
+    history_request.enqueue(
+        replica, connection, xid, body, lambda read: replica.turns.start(serve(read), connection, cost_ns)
+    )
 
 
-@compiled
-def _multi_read_bytes(replica: ReplicaState, body: bytes) -> i64:
-    try:
-        ops = decode_ops(Reader(body), is_read=True)
-    except (RequestError, TruncatedRecordError):
-        return 0  # The reply will be an error, which is short.
-    size: i64 = 0
-    written = _average_write_bytes(replica)
-    for op in ops:
-        path = op.request.path or b""
-        if op.opcode == _GET_DATA:
-            size += max(len(replica.tree.records.get(path, b"")), written)
-        else:
-            size += _listing_bytes(replica, path)
-    return size
+def _continue_in_slices(replica: ReplicaState, connection: ClientConnection, xid: int, job: SlicedRead) -> None:
+    def serve(is_wanted: Callable[[], bool], reply: Callable[[int, bytes], None]) -> Iterator[int]:
+        try:
+            while is_wanted():
+                yield next(job)
+        except StopIteration as end:
+            reply(0, end.value)
+        except RequestError as error:
+            reply(error.code, b"")
 
+    def start(read: BlockingRead) -> None:
+        replica.turns.start(serve(lambda: read.is_wanted, read.reply), connection)
 
-@compiled
-def _average_write_bytes(replica: ReplicaState) -> i64:
-    """Return the average size of the outstanding writes. A read queued behind them may return that much."""
-    return replica.outstanding_bytes // max(1, replica.role.outstanding_count)
+    if connection.waiting:  # Later requests were read already, so this one cannot block them.
+        work_ns = sum(serve(lambda: True, partial(connection.reply, xid, replica.tree.zxid)))
+        replica.turns.charge(connection, work_ns)
+    else:
+        history_request.enqueue(replica, connection, xid, b"", start)
 
 
 @compiled
@@ -180,6 +179,7 @@ def serve_deferred(replica: ReplicaState, connection: ClientConnection) -> None:
     while waiting and type(deferred := waiting[0]) is Deferred:
         waiting.popleft()
         connection.deferred_bytes -= deferred.reply_bytes
+        replica.turns.remove_backlog(connection, deferred.cost_ns)
         now, connection.identities = connection.identities, deferred.identities
         serve_read(replica, connection, deferred.xid, deferred.opcode, Reader(deferred.body))
         connection.identities = now
@@ -187,7 +187,7 @@ def serve_deferred(replica: ReplicaState, connection: ClientConnection) -> None:
             events.release_withheld(replica, connection)  # A later login has overtaken this request.
         if waiting and connection.out_bytes > connection.unsent_bytes_max:
             connection.check_unsent_limit()
-    if waiting and type(waiting[0]) is PendingHistoryRead:
+    if waiting and type(waiting[0]) is BlockingRead:
         waiting[0].begin()
 
 

@@ -3,6 +3,8 @@
 A read is served from the tree immediately, unless the connection has an outstanding write; then it is queued behind
 that write (`replies`). A write goes to the server's role as soon as it is read. A ping is always replied to at once,
 because a client that gets no ping replies assumes that the server is dead.
+
+A connection that has more work than its share of the turn is paused, and waits in the queue of `replica.turns`.
 """
 
 from __future__ import annotations
@@ -18,13 +20,16 @@ from zkstore.protocol.history import HISTORY
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.mirror import MIRROR, MirrorRequest
 from zkstore.protocol.opcodes import WRITES, XID_PING, Opcode
-from zkstore.replica.clients import eager_acl_check, handshake, history_request
+from zkstore.replica.clients import costs, eager_acl_check, handshake, history_request
 from zkstore.replica.clients.authentication import authenticate, negotiate_sasl
+from zkstore.replica.clients.costs import HANDSHAKE_NS, READ_NS
 from zkstore.replica.clients.handshake import LOGIN_OPCODES, OPCODE_LOW_BYTE_AT, frame_length_error
-from zkstore.replica.clients.history_request import PendingHistoryRead
+from zkstore.replica.clients.history_request import BlockingRead
 from zkstore.replica.clients.replies import THROTTLED, defer, serve_read
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
+from zkstore.replica.turns import LIGHT_NS
 from zkstore.replica.waiting import ConnectionState
 
 SOFT_UNSENT_BYTES: Final = 1 << 20  # Stop reading a connection's requests while it has more unsent output than this.
@@ -59,12 +64,13 @@ def is_blocked(replica: ReplicaState, connection: ClientConnection) -> bool:
     connection.account_memory()  # Requests are queued without accounting for each.
     return (
         connection.out_bytes > SOFT_UNSENT_BYTES
+        or connection.is_queued
         or connection in replica.stalled
         or (connection.state is _ENDED and connection in replica.ready)
         or connection.deferred_bytes > limits.DEFERRED_BYTES_MAX
         or len(waiting) >= limits.WAITING_REQUESTS_MAX
         or len(waiting) * connection.identities_bytes > limits.WAITING_IDENTITIES_BYTES_MAX
-        or bool(waiting and (type(waiting[-1]) is PendingHistoryRead or replica.role.is_overloaded))
+        or bool(waiting and (type(waiting[-1]) is BlockingRead or replica.role.is_overloaded))
         or (connection.state is _CONNECTING and len(connection.inbox) > limits.RECEIVE_BYTES)
         or connection.throttled_bytes > _THROTTLED_BYTES_MAX
         or len(connection.throttled) >= limits.WAITING_REQUESTS_MAX
@@ -92,10 +98,14 @@ def receive(replica: ReplicaState, connection: ClientConnection, data: bytes, se
         else:
             data = connection.inbox + data
         connection.inbox = b""
+    turns = replica.turns
+    began_ns = turns.work_ns
+    turns.light_end_ns = began_ns + LIGHT_NS
     try:
         while connection.state is not _SERVING:
             before = connection.state
             if before is _HANDSHAKE:
+                turns.work_ns += HANDSHAKE_NS
                 handshake.receive_handshake(replica, connection, data)
             elif before is _AUTHENTICATING:
                 handshake.receive_login(replica, connection, data)
@@ -106,15 +116,19 @@ def receive(replica: ReplicaState, connection: ClientConnection, data: bytes, se
                 return
             replica.just_connected.pop(connection, None)
             data, connection.inbox = connection.inbox, b""
-        serve(replica, connection, data)
+        if connection.is_queued:
+            connection.inbox = data
+        else:
+            serve(replica, connection, data)
     except ProtocolError as error:
         connection.end(str(error))
+    connection.work_ns += turns.work_ns - began_ns
 
 
 @compiled
 def serve(replica: ReplicaState, connection: ClientConnection, data: bytes) -> None:
     """Serve the requests of a client that has a session. Raises ProtocolError."""
-    if connection.waiting and type(connection.waiting[-1]) is PendingHistoryRead:
+    if connection.waiting and type(connection.waiting[-1]) is BlockingRead:
         connection.inbox, connection.paused = data, True
         connection.account_memory()
         return
@@ -137,7 +151,7 @@ def serve(replica: ReplicaState, connection: ClientConnection, data: bytes) -> N
 @compiled
 def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: bytes) -> i64:
     """Execute the complete requests in `data`, until the connection is paused. Return the bytes that they took."""
-    body = Reader(data)
+    body, turns = Reader(data), replica.turns
     offset: i64 = 0
     while len(data) - offset >= 4 and connection.state is _SERVING and not connection.paused:
         length = int32_at(data, offset)
@@ -153,17 +167,38 @@ def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: byt
         is_flooded = replica.outstanding_bytes > replica.outstanding_bytes_max
         if is_flooded and _stall_if_overloaded(replica, connection, opcode, length):
             break
+        body.offset, body.end = offset + 12, stop
+        is_contended = turns.work_ns >= turns.end_ns or turns.backlog_ns > turns.backlog_ns_max
+        if is_contended and replica.settings.requests is None and waits_for_turn(replica, connection, opcode, body):
+            break
         replica.stats.note_request(opcode)
         connection.received += 1
         connection.last_opcode = opcode
         if xid >= 0:
             connection.last_xid = xid
-        body.offset, body.end = offset + 12, stop
+        out_bytes = connection.out_bytes
         _execute(replica, connection, xid, opcode, body)
+        turns.work_ns += READ_NS + max(0, connection.out_bytes - out_bytes) // 4
         offset = stop
         if connection.state is _SERVING and _needs_backpressure(replica, connection, length):
             connection.paused = True
     return offset
+
+
+@compiled
+def waits_for_turn(replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader) -> bool:
+    """Decide whether a request has to wait for the connection's turn, and queue the connection if so."""
+    turns = replica.turns
+    adds_backlog = opcode in WRITES or (opcode != _PING and len(connection.waiting) > 0)
+    is_backlogged = adds_backlog and turns.backlog_ns > turns.backlog_ns_max
+    if turns.work_ns < turns.end_ns and not is_backlogged:
+        return False
+    cost_ns = costs.request_ns(replica, connection, opcode, body)
+    if turns.work_ns + cost_ns <= turns.light_end_ns and not (is_backlogged and connection.backlog_ns > LIGHT_NS):
+        return False
+    turns.enqueue(connection, cost_ns, adds_backlog=adds_backlog)
+    replica.ready[connection] = None  # The network layer then stops reading it.
+    return True
 
 
 @compiled
@@ -219,7 +254,9 @@ def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode
         and eager_acl_check.reject_if_forbidden(replica, connection, xid, opcode, body.rest())
     ):
         return
-    connection.waiting.append(replica.role.propose_request(connection, xid, opcode, body))
+    proposal: Proposal = replica.role.propose_request(connection, xid, opcode, body)
+    connection.waiting.append(proposal)
+    replica.turns.add_backlog(connection, costs.write_ns(proposal))
 
 
 @compiled
@@ -231,6 +268,7 @@ def _read(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode:
 
 
 def _execute_other(replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, body: Reader) -> None:
+    replica.turns.work_ns += LIGHT_NS // 4 + body.remaining
     if opcode == Opcode.AUTH:
         authenticate(replica, connection, xid, body)
     elif opcode == Opcode.SASL:
@@ -239,7 +277,7 @@ def _execute_other(replica: ReplicaState, connection: ClientConnection, xid: int
         connection.waiting.append(sync)
         connection.deferred_bytes += len(sync.body)
     elif opcode == HISTORY and replica.read_history is not None:
-        history_request.enqueue(replica, connection, xid, body.rest())
+        history_request.enqueue(replica, connection, xid, body.rest(), replica.read_history)
     else:
         # Execute a mirror request now, between segments: a queued request is served in the middle of one.
         if opcode == MIRROR and not replica.mirrors.handle_request(connection, MirrorRequest.decode(body)):

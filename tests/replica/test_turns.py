@@ -1,0 +1,213 @@
+"""Fair turns: heavy clients and jobs share the server, and light clients do not wait for them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from struct import Struct
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from tests.replica.client import Client, Ops, Reply, Verbs
+from tests.replica.world import World
+from zkstore.model.acl import CREATE, OPEN_ACL, Acl
+from zkstore.protocol.opcodes import XID_PING, Opcode
+from zkstore.replica.clients import descendants
+from zkstore.replica.turns import SLICE_NS, Turns
+
+TURN_NS = 200_000
+_HEAD = Struct(">iii")
+
+
+class Frames(Verbs[bytes]):
+    """Each method returns its request's frame, with rising xids."""
+
+    def __init__(self) -> None:
+        self.xid = 0
+
+    def _do(self, opcode: int, body: bytes) -> bytes:
+        self.xid += 1
+        return _HEAD.pack(8 + len(body), self.xid, opcode) + body
+
+
+@pytest.fixture
+def world() -> World:
+    return World(turn_ns=TURN_NS)
+
+
+def turn(world: World, *arrivals: tuple[Client, bytes], has_disk: bool = True) -> int:
+    """Do what the client port does in one turn, and return the work."""
+    replica = world.replica
+    began_ns = replica.turns.work_ns
+    replica.turns.begin()
+    for client, data in arrivals:
+        client.receive(data)
+    replica.take_turn()
+    if has_disk:
+        world.run_disk()
+    for connection in list(replica.ready):
+        if connection.paused and not replica.is_blocked(connection):
+            replica.receive(connection, b"")
+    replica.ready.clear()
+    return replica.turns.work_ns - began_ns
+
+
+def finish(world: World, *clients: Client) -> list[list[Reply]]:
+    """Take turns until nothing is left, and return each client's replies."""
+    replies = [client.replies() for client in clients]
+    while world.replica.turns.is_busy or world.replica.has_outstanding or any(c.connection.paused for c in clients):
+        world.replica.ready.update({client.connection: None for client in clients})
+        turn(world)
+        for client, got in zip(clients, replies, strict=True):
+            got += client.replies()
+    return replies
+
+
+def plant(world: World, paths: list[bytes], acl: tuple[Acl, ...] = OPEN_ACL) -> None:
+    planter, frames = world.client(), Frames()
+    turn(world, (planter, b"".join(frames.create(path, acl=acl) for path in paths)))
+    assert {reply.code for reply in finish(world, planter)[0]} == {0}
+
+
+def test_a_light_client_is_served_at_once_while_heavy_ones_wait(world: World) -> None:
+    *heavy, light = [world.client() for _ in range(4)]
+    flood = Frames().get_data(b"/") * 2_000
+    work_ns = turn(world, *((client, flood) for client in heavy), (light, Frames().exists(b"/")))
+    assert len(light.replies()) == 1
+    assert work_ns < 3 * TURN_NS
+    assert all(client.is_blocked for client in heavy)
+    assert [len(replies) for replies in finish(world, *heavy)] == [2_000] * 3
+
+
+def test_heavy_clients_get_equal_shares_of_work_whatever_their_requests_cost(world: World) -> None:
+    plant(world, [b"/q", *(b"/q/%010d" % number for number in range(20_000))])
+    lister, getter = world.client(), world.client()
+    turn(world, (lister, Frames().get_children(b"/q") * 1_000), (getter, Frames().get_data(b"/") * 50_000))
+    for _ in range(100):
+        lister.output(), getter.output()
+        world.replica.ready[lister.connection] = None
+        turn(world)
+    assert getter.is_blocked
+    assert 0.7 < lister.connection.work_ns / getter.connection.work_ns < 1.4
+
+
+def test_a_client_with_a_little_work_overtakes_those_with_much(world: World) -> None:
+    *heavy, modest = [world.client() for _ in range(21)]
+    large = Frames().multi_read(*[Ops.get_data(b"/")] * 2_000)
+    turn(world, *((client, large) for client in heavy))
+    turn(world, (modest, Frames().multi_read(*[Ops.get_data(b"/")] * 200)))
+    assert len(modest.replies()) == 1
+    assert sum(client.is_blocked for client in heavy) >= 16
+
+
+def test_the_backlog_of_writes_is_bounded_and_a_light_writer_passes_it(world: World) -> None:
+    heavy, light = world.client(), world.client()
+    turn(world, (heavy, Frames().set_data(b"/", b"x") * 5_000), has_disk=False)
+    while world.replica.turns.is_busy:
+        turn(world, has_disk=False)
+    waiting = world.leading.outstanding_count
+    assert 100 < waiting < 300
+    turn(world, (light, Frames().set_data(b"/", b"y")), has_disk=False)
+    assert world.leading.outstanding_count == waiting + 1
+    assert [len(replies) for replies in finish(world, heavy, light)] == [5_000, 1]
+    assert world.replica.turns.backlog_ns == 0
+
+
+def test_a_client_that_leaves_takes_its_backlog_and_its_place_along(world: World) -> None:
+    heavy = world.client()
+    turn(world, (heavy, Frames().set_data(b"/", b"x") * 5_000), has_disk=False)
+    heavy.disconnect()
+    finish(world)
+    assert (world.replica.turns.backlog_ns, world.replica.turns.waiting()) == (0, [])
+
+
+def test_a_delayed_client_keeps_its_session_and_hears_from_the_server(world: World) -> None:
+    heavy = world.client()
+    turn(world, (heavy, Frames().get_data(b"/") * 2_000))
+    heard = []
+    for _ in range(8):
+        heavy.output()
+        world.pass_time(heavy.timeout_ms // 3)
+        world.run_disk()
+        heard += [reply.xid for reply in heavy.replies()]
+    assert heard == [XID_PING] * 8
+    assert heavy.session_id in world.tree.sessions
+
+
+def test_a_long_read_sees_the_writes_before_it_and_none_after_it(world: World) -> None:
+    plant(world, [b"/q", *(b"/q/%0100d" % number for number in range(12_000))])
+    client, frames = world.client(), Frames()
+    turn(world, (client, frames.create(b"/q/a") + frames.get_children(b"/q") + frames.create(b"/q/b")))
+    assert b"/q/b" not in world.tree.records
+    ((_, listed, _),) = finish(world, client)
+    assert listed.children[-1] == b"a"
+
+
+def test_a_large_count_runs_in_slices_and_is_exact_for_the_moment_of_its_request(world: World) -> None:
+    parents = [b"/t/%d" % number for number in range(5_000)]
+    plant(world, [b"/t", b"/tt", b"/tt/x", *parents, *(parent + b"/x" for parent in parents)])
+    plant(world, [b"/t/closed"], (Acl(CREATE, "world", "anyone"),))
+    plant(world, [b"/t/closed/a", b"/t/closed/a/b"])
+    counter, other = world.client(), world.client()
+    turn(world, (counter, Frames().get_all_children_number(b"/t")))
+    turn(world, (other, Frames().delete(b"/t/4999/x")))
+    assert (len(other.replies()), counter.replies()) == (1, [])
+    assert [reply.number for reply in finish(world, counter)[0]] == [10_001]
+
+
+@given(st.lists(st.tuples(st.integers(0, 30), st.booleans()), max_size=30), st.integers(0, 30))
+def test_counting_in_slices_gives_what_walking_gives(znodes: list[tuple[int, bool]], top: int) -> None:
+    world, paths = World(), [b""]
+    for number, (parent, is_closed) in enumerate(znodes):
+        paths.append(paths[parent % len(paths)] + b"/" + b"n" * (number + 1))
+        plant(world, paths[-1:], (Acl(CREATE, "world", "anyone"),) if is_closed else OPEN_ACL)
+    client, path = world.client(), paths[top % len(paths)] or b"/"
+    walked = client.get_all_children_number(path)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(descendants, "SLICE_NS", 500)
+        assert client.get_all_children_number(path)[2:] == walked[2:]
+
+
+_REQUESTS = st.sampled_from(["create", "delete", "set_data", "get_data", "get_children", "get_all_children_number"])
+
+
+@settings(max_examples=40)
+@given(st.lists(st.tuples(_REQUESTS, st.sampled_from([b"/a", b"/a/b", b"/c"])), max_size=60), st.integers(1, 30_000))
+def test_taking_turns_changes_no_reply(requests: list[tuple[str, bytes]], turn_ns: int) -> None:
+    frames = Frames()
+    data = b"".join(getattr(frames, verb)(path) for verb, path in requests)
+    outcomes = []
+    for world in (World(turn_ns=turn_ns), World()):
+        client = world.client()
+        turn(world, (client, data))
+        outcomes.append(finish(world, client))
+        assert world.replica.turns.backlog_ns == 0
+    assert outcomes[0] == outcomes[1]
+    assert len(outcomes[0][0]) == len(requests)
+
+
+def test_jobs_take_turns_slice_by_slice() -> None:
+    turns, done = Turns(SLICE_NS), []
+
+    def job(name: str) -> Iterator[int]:
+        for _ in range(3):
+            done.append(name)
+            yield SLICE_NS
+
+    turns.start(job("a"))
+    turns.start(job("b"))
+    turns.advance()
+    assert done == ["a"]
+    while turns.is_busy:
+        turns.advance()
+    assert ("".join(done), turns.waiting()) == ("ababab", [])
+
+
+def test_a_ping_is_not_held_up_by_the_backlog(world: World) -> None:
+    heavy, other = world.client(), world.client()
+    turn(world, (heavy, Frames().set_data(b"/", b"x") * 5_000), has_disk=False)
+    for _ in range(10):
+        turn(world, has_disk=False)
+    turn(world, (other, Frames().set_data(b"/", b"x") * 3 + _HEAD.pack(8, XID_PING, Opcode.PING)), has_disk=False)
+    assert [reply.xid for reply in other.replies()] == [XID_PING]

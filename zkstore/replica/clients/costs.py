@@ -1,0 +1,121 @@
+"""Estimates what a request costs, for fair turns (`replica.turns`), and how long its reply is, for memory.
+
+The figures are nanoseconds of the compiled build on an ordinary core. Being within a factor of two is enough.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from zkstore.errors import RequestError, TruncatedRecordError
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.native.primitives import cut
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.multi import decode_ops
+from zkstore.protocol.opcodes import WRITES, Opcode
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.proposal import Proposal
+from zkstore.replica.state import ReplicaState
+from zkstore.replica.turns import LIGHT_NS, SLICE_NS
+
+READ_NS: Final[i64] = 1_200
+"""A short read, or one part of a multiRead or setWatches."""
+HANDSHAKE_NS: Final[i64] = 60_000
+"""Accepting a connection, and opening its session."""
+_WRITE_NS: Final[i64] = 4_000  # A short write, or one part of a multi, from its request to its reply.
+_WRITTEN_BYTE_NS: Final[i64] = 2
+
+_GET_DATA: Final = int(Opcode.GET_DATA)
+_MULTI_READ: Final = int(Opcode.MULTI_READ)
+_GET_EPHEMERALS: Final = int(Opcode.GET_EPHEMERALS)
+_LISTINGS: Final = frozenset({Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2})
+_WALKS: Final = frozenset({Opcode.GET_ALL_CHILDREN_NUMBER})
+"""Reads of a whole subtree, whose cost is unknown until they are done."""
+# Requests that consist of many parts, and their cost for each byte if the parts are short.
+_BYTE_NS: Final[dict[int, int]] = {
+    Opcode.MULTI: 60,
+    Opcode.MULTI_READ: 30,
+    Opcode.SET_WATCHES: 30,
+    Opcode.SET_WATCHES2: 30,
+}
+# Above this many outstanding bytes, assume that a queued read returns a value that is being written. Below it, even
+# many reads of such values take little memory.
+_HEAVY_WRITES_BYTES: Final = 1 << 20
+
+
+@compiled
+def write_ns(proposal: Proposal) -> i64:
+    """Return the cost of a write that was submitted."""
+    return _WRITE_NS * (len(proposal.operations) + 1) + _WRITTEN_BYTE_NS * proposal.size
+
+
+@compiled
+def read_ns(opcode: int, size: i64, reply_size: i64) -> i64:
+    """Return the cost of a read of `size` bytes that has not been served yet."""
+    if opcode in _WALKS:
+        return SLICE_NS
+    byte_ns: i64 = _BYTE_NS.get(opcode, 1)
+    return READ_NS + byte_ns * size + reply_size // 2
+
+
+@compiled
+def request_ns(replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader) -> i64:
+    """Return the cost of any request that has not been executed yet."""
+    size: i64 = body.end - body.offset
+    if opcode in WRITES:
+        byte_ns: i64 = _BYTE_NS.get(opcode, _WRITTEN_BYTE_NS)
+        return _WRITE_NS + byte_ns * size
+    cost_ns = read_ns(opcode, size, 0)
+    if cost_ns > LIGHT_NS:
+        return cost_ns  # Looking at all its parts would be heavy work too.
+    return read_ns(opcode, size, reply_bytes(replica, connection, opcode, body.rest()))
+
+
+@compiled
+def reply_bytes(replica: ReplicaState, connection: ClientConnection, opcode: int, body: bytes) -> i64:
+    """Return the size of the reply to a read, or 0 if it is short anyway."""
+    size: i64 = 0
+    if opcode == _GET_DATA:
+        size = len(replica.tree.records.get(cut(body, 4, -1), b""))
+        if connection.waiting and replica.outstanding_bytes > _HEAVY_WRITES_BYTES:
+            size = max(size, _average_write_bytes(replica))
+    elif opcode in _LISTINGS:
+        size = _listing_bytes(replica, cut(body, 4, -1))
+    elif opcode == _MULTI_READ:
+        size = _multi_read_bytes(replica, body)
+    elif opcode == _GET_EPHEMERALS and (owned := replica.tree.ephemerals.get(connection.session_id)):
+        size = len(owned) * (len(next(reversed(owned))) + 4)
+    return size
+
+
+@compiled
+def _listing_bytes(replica: ReplicaState, path: bytes) -> i64:
+    # The last child is found at once. The first lies behind the gaps that a queue's deleted children leave.
+    children = replica.tree.children.get(path)
+    return len(children) * (len(next(reversed(children))) - len(path) + 3) if children else 0
+
+
+@compiled
+def _multi_read_bytes(replica: ReplicaState, body: bytes) -> i64:
+    try:
+        ops = decode_ops(Reader(body), is_read=True)
+    except (RequestError, TruncatedRecordError):
+        return 0  # The reply will be an error, which is short.
+    size: i64 = 0
+    written = _average_write_bytes(replica)
+    for op in ops:
+        path = op.request.path or b""
+        if op.opcode == _GET_DATA:
+            size += max(len(replica.tree.records.get(path, b"")), written)
+        else:
+            size += _listing_bytes(replica, path)
+    return size
+
+
+@compiled
+def _average_write_bytes(replica: ReplicaState) -> i64:
+    """Return the average size of the outstanding writes. A read queued behind them may return that much."""
+    return replica.outstanding_bytes // max(1, replica.role.outstanding_count)
+
+
+use_compiled(__name__)

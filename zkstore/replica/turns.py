@@ -1,0 +1,176 @@
+"""Fair turns: decides whose work a server does next, so that no client holds up another.
+
+One thread serves everybody, in turns. A turn has two parts, and each ends after `turn_ns` of work:
+
+    new input    Requests are executed as they arrive. Once this part is used up, or while others are queued, a
+                 connection may still do `LIGHT_NS` of work. So pings and small requests never wait in the queue.
+    the queue    Connections with more to do, and jobs that run in slices, share it by weighted fair queuing: the one
+                 that would finish its next step first, if all ran at equal speed, goes first.
+
+Writes also cost work later, when they commit, and every other write waits behind them. So heavy connections wait while
+this backlog is long.
+
+Work is counted, not timed, which keeps the simulator deterministic. Its unit is a nanosecond of the compiled build, as
+`clients.costs` estimates it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from heapq import heappop, heappush
+from typing import Final, final
+
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.waiting import ConnectionState
+
+SLICE_NS: Final[i64] = 1_000_000
+"""The work that a job should do between two yields."""
+LIGHT_NS: Final[i64] = 50_000
+"""The work that a connection may do in any turn without queuing. It is about that of a few system calls."""
+
+_BACKLOG_TURNS: Final = 4  # Enough to keep a disk and a quorum busy while the next writes are prepared.
+_UNLIMITED_NS: Final = 1 << 59
+_ENDED: Final = ConnectionState.ENDED
+
+
+class _Job:
+    """A generator that yields the work of each slice, and the connection that it works for."""
+
+    __slots__ = ("finish_ns", "owner", "slices")
+
+    def __init__(self, slices: Iterator[int], owner: ClientConnection | None) -> None:
+        self.slices = slices
+        self.owner = owner
+        self.finish_ns = 0
+
+
+_Queue = list[tuple[int, int, "ClientConnection | _Job"]]
+
+
+@compiled
+@final
+class Turns:
+    """One server's count of work, and its queue.
+
+    Attributes:
+        work_ns: all work so far. Code that does work adds to it.
+        end_ns: the value of `work_ns` at which the current part of the turn is used up.
+        light_end_ns: the value of `work_ns` up to which the connection that is being served counts as light.
+        backlog_ns: the work of the requests that this server's clients have in flight.
+        backlog_ns_max: above this, only light connections may add to the backlog.
+        resume: continues with a connection's buffered requests. The replica sets it.
+    """
+
+    __slots__ = (
+        "_count", "_entering", "_queue", "_turn_ns", "_virtual_ns", "_writers", "backlog_ns", "backlog_ns_max",
+        "end_ns", "light_end_ns", "resume", "work_ns",
+    )  # fmt: skip
+
+    def __init__(self, turn_ns: int | None) -> None:
+        """Without `turn_ns`, nothing ever waits, and a job runs to its end when it starts."""
+        self._turn_ns: i64 = _UNLIMITED_NS if turn_ns is None else turn_ns
+        self.work_ns: i64 = 0
+        self.end_ns: i64 = self._turn_ns
+        self.light_end_ns: i64 = 0
+        self.backlog_ns: i64 = 0
+        self.backlog_ns_max: i64 = _BACKLOG_TURNS * self._turn_ns
+        self.resume: Callable[[ClientConnection], None] = lambda connection: None
+        self._virtual_ns = self._count = 0
+        # An entry gets its place only when the work that it has just done is known.
+        self._entering: list[tuple[_Queue, int, ClientConnection | _Job]] = []
+        self._queue: _Queue = []
+        self._writers: _Queue = []  # These also wait for a shorter backlog.
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether `advance` has something to do, so that the server must not sleep."""
+        return self.has_work()
+
+    @compiled
+    def has_work(self) -> bool:
+        """Return `is_busy`, which compiled code cannot read quickly."""
+        return bool(self._entering or self._queue or (self._writers and self.backlog_ns <= self.backlog_ns_max))
+
+    def start(self, job: Iterator[int], owner: ClientConnection | None = None, first_ns: int = SLICE_NS) -> None:
+        """Run a job in slices, of which the first takes about `first_ns`. Its work counts as that of `owner`."""
+        if self._turn_ns == _UNLIMITED_NS:
+            for slice_ns in job:
+                self.work_ns += slice_ns
+        else:
+            self._entering.append((self._queue, first_ns, _Job(job, owner)))
+
+    def enqueue(self, connection: ClientConnection, next_ns: int, *, adds_backlog: bool) -> None:
+        """Let a connection wait for its turn. Its next request takes about `next_ns`."""
+        connection.is_queued = connection.paused = True
+        self._entering.append((self._writers if adds_backlog else self._queue, next_ns, connection))
+
+    @compiled
+    def add_backlog(self, connection: ClientConnection, work_ns: i64) -> None:
+        """Count a request that stays in flight. Its work counts at once, so that a turn cannot take on too much."""
+        self.work_ns += work_ns
+        if connection.state is not _ENDED:
+            self.backlog_ns += work_ns
+            connection.backlog_ns += work_ns
+
+    @compiled
+    def remove_backlog(self, connection: ClientConnection, work_ns: i64) -> None:
+        """Stop counting requests that are done."""
+        self.backlog_ns -= work_ns
+        connection.backlog_ns -= work_ns
+
+    def charge(self, connection: ClientConnection, work_ns: int) -> None:
+        """Count work that a connection has caused outside its turn, so that its next turn comes later."""
+        self.work_ns += work_ns
+        connection.work_ns += work_ns
+        if connection.is_queued:
+            connection.finish_ns += work_ns
+
+    def waiting(self) -> list[ClientConnection]:
+        """Return the connections that wait for their turn, or for a job."""
+        entries = [entry for _, _, entry in (*self._entering, *self._queue, *self._writers)]
+        owners = [entry.owner if isinstance(entry, _Job) else entry for entry in entries]
+        return [owner for owner in owners if owner is not None]
+
+    @compiled
+    def begin(self) -> None:
+        """Begin a turn, before its input is processed."""
+        self.end_ns = self.work_ns if self.has_work() else self.work_ns + self._turn_ns
+
+    def advance(self) -> None:
+        """Finish a turn: serve the queue."""
+        end_ns = self.work_ns + self._turn_ns
+        while self.work_ns < end_ns and (queue := self._next_queue()) is not None:
+            sharing = len(self._queue) + len(self._writers)
+            entry, began_ns = heappop(queue)[2], self.work_ns
+            self.end_ns = min(end_ns, began_ns + SLICE_NS)
+            self._run(entry)
+            self.work_ns = max(self.work_ns, began_ns + LIGHT_NS // 10)  # Switching is not free either.
+            entry.finish_ns += self.work_ns - began_ns
+            self._virtual_ns += (self.work_ns - began_ns) // sharing
+        self.end_ns = end_ns
+
+    def _next_queue(self) -> _Queue | None:
+        """Return the queue whose first entry is due, or None if nothing may run."""
+        for queue, next_ns, entry in self._entering:
+            self._count += 1
+            entry.finish_ns = max(entry.finish_ns, self._virtual_ns)  # Being idle earns no credit.
+            heappush(queue, (entry.finish_ns + next_ns, self._count, entry))
+        self._entering.clear()
+        queue, writers = self._queue, self._writers
+        if writers and self.backlog_ns <= self.backlog_ns_max and (not queue or writers[0] < queue[0]):
+            return writers
+        return queue or None
+
+    def _run(self, entry: ClientConnection | _Job) -> None:
+        if not isinstance(entry, _Job):
+            entry.is_queued = False
+            self.resume(entry)
+        elif (slice_ns := next(entry.slices, None)) is not None:
+            self.work_ns += slice_ns
+            if entry.owner is not None:
+                entry.owner.work_ns += slice_ns
+            self._entering.append((self._queue, slice_ns, entry))
+
+
+use_compiled(__name__)
