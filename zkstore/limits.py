@@ -112,6 +112,12 @@ CLOSE_SESSION_BYTES_MAX: Final = FRAME_BYTES_MAX
 Any further ephemerals are deleted first. Otherwise the txn could grow too large to read (ZOOKEEPER-4306).
 """
 
+REMOVE_RECURSIVE_BYTES_MAX: Final = CLOSE_SESSION_BYTES_MAX
+"""The total size of the paths that one request may delete by removeRecursive, because they too go into one txn.
+
+Beyond it the request fails with NotEmpty, as it does beyond its own limit. Clients then delete the subtree in parts.
+"""
+
 HISTORY_BYTES_MAX: Final = 1 << 30
 """The default disk budget for log and snapshots before the newest checkpoint. The last verified fallback is kept."""
 

@@ -150,7 +150,7 @@ class Propose(NamedTuple):
     """One segment for the learner to log unchanged, and the leader's commit point.
 
     `claims` matches txns to the requests that this learner forwarded. Each is (the txn's index in the segment, the
-    Forward's ticket, the error code, the response body if the request failed).
+    Forward's ticket, the error code, the response body if the request failed or else its `replica.outcomes`).
     """
 
     kind: int

@@ -15,7 +15,7 @@ from zkstore.errors import MarshallingError, ProtocolError
 from zkstore.native import compiled, use_compiled
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.opcodes import PLAIN_CREATES, CreateMode, Opcode
+from zkstore.protocol.opcodes import KEEPER_WRITES, PLAIN_CREATES, CreateMode, Opcode
 from zkstore.protocol.records import (
     CreateRequest,
     CreateTtlRequest,
@@ -47,8 +47,11 @@ _HEADER: Final = struct.Struct(">i?i")
 TERMINATOR: Final = _HEADER.pack(-1, True, -1)
 """The header that ends both the operations and the results."""
 
-_WRITES: Final = frozenset(
-    {*PLAIN_CREATES, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL, Opcode.DELETE, Opcode.SET_DATA, Opcode.CHECK}
+_WRITES: Final = (
+    frozenset(
+        {*PLAIN_CREATES, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL, Opcode.DELETE, Opcode.SET_DATA, Opcode.CHECK}
+    )
+    - KEEPER_WRITES
 )
 _READS: Final = frozenset({Opcode.GET_DATA, Opcode.GET_CHILDREN})
 _RESULT_HEADERS: Final[dict[int, bytes]] = {opcode: _HEADER.pack(opcode, False, 0) for opcode in _WRITES | _READS}

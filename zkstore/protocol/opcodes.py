@@ -57,11 +57,10 @@ class Opcode(IntEnum):
 
 
 KEEPER_READS: Final = frozenset({Opcode.FILTERED_LIST, Opcode.LIST_WITH_STAT_AND_DATA, Opcode.GET_CHILDREN_RECURSIVE})
-KEEPER_CHECKS: Final = frozenset({Opcode.CHECK_NOT_EXISTS, Opcode.CHECK_STAT})
 CONDITIONAL_WRITES: Final = frozenset({Opcode.CREATE_IF_NOT_EXISTS, Opcode.REMOVE_RECURSIVE, Opcode.TRY_REMOVE})
 """Keeper's writes, for which the request does not tell how many znodes change."""
 
-KEEPER_WRITES: Final = KEEPER_CHECKS | CONDITIONAL_WRITES
+KEEPER_WRITES: Final = CONDITIONAL_WRITES | {Opcode.CHECK_NOT_EXISTS, Opcode.CHECK_STAT}
 KEEPER_OPCODES: Final = KEEPER_READS | KEEPER_WRITES
 
 WRITES: Final = frozenset(
@@ -80,7 +79,10 @@ WRITES: Final = frozenset(
 )
 """The requests that go through the leader. The client's own server replies to all others."""
 
-PLAIN_CREATES: Final = frozenset({Opcode.CREATE, Opcode.CREATE2})
+PLAIN_CREATES: Final = frozenset({Opcode.CREATE, Opcode.CREATE2, Opcode.CREATE_IF_NOT_EXISTS})
+"""The creates whose flags may ask for an ephemeral znode."""
+
+CHECKS: Final = frozenset({Opcode.CHECK, Opcode.CHECK_NOT_EXISTS, Opcode.CHECK_STAT})
 
 XID_NOTIFICATION: Final = -1
 XID_PING: Final = -2

@@ -28,21 +28,22 @@ from zkstore.model.txns import (
 from zkstore.model.watches import EventType, Notification, Watches
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import sized
+from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import TERMINATOR, encode_result
-from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.opcodes import CHECKS, CONDITIONAL_WRITES, Opcode
 from zkstore.protocol.responses import event_frame
 from zkstore.protocol.segment import Segment
 from zkstore.replica.clients.events import may_receive, withhold
 from zkstore.replica.clients.replies import reply_to_syncs, reply_to_write
 from zkstore.replica.clients.sessions import admit
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.outcomes import only_response
 from zkstore.replica.outstanding import Outstanding
 from zkstore.replica.proposal import Proposal, Requester
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
 _CREATE: Final = int(Opcode.CREATE)
-_CHECK: Final = int(Opcode.CHECK)
 _CREATED: Final = EventType.NODE_CREATED
 _DELETED: Final = EventType.NODE_DELETED
 _DATA_CHANGED: Final = EventType.NODE_DATA_CHANGED
@@ -107,7 +108,7 @@ class Committer:
         if type(txn) in _CHANGES:
             body = self._change(cast("Change", txn), zxid, proposal.opcode)
         elif type(txn) is MultiTxn:
-            body = self._multi(proposal.operations, txn, zxid)
+            body = self._multi(proposal.operations, proposal.outcomes, txn, zxid)
         elif type(txn) is ReconfigTxn:
             body = self._reconfig(txn, zxid)
         else:
@@ -118,6 +119,8 @@ class Committer:
             elif proposal.connection is not None:
                 self._reply_with_error(proposal, proposal.connection, zxid)
             return
+        if proposal.outcomes and not proposal.operations:
+            body = only_response(proposal.outcomes)
         self._reply(proposal, zxid, 0, body)
 
     @compiled
@@ -217,7 +220,7 @@ class Committer:
         return record[: image_end(record)]
 
     @compiled
-    def _multi(self, operations: tuple[int, ...], txn: MultiTxn, zxid: i64) -> bytes:
+    def _multi(self, operations: tuple[int, ...], outcomes: bytes, txn: MultiTxn, zxid: i64) -> bytes:
         """Apply a multi and return its response. `operations` is empty unless a client waits for that response."""
         changes: tuple[Change, ...] = txn.changes
         if not operations:
@@ -226,9 +229,15 @@ class Committer:
             return TERMINATOR
         results = []
         done: i64 = 0
+        reader = Reader(outcomes)
         for opcode in operations:
             body = b""
-            if opcode != _CHECK:  # A check changes nothing, so it is not in the txn.
+            if opcode in CONDITIONAL_WRITES:
+                for _ in range(reader.int32()):
+                    self._change(changes[done], zxid, _CREATE)
+                    done += 1
+                body = reader.buffer() or b""
+            elif opcode not in CHECKS:  # A check changes nothing, so it is not in the txn.
                 body = self._change(changes[done], zxid, opcode)
                 done += 1
             results.append(encode_result(opcode, body))

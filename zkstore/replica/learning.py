@@ -22,7 +22,7 @@ from typing import Final, final
 from zkstore import limits
 from zkstore.errors import InvariantError, PeerMessageError, RequestError, TruncatedRecordError
 from zkstore.model.acl import Identity
-from zkstore.model.txns import Txn
+from zkstore.model.txns import ErrorTxn, Txn
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.messages import (
@@ -284,7 +284,10 @@ class LearnerRole:
                     f"the leader claims txn {index} of {len(proposals)} for request {ticket}, which is not pending",
                 )
             proposal.txn = proposals[index].txn
-            proposal.failure = (code, body) if code or body else None
+            if type(proposal.txn) is ErrorTxn:
+                proposal.failure = code, body
+            else:
+                proposal.outcomes = body
             proposals[index] = proposal
         return proposals
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import final
 
 from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.paths import parent_of
 from zkstore.model.record import image_end, is_stored_only
 from zkstore.model.stat import (
     AVERSION_FROM_END,
@@ -18,7 +19,9 @@ from zkstore.model.stat import (
     NUM_CHILDREN_FROM_END,
     OWNER_FROM_END,
     VERSION_FROM_END,
+    Stat,
     children_created,
+    wrap32,
 )
 from zkstore.model.tree import Tree
 from zkstore.native import compiled, i64, use_compiled
@@ -32,9 +35,16 @@ class ChangeRecord:
 
     `created` counts the children ever created, as a signed 32-bit number. `owner` is the stored owner. `exists` is
     False if the znode will be deleted.
+
+    `czxid`, `mzxid` and `pzxid` are 0 unless an outstanding txn sets them. `ctime_ms` counts only with `czxid`, and
+    `mtime_ms` and `data_length` only with `mzxid`. Only `Outstanding.stat` needs them, so they are not read from the
+    tree before.
     """
 
-    __slots__ = ("acl", "aversion", "created", "exists", "num_children", "owner", "version", "zxid")
+    __slots__ = (
+        "acl", "aversion", "created", "ctime_ms", "czxid", "data_length", "exists", "mtime_ms", "mzxid",
+        "num_children", "owner", "pzxid", "version", "zxid",
+    )  # fmt: skip
 
     @compiled
     def __init__(
@@ -54,6 +64,18 @@ class ChangeRecord:
         self.aversion = aversion
         self.created = created
         self.num_children = num_children
+        self.czxid: i64 = 0
+        self.mzxid: i64 = 0
+        self.pzxid: i64 = 0
+        self.ctime_ms: i64 = 0
+        self.mtime_ms: i64 = 0
+        self.data_length: i64 = 0
+
+    @compiled
+    def set_data(self, data: bytes | None, time_ms: i64) -> None:
+        """Record that txn `zxid` writes the znode's data."""
+        self.mzxid, self.mtime_ms = self.zxid, time_ms
+        self.data_length = 0 if data is None else len(data)
 
     @compiled
     def is_ephemeral(self) -> bool:
@@ -64,6 +86,8 @@ class ChangeRecord:
     def _copy(self) -> ChangeRecord:
         copy = ChangeRecord(self.owner, self.acl, self.version, self.aversion, self.created, self.num_children)
         copy.zxid, copy.exists = self.zxid, self.exists
+        copy.czxid, copy.mzxid, copy.pzxid = self.czxid, self.mzxid, self.pzxid
+        copy.ctime_ms, copy.mtime_ms, copy.data_length = self.ctime_ms, self.mtime_ms, self.data_length
         return copy
 
 
@@ -72,13 +96,15 @@ class ChangeRecord:
 class Outstanding:
     """The change records of one tree, by path."""
 
-    __slots__ = ("_changes", "_new_ephemerals", "_tree", "_undo")
+    __slots__ = ("_by_parent", "_changes", "_new_ephemerals", "_tree", "_undo")
 
     def __init__(self, tree: Tree) -> None:
         self._tree = tree
         self._changes: dict[bytes, ChangeRecord] = {}
         self._new_ephemerals: dict[int, dict[bytes, int]] = {}
         self._undo: dict[bytes, ChangeRecord | None] | None = None
+        # The changed paths by parent. Few multis need this index, so it is built on demand, and ends with the multi.
+        self._by_parent: dict[bytes, dict[bytes, None]] | None = None
 
     def __len__(self) -> int:
         return len(self._changes)
@@ -112,12 +138,45 @@ class Outstanding:
         created = children_created(cversion, num_children, has_overflowed=has_overflowed)
         return ChangeRecord(owner, acl, version, aversion, created, num_children)
 
+    def stat(self, path: bytes, znode: ChangeRecord) -> Stat:
+        """Return the Stat that a znode will have, given what `get` has returned for it."""
+        self._tree.flush_counts()
+        stat = Stat(znode.czxid, 0, znode.ctime_ms, 0, 0, 0, 0, 0, 0, 0, 0) if znode.czxid else self._tree.stat(path)
+        if znode.mzxid:
+            stat = stat._replace(mzxid=znode.mzxid, mtime_ms=znode.mtime_ms, data_length=znode.data_length)
+        return stat._replace(
+            version=znode.version,
+            cversion=wrap32(2 * znode.created - znode.num_children),
+            aversion=znode.aversion,
+            ephemeral_owner=znode.owner if znode.is_ephemeral() else 0,
+            num_children=znode.num_children,
+            pzxid=znode.pzxid or stat.pzxid,
+        )
+
+    @compiled
+    def children(self, path: bytes, count: i64) -> list[bytes]:
+        """Return the paths of the `count` children that a znode will have. Call this only within a multi."""
+        stored: dict[bytes, None] = self._tree.children.get(path) or {}
+        found = [child for child in stored if child not in self._changes or self._changes[child].exists]
+        if len(found) < count:
+            found += [child for child in self._changed_below(path) if child not in stored and self.get(child)]
+        return found
+
+    def _changed_below(self, parent: bytes) -> dict[bytes, None]:
+        if self._by_parent is None:
+            self._by_parent = {}
+            for path in self._changes:
+                self._by_parent.setdefault(parent_of(path), {})[path] = None
+        return self._by_parent.get(parent, {})
+
     @compiled
     def change(self, path: bytes, record: ChangeRecord, zxid: i64) -> None:
         """Store a znode's record as that of txn `zxid`. Only then may the caller modify it."""
         if self._undo is not None and path not in self._undo:
             before: ChangeRecord | None = self._changes.get(path)
             self._undo[path] = None if before is None else before._copy()
+            if self._by_parent is not None:
+                self._by_parent.setdefault(parent_of(path), {})[path] = None
         record.zxid = zxid
         self._changes[path] = record
 
@@ -174,7 +233,7 @@ class Outstanding:
     @compiled
     def commit(self) -> None:
         """Keep the changes made since `begin`."""
-        self._undo = None
+        self._undo = self._by_parent = None
 
     def rollback(self) -> None:
         """Undo the changes made since `begin`."""
@@ -184,7 +243,7 @@ class Outstanding:
                 del self._changes[path]
             else:
                 self._changes[path] = before
-        self._undo = None
+        self._undo = self._by_parent = None
 
 
 use_compiled(__name__)

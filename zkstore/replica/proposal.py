@@ -34,12 +34,24 @@ class Proposal:
         xid, opcode: from the request's header.
         started_ms: when the request was read, on the replica's monotonic clock.
         operations: a multi's opcodes in order, which its reply needs.
+        outcomes: what its conditional operations did, if it has any (`replica.outcomes`).
         size: the size of the request's body, plus the memory of a multi's operations and of expanded ACLs.
         failure: (error code, body) of the reply, if the request has failed.
         request: the request's body, kept only for the audit log.
     """
 
-    __slots__ = ("connection", "failure", "opcode", "operations", "request", "size", "started_ms", "txn", "xid")
+    __slots__ = (
+        "connection",
+        "failure",
+        "opcode",
+        "operations",
+        "outcomes",
+        "request",
+        "size",
+        "started_ms",
+        "txn",
+        "xid",
+    )
 
     @compiled
     def __init__(
@@ -52,6 +64,7 @@ class Proposal:
         self.started_ms = started_ms
         self.size = size
         self.operations: tuple[int, ...] = ()
+        self.outcomes = b""
         self.failure: tuple[int, bytes] | None = None
         self.request = b""
 

@@ -11,8 +11,8 @@ from zkstore.errors import InvalidAclError, NoAuthError, RequestError, Truncated
 from zkstore.model import acl as acls
 from zkstore.model import paths
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.opcodes import Opcode
-from zkstore.protocol.records import CreateRequest, DeleteRequest, SetAclRequest, SetDataRequest
+from zkstore.protocol.opcodes import PLAIN_CREATES, Opcode
+from zkstore.protocol.records import CreateRequest, SetAclRequest, SetDataRequest, decode_operation
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import UNKNOWN_TXN
@@ -39,14 +39,14 @@ def reject_if_forbidden(
 def _error_code(replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader) -> int:
     """Return the error code, or 0. Raise RequestError or TruncatedRecordError if the leader has to decide."""
     requested_acl = None
-    if opcode in (Opcode.CREATE, Opcode.CREATE2):
+    if opcode in PLAIN_CREATES:
         create = CreateRequest.decode(body)
         path, permission, requested_acl = paths.requested_parent(create.path or b""), acls.CREATE, create.acl or ()
     elif opcode == Opcode.SET_ACL:
         set_acl = SetAclRequest.decode(body)
         path, permission, requested_acl = set_acl.path or b"", acls.ADMIN, set_acl.acl or ()
-    elif opcode == Opcode.DELETE:
-        path, permission = paths.requested_parent(DeleteRequest.decode(body).path or b""), acls.DELETE
+    elif opcode in (Opcode.DELETE, Opcode.TRY_REMOVE, Opcode.REMOVE_RECURSIVE):
+        path, permission = paths.requested_parent(decode_operation(opcode, body).path or b""), acls.DELETE
     elif opcode == Opcode.SET_DATA:
         path, permission = SetDataRequest.decode(body).path or b"", acls.WRITE
     else:

@@ -23,7 +23,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from struct import error as StructError
-from typing import Final, TypeAlias, final
+from typing import Final, TypeAlias, cast, final
 
 from zkstore import limits
 from zkstore.consensus.membership import Membership
@@ -69,10 +69,11 @@ from zkstore.protocol.messages import (
     Synced,
     SyncRequest,
 )
-from zkstore.protocol.multi import TERMINATOR, decode_ops, encode_error
+from zkstore.protocol.multi import TERMINATOR, Op, decode_ops, encode_error
 from zkstore.protocol.opcodes import WRITES, Opcode
 from zkstore.protocol.records import (
     ConnectRequest,
+    Operation,
     ReconfigRequest,
     decode_operation,
 )
@@ -87,6 +88,7 @@ from zkstore.replica.leading.origins import Origins
 from zkstore.replica.leading.prepare import MultiFailedError, RequestContext, TxnPreparer, stored_acl_bytes
 from zkstore.replica.leading.reaping import Reaper
 from zkstore.replica.leading.reconfig import Reconfiguration
+from zkstore.replica.outcomes import changes_by_operation
 from zkstore.replica.proposal import OPERATION_BYTES, Proposal, RemoteRequester, Requester
 from zkstore.replica.role import UNKNOWN_TXN, Claim, OtherServers, unclaimed
 from zkstore.replica.state import ReplicaState
@@ -281,14 +283,17 @@ class LeaderRole:
         reserve = self._memory_limit.reserve
         is_flooded = replica.outstanding_bytes > _OVERLOAD_FACTOR * replica.outstanding_bytes_max
         if opcode != _DELETE and (is_flooded or reserve is not None):
-            requests = [request] if ops is None else [op.request for op in ops]
+            parts = [Op(opcode, cast("Operation", request))] if ops is None else ops
             if is_flooded:
-                _check_acl_growth(requests, context.identities, proposal.size)
+                _check_acl_growth([op.request for op in parts], context.identities, proposal.size)
             if reserve is not None:
-                costs = reserve.check_costs(requester, requests)
-        txn = self.prepare.change(context, opcode, request) if ops is None else self.prepare.multi(context, ops)
+                costs = reserve.check_costs(requester, parts)
+        txn = self.prepare.single(context, opcode, request) if ops is None else self.prepare.multi(context, ops)
+        if context.outcomes:
+            proposal.outcomes = context.outcomes
+            proposal.size += OPERATION_BYTES * context.removed_count + context.removed_bytes
         if reserve is not None and costs is not None:
-            reserve.charge(requester, txn, costs)
+            reserve.charge(requester, changes_by_operation(parts, txn, context.outcomes), costs)
         return txn
 
     @compiled
@@ -765,7 +770,7 @@ def claims_of(proposals: list[Proposal]) -> Claims:
     for index, proposal in enumerate(proposals):
         remote = proposal.connection
         if type(remote) is RemoteRequester:
-            code, body = proposal.failure or (0, b"")
+            code, body = proposal.failure or (0, proposal.outcomes)
             claims[remote.link].append((index, remote.ticket, code, body))
     return {link: tuple(replies) for link, replies in claims.items()}
 

@@ -3,11 +3,15 @@
 This is where a write can fail; applying a txn cannot. Requests are validated against the tree as it will be once all
 earlier proposals are applied. The checks run in ZooKeeper's order, because the client sees the first failure. Each
 method either raises a RequestError with the error code, or returns the txn and records its effect in `outstanding`.
+
+ClickHouse Keeper's writes are checked in Keeper's order, and become the same txns as ZooKeeper's. One that changes
+nothing becomes an empty multi, like a multi of checks.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from typing import Final, cast, final
 
 from zkstore import limits
@@ -31,7 +35,7 @@ from zkstore.model import paths, quotas
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
 from zkstore.model.paths import CONFIG, PROTECTED
 from zkstore.model.record import CONTAINER_OWNER, IMAGE_OVERHEAD, TTL_MS_MAX, image_end, ttl_owner
-from zkstore.model.stat import COUNTER_MAX, next_version
+from zkstore.model.stat import COUNTER_MAX, Stat, next_version
 from zkstore.model.tree import Tree
 from zkstore.model.txns import (
     CLOSE_SESSION,
@@ -52,16 +56,21 @@ from zkstore.model.txns import (
     SetDataTxn,
 )
 from zkstore.native import compiled, i64, use_compiled
+from zkstore.native.primitives import sized
 from zkstore.protocol.multi import Op
-from zkstore.protocol.opcodes import EPHEMERAL_MODES, CreateMode, Opcode
+from zkstore.protocol.opcodes import EPHEMERAL_MODES, KEEPER_WRITES, CreateMode, Opcode
 from zkstore.protocol.records import (
+    CheckStatRequest,
     CheckVersionRequest,
     CreateRequest,
     CreateTtlRequest,
     DeleteRequest,
+    Operation,
     SetAclRequest,
     SetDataRequest,
+    SubtreeRequest,
 )
+from zkstore.replica.outcomes import encode_outcome
 from zkstore.replica.outstanding import ChangeRecord, Outstanding
 
 _MODES: Final = frozenset(CreateMode)
@@ -70,7 +79,11 @@ _SEQUENTIAL: Final = frozenset(
 )
 _TTL: Final = frozenset({CreateMode.TTL, CreateMode.TTL_SEQUENTIAL})
 _WITH_ACL: Final = (CreateRequest, CreateTtlRequest, SetAclRequest)
+_NAMED_BY_CLIENT: Final = frozenset({CreateMode.PERSISTENT, CreateMode.EPHEMERAL})
 _CREATE_CONTAINER: Final = int(Opcode.CREATE_CONTAINER)
+_CHECK_NOT_EXISTS: Final = int(Opcode.CHECK_NOT_EXISTS)
+_CREATE_IF_NOT_EXISTS: Final = int(Opcode.CREATE_IF_NOT_EXISTS)
+_FIRST_OF_KEEPER: Final = int(min(KEEPER_WRITES))
 
 
 @compiled
@@ -78,10 +91,13 @@ _CREATE_CONTAINER: Final = int(Opcode.CREATE_CONTAINER)
 class RequestContext:
     """The client that sent a request, and the zxid and wall-clock time that its txn will have.
 
-    A local session (`is_local`) cannot own ephemeral znodes.
+    A local session (`is_local`) cannot own ephemeral znodes. Preparing the request fills in its `outcomes`
+    (`replica.outcomes`), and how many znodes its removeRecursive operations have found, with the size of their paths.
     """
 
-    __slots__ = ("cxid", "identities", "is_local", "session_id", "time_ms", "zxid")
+    __slots__ = (
+        "cxid", "identities", "is_local", "outcomes", "removed_bytes", "removed_count", "session_id", "time_ms", "zxid",
+    )  # fmt: skip
 
     @compiled
     def __init__(
@@ -99,6 +115,9 @@ class RequestContext:
         self.zxid = zxid
         self.identities = identities
         self.is_local = is_local
+        self.outcomes = b""
+        self.removed_count: i64 = 0
+        self.removed_bytes: i64 = 0
 
 
 class MultiFailedError(Exception):
@@ -192,9 +211,13 @@ class TxnPreparer:
         self._outstanding.change(parent_path, parent, context.zxid)
         parent.num_children += 1
         parent.created += 1
+        parent.pzxid = context.zxid
         if not parent.created & COUNTER_MAX:
             kind, parent.created = self._overflow_counter(parent.created)
-        self._outstanding.change(path, ChangeRecord(owner, acl), context.zxid)
+        znode = ChangeRecord(owner, acl)
+        self._outstanding.change(path, znode, context.zxid)
+        znode.czxid, znode.pzxid, znode.ctime_ms = context.zxid, context.zxid, context.time_ms
+        znode.set_data(request.data, context.time_ms)
         if owner == context.session_id:
             self._outstanding.add_ephemeral(owner, path)
         entries = None if acl is OPEN_ACL else acl
@@ -245,6 +268,7 @@ class TxnPreparer:
         version = next_version(znode.version)
         self._outstanding.change(path, znode, context.zxid)
         znode.version = version
+        znode.set_data(request.data, context.time_ms)
         return SetDataTxn(SET_DATA, context.session_id, context.cxid, context.time_ms, path, request.data, version)
 
     def set_acl(self, context: RequestContext, request: SetAclRequest) -> SetAclTxn:
@@ -272,17 +296,105 @@ class TxnPreparer:
         znode = self.check_reconfig_permission(context)
         self._outstanding.change(CONFIG, znode, context.zxid)
         znode.version = -1
+        znode.set_data(data, context.time_ms)
         return ReconfigTxn(RECONFIG, context.session_id, context.cxid, context.time_ms, data)
 
     @compiled
-    def check(self, context: RequestContext, request: CheckVersionRequest) -> None:
-        """Run a multi's check operation, which changes nothing."""
+    def check(self, context: RequestContext, request: CheckVersionRequest | CheckStatRequest) -> None:
+        """Run a check or a checkStat, which changes nothing."""
         path = _valid_path(request.path)
         znode = self._outstanding.get(path)
         if znode is None:
             raise NoNodeError(path)
         self._check_acl(acls.READ, znode.acl, context, path)
         _check_version(request.version, znode.version, path)
+        if type(request) is CheckStatRequest and not _matches(request.stat, self._outstanding.stat(path, znode)):
+            raise BadVersionError(path)
+
+    # --- ClickHouse Keeper's operations -------------------------------------------------------------
+
+    @compiled
+    def _check_not_exists(self, context: RequestContext, request: CheckVersionRequest) -> None:
+        """Run a checkNotExists. It also passes if the znode has another version than the request names."""
+        path = _valid_path(request.path)
+        znode = self._outstanding.get(path)
+        if znode is not None:
+            self._check_acl(acls.READ, znode.acl, context, path)
+            if request.version in (-1, znode.version):
+                raise NodeExistsError(path)
+
+    @compiled
+    def _conditional(self, context: RequestContext, request: object, changes: list[Change]) -> bytes:
+        """Prepare a createIfNotExists, tryRemove or removeRecursive. Append its changes, and return its outcome."""
+        before: i64 = len(changes)
+        response = b""
+        if type(request) is CreateRequest:
+            response = sized(_not_null(request.path))
+            self._create_if_not_exists(context, request, changes)
+        elif type(request) is DeleteRequest:
+            self._try_remove(context, request, changes)
+        else:
+            self._remove_recursive(context, cast("SubtreeRequest", request), changes)
+        return encode_outcome(len(changes) - before, response)
+
+    @compiled
+    def _create_if_not_exists(self, context: RequestContext, request: CreateRequest, changes: list[Change]) -> None:
+        path = _not_null(request.path)
+        if request.flags not in _NAMED_BY_CLIENT:
+            raise BadArgumentsError(path)
+        if self._outstanding.get(path) is None:
+            changes.append(self.create(context, _CREATE_IF_NOT_EXISTS, request))
+        else:
+            parent = self._outstanding.get(paths.parent_of(path))
+            assert parent is not None, "every znode has a parent"
+            self._check_acl(acls.CREATE, parent.acl, context, path)
+
+    def _try_remove(self, context: RequestContext, request: DeleteRequest, changes: list[Change]) -> None:
+        with suppress(NoNodeError, BadVersionError, NotEmptyError):
+            changes.append(self.delete(context, request))
+
+    @compiled
+    def _remove_recursive(self, context: RequestContext, request: SubtreeRequest, changes: list[Change]) -> None:
+        top = _not_null(request.path)
+        if top in PROTECTED:
+            raise BadArgumentsError(top)
+        parent = self._outstanding.get(paths.requested_parent(top))
+        if parent is None:
+            return
+        self._check_acl(acls.DELETE, parent.acl, context, top)
+        if self._outstanding.get(top) is None:
+            return
+        for path in reversed(self._removable(context, top, request.znodes_max)):
+            self._record_deletion_of(context.zxid, path)
+            changes.append(DeleteTxn(DELETE, context.session_id, context.cxid, context.time_ms, path))
+
+    @compiled
+    def _removable(self, context: RequestContext, top: bytes, znodes_max: i64) -> list[bytes]:
+        """Return a subtree's paths, parents first. Raise NoAuthError, or NotEmptyError if there are too many.
+
+        As in Keeper, the client needs DELETE on each znode. It also needs READ on each parent, so that it cannot delete
+        what it could not have found with getChildren.
+        """
+        found = [top]
+        context.removed_count += 1
+        context.removed_bytes += len(top)
+        path: bytes
+        for path in found:
+            znode = self._outstanding.get(path)
+            assert znode is not None, "only existing znodes are listed"
+            self._check_acl(acls.DELETE, znode.acl, context, path)
+            if znode.num_children:
+                self._check_acl(acls.READ, znode.acl, context, path)
+            # A child's path is longer than its parent's, so a huge parent is refused before it is listed.
+            least_bytes: i64 = context.removed_bytes + znode.num_children * len(path)
+            if len(found) + znode.num_children > znodes_max or least_bytes > limits.REMOVE_RECURSIVE_BYTES_MAX:
+                raise NotEmptyError(top)
+            if znode.num_children:
+                for child in self._outstanding.children(path, znode.num_children):
+                    found.append(child)
+                    context.removed_count += 1
+                    context.removed_bytes += len(child)
+        return found
 
     # --- multi ------------------------------------------------------------------------------------
 
@@ -293,25 +405,44 @@ class TxnPreparer:
         On failure, roll back and raise MultiFailedError, or MarshallingError if an operation is malformed.
         """
         changes: list[Change] = []
+        outcomes: list[bytes] = []
         acl_bytes: i64 = 0
         self._outstanding.begin()
         for index, op in enumerate(ops):
             request = op.request
+            opcode: i64 = op.opcode
             try:
                 acl_bytes += stored_acl_bytes(request, context.identities)
                 if acl_bytes > self._multi_acl_bytes_max:
                     raise InvalidAclError(request.path)
-                if type(request) is CheckVersionRequest:
+                if opcode == _CHECK_NOT_EXISTS:
+                    self._check_not_exists(context, cast("CheckVersionRequest", request))
+                elif type(request) is CheckVersionRequest or type(request) is CheckStatRequest:
                     self.check(context, request)
+                elif opcode >= _FIRST_OF_KEEPER:
+                    outcomes.append(self._conditional(context, request, changes))
                 else:
-                    changes.append(self.change(context, op.opcode, request))
+                    changes.append(self.change(context, opcode, request))
             except RequestError as cause:
                 self._roll_back(context.session_id, changes)
                 if isinstance(cause, MarshallingError):
                     raise  # A malformed request fails as a whole, without per-operation results.
                 raise MultiFailedError(index, cause) from cause
         self._outstanding.commit()
+        context.outcomes = b"".join(outcomes)
         return MultiTxn(MULTI, context.session_id, context.cxid, context.time_ms, tuple(changes))
+
+    @compiled
+    def single(self, context: RequestContext, opcode: i64, request: object) -> Change | MultiTxn:
+        """Prepare a write that was sent outside a multi."""
+        if opcode < _FIRST_OF_KEEPER:
+            return self.change(context, opcode, request)
+        try:
+            txn = self.multi(context, [Op(opcode, cast("Operation", request))])
+        except MultiFailedError as failed:
+            raise failed.cause from None
+        context.outcomes = context.outcomes or encode_outcome(0, b"")
+        return txn.changes[0] if len(txn.changes) == 1 else txn
 
     def _roll_back(self, session_id: int, changes: list[Change]) -> None:
         self._outstanding.rollback()
@@ -371,6 +502,7 @@ class TxnPreparer:
         znode.exists = False
         self._outstanding.change(parent_path, parent, zxid)
         parent.num_children -= 1
+        parent.pzxid = zxid
 
     @compiled
     def _check_quota(self, path: bytes, count: int, difference_bytes: int) -> None:
@@ -425,6 +557,10 @@ def _stored_owner(context: RequestContext, opcode: i64, request: CreateRequest |
 def _check_version(expected: i64, actual: i64, path: bytes) -> None:
     if expected not in (-1, actual):
         raise BadVersionError(path)
+
+
+def _matches(expected: Stat, actual: Stat) -> bool:
+    return all(wanted in (-1, found) for wanted, found in zip(expected, actual, strict=True))
 
 
 @compiled

@@ -12,7 +12,7 @@ ephemerals get a little extra: however often a client reconnects, the next sessi
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from zkstore import limits
@@ -21,8 +21,16 @@ from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
 from zkstore.model.record import IMAGE_OVERHEAD, image_end
 from zkstore.model.txns import CloseSessionTxn, DeleteTxn, Txn, parts_of, paths_of
-from zkstore.protocol.opcodes import CreateMode
-from zkstore.protocol.records import CheckVersionRequest, CreateRequest, CreateTtlRequest, SetAclRequest, SetDataRequest
+from zkstore.protocol.multi import Op
+from zkstore.protocol.opcodes import CHECKS, CreateMode, Opcode
+from zkstore.protocol.records import (
+    CreateRequest,
+    CreateTtlRequest,
+    DeleteRequest,
+    SetAclRequest,
+    SetDataRequest,
+    SubtreeRequest,
+)
 from zkstore.replica.leading.prepare import stored_acl_bytes
 from zkstore.replica.proposal import Requester
 from zkstore.replica.state import ReplicaState
@@ -88,15 +96,23 @@ class Reserve:
         self._new_sessions[session_id] = host
         return True
 
-    def check_costs(self, requester: Requester, requests: Sequence[object]) -> list[tuple[int, int]]:
+    def check_costs(self, requester: Requester, ops: Sequence[Op]) -> list[tuple[int, int]]:
         """Return the costs of one write's operations, for `charge`. Raise SystemFailureError if they are too high."""
-        costs = [self._cost(each, requester.identities) for each in requests if type(each) is not CheckVersionRequest]
+        deletes = any(type(op.request) in (DeleteRequest, SubtreeRequest) for op in ops)
+        costs, requests = [], []
+        for opcode, request in ops:
+            is_there = opcode == Opcode.CREATE_IF_NOT_EXISTS and self._replica.outstanding.get(request.path or b"")
+            if opcode in CHECKS or (is_there and not deletes):
+                costs.append((0, 0))
+            else:
+                costs.append(self._cost(request, requester.identities))
+                requests.append(request)
         if not self._replica.reserve_bytes and any(type(each) is SetDataRequest for each in requests):
             raise SystemFailureError  # The server is over its limit, and a checkpoint may keep the old value in memory.
         if size := sum(size for size, _ in costs):
             pool = self._pool_of(requester)
             pool_bytes = self._replica.reserve_bytes // 2
-            if all(_creates_ephemeral(each) for each in requests if type(each) is not CheckVersionRequest):
+            if all(map(_creates_ephemeral, requests)):
                 pool_bytes += pool_bytes // _EPHEMERAL_EXTRA_PARTS
             parts = _OLD_PARTS if pool is self._old else _NEW_PARTS
             if (
@@ -106,11 +122,14 @@ class Reserve:
                 raise SystemFailureError
         return costs
 
-    def charge(self, requester: Requester, txn: Txn, costs: Sequence[tuple[int, int]]) -> None:
-        """Charge for a write that has passed `check_costs` and all other checks."""
+    def charge(
+        self, requester: Requester, done: Iterable[tuple[Op, tuple[Txn, ...]]], costs: Sequence[tuple[int, int]]
+    ) -> None:
+        """Charge for a write that has passed all checks. `done` has each operation with its changes."""
         pool, host = self._pool_of(requester), _host_of(requester)
-        for path, (size, data_bytes) in zip(paths_of(txn), costs, strict=True):
-            if size:
+        for (_, changes), (size, data_bytes) in zip(done, costs, strict=True):
+            if size and changes:
+                [path] = paths_of(changes[0])
                 self._by_path.setdefault(path, []).append(_Charge(pool, host, requester.session_id, size, data_bytes))
                 self._by_session[requester.session_id] += size
                 pool.draw(host, size)

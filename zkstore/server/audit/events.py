@@ -1,24 +1,26 @@
 """Turns committed and rejected proposals into audit events.
 
 Each server logs the writes of its own clients, and every ephemeral znode that is deleted with its session. A successful
-multi yields one event per change, and a failed multi yields a single event.
+multi yields one event per change, and a failed multi yields a single event. Keeper's writes count as the
+creates and deletes that they make, so one that changes nothing yields no event.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 from zkstore.errors import ZkStoreError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
 from zkstore.model.paths import CONFIG
-from zkstore.model.txns import CLOSE_SESSION, CREATE, CREATE_OVERFLOWING, DELETE, MULTI, SET_DATA
+from zkstore.model.txns import CLOSE_SESSION, CREATE, CREATE_OVERFLOWING, DELETE, SET_DATA
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.multi import MultiRequest
-from zkstore.protocol.opcodes import CreateMode, Opcode
-from zkstore.protocol.records import CreateRequest, CreateTtlRequest, SetAclRequest
+from zkstore.protocol.multi import MultiRequest, Op
+from zkstore.protocol.opcodes import CONDITIONAL_WRITES, PLAIN_CREATES, CreateMode, Opcode
+from zkstore.protocol.records import Operation, SetAclRequest, decode_operation
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.outcomes import changes_by_operation
 from zkstore.replica.proposal import Proposal
 
 _MULTI: Final = int(Opcode.MULTI)
@@ -27,10 +29,10 @@ _SET_ACL: Final = int(Opcode.SET_ACL)
 
 SESSION_ENDED: Final = "ephemeralZNodeDeletionOnSessionCloseOrExpire"
 
-_CREATES: Final = frozenset({Opcode.CREATE, Opcode.CREATE2, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL})
+_CREATES: Final = frozenset({*PLAIN_CREATES, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL})
 _OPERATIONS: Final[dict[int, str]] = {
     **dict.fromkeys(_CREATES, "create"),
-    Opcode.DELETE: "delete",
+    **dict.fromkeys((Opcode.DELETE, Opcode.TRY_REMOVE, Opcode.REMOVE_RECURSIVE), "delete"),
     Opcode.SET_DATA: "setData",
     Opcode.SET_ACL: "setAcl",
     Opcode.RECONFIG: "reconfig",
@@ -108,30 +110,30 @@ def events(write: FinishedWrite) -> Iterator[AuditEvent]:
     opcode, request = proposal.opcode, proposal.request
     result = "failure" if has_failed else "success"
     path = znode_type = acl = None
-    if opcode == _MULTI:
-        if not has_failed:
-            yield from _changes(
-                AuditEvent(operation, requester.session_id, identities, requester.peer[0]), txn, request
-            )
-            return
-    elif opcode == _RECONFIG:
+    if not has_failed and (opcode == _MULTI or opcode in CONDITIONAL_WRITES):
+        yield from _changes(AuditEvent(operation, requester.session_id, identities, requester.peer[0]), proposal)
+        return
+    if opcode == _RECONFIG:
         path = None if has_failed else CONFIG
-    else:
+    elif opcode != _MULTI:
         path = _requested_path(request) if has_failed else txn[4]
         znode_type = _requested_type(opcode, request) if opcode in _CREATES else None
         acl = _requested_acl(request) if opcode == _SET_ACL else None
     yield AuditEvent(operation, requester.session_id, identities, requester.peer[0], path, znode_type, acl, result)
 
 
-def _changes(event: AuditEvent, txn: Any, request: bytes) -> Iterator[AuditEvent]:
-    """Yield the events of a successful multi. Its checks and ACL changes are not logged."""
-    assert txn[0] == MULTI, "a multi that succeeds makes one txn"
-    requests = [op.request for op in MultiRequest.decode(Reader(request)).ops]
-    modes = iter([each.flags for each in requests if isinstance(each, CreateRequest | CreateTtlRequest)])
-    for change in txn[4]:
-        operation = _CHANGES.get(change[0])
-        if operation is not None:
-            znode_type = _TYPES.get(next(modes)) if operation == "create" else None
+def _changes(event: AuditEvent, proposal: Proposal) -> Iterator[AuditEvent]:
+    """Yield an event for each change of a successful multi or conditional write."""
+    opcode, body = proposal.opcode, Reader(proposal.request)
+    if opcode == _MULTI:
+        ops = MultiRequest.decode(body).ops
+    else:
+        ops = (Op(opcode, cast("Operation", decode_operation(opcode, body))),)
+    done: Iterable[tuple[Any, Any]] = changes_by_operation(ops, proposal.txn, proposal.outcomes)
+    for op, changes in done:
+        for change in changes:
+            operation = _CHANGES[change[0]]
+            znode_type = _TYPES.get(op.request.flags) if operation == "create" else None
             yield event._replace(operation=operation, path=change[4], znode_type=znode_type)
 
 

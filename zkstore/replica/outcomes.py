@@ -1,0 +1,49 @@
+"""What the conditional operations of a write did, which neither its request nor its txn tells.
+
+Keeper's createIfNotExists, tryRemove and removeRecursive make no change, one, or many, and a txn holds only the
+changes. So the leader notes an outcome for each such operation, in order: the number of its changes as an int, and its
+response as a buffer. The client's server gets them in its claim, and needs them for the reply and the audit log.
+
+Each of Keeper's writes that is sent outside a multi has one outcome, even if it is a check.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from zkstore.model.integers import pack_int32
+from zkstore.model.txns import Txn, parts_of
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.native.primitives import cut, sized
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.multi import Op
+from zkstore.protocol.opcodes import CHECKS, CONDITIONAL_WRITES
+
+_RESPONSE_AT: Final = 8
+
+
+@compiled
+def encode_outcome(changes: i64, response: bytes) -> bytes:
+    """Encode the outcome of one operation."""
+    return pack_int32(changes) + sized(response)
+
+
+@compiled
+def only_response(outcomes: bytes) -> bytes:
+    """Return the response to a write that was sent outside a multi."""
+    return cut(outcomes, _RESPONSE_AT, len(outcomes))
+
+
+def changes_by_operation(ops: Iterable[Op], txn: Txn, outcomes: bytes) -> Iterator[tuple[Op, tuple[Txn, ...]]]:
+    """Yield each operation of a successful write, with the changes that it made."""
+    changes, reader, done = parts_of(txn), Reader(outcomes), 0
+    for op in ops:
+        count = int(op.opcode not in CHECKS)
+        if op.opcode in CONDITIONAL_WRITES:
+            count, _ = reader.int32(), reader.buffer()
+        yield op, changes[done : done + count]
+        done += count
+
+
+use_compiled(__name__)
