@@ -136,7 +136,7 @@ def test_a_delayed_client_keeps_its_session_and_hears_from_the_server(world: Wor
 
 
 def test_a_long_read_sees_the_writes_before_it_and_none_after_it(world: World) -> None:
-    plant(world, [b"/q", *(b"/q/%0100d" % number for number in range(12_000))])
+    plant(world, [b"/q", *(b"/q/%0200d" % number for number in range(12_000))])
     client, frames = world.client(), Frames()
     turn(world, (client, frames.create(b"/q/a") + frames.get_children(b"/q") + frames.create(b"/q/b")))
     assert b"/q/b" not in world.tree.records
