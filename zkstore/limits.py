@@ -30,6 +30,12 @@ They are all built at once when the writes finish. With one more of the largest,
 LONG_REQUESTS_BYTES_MAX: Final = 128 << 20
 """The total size of incoming requests longer than `FRAME_BYTES_MAX`, over all clients. A single one may exceed it."""
 
+ACL_ENTRIES_MAX: Final = 1_024
+"""The entries of a new ACL, after `auth` is expanded: four for each identity that a client may have.
+
+Each znode has its own copy, and every change of the znode rewrites it. Longer ACLs that are already stored stay valid.
+"""
+
 EXPANDED_ACL_BYTES_MAX: Final = FRAME_BYTES_MAX
 """The size of an ACL after `auth` is expanded: no more than a client could have sent explicitly."""
 
@@ -251,11 +257,8 @@ IDENTITIES_MAX: Final = 256
 
 # --- caches ---------------------------------------------------------------------------------------
 
-LISTINGS_BYTES_MAX: Final = 16 << 20
-"""The cache of encoded getChildren responses: one parent with a million children, or a hundred with 10,000 each.
-
-For the smallest entries, bookkeeping doubles the memory use.
-"""
+LISTINGS_BYTES_MAX: Final = 128 << 20
+"""The cache of encoded getChildren responses: about two million children. The largest listing does not count."""
 
 # --- the client library ---------------------------------------------------------------------------
 

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from zkstore import limits
 from zkstore.errors import AuthFailedError, InvalidAclError, MarshallingError
 from zkstore.model import acl as acls
 from zkstore.model.acl import ADMIN, ALL, CREATE, DELETE, OPEN_ACL, READ, SUPER, WRITE, Acl, Identity
@@ -307,3 +308,60 @@ def test_only_super_may_make_an_acl_that_names_super() -> None:
     for identities in ([], [PEER, USER]):
         with pytest.raises(InvalidAclError):
             acls.fix_up([entry], identities)
+
+
+# --- long ACLs ------------------------------------------------------------------------------------
+
+NAMED = [
+    *[("ip", text) for text in ("10.1.2.3", "10.1.0.0/16", "010.1.2.9/24", "10.2.0.0/16", "0.0.0.0/0", "::/0", "bad")],
+    *[(scheme, name) for scheme in ("digest", "sasl", "x509", "world", "odd") for name in ("a", "anyone", "super")],
+]
+PROVED = [PEER, Identity("ip", "0:0:0:0:0:0:0:1%lo"), SUPER, *(Identity(*each) for each in NAMED[7:])]
+
+
+@given(
+    st.lists(st.tuples(st.sampled_from([0, READ, WRITE, ALL, -2]), st.sampled_from(NAMED)), min_size=1, max_size=4),
+    st.lists(st.sampled_from(PROVED), max_size=3),
+    st.sampled_from([READ, WRITE, READ | ADMIN]),
+    st.sampled_from([None, "anyone"]),
+)
+def test_a_long_acl_decides_as_a_short_one_with_the_same_entries(
+    entries: list[tuple[int, tuple[str, str]]], identities: list[Identity], perm: int, any_user: str | None
+) -> None:
+    short = tuple(Acl(perms, *named) for perms, named in entries)
+    assert acls.allows(short * 9, perm, identities, any_user) == acls.allows(short, perm, identities, any_user)
+
+
+def addresses(count: int) -> tuple[Acl, ...]:
+    return tuple(Acl(READ, "ip", f"10.1.{number >> 8}.{number & 255}") for number in range(count))
+
+
+def test_a_new_acl_has_a_limited_number_of_entries() -> None:
+    longest = addresses(limits.ACL_ENTRIES_MAX)
+    assert acls.fix_up(longest * 2, [PEER]) == longest, "duplicates do not count"
+    with pytest.raises(InvalidAclError):
+        acls.fix_up(addresses(limits.ACL_ENTRIES_MAX + 1), [PEER])
+    with pytest.raises(InvalidAclError):
+        acls.fix_up([*longest[1:], (ALL, "auth", "")], [USER, OTHER])
+
+
+def test_a_stored_acl_above_the_limit_stays_in_force() -> None:
+    stored = addresses(3 * limits.ACL_ENTRIES_MAX)
+    assert acls.allows(stored, READ, [Identity("ip", stored[-1].id)])
+    assert not acls.allows(stored, READ, [Identity("ip", "10.2.0.0")])
+
+
+def test_further_checks_of_a_long_acl_do_not_visit_its_entries() -> None:
+    class Counted(str):
+        visits = 0
+
+        def __hash__(self) -> int:
+            Counted.visits += 1
+            return super().__hash__()
+
+    acl = tuple(entry._replace(id=Counted(entry.id)) for entry in addresses(100))
+    assert not acls.allows(acl, READ, [PEER])
+    assert Counted.visits >= len(acl)
+    Counted.visits = 0
+    assert acls.allows(acl, READ, [Identity("ip", "10.1.0.99"), USER])
+    assert Counted.visits == 0

@@ -138,6 +138,10 @@ DIFFERENCES: Final = {
         "An ACL may name IPv6 addresses.",
         "Apache ZooKeeper 3.9.4 allows them too.",
     ),
+    "long ACLs": KnownDifference(
+        "An ACL of more than 1,024 entries gets InvalidACL. Apache's server has no limit.",
+        "Each znode keeps its own copy, and each change of the znode rewrites it.",
+    ),
     "declined sasl": KnownDifference(
         "After a declined sasl packet, another one closes the connection. Apache's server declines each.",
         "Otherwise kazoo would send such packets for ever.",

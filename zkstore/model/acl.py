@@ -13,6 +13,7 @@ import ipaddress
 import operator
 import re
 import struct
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 from typing import Final, NamedTuple
 
@@ -59,7 +60,10 @@ MEMORY_PER_BYTE: Final = 8
 """A stored ACL takes up to this multiple of its wire size, because it is kept both encoded and as objects."""
 
 _ENTRY_BYTES: Final = 12  # an entry's fixed wire size: the permissions and two lengths
-_IP_TEXTS_CACHED: Final = 1024  # distinct ACL ids and client addresses; a miss is cheap
+_IP_TEXTS_CACHED: Final = 4096  # distinct ACL ids and client addresses; a miss is cheap
+_SCANNED_ENTRIES_MAX: Final = 8  # A longer ACL is checked through an index.
+_INDEXED_BYTES_MAX: Final = 1 << 20  # The wire size of the ACLs whose indexes are cached.
+_SASL_SUPER: Final = "super"  # This SASL user matches every sasl entry, but no entry of another scheme.
 
 DIGEST_ALGORITHM: Final = "sha1"
 """The hashlib name of the default hash for ids of the digest scheme."""
@@ -84,6 +88,8 @@ def allows(acl: tuple[Acl, ...], perm: i64, identities: Collection[Identity], an
     """
     if acl is OPEN_ACL or not acl:
         return True
+    if len(acl) > _SCANNED_ENTRIES_MAX:
+        return bool(_indexes.of(acl).granted(identities, any_sasl_user) & perm) or has_super(identities)
     for entry in acl:
         if entry.perms & perm and _concerns(entry, identities, any_sasl_user):
             return True
@@ -120,6 +126,60 @@ def _concerns(entry: Acl, identities: Collection[Identity], any_sasl_user: str |
     return False
 
 
+class _Index:
+    """The permissions of a long ACL by identity and by network, so that a check need not visit its entries."""
+
+    __slots__ = ("_by_identity", "_by_network", "_for_anyone", "acl")
+
+    def __init__(self, acl: tuple[Acl, ...]) -> None:
+        self.acl = acl
+        self._for_anyone = 0
+        self._by_identity: defaultdict[tuple[str, str], int] = defaultdict(int)
+        self._by_network: defaultdict[tuple[int, int], defaultdict[int, int]] = defaultdict(lambda: defaultdict(int))
+        for perms, scheme, acl_id in acl:
+            if scheme in _USER_SCHEMES:
+                self._by_identity[scheme, acl_id] |= perms
+                if scheme == "sasl":
+                    self._by_identity[scheme, _SASL_SUPER] |= perms
+            elif scheme == "ip" and (network := _network(acl_id)) is not None:
+                self._by_network[network.bits, network.host_bits][network.prefix] |= perms
+            elif (scheme, acl_id) == ("world", "anyone"):
+                self._for_anyone |= perms
+
+    def granted(self, identities: Collection[Identity], any_sasl_user: str | None) -> int:
+        """Return all permissions that the ACL gives to any of these identities."""
+        perms = self._for_anyone
+        for identity in identities:
+            perms |= self._by_identity.get(identity, 0)
+            if identity.scheme == "sasl" and any_sasl_user is not None:
+                perms |= self._by_identity.get(("sasl", any_sasl_user), 0)
+            elif identity.scheme == "ip" and (peer := _peer_network(identity.id)) is not None:
+                for (bits, host_bits), prefixes in self._by_network.items():
+                    perms |= prefixes.get(peer.prefix >> host_bits, 0) if bits == peer.bits else 0
+        return perms
+
+
+class _IndexCache:
+    """Recent indexes by the `id` of their ACL, since hashing one visits every entry. An index keeps its ACL alive."""
+
+    def __init__(self) -> None:
+        self._by_id: dict[int, _Index] = {}
+        self._bytes = 0
+
+    def of(self, acl: tuple[Acl, ...]) -> _Index:
+        """Return an ACL's index. Any thread may call this."""
+        index = self._by_id.get(id(acl))
+        if index is None:
+            if self._bytes > _INDEXED_BYTES_MAX:
+                self._by_id, self._bytes = {}, 0
+            index = self._by_id[id(acl)] = _Index(acl)
+            self._bytes += expanded_bytes(acl)
+        return index
+
+
+_indexes: Final = _IndexCache()
+
+
 # --- storing and showing ACLs ---------------------------------------------------------------------
 
 
@@ -136,9 +196,9 @@ def fix_up(
     ACL is always returned as the object `OPEN_ACL`. Only the super user may use the `super` scheme, which
     `forget_requests` relies on.
 
-    Raises InvalidAclError for an empty list, a scheme outside `schemes`, an id that its scheme rejects, or an `auth`
-    that expands to nothing or to more than `limits.EXPANDED_ACL_BYTES_MAX`. Raises MarshallingError for any other null
-    id.
+    Raises InvalidAclError for an empty list, more than `limits.ACL_ENTRIES_MAX` entries, a scheme outside `schemes`, an
+    id that its scheme rejects, or an `auth` that expands to nothing or to more than `limits.EXPANDED_ACL_BYTES_MAX`.
+    Raises MarshallingError for any other null id.
     """
     if entries is OPEN_ACL or entries == OPEN_ACL:
         return OPEN_ACL
@@ -155,6 +215,8 @@ def fix_up(
             fixed.append(Acl(perms, scheme, acl_id or ""))
         else:
             fixed.append(_checked(perms, scheme, acl_id, schemes))
+        if len(fixed) > limits.ACL_ENTRIES_MAX:
+            raise InvalidAclError
     if not fixed:
         raise InvalidAclError
     acl = tuple(fixed)
@@ -304,9 +366,7 @@ _IP_LETTERS_MAX: Final = 100  # No address is this long. The check keeps long in
 def _network(text: str) -> _Network | None:
     """Parse `address` or `address/bits`. Return None if the text is invalid."""
     address, slash, length = text.partition("/")
-    number, bits = _ipv6_number(address), 128
-    if ":" not in address:
-        number, bits = _ipv4_number(address), 32
+    number, bits = (_ipv6_number(address), 128) if ":" in address else (_ipv4_number(address), 32)
     if slash and not _DECIMAL.fullmatch(length):
         return None
     host_bits = bits - int(length) if slash else 0
@@ -336,9 +396,12 @@ def _is_network(acl_id: str) -> bool:
     return len(acl_id) <= _IP_LETTERS_MAX and _network(acl_id) is not None
 
 
+def _peer_network(identity_id: str) -> _Network | None:
+    return _network(identity_id.partition("%")[0])
+
+
 def _is_in_network(identity_id: str, acl_id: str) -> bool:
-    network = _network(acl_id)
-    peer = _network(identity_id.partition("%")[0])
+    network, peer = _network(acl_id), _peer_network(identity_id)
     if network is None or peer is None or peer.bits != network.bits:
         return False
     return peer.prefix >> network.host_bits == network.prefix
@@ -362,8 +425,7 @@ def _is_kerberos_name(acl_id: str) -> bool:
 
 
 def _is_sasl_user(identity_id: str, acl_id: str) -> bool:
-    # The SASL user `super` matches every sasl entry, but no entry of another scheme.
-    return identity_id in (acl_id, "super")
+    return identity_id in (acl_id, _SASL_SUPER)
 
 
 _PROVIDERS: Final[dict[str, _Provider]] = {

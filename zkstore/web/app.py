@@ -29,7 +29,7 @@ from zkstore.errors import (
 from zkstore.history.access import HistoryAccess
 from zkstore.history.trees import TreeHistory
 from zkstore.history.undo import LiveUndo, Undo
-from zkstore.limits import FRAME_BYTES_MAX
+from zkstore.limits import ACL_ENTRIES_MAX, FRAME_BYTES_MAX
 from zkstore.model.acl import SUPER, Identity
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.net.http import json_text
@@ -74,7 +74,7 @@ _MESSAGES: Final[dict[type[RequestError], str]] = {
     AuthFailedError: "the server did not accept this log-in",
     InvalidAclError: (
         "the ACL for {} has an invalid entry: digest needs user:password, ip needs an address or a network, and "
-        "auth needs you to be logged in"
+        f"auth needs you to be logged in; or it has more than {ACL_ENTRIES_MAX:,} entries"
     ),
     QuotaExceededError: "this write to {} would exceed a quota",
 }

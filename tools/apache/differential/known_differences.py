@@ -173,6 +173,7 @@ DELIBERATE: tuple[DeliberateDifference, ...] = (
     DeliberateDifference("watches at the empty path", "not sent"),
     DeliberateDifference("odd reconfigs", "not sent"),
     DeliberateDifference("IPv6 in ACLs", "not sent"),
+    DeliberateDifference("long ACLs", "not sent"),
     DeliberateDifference("long queues", "no script is that long"),
     DeliberateDifference("declined sasl", "each connection sends at most one SASL request"),
     DeliberateDifference(
