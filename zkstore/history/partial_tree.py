@@ -18,6 +18,7 @@ from contextlib import suppress
 from operator import attrgetter, itemgetter
 from typing import Any, Final, NamedTuple
 
+from zkstore.common.slicing import sorted_in_steps
 from zkstore.errors import StorageError
 from zkstore.history.tree_at import TreeAt
 from zkstore.model import apply
@@ -127,7 +128,7 @@ class PartialTree:
         now = self._now()
         names, today = now.names(path), now.get(path)
         if today is None or records_.stat_of(today).pzxid > self.zxid:
-            names = sorted(name for name, child in now.children(path) if records_.czxid_of(child) <= self.zxid)
+            names = sorted_in_steps(name for name, child in now.children(path) if records_.czxid_of(child) <= self.zxid)
         return names if len(names) == records_.stat_of(record).num_children else None
 
     def _find_in_log(self, wanted: list[bytes], opened: tuple[bytes, ...]) -> None:
@@ -213,7 +214,7 @@ class ChildCreationIndex:
         if stat.num_children > left:
             return None
         as_of = now.zxid
-        czxids = array("q", sorted(records_.czxid_of(record) for _, record in now.children(path)))
+        czxids = array("q", sorted_in_steps(records_.czxid_of(record) for _, record in now.children(path)))
         if bisect_right(czxids, stat.pzxid) != stat.num_children:
             return None  # The running server has deleted some in the meantime.
         self._size += len(czxids) - (0 if known is None else len(known.czxids))
@@ -280,7 +281,7 @@ class ZnodeTracer:
         if not moved:
             return before
         stayed = [name for name in before if name not in moved]
-        return sorted(stayed + [name for name, is_there in moved.items() if is_there])
+        return sorted_in_steps(stayed + [name for name, is_there in moved.items() if is_there])
 
     def _incarnation_at(self, path: bytes, zxid: int) -> Incarnation:
         incarnations = self._incarnations[path]

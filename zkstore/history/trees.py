@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
+from zkstore.common.slicing import sorted_in_steps
 from zkstore.history.files import Guard, HistoryFiles
 from zkstore.history.partial_tree import KEPT_BYTES_MAX, ChildCreationIndex, PartialTree, ZnodeTracer, base_zxid_for
 from zkstore.history.tree_at import TreeAt, zxid_of
@@ -64,7 +65,7 @@ class TreeInMemory:
         if known is not None and known[0] == version:
             return known[1]
         start = 1 if path == ROOT else len(path) + 1
-        names = sorted(child[start:] for child in list(self._tree.children.get(path, ())))
+        names = sorted_in_steps(child[start:] for child in list(self._tree.children.get(path, ())))
         if len(names) > _BATCH_SIZE:
             self._known.pop(path, None)
             self._known[path] = version, names

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from zkstore.client.restoring import planner
 from zkstore.client.restoring.planner import RecordChange
+from zkstore.common.slicing import sorted_in_steps
 from zkstore.errors import NoAuthError, StorageError
 from zkstore.history import walk
 from zkstore.history.access import HistoryAccess
@@ -99,7 +100,7 @@ class LiveUndo(NamedTuple):
         if not self.requester.is_super:
             self._check_visible(now, past, undone)
         changes.update((change.path, change) for change in undone)
-        plan = planner.plan(sorted(changes.values(), key=_order_of_creation))
+        plan = planner.plan(sorted_in_steps(changes.values(), key=_order_of_creation))
         planner.check_childless(plan.changes)
         return Undo(plan, past.zxid)
 

@@ -269,8 +269,8 @@ class ServerView:
         return [ExpiryBucket(due_ms + to_wall_clock_ms, sessions) for due_ms, sessions in buckets.items()]
 
     def session_timeouts(self) -> Mapping[int, int]:
-        """Return the timeout of each global session, in ms."""
-        return {session_id: session.timeout_ms for session_id, session in self._replica.tree.sessions.items()}
+        """Return the timeout of each global session, in ms. Any thread may call this."""
+        return {session_id: session.timeout_ms for session_id, session in self._replica.tree.sessions.copy().items()}
 
     def ephemerals(self) -> Mapping[int, Collection[bytes]]:
         """Return the paths of ephemerals by session. Sessions without any are omitted."""

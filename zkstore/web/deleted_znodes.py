@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
+from zkstore.common.slicing import sorted_in_steps
 from zkstore.errors import NoAuthError
 from zkstore.history.walk import BackwardScan
 from zkstore.model import zxid as zxids
@@ -73,7 +74,7 @@ def _grouped(
     reader: UserView, found: dict[bytes, _Deletion], last_create: dict[bytes, int], origins: OriginNotes
 ) -> list[dict[str, Any]]:
     groups: dict[bytes, list[_Deletion]] = {}
-    for path in sorted(found):  # parents come before their children
+    for path in sorted_in_steps(found):  # parents come before their children
         deletion = found[path]
         parent = found.get(parent_of(path)) if path != ROOT else None
         is_soon = parent is not None and abs(parent.time_ms - deletion.time_ms) <= _GROUP_WINDOW_MS

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Any, Final
 
+from zkstore.common.slicing import sorted_in_steps
 from zkstore.errors import DamageError, NoNodeError, StorageError
 from zkstore.history import walk
 from zkstore.model import acl as acls
@@ -198,7 +199,7 @@ def changes(reader: UserView, below: bytes, since: str, until: str) -> dict[str,
     found: list[dict[str, Any]] = []
     parents: dict[bytes, bool] = {}
     is_cut = False
-    for path in sorted(walk.touched_paths(trees.source(), below, before.zxid, after.zxid)):
+    for path in sorted_in_steps(walk.touched_paths(trees.source(), below, before.zxid, after.zxid)):
         old, new = before.get(path), after.get(path)
         what = _difference(old, new)
         if what is None or not access.may_see_change(old, new, trees.current_record(path)):

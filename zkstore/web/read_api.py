@@ -169,7 +169,7 @@ class ReadApi:
         return response
 
     def _addresses(self) -> dict[int, str]:
-        return {} if self._app.live is None else server_status.addresses(self._app.live.view)
+        return {} if self._app.live is None else server_status.addresses(self._app.live.replica)
 
     async def _reach(self, request: Request) -> Any:
         reader = self._app.reader(request)
@@ -206,7 +206,8 @@ class ReadApi:
         memory.borrow(_ROW_BYTES * len(rows))
         rest = ".jsonl" if is_whole else "-without-closed-znodes.jsonl"
         headers = {"Content-Disposition": _attachment(path.rsplit(b"/", 1)[-1].decode() or "root", rest)}
-        head = {"format": jsonlines.FORMAT, "version": jsonlines.version_of(rows), "zxid": zxids.text(zxid)}
+        format_version = await self._app.read(lambda: jsonlines.version_of(rows), is_past=False)
+        head = {"format": jsonlines.FORMAT, "version": format_version, "zxid": zxids.text(zxid)}
         lines = (json.dumps(jsonlines.as_json(*row)).encode() + b"\n" for row in rows)
         return Response(
             content=chain((json.dumps(head).encode() + b"\n",), lines), content_type=json_text.JSON, headers=headers
@@ -223,10 +224,11 @@ class ReadApi:
         return server_status.server(self._app.live.view, self._app.live.replica)
 
     async def _sessions(self, request: Request) -> Any:
-        assert self._app.live is not None
+        live = self._app.live
+        assert live is not None
         self._require_trusted(request)
         sees = self._app.rights(request).path_filter()
-        return server_status.sessions(self._app.live.view, self._app.live.replica, sees)
+        return await self._app.read(lambda: server_status.sessions(live.view, live.replica, sees), is_past=False)
 
     def _require_trusted(self, request: Request) -> None:
         if not self._app.reader(request).sees_sessions:

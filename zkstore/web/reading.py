@@ -6,6 +6,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple
 
+from zkstore.common.slicing import sorted_in_steps
 from zkstore.errors import NoAuthError, NoNodeError, StorageError
 from zkstore.history.access import HistoryAccess
 from zkstore.history.tree_at import TreeAt
@@ -160,7 +161,7 @@ def subtree(reader: UserView, path: bytes, moment: str, count_max: int) -> Subtr
                 f"{values.text(path)} has more than {count_max:,} znodes, too many for a browser",
                 advice="Export smaller subtrees, or the whole tree by `zkstore export` on the server's machine",
             )
-    return Subtree(sorted(found), is_whole, tree.zxid)
+    return Subtree(sorted_in_steps(found), is_whole, tree.zxid)
 
 
 def _redacted(reader: UserView, tree: TreeAt, path: bytes, record: bytes) -> bytes:

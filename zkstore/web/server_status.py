@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import Any, Final
 
+from zkstore.common.slicing import sorted_in_steps
 from zkstore.consensus.membership import Member, host_and_port
 from zkstore.model import zxid as zxids
 from zkstore.model.integers import hex_text
@@ -88,29 +89,28 @@ def watched_by(replica: Replica, path: bytes) -> dict[str, Any] | None:
     return {"count": len(watchers), "first": hex_text(watchers[0].session_id)} if watchers else None
 
 
-def addresses(view: ServerView) -> dict[int, str]:
-    """Return the client address of each session on this server."""
-    connections = view.connections() if view.is_serving() else ()
-    return {each.session.session_id: f"{each.host}:{each.port}" for each in connections if each.session is not None}
+def addresses(replica: Replica) -> dict[int, str]:
+    """Return the client address of each session on this server. Any thread may call this."""
+    return {each.session_id: "{}:{}".format(*each.peer) for each in list(replica.by_session.values())}
 
 
 def sessions(view: ServerView, replica: Replica, sees: PathFilter) -> dict[str, Any]:
     """Return the live sessions, with their addresses, identities, ephemeral znodes and watches.
 
-    Only the paths that pass the filter `sees` are listed and counted.
+    Only the paths that pass the filter `sees` are listed and counted. Any thread may call this.
     """
     if not view.is_serving():
         return {"sessions": [], "total": 0}
     here = {each.session.session_id: each for each in view.connections() if each.session is not None}
     owned = view.ephemerals()
     timeouts = dict(view.session_timeouts())
-    connections = {each.session_id: each for each in replica.connections}
-    numbers = sorted({*timeouts, *here}, key=lambda number: (number not in here, -len(owned.get(number, ()))))
+    connections = {each.session_id: each for each in list(replica.connections)}
+    numbers = sorted_in_steps({*timeouts, *here}, key=lambda number: (number not in here, -len(owned.get(number, ()))))
     found = []
     for number in numbers[:_SESSIONS_MAX]:
         details, connection = here.get(number), connections.get(number)
         stats = None if details is None else details.session
-        paths = sees(owned.get(number, ()))
+        paths = sees(list(owned.get(number, ())))
         watched = [] if connection is None else sees(replica.watches.held(connection))
         proved = () if connection is None else connection.identities[1:]
         found.append(

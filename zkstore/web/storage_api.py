@@ -12,6 +12,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from zkstore.model import record as records_
+from zkstore.net.http import json_text
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
 from zkstore.web import parameters, reading, values, writing
@@ -43,8 +44,9 @@ class StorageApi:
             return Response(content=data, content_type="application/octet-stream")
         tree = reader.trees.current()
         stat = records_.stat_of(reader.record(tree, path))
-        names = [values.text(name) for name in await self._app.read(lambda: tree.names(path), is_past=False)]
-        return {"child_node_names": names, "stat": _stat_value(stat._asdict())}
+        names = await self._app.read(lambda: tree.names(path), is_past=False)
+        fields = {"child_node_names": map(values.text, names), "stat": _stat_value(stat._asdict())}
+        return json_text.streamed_response(fields, 200, {})
 
     async def _create(self, request: Request) -> Response:
         path, data = parameters.valid_path(request.rest).decode(), await request.read()

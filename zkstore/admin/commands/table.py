@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple, TypeAlias
 
 from zkstore.admin import java_format, server_info
 from zkstore.admin.commands import ensemble
-from zkstore.net.http.json_text import Entries
+from zkstore.common.slicing import batches
+from zkstore.net.http.json_text import Batches, Entries
 from zkstore.server.http_rights import PathFilter
 from zkstore.server.metrics.reading import for_mntr
 from zkstore.server.stats import ConnectionStats, SessionStats
@@ -65,10 +66,15 @@ def _connections(view: ServerView, _: CommandCall) -> Fields:
 
 
 def _by_port(view: ServerView, to_fields: Callable[[ConnectionStats], Fields]) -> Fields:
-    return {
-        "connections": (to_fields(stats) for stats in view.connections() if not stats.is_secure),
-        "secure_connections": (to_fields(stats) for stats in view.connections() if stats.is_secure),
-    }
+    secure: list[ConnectionStats] = []
+
+    def plain() -> Iterator[Fields | None]:
+        for stats in view.connections():
+            if stats.is_secure:
+                secure.append(stats)
+            yield None if stats.is_secure else to_fields(stats)
+
+    return {"connections": plain(), "secure_connections": map(to_fields, secure)}
 
 
 def _connection(stats: ConnectionStats) -> Fields:
@@ -114,11 +120,10 @@ def _dump(view: ServerView, call: CommandCall) -> Fields:
 
 
 def _paths_by_session(sessions: Iterable[tuple[int, Collection[bytes]]], sees: PathFilter) -> Entries:
-    return Entries(
-        (str(session_id), seen)
-        for session_id, paths in sessions
-        if (seen := [path.decode("utf-8", "replace") for path in list(sees(paths))])
-    )
+    def texts(paths: Collection[bytes]) -> Batches:
+        return Batches([path.decode("utf-8", "replace") for path in sees(batch)] for batch in batches(list(paths)))
+
+    return Entries((str(session_id), texts(paths)) for session_id, paths in sessions)
 
 
 def _environment(_: ServerView, __: CommandCall) -> Fields:
@@ -218,9 +223,8 @@ def _watches(view: ServerView, call: CommandCall) -> Fields:
 def _watches_by_path(view: ServerView, call: CommandCall) -> Fields:
     return {
         "path_to_session_ids": Entries(
-            (path.decode("utf-8", "replace"), list(watchers))
+            (path.decode("utf-8", "replace"), Batches([list(watchers)] if call.visible([path]) else ()))
             for path, watchers in view.data_watches()
-            if call.visible([path])
         )
     }
 

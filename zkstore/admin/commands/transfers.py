@@ -28,6 +28,7 @@ from zkstore.client.client import connect
 from zkstore.client.restoring import executor, planner, subtrees
 from zkstore.client.restoring.planner import Plan, RecordChange
 from zkstore.client.session.connection import dial_in_process
+from zkstore.common.slicing import sorted_in_steps
 from zkstore.errors import (
     BadArgumentsError,
     DamageError,
@@ -343,7 +344,7 @@ def _plan(now: Mapping[bytes, bytes], wanted: Mapping[bytes, bytes]) -> Plan:
     An ephemeral is deleted only if its parent is deleted, or if the snapshot has a znode at its path.
     """
     changes = []
-    for path in sorted(now.keys() | wanted.keys()):
+    for path in sorted_in_steps(chain(now, (path for path in wanted if path not in now))):
         record, then = now.get(path), wanted.get(path)
         stays = record == then or (then is None and planner.is_ephemeral(record) and parent_of(path) in wanted)
         if not stays and not is_reserved(path):

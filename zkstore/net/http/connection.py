@@ -30,8 +30,9 @@ _BODY_COPIES: Final = 8
 _STORED_BYTES_MIN: Final = 1 << 40
 """A route that allows bodies this large streams them to disk or ignores them, so they need no memory."""
 
-_WORK_S: Final = 0.004
-"""A streamed response uses the CPU for this long, and then pauses for the same time."""
+_WORK_S: Final = 0.002
+"""A streamed response uses the CPU for this long. Then all streamed responses pause for the same time."""
+_PRODUCING: Final = trio.lowlevel.RunVar[trio.Lock]("producing")
 
 _LINGER_S: Final = 1.0
 """The time allowed for terminating an endless response, and for a refused client to read the error."""
@@ -244,15 +245,21 @@ class HttpConnection:
             await content(self._send_piece)
 
     async def _send_pieces(self, pieces: Iterator[bytes]) -> None:
-        gathered, begin_s = bytearray(), time.thread_time()
-        for piece in pieces:
-            gathered += piece
-            took_s = time.thread_time() - begin_s
-            if took_s > _WORK_S or len(gathered) > _SEND_BYTES:
-                await self._send_piece(gathered)
-                await trio.sleep(took_s)
+        if (producing := _PRODUCING.get(None)) is None:
+            _PRODUCING.set(producing := trio.Lock())
+        is_done = False
+        while not is_done:
+            async with producing:
                 gathered, begin_s = bytearray(), time.thread_time()
-        await self._send_piece(gathered)
+                for piece in pieces:
+                    gathered += piece
+                    took_s = time.thread_time() - begin_s
+                    if took_s > _WORK_S or len(gathered) > _SEND_BYTES:
+                        await trio.sleep(took_s)
+                        break
+                else:
+                    is_done = True
+            await self._send_piece(gathered)
 
     async def _send_endless(self, producer: Producer) -> None:
         try:

@@ -7,7 +7,7 @@ escape sequence.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from zkstore.net.http.messages import Response
@@ -21,6 +21,12 @@ class Entries(NamedTuple):
     """A JSON object whose entries are produced lazily."""
 
     pairs: Iterable[tuple[str, object]]
+
+
+class Batches(NamedTuple):
+    """A value in `Entries`: an array whose items are produced lazily, in lists. Without any item, it is left out."""
+
+    lists: Iterable[Sequence[object]]
 
 
 def parsed(body: bytes) -> Any:
@@ -39,7 +45,10 @@ def response(value: object, status: int = 200) -> Response:
 
 
 def streamed_response(fields: Mapping[str, object], status: int, headers: Mapping[str, str]) -> Response:
-    """Return a streamed JSON object, one field per line. Iterators and `Entries` are written item by item."""
+    """Return a streamed JSON object, one field per line. Iterators and `Entries` are written item by item.
+
+    An iterator may yield None, which is left out, so that the sender can pause while it looks for its next item.
+    """
     return Response(content=_fields(fields), content_type=JSON, status=status, headers=headers)
 
 
@@ -48,21 +57,47 @@ def _fields(fields: Mapping[str, object]) -> Iterator[bytes]:
     for number, (name, value) in enumerate(fields.items()):
         yield b"%b\n  %b: " % (b"," if number else b"", _text(name))
         if isinstance(value, Entries):
-            yield from _listed(b"{", (b"%b: %b" % (_text(key), _text(each)) for key, each in value.pairs), b"}")
+            yield from _object(value)
         elif isinstance(value, Iterator):
-            yield from _listed(b"[", map(_text, value), b"]")
+            yield from _array(value)
         else:
             yield _text(value)
     yield b"\n}\n"
 
 
-def _listed(begin: bytes, items: Iterable[bytes], end: bytes) -> Iterator[bytes]:
+def _object(entries: Entries) -> Iterator[bytes]:
     separator = b"\n    "
-    yield begin
-    for item in items:
-        yield separator + item
+    yield b"{"
+    for key, value in entries.pairs:
+        start = b"%b%b: " % (separator, _text(key))
+        if not isinstance(value, Batches):
+            yield start + _text(value)
+        elif not (yield from _batches(start + b"[", value)):
+            continue
         separator = b",\n    "
-    yield end
+    yield b"}"
+
+
+def _batches(start: bytes, value: Batches) -> Generator[bytes, None, bool]:
+    """Yield a piece for each list, even an empty one, so that the sender can pause. Return whether there are items."""
+    has_items = False
+    for items in value.lists:
+        yield (b", " if has_items else start) + _text(items)[1:-1] if items else b""
+        has_items = has_items or bool(items)
+    yield b"]" if has_items else b""
+    return has_items
+
+
+def _array(items: Iterable[object]) -> Iterator[bytes]:
+    separator = b"\n    "
+    yield b"["
+    for item in items:
+        if item is None:
+            yield b""
+        else:
+            yield separator + _text(item)
+            separator = b",\n    "
+    yield b"]"
 
 
 def _text(value: object) -> bytes:

@@ -1,0 +1,32 @@
+"""Divides work on long lists into short steps.
+
+A call into C, such as a sort, keeps the GIL until it returns. So even a worker thread can hold up the server with one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from heapq import merge
+from itertools import islice
+from typing import Any, Final, TypeVar
+
+T = TypeVar("T")
+
+_BATCH_SIZE: Final = 512
+_RUN_SIZE: Final = 4096
+
+
+def batches(items: Iterable[T], size: int = _BATCH_SIZE) -> Iterator[list[T]]:
+    """Yield the items in lists of up to `size`."""
+    rest = iter(items)
+    while batch := list(islice(rest, size)):
+        yield batch
+
+
+def sorted_in_steps(items: Iterable[T], key: Callable[[T], Any] | None = None) -> list[T]:
+    """Like `sorted`, but other threads get to run meanwhile."""
+    runs: list[list[Any]] = []
+    for run in batches(items, _RUN_SIZE):
+        runs.append(run)
+        runs[-1].sort(key=key)
+    return runs[0] if len(runs) == 1 else list(merge(*runs, key=key))
