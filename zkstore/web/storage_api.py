@@ -20,6 +20,7 @@ from zkstore.web.app import WebApp, json_handler
 
 _PATH: Final = "/api/v1/storage*"
 _ANY: Final = -1
+_BUFFERED_NAMES_MAX: Final = 1000
 
 
 class StorageApi:
@@ -45,8 +46,10 @@ class StorageApi:
         tree = reader.trees.current()
         stat = records_.stat_of(reader.record(tree, path))
         names = await self._app.read(lambda: tree.names(path), is_past=False)
-        fields = {"child_node_names": map(values.text, names), "stat": _stat_value(stat._asdict())}
-        return json_text.streamed_response(fields, 200, {})
+        texts, stat_value = map(values.text, names), _stat_value(stat._asdict())
+        if len(names) > _BUFFERED_NAMES_MAX:
+            return json_text.streamed_response({"child_node_names": texts, "stat": stat_value}, 200, {})
+        return {"child_node_names": list(texts), "stat": stat_value}
 
     async def _create(self, request: Request) -> Response:
         path, data = parameters.valid_path(request.rest).decode(), await request.read()
