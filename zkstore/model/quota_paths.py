@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from zkstore.model.paths import ROOT, parent_of
+from zkstore.model.paths import ROOT, is_reserved, parent_of
 
 QUOTA_ROOT: Final = b"/zookeeper/quota"
 LIMITS_NAME: Final = b"/zookeeper_limits"
 STATS_NAME: Final = b"/zookeeper_stats"
-_ZOOKEEPERS: Final = b"/zookeeper"
 
 
 def find(children: Mapping[bytes, Iterable[bytes]]) -> dict[bytes, None]:
@@ -42,8 +41,3 @@ def is_exempt_from_undo(path: bytes, *, is_there_still: bool) -> bool:
     if path.startswith(QUOTA_ROOT + ROOT):
         return is_there_still and path.endswith(STATS_NAME)
     return is_reserved(path)
-
-
-def is_reserved(path: bytes) -> bool:
-    """Return whether the path is /zookeeper or below it."""
-    return path == _ZOOKEEPERS or path.startswith(_ZOOKEEPERS + ROOT)
