@@ -40,6 +40,7 @@ from zkstore.protocol.responses import (
     WatcherEvent,
     WhoAmIResponse,
 )
+from zkstore.replica.clients.authentication import FAILURE_DELAY_MS
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.waiting import ConnectionState
 
@@ -342,10 +343,18 @@ class Client(Verbs[Reply]):
         assert reply.xid == xid
         return reply
 
+    def login_reply(self) -> Reply:
+        """Return the reply to an auth or sasl packet. If the login has failed, time passes until it comes."""
+        if self.connection in self.world.replica.failed_logins:
+            self.world.replica.now_ms += FAILURE_DELAY_MS
+            self.world.replica.tick()
+        (reply,) = self.replies()
+        return reply
+
     def add_auth(self, scheme: str, credential: bytes | None) -> int:
         """Send an auth packet, and return the code of its reply."""
         self.request(Opcode.AUTH, AuthPacket(0, scheme, credential).encode(), xid=XID_AUTH)
-        (reply,) = self.replies()
+        reply = self.login_reply()
         assert (reply.xid, reply.zxid, reply.body) == (XID_AUTH, 0, b"")
         return reply.code
 

@@ -30,6 +30,7 @@ from zkstore.protocol.records import (
     SetWatches,
     SetWatches2,
 )
+from zkstore.replica.clients.authentication import FAILURE_DELAY_MS
 
 moderate = settings(max_examples=trials(150))
 
@@ -127,6 +128,8 @@ def test_requests_that_were_damaged_are_answered_one_by_one(
     expected = []
     for xid, request in enumerate(requests, 1):
         client.receive(framed(request, xid))
+        if client.connection in client.world.replica.failed_logins:
+            client.world.pass_time(FAILURE_DELAY_MS)
         if client.is_ended or request[0] == Opcode.CLOSE_SESSION:
             break
         if request[0] not in overtaking:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -17,6 +18,8 @@ from zkstore.protocol import jute
 from zkstore.protocol.digest_md5 import REALM
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import AuthPacket
+from zkstore.replica.clients.authentication import FAILURE_DELAY_MS
 from zkstore.replica.sasl import DigestMd5Login, SaslSettings
 
 USERS = {"bob": "builder", "super": "hero", "zoë": "naïve", "漢": "字", 'o,"dd': 'x\\y=,"'}
@@ -114,8 +117,7 @@ def world_of(*, demanded: frozenset[str] = frozenset(), **sasl: Any) -> World:
 
 def ask(client: Client, token: bytes) -> Reply:
     client.request(Opcode.SASL, jute.buffer(token))
-    (reply,) = client.replies()
-    return reply
+    return client.login_reply()
 
 
 def token_of(reply: Reply) -> bytes | None:
@@ -172,6 +174,37 @@ def test_a_failed_login_closes_the_connection() -> None:
     reply = log_in(client, "bob", "wreck")
     assert (reply.zxid, reply.code, token_of(reply)) == (0, AUTH_FAILED, None)
     assert client.is_ended
+
+
+def fail_by_sasl(client: Client) -> None:
+    client.request(Opcode.SASL, jute.buffer(respond("bob", "wreck", token_of(ask(client, b"")) or b"")))
+
+
+def fail_by_auth_packet(client: Client) -> None:
+    client.request(Opcode.AUTH, AuthPacket(0, "no such scheme", b"").encode())
+
+
+@pytest.mark.parametrize("fail", [fail_by_sasl, fail_by_auth_packet])
+def test_the_reply_to_a_failed_login_is_delayed_and_nothing_is_served_meanwhile(fail: Callable[[Client], None]) -> None:
+    world = world_of()
+    client = world.client()
+    fail(client)
+    client.send.create(b"/a")
+    client.send.exists(b"/")
+    world.run_disk()
+    world.pass_time(FAILURE_DELAY_MS - 1)
+    assert (client.replies(), client.is_ended, client.connection.has_input) == ([], False, False)
+    world.pass_time(1)
+    assert ([reply.code for reply in client.replies()], client.is_ended) == ([AUTH_FAILED], True)
+    assert b"/a" not in world.tree.records
+
+
+def test_a_failed_login_is_logged_and_released_if_the_client_does_not_wait_for_the_reply() -> None:
+    world = world_of()
+    fail_by_sasl(client := world.client())
+    client.disconnect()
+    assert not world.replica.failed_logins
+    assert world.replica.notices[-1].endswith("closed: authentication by sasl failed")
 
 
 def test_a_client_may_continue_after_a_failed_login_if_that_is_allowed() -> None:

@@ -6,7 +6,7 @@ The state decides what `clients.requests` does with incoming bytes:
     CONNECTING       the session is being created or resumed, and bytes are buffered
     AUTHENTICATING   the server requires a login, and accepts only auth and sasl packets
     SERVING          requests are served
-    CLOSING          a closeSession is in flight, and bytes are dropped
+    CLOSING          a closeSession is in flight or a login has failed, and bytes are dropped
     ENDED            `out` is still to be sent, and then the socket is closed
 
 Replies are sent in request order. Requests that cannot be replied to yet are queued in `waiting` (`clients.replies`).

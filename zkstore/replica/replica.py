@@ -28,7 +28,7 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
 from zkstore.protocol import segment as segments
 from zkstore.protocol.segment import Segment
-from zkstore.replica.clients import history_request, pending_connections, requests, sessions
+from zkstore.replica.clients import authentication, history_request, pending_connections, requests, sessions
 from zkstore.replica.clients.request_throttle import RequestThrottle
 from zkstore.replica.commit import Committer
 from zkstore.replica.connection import ClientConnection
@@ -158,6 +158,7 @@ class Replica(ReplicaState):
         """Run the timers that are due at `now_ms`."""
         self.role.tick()
         pending_connections.release_overdue(self)
+        authentication.reply_to_failed_logins(self)
         self.mirrors.tick()
         self._keep_queued_alive()
         if self.local_sessions and self.role.is_serving:

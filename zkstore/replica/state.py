@@ -31,7 +31,7 @@ from zkstore.replica.role import IdleRole, Role
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.stats import Stats
 from zkstore.replica.turns import Turns
-from zkstore.replica.waiting import HistoryRead, SyncQueue
+from zkstore.replica.waiting import FailedLogin, HistoryRead, SyncQueue
 
 _DIGEST_EVERY_TXNS: Final = 128
 _DIGESTS_KEPT: Final = 1024
@@ -90,6 +90,7 @@ class ReplicaState:
         tracker: the live global sessions and their deadlines. Only the leader fills it.
         local_sessions: the sessions that only this server knows.
         just_connected: connections that have just got their session, and may have requests buffered.
+        failed_logins: the connections that wait for the reply to a failed login (`clients.authentication`).
         by_session: maps a session id to its connection on this server.
         ready: the connections that have output or must be closed, in order. The server empties it in place.
         connections: all connections that have not ended, in order of arrival.
@@ -116,6 +117,7 @@ class ReplicaState:
         "connections",
         "digests",
         "epoch_zxid",
+        "failed_logins",
         "frame_bytes_max",
         "held_for_switch",
         "hold_until_ms",
@@ -201,6 +203,7 @@ class ReplicaState:
         self.epoch_zxid = 0
         self.syncs = SyncQueue()
         self.just_connected: dict[ClientConnection, None] = {}
+        self.failed_logins: dict[ClientConnection, FailedLogin] = {}
         self._pending: deque[tuple[Segment, list[Proposal]]] = deque()
         self._set_tree(tree, last_crc)
 
@@ -249,6 +252,8 @@ class ReplicaState:
         self.just_connected.pop(connection, None)
         self.stalled.pop(connection, None)
         self.pending_connections.pop(connection, None)
+        if (login := self.failed_logins.pop(connection, None)) is not None:  # Leaving early must not hide the attempt.
+            self.notice(f"connection from {connection.peer[0]}:{connection.peer[1]} closed: {login.reason}")
         if self.by_session.get(connection.session_id) is connection:
             del self.by_session[connection.session_id]
 

@@ -42,6 +42,16 @@ class Deferred(NamedTuple):
     cost_ns: int = 0
 
 
+class FailedLogin(NamedTuple):
+    """The delayed reply to a failed login, and the reason with which its connection then ends."""
+
+    due_ms: int
+    xid: int
+    code: int
+    body: bytes
+    reason: str
+
+
 @dataclass(slots=True, eq=False)
 class PendingSync:
     """A sync that waits until `zxid` is applied, and a quorum has confirmed the leader since the request.

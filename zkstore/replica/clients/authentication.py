@@ -7,6 +7,7 @@ use them. HTTP callers are authenticated by the `verify_*` functions too, so the
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from typing import Final
 
 from zkstore import limits
 from zkstore.errors import AuthFailedError, AuthRequiredError, IdentityLimitError, ProtocolError
@@ -22,6 +23,10 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.sasl import DigestMd5Login
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
+from zkstore.replica.waiting import ConnectionState, FailedLogin
+
+FAILURE_DELAY_MS: Final = 100
+"""How long the reply to a failed login is delayed. kazoo's `start` reports an immediate failure as a timeout."""
 
 # --- credentials, from any interface -----------------------------------------------------------------
 
@@ -76,8 +81,8 @@ def authenticate(replica: ReplicaState, connection: ClientConnection, xid: int, 
         add_identities(replica, connection, proved)
     except AuthFailedError as error:
         replica.stats.auth_failures += 1
-        connection.reply(xid, 0, error.code, b"")
-        connection.end(f"authentication by scheme {quoted(packet.scheme)} {_outcome(error)}")
+        reason = f"authentication by scheme {quoted(packet.scheme)} {_outcome(error)}"
+        _fail_later(replica, connection, xid, error.code, b"", reason)
         return
     connection.reply(xid, 0, 0, b"")
     events.release_withheld(
@@ -125,8 +130,8 @@ def negotiate_sasl(replica: ReplicaState, connection: ClientConnection, xid: int
             connection.reply(xid, 0, 0, SaslPacket(None).encode())
             return
         code = AuthRequiredError.code if is_required else error.code
-        connection.reply(xid, 0, code, SaslPacket(None).encode())
-        connection.end(f"authentication by sasl {_outcome(error)}")
+        reason = f"authentication by sasl {_outcome(error)}"
+        _fail_later(replica, connection, xid, code, SaslPacket(None).encode(), reason)
         return
     connection.reply(xid, 0, 0, SaslPacket(reply).encode())
     if login.user is not None:
@@ -148,6 +153,24 @@ def add_identities(replica: ReplicaState, connection: ClientConnection, proved: 
     replica.role.on_identified(connection)
     replica.mirrors.on_identified(connection)
     replica.memory.update(connection)
+
+
+def _fail_later(
+    replica: ReplicaState, connection: ClientConnection, xid: int, code: int, body: bytes, reason: str
+) -> None:
+    """Stop serving the connection, and queue the reply for `reply_to_failed_logins`."""
+    delay_ms = min(FAILURE_DELAY_MS, replica.settings.tick_ms // 10)  # Clients' timeouts shrink with the tick.
+    connection.state = ConnectionState.CLOSING
+    replica.failed_logins[connection] = FailedLogin(replica.now_ms + delay_ms, xid, code, body, reason)
+
+
+def reply_to_failed_logins(replica: ReplicaState) -> None:
+    """Send the replies that have been delayed for long enough, and end their connections."""
+    failed = replica.failed_logins
+    for connection in [each for each, login in failed.items() if login.due_ms <= replica.now_ms]:
+        if (login := failed.pop(connection, None)) is not None:  # The memory for one reply may end another connection.
+            connection.reply(login.xid, 0, login.code, login.body)
+            connection.end(login.reason)
 
 
 def _outcome(error: AuthFailedError) -> str:
