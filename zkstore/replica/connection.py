@@ -24,7 +24,7 @@ from zkstore.model.acl import Acl, Identity
 from zkstore.model.integers import hex_text
 from zkstore.model.watches import EventType, WatchKind
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import reply_frame
+from zkstore.native.primitives import cut, int32_at, int64_at, reply_frame
 from zkstore.replica.long_requests import LongRequest
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.sasl import SaslLogin
@@ -34,6 +34,8 @@ REPLY: Final = Struct(">iiqi")
 """The start of every reply: the frame length, and a ReplyHeader of xid, zxid and error code."""
 REPLY_BYTES: Final = 16
 """The size of a ReplyHeader, which is included in the frame length."""
+_REPLY_XID_64: Final = Struct(">iqqi")
+_EVENT_XID_64: Final = Struct(">ii")  # the frame length, and the upper half of a negative xid
 
 # Enum members are slow to look up in Python 3.11, and every reply needs this one.
 _ENDED: Final = ConnectionState.ENDED
@@ -77,6 +79,7 @@ class ClientConnection:
         state: see the module's docstring.
         end_reason: why the connection was ended, for the log, or None if that is not worth logging.
         peer: the client's host and port.
+        xid_bytes: the size of the xid in every header: 4, or 8 if ClickHouse has asked for that in its handshake.
         identities: the client's authenticated identities. The first is its IP address.
         identities_bytes: their size. A learner forwards them with every write.
         withheld: for each one-shot watch, an event that the client may not see, and the ACL (`clients.events`).
@@ -135,6 +138,7 @@ class ClientConnection:
         "withheld",
         "withheld_bytes",
         "work_ns",
+        "xid_bytes",
     )
 
     def __init__(
@@ -158,6 +162,7 @@ class ClientConnection:
         self.inbox: bytes = b""
         self.long_request: LongRequest | None = None
         self.wants_read_only_byte = True
+        self.xid_bytes: i64 = 4
         self.peer = peer
         self.state = ConnectionState.HANDSHAKE
         self.end_reason: str | None = None
@@ -193,6 +198,16 @@ class ClientConnection:
     def has_input(self) -> bool:
         """Whether there are received bytes that have not been consumed."""
         return bool(self.inbox)
+
+    @compiled
+    def xid_at(self, data: bytes, offset: i64) -> i64:
+        """Return the xid of the request whose frame starts at `offset`."""
+        return int32_at(data, offset + 4) if self.xid_bytes == 4 else int64_at(data, offset + 4)
+
+    @compiled
+    def opcode_at(self, data: bytes, offset: i64) -> i64:
+        """Return the opcode of the request whose frame starts at `offset`."""
+        return int32_at(data, offset + 4 + self.xid_bytes)
 
     def drop_long_request(self) -> None:
         """Release the large request that was arriving, because it is complete or never will be."""
@@ -230,8 +245,10 @@ class ClientConnection:
         """Queue a reply: a ReplyHeader and the body, which is empty after an error."""
         if len(body) > _SHARED_BYTES:
             self.reply_in_parts(xid, zxid, code, (body,))
-        else:
+        elif self.xid_bytes == 4:
             self.send_frame(reply_frame(xid, zxid, code, body))
+        else:
+            self.send_frame(self._reply_start(xid, zxid, code, len(body)) + body)
 
     @compiled
     def reply_in_parts(self, xid: i64, zxid: i64, code: i64, parts: tuple[bytes, ...]) -> None:
@@ -240,17 +257,24 @@ class ClientConnection:
         for part in parts:
             size += len(part)
         if size <= _SHARED_BYTES:
-            self.send_frame(reply_frame(xid, zxid, code, b"".join(parts)))
+            self.reply(xid, zxid, code, b"".join(parts))
             return
-        self.send_frame(REPLY.pack(REPLY_BYTES + size, xid, zxid, code))
+        self.send_frame(self._reply_start(xid, zxid, code, size))
         if self.state is not _ENDED:
             self.out += parts
             self.out_bytes += size
             self.account_memory()
 
     @compiled
+    def _reply_start(self, xid: i64, zxid: i64, code: i64, body_bytes: i64) -> bytes:
+        layout = REPLY if self.xid_bytes == 4 else _REPLY_XID_64
+        return layout.pack(layout.size - 4 + body_bytes, xid, zxid, code)
+
+    @compiled
     def send_event(self, event: bytes) -> None:
-        """Queue a watch event. All watchers may share the same frame."""
+        """Queue a watch event. All watchers may share the same frame, which has an xid of 32 bits."""
+        if self.xid_bytes != 4:
+            event = _EVENT_XID_64.pack(len(event), -1) + cut(event, 4, len(event))
         self.send_frame(event)
         if self.out_bytes > self.unsent_bytes_max:
             self.check_unsent_limit()

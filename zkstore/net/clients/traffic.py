@@ -18,7 +18,8 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 
 _SAMPLE_INTERVAL_S: Final = 0.05
-_HEAD: Final = Struct(">iiii")  # a frame's length, xid, opcode, and the length of its path
+# By the size of the xid, which is skipped: a frame's length, its opcode, and the length of its path.
+_HEADS: Final = {4: Struct(">i4xii"), 8: Struct(">i8xii")}
 _WITHOUT_PATH: Final = frozenset({Opcode.MULTI, Opcode.MULTI_READ, Opcode.RECONFIG, Opcode.CLOSE_SESSION, Opcode.PING})
 _NAMESPACES_MAX: Final = 100
 _NAME_BYTES_MAX: Final = 1_000
@@ -43,6 +44,7 @@ class Traffic:
 
     def __init__(self, replica: ReplicaState) -> None:
         self.request = b""
+        self._head = _HEADS[4]  # the layout of `request`
         self._replica = replica
         self._next_sample_s = self._began_s = 0.0
         self._in_bytes = self._out_bytes = 0
@@ -84,6 +86,7 @@ class Traffic:
             self._out_bytes += connection.out_bytes
         if arrived:
             connection, self.request = arrived[-1]
+            self._head = _HEADS[connection.xid_bytes]
             if connection.out_bytes:
                 self.last_reply_bytes = connection.out_bytes
                 self.reply_bytes.add(self.last_reply_bytes)
@@ -108,17 +111,17 @@ class Traffic:
         """Count bytes by namespace, extrapolating from the first few requests in `data`."""
         starts: list[int] = []
         at = 0
-        while len(data) - at >= _HEAD.size and len(starts) < _FRAMES_MAX:
+        while len(data) - at >= self._head.size and len(starts) < _FRAMES_MAX:
             starts.append(at)
-            at += 4 + max(0, _HEAD.unpack_from(data, at)[0])
+            at += 4 + max(0, self._head.unpack_from(data, at)[0])
         for number, start in enumerate(starts):
             share = (times + number) // len(starts)
             if share:
                 self._count_path(data, start, share)
 
     def _count_path(self, data: bytes, start: int, times: int) -> None:
-        length, _, opcode, path_length = _HEAD.unpack_from(data, start)
-        start += _HEAD.size
+        length, opcode, path_length = self._head.unpack_from(data, start)
+        start += self._head.size
         path = data[start : start + path_length]
         if opcode in _WITHOUT_PATH or len(path) != path_length or path[:1] != b"/":
             return

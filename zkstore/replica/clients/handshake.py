@@ -2,27 +2,24 @@
 
 from __future__ import annotations
 
-from struct import Struct
 from typing import Final
 
 from zkstore import limits
 from zkstore.errors import AuthRequiredError, ProtocolError
 from zkstore.model.integers import INT32, unpack_int32
+from zkstore.protocol import keeper_handshake
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import ConnectRequest
-from zkstore.replica.clients import pending_connections
+from zkstore.replica.clients import pending_connections, sessions
 from zkstore.replica.clients.authentication import authenticate, is_authenticated, negotiate_sasl
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
-_HEADER: Final = Struct(">ii")
 _TLS_HELLO: Final = 0x1603  # The first two bytes of a TLS handshake record.
 
 LOGIN_OPCODES: Final = (int(Opcode.AUTH), int(Opcode.SASL))
-OPCODE_LOW_BYTE_AT: Final = 11
-"""The offset of the lowest byte of the first frame's opcode."""
 
 
 def receive_handshake(replica: ReplicaState, connection: ClientConnection, data: bytes) -> None:
@@ -46,10 +43,20 @@ def receive_handshake(replica: ReplicaState, connection: ClientConnection, data:
     if len(data) < 4 + length:
         connection.inbox = data
         return
-    request = ConnectRequest.decode(Reader(data, 4, 4 + length))
-    connection.inbox = data[4 + length :]
+    options = keeper_handshake.options_of(data)
+    stop = 4 + length + options.flag_bytes
+    if len(data) < stop:
+        connection.inbox = data
+        return
+    request = ConnectRequest.decode(Reader(options.record_of(data[:stop])))
+    connection.inbox = data[stop:]
     _count_packet(replica, connection)
     connection.wants_read_only_byte = request.read_only is not None
+    if options.refusal:
+        # ClickHouse reports the version in the response. After that, it tries again without compression by itself.
+        sessions.refuse(replica, connection, options.refusal)
+        return
+    connection.xid_bytes = options.xid_bytes
     pending_connections.connect(replica, connection, request)
 
 
@@ -62,19 +69,19 @@ def receive_login(replica: ReplicaState, connection: ClientConnection, data: byt
         return
     while len(data) >= INT32.size:
         (length,) = unpack_int32(data)
-        if not 8 <= length <= _frame_limit(replica):
+        if not connection.xid_bytes + 4 <= length <= _frame_limit(replica):
             raise ProtocolError(frame_length_error(length, _frame_limit(replica)))
         stop = 4 + length
         if len(data) < stop:
             break
-        xid, opcode = _HEADER.unpack_from(data, 4)
+        xid, opcode = connection.xid_at(data, 0), connection.opcode_at(data, 0)
         _count_packet(replica, connection)
         connection.last_opcode = opcode
         if opcode not in (Opcode.AUTH, Opcode.SASL):
             connection.reply(xid, 0, AuthRequiredError.code, b"")
             connection.end(f"the client has not logged in by {' or '.join(sorted(replica.settings.required_schemes))}")
             return
-        body = Reader(data, 12, stop)
+        body = Reader(data, connection.xid_bytes + 8, stop)
         if opcode == Opcode.AUTH:
             authenticate(replica, connection, xid, body)
         else:
@@ -88,13 +95,12 @@ def receive_login(replica: ReplicaState, connection: ClientConnection, data: byt
     connection.inbox = data
 
 
-def has_only_logins(data: bytes) -> bool:
+def has_only_logins(connection: ClientConnection, data: bytes) -> bool:
     """Return whether `data` has only auth and sasl packets. As in ZooKeeper, these do not keep a session alive."""
     at = 0
-    while at + OPCODE_LOW_BYTE_AT < len(data):
+    while at + connection.xid_bytes + 8 <= len(data):
         (length,) = unpack_int32(data, at)
-        _, opcode = _HEADER.unpack_from(data, at + 4)
-        if opcode not in LOGIN_OPCODES or length < 8:
+        if connection.opcode_at(data, at) not in LOGIN_OPCODES or length < connection.xid_bytes + 4:
             return False
         at += 4 + length
     return at >= len(data)
@@ -117,6 +123,6 @@ def frame_length_error(length: int, frame_bytes_max: int) -> str:
         return "the client speaks TLS, and this port does not (secureClientPort does)"
     if length < 0 or length > 1 << 28:
         return f"a frame of {length} bytes: this is not the ZooKeeper protocol"
-    if length < 8:
+    if length <= frame_bytes_max:
         return f"a frame of {length} bytes is too short for a request"
     return f"a frame of {length} bytes is longer than jute.maxbuffer allows ({frame_bytes_max})"

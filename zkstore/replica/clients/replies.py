@@ -21,7 +21,6 @@ from zkstore.errors import (
     UnimplementedError,
 )
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import reply_frame
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients import costs, events, history_request
@@ -98,7 +97,7 @@ def reply_to_write(
     connection.latency_total_ms += latency_ms
     connection.latency_max_ms = max(connection.latency_max_ms, latency_ms)
     replica.stats.note_update(latency_ms)
-    connection.send_frame(reply_frame(proposal.xid, zxid, code, body))
+    connection.reply(proposal.xid, zxid, code, body)
     # Call this only if needed: it settles the tree, which would defeat `model.deferred_counts`.
     if connection.waiting and type(connection.waiting[0]) is not Proposal:
         serve_deferred(replica, connection)

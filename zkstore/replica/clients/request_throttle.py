@@ -11,10 +11,10 @@ because later requests depend on it.
 from __future__ import annotations
 
 from collections import deque
-from struct import Struct
 from typing import Final, Generic, TypeVar
 
 from zkstore.errors import ProtocolError
+from zkstore.model.integers import unpack_int32
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients import history_request, requests
@@ -27,7 +27,6 @@ from zkstore.replica.waiting import ConnectionState, Deferred
 
 T = TypeVar("T")
 
-_HEAD: Final = Struct(">iii")  # length, xid, opcode
 _NEVER_REFUSED: Final = (Opcode.CLOSE_SESSION, *LOGIN_OPCODES)
 
 
@@ -77,10 +76,10 @@ class RequestThrottle:
     def serve(self, replica: ReplicaState, connection: ClientConnection, data: bytes) -> None:
         """Wrap `requests.serve`, and queue the requests that may not be executed yet."""
         at = 0
-        while len(data) - at >= _HEAD.size:
-            length, _, opcode = _HEAD.unpack_from(data, at)
+        while len(data) - at >= connection.xid_bytes + 8:
+            length, opcode = unpack_int32(data, at)[0], connection.opcode_at(data, at)
             stop = at + 4 + length
-            if stop > len(data) or not 8 <= length <= replica.frame_bytes_max:
+            if stop > len(data) or not connection.xid_bytes + 4 <= length <= replica.frame_bytes_max:
                 break
             if opcode == Opcode.PING or self.is_open or (opcode in LOGIN_OPCODES and not connection.throttled):
                 requests.serve(replica, connection, data[at:stop])
@@ -121,7 +120,7 @@ class RequestThrottle:
             connection.throttled.clear()
             connection.throttled_bytes = 0
             return
-        _, xid, opcode = _HEAD.unpack_from(frame)
+        xid, opcode = connection.xid_at(frame, 0), connection.opcode_at(frame, 0)
         if opcode != Opcode.CLOSE_SESSION and request_limits.drops_stale and waited_ms > connection.timeout_ms:
             replica.stats.requests_dropped += 1
             connection.end(f"a request has waited for {waited_ms} ms, longer than its session's timeout")

@@ -23,7 +23,7 @@ from zkstore.protocol.opcodes import WRITES, XID_PING, Opcode
 from zkstore.replica.clients import costs, eager_acl_check, handshake, history_request
 from zkstore.replica.clients.authentication import authenticate, negotiate_sasl
 from zkstore.replica.clients.costs import HANDSHAKE_NS, READ_NS
-from zkstore.replica.clients.handshake import LOGIN_OPCODES, OPCODE_LOW_BYTE_AT, frame_length_error
+from zkstore.replica.clients.handshake import LOGIN_OPCODES, frame_length_error
 from zkstore.replica.clients.history_request import BlockingRead
 from zkstore.replica.clients.replies import THROTTLED, defer, serve_read
 from zkstore.replica.connection import ClientConnection
@@ -132,7 +132,8 @@ def serve(replica: ReplicaState, connection: ClientConnection, data: bytes) -> N
         connection.inbox, connection.paused = data, True
         connection.account_memory()
         return
-    if len(data) > OPCODE_LOW_BYTE_AT and data[OPCODE_LOW_BYTE_AT] in LOGIN_OPCODES and handshake.has_only_logins(data):
+    low_byte_at = connection.xid_bytes + 7  # of the first opcode
+    if len(data) > low_byte_at and data[low_byte_at] in LOGIN_OPCODES and handshake.has_only_logins(connection, data):
         if not replica.role.has_session(connection.session_id):
             return
     elif not replica.role.touch(connection.session_id):
@@ -155,7 +156,7 @@ def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: byt
     offset: i64 = 0
     while len(data) - offset >= 4 and connection.state is _SERVING and not connection.paused:
         length = int32_at(data, offset)
-        if not 8 <= length <= replica.frame_bytes_max:
+        if not connection.xid_bytes + 4 <= length <= replica.frame_bytes_max:
             replica.stats.large_requests += length > replica.frame_bytes_max
             raise ProtocolError(frame_length_error(length, replica.frame_bytes_max))
         stop = offset + 4 + length
@@ -163,11 +164,11 @@ def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: byt
             if length > limits.FRAME_BYTES_MAX:
                 connection.long_request = replica.long_requests.begin(length, stop - len(data))
             break
-        xid, opcode = int32_at(data, offset + 4), int32_at(data, offset + 8)
+        xid, opcode = connection.xid_at(data, offset), connection.opcode_at(data, offset)
         is_flooded = replica.outstanding_bytes > replica.outstanding_bytes_max
         if is_flooded and _stall_if_overloaded(replica, connection, opcode, length):
             break
-        body.offset, body.end = offset + 12, stop
+        body.offset, body.end = offset + 8 + connection.xid_bytes, stop
         is_contended = turns.work_ns >= turns.end_ns or turns.backlog_ns > turns.backlog_ns_max
         if is_contended and replica.settings.requests is None and waits_for_turn(replica, connection, opcode, body):
             break
@@ -254,7 +255,10 @@ def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode
         and eager_acl_check.reject_if_forbidden(replica, connection, xid, opcode, body.rest())
     ):
         return
-    proposal: Proposal = replica.role.propose_request(connection, xid, opcode, body)
+    # The xid in a txn and in a forwarded request has 32 bits. Only the reply needs all 64.
+    cxid: i64 = xid if connection.xid_bytes == 4 else xid & 0x7FFFFFFF
+    proposal: Proposal = replica.role.propose_request(connection, cxid, opcode, body)
+    proposal.xid = xid
     connection.waiting.append(proposal)
     replica.turns.add_backlog(connection, costs.write_ns(proposal))
 

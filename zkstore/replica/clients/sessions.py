@@ -11,6 +11,7 @@ from typing import Final
 
 from zkstore import limits
 from zkstore.model.sessions import negotiate
+from zkstore.protocol import keeper_handshake
 from zkstore.protocol.jute import buffer
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import ConnectRequest, ConnectResponse
@@ -106,15 +107,16 @@ def admit(
     replica.just_connected[connection] = None
 
 
-def refuse(replica: ReplicaState, connection: ClientConnection) -> None:
+def refuse(replica: ReplicaState, connection: ClientConnection, reason: str | None = None) -> None:
     """Tell the client that its session has expired, and close the connection. A wrong password ends here too."""
     _respond(replica, connection, ConnectResponse(0, 0, 0, bytes(limits.PASSWORD_BYTES), False))
-    connection.end(None)
+    connection.end(reason)
 
 
 def _respond(replica: ReplicaState, connection: ClientConnection, response: ConnectResponse) -> None:
     read_only = replica.role.is_read_only if connection.wants_read_only_byte else None
-    connection.send_frame(buffer(response._replace(read_only=read_only).encode()))
+    version = keeper_handshake.XID_64 if connection.xid_bytes == 8 else 0
+    connection.send_frame(buffer(response._replace(protocol_version=version, read_only=read_only).encode()))
 
 
 # --- local sessions ---------------------------------------------------------------------------------
