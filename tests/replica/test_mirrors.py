@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.replica.client import Client, Ops, Reply
+from tests.replica.test_turns import TURN_NS, Frames, plant, turn
 from tests.replica.world import World
 from tests.trials import trials
 from zkstore.client.chroot import Chroot
@@ -26,6 +27,7 @@ from zkstore.protocol import mirror as wire
 from zkstore.protocol import segment
 from zkstore.protocol.mirror import HEAD, MIRROR, XID_MIRROR, MirrorRequest, Status, Verb
 from zkstore.replica import mirror_entries, mirrors
+from zkstore.replica.turns import SLICE_NS
 
 TOP = b"/m"
 CLOSED = (Acl(ALL & ~READ, "world", "anyone"), Acl(ALL, "ip", "10.0.0.1"))
@@ -71,8 +73,9 @@ class Follower:
         return bool(frames)
 
     def read_all(self) -> None:
-        while self.read():
-            pass
+        replica = self.client.world.replica
+        while self.read() or replica.turns.is_busy:
+            replica.take_turn()
 
 
 def readable(tree: Tree, host: str) -> dict[str, Znode]:
@@ -86,7 +89,8 @@ def readable(tree: Tree, host: str) -> dict[str, Znode]:
 @pytest.fixture(params=[1, 100])
 def narrow(request: pytest.FixtureRequest) -> Iterator[None]:
     """Each frame fills the window, and has one row or two."""
-    with patch.object(wire, "WINDOW_BYTES", 1), patch.multiple(mirror_entries, _ROWS_BYTES=request.param, _SLICE=1):
+    sizes = {"_ROWS_BYTES": request.param, "_SLICE": 1, "_SHARED_CHILDREN_MIN": 1}
+    with patch.object(wire, "WINDOW_BYTES", 1), patch.multiple(mirror_entries, **sizes):
         yield
 
 
@@ -102,15 +106,17 @@ STEPS = st.one_of(
     st.tuples(st.just("delete"), PATHS),
     st.tuples(st.just("set_acl"), PATHS, ACLS),
     st.tuples(st.just("multi"), PARTS, PARTS),
-    st.tuples(st.sampled_from(["commit", "read", "leave"])),
+    st.tuples(st.sampled_from(["commit", "read", "turn", "leave"])),
 )
 
 
 @pytest.mark.usefixtures("narrow")
 @settings(max_examples=trials(80), suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
-@given(st.lists(STEPS, min_size=15, max_size=40))
-def test_each_state_of_a_copy_is_the_tree_at_its_zxid_and_its_changes_are_the_log(steps: list[Any]) -> None:
-    world = World()
+@given(st.lists(STEPS, min_size=15, max_size=40), st.sampled_from([None, 10**9]))
+def test_each_state_of_a_copy_is_the_tree_at_its_zxid_and_its_changes_are_the_log(
+    steps: list[Any], turn_ns: int | None
+) -> None:
+    world = World(turn_ns=turn_ns)
     writer = world.client("10.0.0.1")
     for path in (b"/m", b"/m/a", b"/m/b", b"/m/a/x"):
         writer.create(path)
@@ -121,6 +127,8 @@ def test_each_state_of_a_copy_is_the_tree_at_its_zxid_and_its_changes_are_the_lo
         elif verb == "read":
             for follower in followers.values():
                 follower.read()
+        elif verb == "turn":
+            world.replica.take_turn()
         elif verb == "leave":
             writer.send.close()
             writer = world.client("10.0.0.1")
@@ -255,3 +263,48 @@ def test_many_unread_first_copies_do_not_each_keep_the_old_tree(monkeypatch: pyt
     assert [HEAD.unpack_from(frame.body)[1] for frame in frames].count(Status.OVERRUN) == 8
     modest.read_all()
     assert modest.copy.znodes == readable(world.tree, "")
+
+
+# --- in slices ------------------------------------------------------------------------------------
+
+
+def read_in_turns(world: World, followers: list[Follower]) -> int:
+    """Take turns until the followers have read everything. Return the most work of one turn."""
+    most_ns, is_busy = 0, True
+    while is_busy:
+        most_ns = max(most_ns, turn(world))
+        is_busy = any([follower.read() for follower in followers]) or world.replica.turns.is_busy
+    return most_ns
+
+
+def test_many_first_copies_are_read_in_slices_and_share_the_list_of_children() -> None:
+    world = World(turn_ns=TURN_NS)
+    plant(world, [TOP, *(b"/m/%d" % number for number in range(3_000))])
+    writer, at_first = world.client(), readable(world.tree, "")
+    followers = [Follower(world.client()) for _ in range(10)]
+    assert not any(follower.read() and follower.moments for follower in followers)
+    for number in range(len(followers)):
+        turn(world, (writer, Frames().multi(Ops.delete(b"/m/%d" % (2_999 - number)), Ops.create(b"/m/new%d" % number))))
+    walks = [rows for stream in world.replica.mirrors.streams[TOP] for rows in stream.rows]
+    assert len(walks) == len(followers)
+    assert len({id(rows._siblings) for rows in walks if len(rows._siblings.paths) > 1}) == 1
+
+    assert read_in_turns(world, followers) < 3 * SLICE_NS
+    for follower in followers:
+        assert follower.moments[0][1] == at_first
+        assert follower.copy.znodes == readable(world.tree, "")
+
+
+def test_a_change_reaches_many_mirrors_in_slices_but_its_writer_before_the_reply(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(mirrors, "_SENDS_AT_ONCE", 2)
+    world = World(turn_ns=TURN_NS)
+    plant(world, [TOP])
+    followers = [Follower(world.client()) for _ in range(6)]
+    read_in_turns(world, followers)
+    turn(world, (followers[-1].client, Frames().set_data(TOP, b"new")))
+    assert [reply.xid for reply in followers[-1].client.replies()][-2:] == [XID_MIRROR, 1]
+    assert [follower.read() for follower in followers[:-1]] == [True, True, False, False, False]
+    read_in_turns(world, followers[:-1])
+    assert {follower.copy.znodes["/m"].data for follower in followers[:-1]} == {b"new"}

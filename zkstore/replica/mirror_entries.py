@@ -6,18 +6,19 @@ The same code handles live commits and txns replayed from the log, so a client r
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Generator, Iterable, Iterator, Sequence
 from functools import lru_cache
 from hashlib import blake2b
-from itertools import repeat
+from itertools import filterfalse, repeat
 from typing import Any, Final, TypeAlias
+from weakref import WeakValueDictionary
 
 import msgpack
 
 from zkstore.model import txns as kinds
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
 from zkstore.model.paths import CONFIG, ROOT, ancestors, parent_of
-from zkstore.model.record import acl_of, image_end, is_stored_only
+from zkstore.model.record import acl_of, image_end, is_stored_only, stat_of
 from zkstore.model.tree import Tree
 from zkstore.protocol import mirror
 
@@ -25,6 +26,7 @@ Step: TypeAlias = tuple[int, Sequence[Any]]
 """A zxid, and the fields of a txn that changes one znode."""
 Entry: TypeAlias = tuple[Any, ...]
 MayRead: TypeAlias = Callable[[tuple[Acl, ...]], bool]
+_Rows: TypeAlias = tuple[list[bytes], list[bytes], int]  # Paths, their data and Stats, and the size that they count as.
 
 CREATES: Final = (kinds.CREATE, kinds.CREATE_OVERFLOWING)
 HALF_BYTES: Final = mirror.TICKET_BYTES // 2
@@ -36,6 +38,12 @@ _SHORT_ENTRIES_MAX: Final = 32  # ACLs beyond these two limits are not cached.
 _SHORT_CHARACTERS_MAX: Final = 4_000
 _WALK_BYTES: Final = 4 << 10  # The fixed memory of a subtree walk.
 _SAVED_BYTES: Final = 200  # The overhead of a saved record, excluding the path and the record itself.
+_SKIPPED_BYTES: Final = 64  # What a znode that is not sent counts as, so that no entry takes long.
+_SHARED_CHILDREN_MIN: Final = 1000
+
+_BATCH_NS: Final = 1_500  # The work of one batch of a walk, of each row in it, and of copying one child's path.
+_ROW_NS: Final = 300
+_POINTER_NS: Final = 15
 
 
 def viewpoint(top: bytes, identities: Iterable[Identity]) -> bytes:
@@ -165,50 +173,97 @@ class EntryBuilder:
         return [(mirror.REPLACED, zxid, path, False)]
 
 
+class OldRecords:
+    """The records that some steps are about to replace. All snapshots of their subtree share this.
+
+    Attributes:
+        records: by path. The value is b"" if the znode does not exist yet.
+        deleted: the paths that the steps delete, and whether each stays deleted.
+    """
+
+    def __init__(self, tree: Tree, steps: Iterable[Step]) -> None:
+        self.records: dict[bytes, bytes] = {}
+        self.deleted: dict[bytes, bool] = {}
+        for _, part in steps:
+            kind, path = part[0], part[4]
+            for each in (path,) if kind in (kinds.SET_DATA, kinds.SET_ACL) else (path, parent_of(path)):
+                self.records[each] = tree.records.get(each, b"")
+            if kind == kinds.DELETE or path in self.deleted:
+                self.deleted[path] = kind == kinds.DELETE
+        self.weight_bytes = sum([_SAVED_BYTES + len(path) + len(record) for path, record in self.records.items()])
+
+
+class ChildList:
+    """A znode's children at `zxid`. Walks share a long list, and each of its `readers` pays for a part of it."""
+
+    def __init__(self, paths: list[bytes], zxid: int) -> None:
+        self.paths = paths
+        self.zxid = zxid
+        self.readers = 0
+
+
+ChildLists: TypeAlias = "WeakValueDictionary[bytes, ChildList]"
+"""The newest long list of each parent, while a walk is reading it."""
+
+
 class SubtreeSnapshot:
     """A snapshot of a subtree at the current zxid, which is read in batches while the tree keeps changing.
 
     It uses copy-on-write, like `model.capture`, so a large subtree never blocks other clients.
+
+    Attributes:
+        unsaved: the old records that `save_next` has yet to go through, each with this snapshot's part of their memory.
+        work_ns: the work so far.
     """
 
-    def __init__(self, tree: Tree, top: bytes, may_read: MayRead) -> None:
+    def __init__(self, tree: Tree, top: bytes, may_read: MayRead, lists: ChildLists) -> None:
+        self.unsaved: deque[tuple[OldRecords, int]] = deque()
+        self.work_ns = 0
         self._tree = tree
         self._may_read = may_read
+        self._lists = lists
         self._saved: dict[bytes, bytes] = {}  # The value is b"" if the znode did not exist.
         self._deleted: dict[bytes, dict[bytes, None]] = {}  # The deleted znodes, by parent.
-        self._transient: set[bytes] = set()  # Znodes created after the snapshot and deleted by the latest steps.
-        self._slices = self._walk(top)
-        self._saved_bytes = self._listed = 0
+        self._transient: list[bytes] = []  # Znodes created after the snapshot and deleted by the latest steps.
+        self._parents: deque[bytes] = deque()  # Their children are still to be visited.
+        self._siblings = ChildList([top], tree.zxid)
+        self._siblings.readers += 1
+        self._slices = self._walk()
+        self._saved_bytes = 0
 
     @property
     def weight_bytes(self) -> int:
         """The estimated memory of the paths still to visit and of the saved records."""
-        return _WALK_BYTES + POINTER_BYTES * self._listed + self._saved_bytes
+        listed = len(self._siblings.paths) // self._siblings.readers + len(self._parents)
+        return _WALK_BYTES + POINTER_BYTES * listed + self._saved_bytes
 
     @property
     def saved_count(self) -> int:
         """The number of old records that were saved before the tree replaced them."""
         return len(self._saved)
 
-    def save(self, steps: Iterable[Step]) -> None:
-        """Save the records that these steps are about to replace."""
-        records, saved = self._tree.records, self._saved
-        while self._transient:  # There can be any number of these, so drop each one once it has left the tree.
-            if (path := self._transient.pop()) not in records:
-                self._saved_bytes -= _SAVED_BYTES + len(path) + len(saved.pop(path))
-        for _, part in steps:
-            kind, path = part[0], part[4]
-            for each in (path,) if kind in (kinds.SET_DATA, kinds.SET_ACL) else (path, parent_of(path)):
-                if each not in saved:
-                    saved[each] = records.get(each, b"")
-                    self._saved_bytes += _SAVED_BYTES + len(each) + len(saved[each])
-            if kind == kinds.DELETE and saved[path]:
-                self._deleted.setdefault(parent_of(path), {})[path] = None
-            elif kind == kinds.DELETE:
-                self._transient.add(path)
+    def keep(self, old: OldRecords, weight_bytes: int) -> None:
+        """Keep records that are about to be replaced. This takes constant time, and leaves the rest to `save_next`."""
+        self.unsaved.append((old, weight_bytes))
+        self._saved_bytes += weight_bytes
+
+    def save_next(self) -> None:
+        """Save those of the first records in `unsaved` that belong to the snapshot."""
+        (old, weight_bytes), saved = self.unsaved.popleft(), self._saved
+        self._saved_bytes -= weight_bytes
+        for path in self._transient:  # There can be any number of these, so drop each one once it has left the tree.
+            self._saved_bytes -= _SAVED_BYTES + len(path) + len(saved.pop(path))
+        for path in filterfalse(saved.__contains__, old.records):
+            saved[path] = record = old.records[path]
+            self._saved_bytes += _SAVED_BYTES + len(path) + len(record)
+        for path in filter(saved.__getitem__, old.deleted):
+            self._deleted.setdefault(parent_of(path), {})[path] = None
+        self._transient = [path for path, is_gone in old.deleted.items() if is_gone and not saved[path]]
+        self.work_ns += _ROW_NS * (len(old.records) + len(old.deleted))
 
     def next_entry(self) -> Entry | None:
-        """Return the next ROWS entry, or None after the last."""
+        """Return the next ROWS entry, or None after the last. `unsaved` must be empty."""
+        assert not self.unsaved, "the walk would read records that are newer than the snapshot"
         paths: list[bytes] = []
         images: list[bytes] = []
         size = 0
@@ -216,36 +271,61 @@ class SubtreeSnapshot:
             paths += some_paths
             images += some_images
             size += some_bytes
+            self.work_ns += _BATCH_NS + _ROW_NS * len(some_paths) + some_bytes // 2
             if size > _ROWS_BYTES:
                 break
         return (mirror.ROWS, paths, images) if size else None
 
-    def _walk(self, top: bytes) -> Iterator[tuple[list[bytes], list[bytes], int]]:
-        """Yield batches of readable paths, with their data and Stats, and the size that each batch counts as."""
-        tree, saved, deleted = self._tree, self._saved, self._deleted
-        parents: deque[bytes] = deque()
-        siblings = [top]
-        while True:
-            for at in range(0, len(siblings), _SLICE):
-                paths = siblings[at : at + _SLICE]
-                records = list(map(tree.records.get, paths, repeat(b"")))
-                size = sum(map(len, paths)) + sum(map(len, records))
-                is_plain = all(records) and saved.keys().isdisjoint(paths) and tree.special.keys().isdisjoint(paths)
-                if is_plain and size <= _ROWS_BYTES:  # This common case needs no Python loop.
-                    parents.extend(filter(tree.children.__contains__, paths))
-                    yield paths, records, size
+    def close(self) -> None:
+        """Stop the walk, and release its list of children."""
+        self._slices.close()
+        self._move_to(ChildList([], 0))
+
+    def _move_to(self, siblings: ChildList) -> None:
+        self._siblings.readers -= 1
+        self._siblings = siblings
+        siblings.readers += 1
+
+    def _walk(self) -> Generator[_Rows, None, None]:
+        yield from self._rows(self._siblings.paths, ())
+        while self._parents:
+            parent = self._parents.popleft()
+            self._move_to(self._children(parent))
+            # The list may lack any child that was deleted since the snapshot.
+            deleted = self._deleted.pop(parent, {})
+            yield from self._rows(self._siblings.paths, deleted)
+            if deleted:
+                yield from self._rows(list(deleted), ())
+
+    def _children(self, parent: bytes) -> ChildList:
+        """Return a list that has every child that the znode had in the snapshot and still has."""
+        tree = self._tree
+        current = tree.children.get(parent, ())
+        if len(current) < _SHARED_CHILDREN_MIN:
+            return ChildList(list(current), tree.zxid)
+        known = self._lists.get(parent)
+        if known is None or known.zxid < stat_of(self._saved.get(parent) or tree.records[parent]).pzxid:
+            known = self._lists[parent] = ChildList(list(current), tree.zxid)
+            self.work_ns += _POINTER_NS * len(current)
+        return known
+
+    def _rows(self, siblings: list[bytes], skipped: Container[bytes]) -> Iterator[_Rows]:
+        """Yield those of the siblings that the client may read. Each path in `skipped` must have a saved record."""
+        tree, saved, parents = self._tree, self._saved, self._parents
+        for at in range(0, len(siblings), _SLICE):
+            paths = siblings[at : at + _SLICE]
+            records = list(map(tree.records.get, paths, repeat(b"")))
+            size = sum(map(len, paths)) + sum(map(len, records))
+            is_plain = all(records) and saved.keys().isdisjoint(paths) and tree.special.keys().isdisjoint(paths)
+            if is_plain and size <= _ROWS_BYTES:  # This common case needs no Python loop.
+                parents.extend(filter(tree.children.__contains__, paths))
+                yield paths, records, size
+                continue
+            for path in paths:
+                record = saved[path] if path in saved else tree.records.get(path)
+                if not record or path in skipped or not self._may_read(acl_of(record)):
+                    yield [], [], len(path) + _SKIPPED_BYTES
                     continue
-                for path in paths:
-                    record = saved[path] if path in saved else tree.records.get(path)
-                    if not record or not self._may_read(acl_of(record)):
-                        yield [], [], len(path)
-                        continue
-                    if path in tree.children or path in deleted:
-                        parents.append(path)
-                    yield [path], [record[: image_end(record)]], len(path) + len(record)
-            if not parents:
-                return
-            parent = parents.popleft()
-            current = tree.children.get(parent, {})
-            siblings = [*current, *(path for path in deleted.get(parent, ()) if path not in current)]
-            self._listed = len(siblings) + len(parents)
+                if path in tree.children or path in self._deleted:
+                    parents.append(path)
+                yield [path], [record[: image_end(record)]], len(path) + len(record)

@@ -6,15 +6,19 @@ become readable must be read at exactly that txn.
 
 Data that exceeds a client's flow-control window is queued in its `MirrorStream`. If the queue grows too long, the
 stream ends, and the client resumes from the log. So a slow client costs bounded memory, and misses nothing.
+
+Reading a subtree is a job (`replica.turns`) of the mirror's connection. One more job sends a change to its mirrors if
+there are many.
 """
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from hmac import compare_digest
 from typing import Any, Final, NamedTuple, Protocol
+from weakref import WeakValueDictionary
 
 import msgpack
 
@@ -28,9 +32,18 @@ from zkstore.protocol import mirror
 from zkstore.protocol.mirror import HEAD, XID_MIRROR, MirrorRequest, Status, Verb
 from zkstore.protocol.segment import Segment
 from zkstore.replica import mirror_entries
-from zkstore.replica.connection import REPLY, REPLY_BYTES, ClientConnection
-from zkstore.replica.mirror_entries import HALF_BYTES, POINTER_BYTES, EntryBuilder, Step, SubtreeSnapshot
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.mirror_entries import (
+    HALF_BYTES,
+    POINTER_BYTES,
+    ChildLists,
+    EntryBuilder,
+    OldRecords,
+    Step,
+    SubtreeSnapshot,
+)
 from zkstore.replica.proposal import Proposal
+from zkstore.replica.turns import SLICE_NS, Turns
 
 QUEUED_BYTES_MAX = 4 << 20
 """The limit on queued data for all mirrors of one connection together."""
@@ -42,6 +55,9 @@ _ROWS_BYTES: Final = 256 << 10  # The size that an unsent subtree snapshot count
 _MARK_EVERY_MS: Final = 2000  # How often idle mirrors are advanced to the current zxid.
 _FEW_TOPS: Final = 8  # Up to this many mirrored paths, a search in a segment's bytes can rule it out.
 _ACL_CACHE_SIZE: Final = 64  # The number of ACL decisions that each stream caches.
+_SENDS_AT_ONCE: Final = 256  # A segment sends to this many streams itself, and leaves the others to a job.
+_STREAM_NS: Final = 5_000  # The work to queue a piece for one stream, or to send it.
+_STEP_NS: Final = 1_500  # The work to encode one change.
 _NOTHING: Final[bytes] = msgpack.packb(())
 
 
@@ -49,6 +65,7 @@ class MirrorHost(Protocol):
     """The part of `ReplicaState` that mirrors need."""
 
     tree: Tree
+    turns: Turns
     applied_crc: int
     now_ms: int
 
@@ -120,11 +137,19 @@ class MirrorStream:
         ticket = b"" if crc is None else mirror_entries.ticket(self.viewpoint, zxid, crc)
         if key is not None:
             ticket = mirror_entries.signed_ticket(key, self.viewpoint, zxid, ticket)
-        size = REPLY_BYTES + HEAD.size + len(body)
         self.unacked_bytes += len(body) + HEAD.size
-        self.connection.send_event(
-            REPLY.pack(size, XID_MIRROR, zxid, 0) + HEAD.pack(self.number, status, ticket) + body
-        )
+        connection = self.connection
+        connection.reply_in_parts(XID_MIRROR, zxid, 0, (HEAD.pack(self.number, status, ticket), body))
+        if connection.out_bytes > connection.unsent_bytes_max:
+            connection.check_unsent_limit()
+
+    def clear(self) -> None:
+        """Discard all that is queued."""
+        for rows in self.rows:
+            rows.close()
+        self.queue.clear()
+        self.rows.clear()
+        self.queued_bytes = 0
 
 
 class _EncodedEntries(NamedTuple):
@@ -151,7 +176,9 @@ class Mirrors:
         self.key: bytes | None = None
         self._replica = replica
         self._by_connection: dict[ClientConnection, dict[int, MirrorStream]] = {}
-        self._mark_due_ms = 0
+        self._mark_due_ms = self._sends_left = 0
+        self._lists: ChildLists = WeakValueDictionary()
+        self._jobs: dict[ClientConnection | None, OrderedDict[MirrorStream, None]] = {}  # Their streams, by owner.
 
     # --- requests ---------------------------------------------------------------------------------
 
@@ -203,8 +230,7 @@ class Mirrors:
         if not stream.is_open:
             return
         stream.is_open = False
-        stream.queue.clear()
-        stream.rows.clear()
+        stream.clear()
         del self.streams[stream.top][stream], self._by_connection[stream.connection][stream.number]
         if not self.streams[stream.top]:
             del self.streams[stream.top]
@@ -238,11 +264,19 @@ class Mirrors:
         replica = self._replica
         if replica.now_ms >= self._mark_due_ms:
             self._mark_due_ms = replica.now_ms + _MARK_EVERY_MS
-            for stream in [stream for feeds in self.streams.values() for stream in feeds]:
-                if stream.zxid < replica.tree.zxid and not stream.queue:
+            if self.streams:
+                replica.turns.start(self._sweep())
+
+    def _sweep(self) -> Iterator[int]:
+        work_ns = 0
+        for feeds in list(self._by_connection.values()):
+            for stream in list(feeds.values()):
+                if stream.zxid < self._replica.tree.zxid and not stream.queue:
                     self._mark(stream)
-            for feeds in list(self._by_connection.values()):
-                self._limit_saved_records([stream for stream in feeds.values() if stream.rows])
+                if (work_ns := work_ns + _STREAM_NS) >= SLICE_NS:
+                    yield work_ns
+                    work_ns = 0
+            self._limit_saved_records([stream for stream in feeds.values() if stream.rows])
 
     def _limit_saved_records(self, feeds: list[MirrorStream]) -> None:
         """End streams of one connection if their unsent snapshots keep more old records than a tree copy would."""
@@ -261,9 +295,8 @@ class Mirrors:
         if not stream.is_open or gap is None:
             return
         if piece is None or piece.crc is None:
-            stream.gap, stream.is_overrun, stream.queued_bytes = None, False, 0
-            stream.queue.clear()
-            stream.rows.clear()
+            stream.gap, stream.is_overrun = None, False
+            stream.clear()
             stream.update_identities(self._replica)
             self._replace(stream, has_gap=True)
             self._mark(stream)
@@ -285,6 +318,8 @@ class Mirrors:
         tops = self.streams
         if len(tops) <= _FEW_TOPS and not any(top in segment.data or is_at_or_below(CONFIG, top) for top in tops):
             return False
+        self._sends_left = _SENDS_AT_ONCE
+        self._replica.turns.work_ns += _STEP_NS * len(proposals)
         found = mirror_entries.steps_by_top(segment.first_zxid, [proposal.txn for proposal in proposals], tops)
         if any(part[0] == SET_ACL for steps in found.values() for _, part in steps):
             return True
@@ -300,25 +335,23 @@ class Mirrors:
     def after_txn(self, opened: Iterable[tuple[MirrorStream, bytes]]) -> None:
         """Queue the subtrees that the applied txn has made readable."""
         for stream, path in opened:
-            self._queue(stream, SubtreeSnapshot(self._replica.tree, path, stream.may_read))
+            self._queue(stream, SubtreeSnapshot(self._replica.tree, path, stream.may_read, self._lists))
 
     def finish_segment(self) -> None:
         """Mark the end of a segment that was published txn by txn."""
-        for stream in [stream for feeds in self.streams.values() for stream in feeds]:
-            if stream.zxid < 0:
-                self._mark(stream)
+        for stream in [stream for feeds in self.streams.values() for stream in feeds if stream.zxid < 0]:
+            self._publish(stream, Piece(_NOTHING, self._replica.tree.zxid, self._replica.applied_crc))
 
     def _publish_steps(
         self, top: bytes, steps: list[Step], zxid: int, crc: int | None
     ) -> list[tuple[MirrorStream, bytes]]:
         variants: list[_EncodedEntries] = []
         opened = []
-        for stream in list(self.streams.get(top, ())):
-            if stream.rows:
-                before = stream.weight_bytes
-                for rows in stream.rows:
-                    rows.save(steps)
-                stream.connection.account_memory(max(0, stream.weight_bytes - before))
+        streams = list(self.streams.get(top, ()))
+        self._replica.turns.work_ns += _STREAM_NS * len(streams)
+        if walking := [stream for stream in streams if stream.rows]:
+            self._keep_old_records(walking, steps)
+        for stream in streams:
             if stream.is_overrun or not stream.is_open:
                 continue
             for encoded in variants:
@@ -327,13 +360,33 @@ class Mirrors:
             else:
                 variants.append(encoded := self._encode(stream, steps))
             if encoded.body != _NOTHING:
-                self._queue(stream, Piece(encoded.body, zxid, crc))
-                self._pump(stream)
+                self._publish(stream, Piece(encoded.body, zxid, crc))
             if encoded.opened:
                 opened += [(stream, path) for path in encoded.opened]
         return opened
 
+    def _keep_old_records(self, streams: list[MirrorStream], steps: list[Step]) -> None:
+        old = OldRecords(self._replica.tree, steps)
+        self._replica.turns.work_ns += _STEP_NS * len(steps)
+        part_bytes = old.weight_bytes // len(streams) + _PIECE_BYTES
+        for stream in streams:
+            for rows in stream.rows:
+                rows.keep(old, part_bytes)
+            stream.connection.account_memory(part_bytes * len(stream.rows))
+        for stream in streams:
+            self._schedule(stream, stream.connection)
+
+    def _publish(self, stream: MirrorStream, piece: Piece) -> None:
+        """Queue a change, and send it now or soon. It precedes the reply to any write that the client waits for."""
+        self._queue(stream, piece)
+        self._sends_left -= 1
+        if self._sends_left >= 0 or stream.connection.waiting or 2 * stream.queued_bytes > self._room_bytes(stream):
+            self._pump(stream)
+        else:
+            self._schedule(stream, None)
+
     def _encode(self, stream: MirrorStream, steps: list[Step]) -> _EncodedEntries:
+        self._replica.turns.work_ns += _STEP_NS * len(steps)
         verdicts: dict[tuple[Acl, ...], bool] = {}
 
         def may_read(acl: tuple[Acl, ...]) -> bool:
@@ -347,7 +400,7 @@ class Mirrors:
     def _replace(self, stream: MirrorStream, *, has_gap: bool) -> None:
         tree = self._replica.tree
         self._queue(stream, Piece(msgpack.packb([(mirror.REPLACED, tree.zxid, stream.top, has_gap)])))
-        self._queue(stream, SubtreeSnapshot(tree, stream.top, stream.may_read))
+        self._queue(stream, SubtreeSnapshot(tree, stream.top, stream.may_read, self._lists))
 
     def _mark(self, stream: MirrorStream) -> None:
         self._queue(stream, Piece(_NOTHING, self._replica.tree.zxid, self._replica.applied_crc))
@@ -357,7 +410,7 @@ class Mirrors:
         if not stream.is_open or stream.is_overrun:
             return
         # Always queue a change whole, however large it is. Otherwise a stream might never make progress.
-        if stream.zxid >= 0 and stream.queued_bytes > QUEUED_BYTES_MAX // len(self._by_connection[stream.connection]):
+        if stream.zxid >= 0 and stream.queued_bytes > self._room_bytes(stream):
             stream.is_overrun = True
             return
         stream.queue.append(item)
@@ -366,6 +419,9 @@ class Mirrors:
             stream.rows.append(item)
         stream.zxid = -1 if isinstance(item, SubtreeSnapshot) or item.crc is None else item.zxid
         stream.connection.account_memory(item.weight_bytes if isinstance(item, SubtreeSnapshot) else _queued_size(item))
+
+    def _room_bytes(self, stream: MirrorStream) -> int:
+        return QUEUED_BYTES_MAX // len(self._by_connection[stream.connection]) if stream.is_open else 0
 
     def _overrun(self, stream: MirrorStream) -> None:
         stream.is_overrun = True
@@ -387,18 +443,51 @@ class Mirrors:
                 return
             item = queue[0]
             if isinstance(item, SubtreeSnapshot):
-                before = item.weight_bytes
-                if (entry := item.next_entry()) is not None:
-                    stream.send(Status.PARTIAL, Piece(msgpack.packb((entry,))))
-                    stream.connection.account_memory(max(0, item.weight_bytes - before))
-                    continue
+                self._schedule(stream, stream.connection)
+                return
             stream.queued_bytes -= _queued_size(queue.popleft())
-            if isinstance(item, SubtreeSnapshot):
-                stream.rows.remove(item)
-            elif item.crc is None:
+            self._replica.turns.work_ns += _STREAM_NS
+            if item.crc is None:
                 stream.send(Status.PARTIAL, item)
             else:
                 stream.send(Status.BEHIND if queue or stream.is_overrun else Status.CURRENT, item, self.key)
+
+    # --- jobs -------------------------------------------------------------------------------------
+
+    def _schedule(self, stream: MirrorStream, owner: ClientConnection | None) -> None:
+        """Have a stream advanced by the job of `owner`, which ends when it has no stream left."""
+        if owner in self._jobs:
+            self._jobs[owner][stream] = None
+        else:
+            self._jobs[owner] = OrderedDict({stream: None})
+            self._replica.turns.start(self._job(owner), owner)
+
+    def _job(self, owner: ClientConnection | None) -> Iterator[int]:
+        streams, turns = self._jobs[owner], self._replica.turns
+        while streams:
+            work_ns, end_ns = 0, turns.work_ns + SLICE_NS
+            while streams and turns.work_ns + work_ns < end_ns:
+                stream, _ = streams.popitem(last=False)
+                work_ns += _STREAM_NS + (self._walk(stream) if stream.rows and owner is not None else 0)
+                self._pump(stream)
+            yield work_ns
+        del self._jobs[owner]
+
+    def _walk(self, stream: MirrorStream) -> int:
+        """Take one step for a stream's snapshots: save old records, or send rows. Return the work."""
+        rows = next((rows for rows in stream.rows if rows.unsaved), stream.rows[0])
+        began_ns, before_bytes = rows.work_ns, rows.weight_bytes
+        if rows.unsaved:
+            rows.save_next()
+            self._schedule(stream, stream.connection)
+        elif stream.queue[0] is rows and stream.gap is None and stream.unacked_bytes < mirror.WINDOW_BYTES:
+            if (entry := rows.next_entry()) is not None:
+                stream.send(Status.PARTIAL, Piece(msgpack.packb((entry,))))
+            else:
+                stream.queued_bytes -= _queued_size(stream.queue.popleft())
+                stream.rows.pop(0).close()
+        stream.connection.account_memory(max(0, rows.weight_bytes - before_bytes))
+        return rows.work_ns - began_ns
 
 
 def _may_read(
