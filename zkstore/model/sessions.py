@@ -38,11 +38,13 @@ class SessionRecord(NamedTuple):
     password: bytes
 
 
+@compiled
 def session_digest(session_id: int, session: SessionRecord) -> int:
     """Return a session's contribution to the tree's digest."""
     return crc32(session.password, crc32(_SESSION.pack(session_id, session.timeout_ms)))
 
 
+@compiled
 def negotiate(requested_ms: int, min_ms: int, max_ms: int) -> int:
     """Return the session timeout to grant: the requested one, clamped to the server's bounds."""
     return max(min_ms, min(requested_ms, max_ms))
@@ -68,6 +70,7 @@ class TrackedSession:
 
     __slots__ = ("bucket_ms", "timeout_ms", "touched_ms")
 
+    @compiled
     def __init__(self, timeout_ms: int, touched_ms: i64) -> None:
         self.timeout_ms = timeout_ms
         self.touched_ms = touched_ms
@@ -94,6 +97,7 @@ class SessionTracker:
     def __contains__(self, session_id: int) -> bool:
         return session_id in self._sessions
 
+    @compiled
     def add(self, session_id: int, timeout_ms: int, now_ms: int) -> None:
         """Start tracking a session that was just active. A session that is already tracked starts over."""
         self.remove(session_id)
@@ -117,6 +121,7 @@ class SessionTracker:
             self._put(session_id, session)
         return True
 
+    @compiled
     def remove(self, session_id: int) -> None:
         """Stop tracking a closed session. An unknown session is ignored."""
         session = self._sessions.pop(session_id, None)
@@ -168,9 +173,11 @@ class SessionTracker:
             by_deadline.setdefault(self._deadline_ms(session) + self._stalled_ms, []).append(session_id)
         return dict(sorted(by_deadline.items()))
 
+    @compiled
     def _deadline_ms(self, session: TrackedSession) -> int:
         return ((session.touched_ms + session.timeout_ms) // self._tick_ms + 1) * self._tick_ms
 
+    @compiled
     def _put(self, session_id: int, session: TrackedSession) -> None:
         session.bucket_ms = deadline_ms = self._deadline_ms(session)
         bucket = self._buckets.get(deadline_ms)

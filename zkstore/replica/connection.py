@@ -38,6 +38,7 @@ _REPLY_XID_64: Final = Struct(">iqqi")
 _EVENT_XID_64: Final = Struct(">ii")  # the frame length, and the upper half of a negative xid
 
 # Enum members are slow to look up in Python 3.11, and every reply needs this one.
+_HANDSHAKE: Final = ConnectionState.HANDSHAKE
 _ENDED: Final = ConnectionState.ENDED
 
 _WAITING_BYTES: Final = 256  # The estimated memory of a queued request, excluding its body.
@@ -141,6 +142,7 @@ class ClientConnection:
         "xid_bytes",
     )
 
+    @compiled
     def __init__(
         self,
         peer: tuple[str, int],
@@ -164,7 +166,7 @@ class ClientConnection:
         self.wants_read_only_byte = True
         self.xid_bytes: i64 = 4
         self.peer = peer
-        self.state = ConnectionState.HANDSHAKE
+        self.state = _HANDSHAKE
         self.end_reason: str | None = None
         self.out: list[bytes] = []
         self.out_bytes: i64 = 0
@@ -209,6 +211,7 @@ class ClientConnection:
         """Return the opcode of the request whose frame starts at `offset`."""
         return int32_at(data, offset + 4 + self.xid_bytes)
 
+    @compiled
     def drop_long_request(self) -> None:
         """Release the large request that was arriving, because it is complete or never will be."""
         if self.long_request is not None:
@@ -308,10 +311,11 @@ class ClientConnection:
 
     # --- closing ----------------------------------------------------------------------------------
 
+    @compiled
     def end(self, reason: str | None) -> None:
         """Stop accepting input, and have the socket closed once `out` is sent."""
         if self.state is not _ENDED:
-            self.state = ConnectionState.ENDED
+            self.state = _ENDED
             self.end_reason = reason
             self.inbox = b""
             self.throttled, self.throttled_bytes = [], 0
@@ -321,6 +325,7 @@ class ClientConnection:
             self._leave(self)
             self._ready[self] = None
 
+    @compiled
     def on_socket_closed(self) -> None:
         """End the connection because its socket is gone, and discard its unsent output."""
         self.end(None)
@@ -329,6 +334,7 @@ class ClientConnection:
 
     # --- statistics -------------------------------------------------------------------------------
 
+    @compiled
     def reset_statistics(self) -> None:
         """Reset the connection's statistics, for the four-letter word crst."""
         self.received: i64 = 0

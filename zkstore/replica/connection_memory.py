@@ -13,10 +13,11 @@ So a client that holds little memory is always served. The tree is not counted h
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from typing import Final, Protocol
+from typing import Final, Protocol, final
 
 from zkstore import limits
 from zkstore.model.watches import Watches
+from zkstore.native import compiled, use_compiled
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.mirrors import Mirrors
 
@@ -43,6 +44,8 @@ class MemoryHost(Protocol):
         """Queue a message for the server's log."""
 
 
+@compiled
+@final
 class ConnectionMemory:
     """Tracks the memory of one server's connections, from accept until the socket is closed.
 
@@ -80,18 +83,21 @@ class ConnectionMemory:
         # tree.
         self._lasting_bytes_max = max(self.bytes_max // 2, self.bytes_max - least - 2 * self._margin_bytes)
 
+    @compiled
     def refusal_reason(self, fixed_bytes: int) -> str | None:
         """Return why a new connection that needs `fixed_bytes` while idle does not fit, or None if it does."""
         if self.bytes_max is None or self._fixed_bytes + fixed_bytes <= self._lasting_bytes_max:
             return None
         return "the server has no memory for more connections; raise its limit (memoryBytesMax, or the container's)"
 
+    @compiled
     def add(self, connection: ClientConnection) -> None:
         """Start tracking a new connection."""
         self._counted[connection] = 0
         self._fixed_bytes += connection.fixed_bytes
-        self.update(connection)
+        self._update(connection, 0)
 
+    @compiled
     def remove(self, connection: ClientConnection) -> None:
         """Stop tracking a connection whose socket is closed."""
         if connection in self._counted:
@@ -117,12 +123,16 @@ class ConnectionMemory:
         """The hard limit on a connection's unsent output. Above it, the client is assumed not to be reading."""
         return max(limits.UNSENT_BYTES_MAX, 2 * self._replica.frame_bytes_max)
 
+    @compiled
     def update(self, connection: ClientConnection) -> None:
         """Measure a connection that has grown. This may close any connection, including this one."""
+        self._update(connection, 0 if self.bytes_max is None else self._measure(connection))
+
+    @compiled
+    def _update(self, connection: ClientConnection, held: int) -> None:
         if self.bytes_max is None:
             connection.unsent_bytes_max = self.unsent_bytes_max
         elif connection in self._counted:
-            held = self._measure(connection)
             spare = self._lasting_bytes_max - self.counted_bytes
             self._account(connection, held, max(connection.queued_bytes(), min(held, spare)) // _SLACK_PARTS)
             if self.counted_bytes > self.bytes_max:
@@ -161,6 +171,7 @@ class ConnectionMemory:
             + replica.mirrors.weight_bytes(connection)
         )
 
+    @compiled
     def _account(self, connection: ClientConnection, held: int, slack: int) -> None:
         """Record a connection's size, plus the `slack` by which it may grow before it is measured again."""
         counted = connection.fixed_bytes + held + slack
@@ -229,3 +240,6 @@ def _sent_bytes(connection: ClientConnection) -> int:
     """Estimate the bytes that are sent but still in memory, because a frame is freed only after its last byte."""
     out = connection.out
     return max(0, sum(map(len, out)) - connection.out_bytes) if len(out) <= _FEW_FRAMES else len(out[0])
+
+
+use_compiled(__name__)

@@ -20,7 +20,6 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from zkstore import limits
 from zkstore.consensus.membership import Membership
 from zkstore.errors import InvariantError
 from zkstore.model.sessions import SessionTracker
@@ -28,7 +27,7 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
 from zkstore.protocol import segment as segments
 from zkstore.protocol.segment import Segment
-from zkstore.replica.clients import authentication, history_request, pending_connections, requests, sessions
+from zkstore.replica.clients import authentication, blocking_reads, pending_connections, requests, sessions
 from zkstore.replica.clients.request_throttle import RequestThrottle
 from zkstore.replica.commit import Committer
 from zkstore.replica.connection import ClientConnection
@@ -178,13 +177,6 @@ class Replica(ReplicaState):
 
     # --- clients ----------------------------------------------------------------------------------
 
-    def open_connection(self, peer: tuple[str, int], fixed_bytes: int = limits.CONNECTION_BYTES) -> ClientConnection:
-        """Return a new connection for a client at `peer`. It takes `fixed_bytes` of memory while idle."""
-        connection = ClientConnection(peer, self.ready, self.remove_connection, self.time_ms, self.memory, fixed_bytes)
-        self.connections[connection] = None
-        self.memory.add(connection)
-        return connection
-
     def receive(self, connection: ClientConnection, data: bytes) -> None:
         """Process a client's bytes. Pass b"" to continue with buffered input after backpressure ends.
 
@@ -214,7 +206,7 @@ class Replica(ReplicaState):
         for connection in self.turns.waiting():
             is_due = self.now_ms - connection.last_response_ms > connection.timeout_ms // _PINGS_PER_TIMEOUT
             if is_due and connection.state is ConnectionState.SERVING and connection.paused and not connection.out:
-                history_request.keep_alive(self, connection)
+                blocking_reads.keep_alive(self, connection)
 
     def resume_clients(self) -> None:
         """Continue with throttled and stalled requests, and with those that followed a ConnectRequest.

@@ -241,6 +241,15 @@ class ReplicaState:
         """Return an unguessable string of letters and digits."""
         return self.make_password().hex()
 
+    @compiled
+    def open_connection(self, peer: tuple[str, int], fixed_bytes: int = limits.CONNECTION_BYTES) -> ClientConnection:
+        """Return a new connection for a client at `peer`. It takes `fixed_bytes` of memory while idle."""
+        connection = ClientConnection(peer, self.ready, self.remove_connection, self.time_ms, self.memory, fixed_bytes)
+        self.connections[connection] = None
+        self.memory.add(connection)
+        return connection
+
+    @compiled
     def remove_connection(self, connection: ClientConnection) -> None:
         """Remove a connection that has ended. Its session lives on until it expires."""
         self.connections.pop(connection, None)

@@ -169,16 +169,18 @@ class Stats:
             self.latency_max_ms = latency_ms
         self.updates_ms.add(latency_ms)
 
+    @compiled
     def note_connect(self, client: CountedClient, *, is_resumed: bool, deficit: int) -> None:
         """Count a session request. `deficit` is the number of tokens missing from the connection throttle."""
         self.connection_requests += 1
         self.connections_resumed += is_resumed
         self.token_deficits.add(deficit)
-        if not any(identity.scheme == "x509" for identity in client.identities):
+        if "x509" not in [scheme for scheme, _ in client.identities]:
             is_here = client.peer[0].startswith("127.") or client.peer[0] in ("::1", "")
             self.non_mtls_local += is_here
             self.non_mtls_remote += not is_here
 
+    @compiled
     def note_sealed(self, count: int, size: int, gathering_ms: int) -> None:
         """Count a proposed segment of `count` txns and `size` bytes."""
         self.proposals += count
@@ -187,11 +189,13 @@ class Stats:
         self.segment_txns.add(count)
         self.batching_ms.add(gathering_ms)
 
+    @compiled
     def note_learned(self, count: int, age_ms: int) -> None:
         """Count a segment of `count` txns from the leader, whose last txn is `age_ms` old."""
         self.segment_txns.add(count)
         self.proposal_ms.add(max(0, age_ms))
 
+    @compiled
     def note_committed(self, count: int, oldest_ms: int, newest_ms: int, *, leads: bool) -> None:
         """Count an applied segment of `count` txns, given the ages of its first and last txn."""
         self.propagation_ms.add(oldest_ms if oldest_ms > 0 else 0)

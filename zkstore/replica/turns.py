@@ -82,14 +82,10 @@ class Turns:
         self._queue: _Queue = []
         self._writers: _Queue = []  # These also wait for a shorter backlog.
 
+    @compiled
     @property
     def is_busy(self) -> bool:
         """Whether `advance` has something to do, so that the server must not sleep."""
-        return self.has_work()
-
-    @compiled
-    def has_work(self) -> bool:
-        """Return `is_busy`, which compiled code cannot read quickly."""
         return bool(self._entering or self._queue or (self._writers and self.backlog_ns <= self.backlog_ns_max))
 
     def start(self, job: Iterator[int], owner: ClientConnection | None = None, first_ns: int = SLICE_NS) -> None:
@@ -135,7 +131,7 @@ class Turns:
     @compiled
     def begin(self) -> None:
         """Begin a turn, before its input is processed."""
-        self.end_ns = self.work_ns if self.has_work() else self.work_ns + self._turn_ns
+        self.end_ns = self.work_ns if self.is_busy else self.work_ns + self._turn_ns
 
     def advance(self) -> None:
         """Finish a turn: serve the queue."""

@@ -73,7 +73,7 @@ class PendingSync:
 
 
 class HistoryRead(Protocol):
-    """A request that the server serves from files. It blocks its connection; see `clients.history_request`."""
+    """A request that the server serves from files. It blocks its connection; see `clients.blocking_reads`."""
 
     xid: int
     body: bytes

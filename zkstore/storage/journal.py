@@ -39,6 +39,8 @@ from typing import Final
 from zkstore.common import failpoints, system
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.native.primitives import cut
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 from zkstore.storage import envelope
@@ -58,7 +60,8 @@ _DIRECT_BYTES_MAX: Final = 32 << 10
 
 SECTOR_BYTES: Final = 512
 _CRC: Final = Struct(">I")
-_PAYLOAD_BYTES: Final = SECTOR_BYTES - _CRC.size
+_pack_crc: Final = _CRC.pack
+_PAYLOAD_BYTES: Final[i64] = SECTOR_BYTES - _CRC.size
 _ZEROS: Final = bytes(_PAYLOAD_BYTES)
 _PAGE_BYTES: Final = 4096
 _PAGE_SECTORS: Final = _PAGE_BYTES // SECTOR_BYTES
@@ -130,7 +133,7 @@ class Journal:
 
     def _write(self, sector: int, content: bytes) -> None:
         at = sector * SECTOR_BYTES
-        pages = _encode_sectors(sector, content)
+        pages = encode_sectors(sector, content)
         # Pad to whole pages. A disk may have 4 KiB sectors, and for a partial page the cache would have to read first.
         end = sector + len(pages) // SECTOR_BYTES
         pages = _ZEROS.join((pages, *self._blank_crcs[end : end + -end % _PAGE_SECTORS]))
@@ -212,7 +215,7 @@ def _all_segments(payloads: list[bytes], key: bytes) -> Iterator[Segment]:
 
 def _blank() -> bytes:
     """Return the content of an empty journal."""
-    return _ZEROS.join((_encode_sectors(0, _FILE_HEADER.pack(0, JOURNAL_BYTES)), *_blank_crcs()[1:]))
+    return _ZEROS.join((encode_sectors(0, _FILE_HEADER.pack(0, JOURNAL_BYTES)), *_blank_crcs()[1:]))
 
 
 @cache
@@ -230,15 +233,17 @@ def _record_sectors(size: int) -> int:
     return -(-(_RECORD_HEADER.size + size) // (_PAGE_SECTORS * _PAYLOAD_BYTES)) * _PAGE_SECTORS
 
 
-def _encode_sectors(sector: int, content: bytes) -> bytes:
+@compiled
+def encode_sectors(sector: int, content: bytes) -> bytes:
     """Split the content into sectors with their CRCs. `sector` is the number of the first one."""
-    if len(content) <= _PAYLOAD_BYTES:  # the fast path for one small write
-        payload = content.ljust(_PAYLOAD_BYTES, b"\0")
-        return payload + _CRC.pack(crc32(payload, sector))
     sealed: list[bytes] = []
+    at: i64
     for at in range(0, len(content), _PAYLOAD_BYTES):
-        payload = content[at : at + _PAYLOAD_BYTES].ljust(_PAYLOAD_BYTES, b"\0")
-        sealed += (payload, _CRC.pack(crc32(payload, sector)))
+        payload = cut(content, at, at + _PAYLOAD_BYTES)
+        if len(payload) < _PAYLOAD_BYTES:
+            payload += cut(_ZEROS, len(payload), _PAYLOAD_BYTES)
+        sealed.append(payload)
+        sealed.append(_pack_crc(crc32(payload, sector)))
         sector += 1
     return b"".join(sealed)
 
@@ -273,3 +278,6 @@ def _decode_rows(rows: bytes) -> Iterator[Segment]:
         size = envelope.row_bytes(rows, at)
         yield segments_.decode(envelope.unwrap(rows[at : at + size]))
         at += size
+
+
+use_compiled(__name__)

@@ -76,10 +76,13 @@ _DRAIN_MS: Final = 2_000  # how long a client may take to read the last replies 
 _SWEEP_MS: Final = 500
 _LAST_RECEIVES_MAX: Final = 64  # enough to empty a socket's buffer; a client that sends even more is reset
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
+_IGNORING_ERRORS: Final = contextlib.suppress(OSError)
 
 # Looking up an enum member is slow, and the loop needs these several times per request.
 _SERVING: Final = ConnectionState.SERVING
+_CLOSING: Final = ConnectionState.CLOSING
 _ENDED: Final = ConnectionState.ENDED
+_PLAIN: Final = Encryption.NONE
 _IN: Final = system.READABLE
 _OUT: Final = system.WRITABLE
 
@@ -159,7 +162,7 @@ class ClientPort:
     def turn(self, may_wait: bool) -> bool:
         """Serve everything that is ready, and return whether there was any work. `may_wait` allows a short wait."""
         turns = self._turns
-        wait_s = self._wait_s if may_wait and not turns.has_work() else 0.0
+        wait_s = self._wait_s if may_wait and not turns.is_busy else 0.0
         self._wait_s = 0.0
         events = self._wait_after_reads(wait_s) if wait_s else self._epoll.poll(0, _EVENTS_PER_TURN)
         if wait_s and not events:
@@ -169,9 +172,9 @@ class ClientPort:
             # `before_wait` proposed the pending writes, and a fast disk has already synced them.
             if self._replica.ready:
                 self.settle()
-                if not turns.has_work():
+                if not turns.is_busy:
                     return True
-            if turns.has_work():
+            if turns.is_busy:
                 break
             if not may_wait:
                 return False
@@ -194,7 +197,7 @@ class ClientPort:
             self._wait_s = wait_s
         for report in reports:
             report()
-        if turns.has_work():
+        if turns.is_busy:
             self._wait_s = 0.0
             self.settle()  # The light clients' writes and replies need not wait for the heavy ones'.
             self._replica.take_turn()
@@ -233,7 +236,7 @@ class ClientPort:
             ready = list(self._replica.ready)
             self._replica.ready.clear()
             self._flush_all(ready if len(ready) <= _SENDS_AT_ONCE else self._postpone_events(ready))
-        if self._is_asleep and self._turns.has_work():
+        if self._is_asleep and self._turns.is_busy:
             self._is_asleep = False
             self._wakeup.set()
 
@@ -329,7 +332,8 @@ class ClientPort:
             self.traffic.failed_handshakes += connection.state is ConnectionState.HANDSHAKE
             connection.end(str(error))
             data = b""
-        connection.out_bytes += channel.queue_outgoing(connection.out)
+        if channel.has_outgoing:
+            connection.out_bytes += channel.queue_outgoing(connection.out)
         return data
 
     # --- sending --------------------------------------------------------------------------------
@@ -346,7 +350,8 @@ class ClientPort:
 
     def _flush_all(self, connections: Iterable[ClientConnection]) -> None:
         for client, code in send_all(connections, self._by_connection, self._replica.ready):
-            self._handle_errno(client, code)
+            if code:
+                self._handle_errno(client, code)
             if client.socket.fileno() >= 0:
                 self._flush(client)
 
@@ -420,8 +425,9 @@ class ClientPort:
     def _accept(self, descriptor: int) -> None:
         for accepted, address, encryption in self._acceptor.accept(descriptor, self._replica.now_ms):
             host, port = address[0].partition("%")[0], address[1]
+            fixed_bytes = limits.CONNECTION_BYTES if encryption is _PLAIN else limits.TLS_CONNECTION_BYTES
             refusal = self._admission.refusal(host, self._replica.now_ms)
-            refusal = refusal or self._replica.memory.refusal_reason(_fixed_bytes(encryption))
+            refusal = refusal or self._replica.memory.refusal_reason(fixed_bytes)
             if refusal is not None:
                 self._replica.stats.connections_rejected += 1
                 if self._refusal_log.should_log(refusal, self._replica.now_ms):
@@ -430,7 +436,7 @@ class ClientPort:
                     accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
                 accepted.close()
                 continue
-            self._open(accepted, host, port, encryption, _fixed_bytes(encryption))
+            self._open(accepted, host, port, encryption, fixed_bytes)
 
     def adopt(self, connected: socket.socket, peer: tuple[str, int], identities: Iterable[Identity]) -> None:
         """Serve an in-process client on behalf of a caller at `peer`.
@@ -451,12 +457,11 @@ class ClientPort:
 
     def _open(self, accepted: socket.socket, host: str, port: int, encryption: Encryption, fixed_bytes: int) -> None:
         accepted.setblocking(False)
-        if accepted.family != socket.AF_UNIX:
-            with contextlib.suppress(OSError):  # macOS refuses options once the client has reset the connection.
-                accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        with _IGNORING_ERRORS:  # An in-process client has no TCP, and macOS refuses options after a reset.
+            accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connection = self._replica.open_connection((host, port), fixed_bytes)
         client = ClientSocket(accepted, connection, _IN, self._replica.now_ms)
-        if encryption is not Encryption.NONE:
+        if encryption is not _PLAIN:
             assert self._certificates is not None, "TLS without certificates"
             client.channel = ClientTls(
                 self._certificates.context, partial(authenticate_certificate, self._replica, connection)
@@ -490,7 +495,7 @@ class ClientPort:
         self._set_interest(client, _IN)
 
     def _handle_errno(self, client: ClientSocket, code: int) -> None:
-        if code not in (0, errno.EAGAIN, errno.EINTR):
+        if code not in (errno.EAGAIN, errno.EINTR):
             self._handle_error(client, OSError(code, os.strerror(code)))
 
     def _handle_error(self, client: ClientSocket, error: OSError) -> None:
@@ -498,7 +503,7 @@ class ClientPort:
 
     def _lose(self, client: ClientSocket, reason: str | None) -> None:
         """Drop a connection whose client is gone, and count it as lost unless it was already ending."""
-        if client.connection.state not in (ConnectionState.CLOSING, ConnectionState.ENDED):
+        if client.connection.state not in (_CLOSING, _ENDED):
             self._replica.stats.connections_lost += 1
         self._drop(client, reason)
 
@@ -508,7 +513,7 @@ class ClientPort:
         if descriptor < 0:
             return
         connection = client.connection
-        if connection.state != ConnectionState.ENDED and reason is not None:
+        if connection.state is not _ENDED and reason is not None:
             self._log_end(connection, reason)
         self._epoll.unregister(descriptor)
         client.socket.close()
@@ -610,10 +615,6 @@ def _send_some(client: ClientSocket) -> tuple[int, bool]:
     del out[:count]
     client.sent_bytes = before + sent - ends[count]
     return sent, True
-
-
-def _fixed_bytes(encryption: Encryption) -> int:
-    return limits.CONNECTION_BYTES if encryption is Encryption.NONE else limits.TLS_CONNECTION_BYTES
 
 
 def _has_pending_replies(connection: ClientConnection) -> bool:

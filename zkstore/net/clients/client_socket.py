@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import ssl
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, final
@@ -119,7 +120,7 @@ def send_all(
         if not is_steady or client.sent_bytes or connection.out_bytes > _BATCHED_BYTES_MAX:
             left.append((client, 0))
         elif connection.out:
-            if client.channel is not None and not client.channel.encrypt_all(connection.out):
+            if client.channel is not None and not _encrypt(connection, client.channel):
                 left.append((client, 0))
                 continue
             sending.append(client)
@@ -140,6 +141,16 @@ def send_all(
             if client.channel is not None:
                 client.channel.sent()
     return left
+
+
+@compiled
+def _encrypt(connection: ClientConnection, channel: ClientTls) -> bool:
+    """Encrypt the start of the output, and return whether that was all of it."""
+    try:
+        connection.out_bytes += channel.encrypt_next(connection.out)
+    except ssl.SSLError:
+        return False  # The port meets the error again, and handles it.
+    return len(connection.out) == 1
 
 
 use_compiled(__name__)

@@ -81,6 +81,10 @@ class ClientTls(TlsChannel):
         """
         if self._is_head_encrypted:
             return 0
+        if len(out) == 1 and (size := len(out[0])) <= _ENCRYPT_BYTES_MAX:  # by far the most common case
+            out[0] = self.encrypt(out[0])
+            self._is_head_encrypted = True
+            return len(out[0]) - size
         if len(first := out[0]) > _ENCRYPT_BYTES_MAX:
             out[:1] = [first[at : at + _ENCRYPT_BYTES_MAX] for at in range(0, len(first), _ENCRYPT_BYTES_MAX)]
         ends = list(accumulate(map(len, out[:_ENCRYPT_FRAMES_MAX])))
@@ -88,17 +92,6 @@ class ClientTls(TlsChannel):
         out[:count] = [self._encrypt_frames(out[:count])]
         self._is_head_encrypted = True
         return len(out[0]) - ends[count - 1]
-
-    def encrypt_all(self, out: list[bytes]) -> bool:
-        """Replace `out` with its encryption if it is short and all plain, and return whether it was."""
-        if self._is_head_encrypted or sum(map(len, out)) > _ENCRYPT_BYTES_MAX:
-            return False
-        try:
-            out[:] = [self._encrypt_frames(out)]
-        except ssl.SSLError:
-            return False  # `encrypt_next` raises it again, where the port handles it.
-        self._is_head_encrypted = True
-        return True
 
     def sent(self) -> None:
         """Record that the socket has accepted all encrypted bytes."""

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import ClassVar, Final
 
 from zkstore.errors import ProtocolError
+from zkstore.native import compiled, i64, use_compiled
 
 TLS_FIRST_BYTE: Final = 0x16
 """The first byte of a TLS connection. In the ZooKeeper protocol, it would start a frame of 369 MB."""
@@ -18,6 +19,7 @@ TLS_FIRST_BYTE: Final = 0x16
 _RECORD_BYTES_MAX: Final = 1 << 14  # The most plaintext in one TLS record.
 
 
+@compiled
 class TlsChannel:
     """One side of a TLS connection.
 
@@ -25,22 +27,25 @@ class TlsChannel:
 
     Attributes:
         is_established: the handshake is complete, so `encrypt` may be called.
+        has_outgoing: the last `decrypt` has left a handshake message or an alert for `outgoing`.
         is_closed: the other side has sent close_notify.
     """
 
     _other_side: ClassVar[str]  # what error messages call the other side
     _error_messages: ClassVar[Mapping[str, str]]  # error messages, keyed by OpenSSL's reason
 
-    __slots__ = ("_incoming", "_outgoing", "_tls", "is_closed", "is_established")
+    __slots__ = ("_incoming", "_outgoing", "_tls", "has_outgoing", "is_closed", "is_established")
 
     def __init__(self, context: ssl.SSLContext, dialled: str | None) -> None:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(
             self._incoming, self._outgoing, server_side=dialled is None, server_hostname=dialled or None
         )
-        self.is_established = False
-        self.is_closed = False
+        self.is_established: bool = False
+        self.is_closed: bool = False
+        self.has_outgoing: bool = False
 
+    @compiled
     def decrypt(self, data: bytes) -> bytes:
         """Feed in received bytes, and return the plaintext, or b"" if more input is needed. Raises ProtocolError."""
         self._incoming.write(data)
@@ -60,14 +65,17 @@ class TlsChannel:
             self.is_closed = True
         except ssl.SSLError as error:
             raise ProtocolError(f"TLS: {self.describe_error(error)}") from None
-        return b"".join(plain)
+        finally:
+            self.has_outgoing = self._outgoing.pending > 0
+        return plain[0] if len(plain) == 1 else b"".join(plain)
 
     def _check_certificate(self, certificate: bytes | None) -> None:
         """Check the other side's DER certificate once the handshake is complete. May raise ProtocolError."""
 
+    @compiled
     def encrypt(self, data: bytes) -> bytes:
         """Encrypt `data`, and return it after any pending handshake messages or alerts. Raises ssl.SSLError."""
-        written = 0
+        written: i64 = 0
         while written < len(data):
             written += self._tls.write(memoryview(data)[written:] if written else data)
         return self._outgoing.read()
@@ -95,3 +103,6 @@ def is_hang_up(error: BaseException | None) -> bool:
     if isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError | ConnectionResetError | BrokenPipeError):
         return True
     return isinstance(error, ssl.SSLError) and "UNEXPECTED_EOF_WHILE_READING" in str(error)
+
+
+use_compiled(__name__)

@@ -11,6 +11,6 @@ costs                 estimates the work of a request, for fair turns
 replies               keeps replies in request order
 events                decides which clients receive a watch event
 eager_acl_check       rejects forbidden writes before they reach the leader
-history_request       reads that take a while, and block their connection
+blocking_reads        reads that take a while, and block their connection
 request_throttle      limits the number of requests in flight
 """

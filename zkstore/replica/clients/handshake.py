@@ -7,6 +7,8 @@ from typing import Final
 from zkstore import limits
 from zkstore.errors import AuthRequiredError, ProtocolError
 from zkstore.model.integers import INT32, unpack_int32
+from zkstore.native import compiled, use_compiled
+from zkstore.native.primitives import int32_at
 from zkstore.protocol import keeper_handshake
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import Opcode
@@ -22,6 +24,7 @@ _TLS_HELLO: Final = 0x1603  # The first two bytes of a TLS handshake record.
 LOGIN_OPCODES: Final = (int(Opcode.AUTH), int(Opcode.SASL))
 
 
+@compiled
 def receive_handshake(replica: ReplicaState, connection: ClientConnection, data: bytes) -> None:
     """Process a four-letter word or a ConnectRequest, and keep any further bytes in `inbox`. Raises ProtocolError."""
     if len(data) < 4:
@@ -37,7 +40,7 @@ def receive_handshake(replica: ReplicaState, connection: ClientConnection, data:
         connection.send_frame(reply)
         connection.end(None)
         return
-    (length,) = INT32.unpack(word)
+    length = int32_at(data, 0)
     if not 0 <= length <= _frame_limit(replica):
         raise ProtocolError(frame_length_error(length, _frame_limit(replica)))
     if len(data) < 4 + length:
@@ -106,11 +109,13 @@ def has_only_logins(connection: ClientConnection, data: bytes) -> bool:
     return at >= len(data)
 
 
+@compiled
 def _frame_limit(replica: ReplicaState) -> int:
     """Return the frame limit before login. Such a client needs no long frames, whatever jute.maxbuffer allows."""
     return min(replica.frame_bytes_max, limits.FRAME_BYTES_MAX)
 
 
+@compiled
 def _count_packet(replica: ReplicaState, connection: ClientConnection) -> None:
     connection.received += 1
     replica.stats.received += 1
@@ -126,3 +131,6 @@ def frame_length_error(length: int, frame_bytes_max: int) -> str:
     if length <= frame_bytes_max:
         return f"a frame of {length} bytes is too short for a request"
     return f"a frame of {length} bytes is longer than jute.maxbuffer allows ({frame_bytes_max})"
+
+
+use_compiled(__name__)

@@ -11,6 +11,7 @@ have to be established again.
 
 from __future__ import annotations
 
+from zkstore.native import compiled, use_compiled
 from zkstore.protocol.records import ConnectRequest
 from zkstore.replica.clients import sessions
 from zkstore.replica.connection import ClientConnection
@@ -18,6 +19,7 @@ from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
 
+@compiled
 def should_hold(replica: ReplicaState) -> bool:
     """Return whether connecting clients should wait, because a new leader is expected soon."""
     is_between = replica.held_for_switch is not None or not replica.role.is_serving
@@ -49,6 +51,7 @@ def _release_held(replica: ReplicaState) -> None:
             connect(replica, connection, request)
 
 
+@compiled
 def connect(replica: ReplicaState, connection: ClientConnection, request: ConnectRequest) -> None:
     """Process a ConnectRequest now, or hold it until there is a leader."""
     if should_hold(replica):
@@ -77,3 +80,6 @@ def release_overdue(replica: ReplicaState) -> None:
     if replica.pending_connections and not replica.role.is_serving and not should_hold(replica):
         for connection in list(replica.pending_connections):
             replica.role.open_session(connection, 0)
+
+
+use_compiled(__name__)

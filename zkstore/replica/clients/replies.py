@@ -23,8 +23,8 @@ from zkstore.errors import (
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import Opcode
-from zkstore.replica.clients import costs, events, history_request
-from zkstore.replica.clients.history_request import BlockingRead
+from zkstore.replica.clients import blocking_reads, costs, events
+from zkstore.replica.clients.blocking_reads import BlockingRead
 from zkstore.replica.clients.reads import READS, SlicedRead
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
@@ -145,7 +145,7 @@ def _defer_long_read(
             serve_read(replica, connection, xid, opcode, Reader(body))
             yield costs.READ_NS + connection.out_bytes // 4
 
-    history_request.enqueue(
+    blocking_reads.enqueue(
         replica, connection, xid, body, lambda read: replica.turns.start(serve(read), connection, cost_ns)
     )
 
@@ -167,7 +167,7 @@ def _continue_in_slices(replica: ReplicaState, connection: ClientConnection, xid
         work_ns = sum(serve(lambda: True, partial(connection.reply, xid, replica.tree.zxid)))
         replica.turns.charge(connection, work_ns)
     else:
-        history_request.enqueue(replica, connection, xid, b"", start)
+        blocking_reads.enqueue(replica, connection, xid, b"", start)
 
 
 @compiled

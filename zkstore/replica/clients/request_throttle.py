@@ -17,7 +17,7 @@ from zkstore.errors import ProtocolError
 from zkstore.model.integers import unpack_int32
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import Opcode
-from zkstore.replica.clients import history_request, requests
+from zkstore.replica.clients import blocking_reads, requests
 from zkstore.replica.clients.handshake import LOGIN_OPCODES
 from zkstore.replica.clients.replies import THROTTLED, serve_read
 from zkstore.replica.connection import ClientConnection
@@ -81,6 +81,9 @@ class RequestThrottle:
             stop = at + 4 + length
             if stop > len(data) or not connection.xid_bytes + 4 <= length <= replica.frame_bytes_max:
                 break
+            if requests.waits_for_turn(replica, connection, opcode, Reader(data, at + 8 + connection.xid_bytes, stop)):
+                connection.inbox = data[at:]
+                return
             if opcode == Opcode.PING or self.is_open or (opcode in LOGIN_OPCODES and not connection.throttled):
                 requests.serve(replica, connection, data[at:stop])
             elif replica.role.touch(connection.session_id):
@@ -114,8 +117,8 @@ class RequestThrottle:
         connection.throttled_bytes -= len(frame)
         if connection.state != ConnectionState.SERVING:
             return
-        if history_request.is_in_flight(connection):
-            # Put the queued requests back, to be read again in order after the history request.
+        if blocking_reads.is_in_flight(connection):
+            # Put the queued requests back, to be read again in order after the blocking read.
             connection.inbox = b"".join((frame, *connection.throttled, connection.inbox))
             connection.throttled.clear()
             connection.throttled_bytes = 0

@@ -20,11 +20,11 @@ from zkstore.protocol.history import HISTORY
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.mirror import MIRROR, MirrorRequest
 from zkstore.protocol.opcodes import WRITES, XID_PING, Opcode
-from zkstore.replica.clients import costs, eager_acl_check, handshake, history_request
+from zkstore.replica.clients import blocking_reads, costs, eager_acl_check, handshake
 from zkstore.replica.clients.authentication import authenticate, negotiate_sasl
+from zkstore.replica.clients.blocking_reads import BlockingRead
 from zkstore.replica.clients.costs import HANDSHAKE_NS, READ_NS
 from zkstore.replica.clients.handshake import LOGIN_OPCODES, frame_length_error
-from zkstore.replica.clients.history_request import BlockingRead
 from zkstore.replica.clients.replies import THROTTLED, defer, serve_read
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
@@ -281,7 +281,7 @@ def _execute_other(replica: ReplicaState, connection: ClientConnection, xid: int
         connection.waiting.append(sync)
         connection.deferred_bytes += len(sync.body)
     elif opcode == HISTORY and replica.read_history is not None:
-        history_request.enqueue(replica, connection, xid, body.rest(), replica.read_history)
+        blocking_reads.enqueue(replica, connection, xid, body.rest(), replica.read_history)
     else:
         # Execute a mirror request now, between segments: a queued request is served in the middle of one.
         if opcode == MIRROR and not replica.mirrors.handle_request(connection, MirrorRequest.decode(body)):

@@ -11,6 +11,7 @@ from typing import Final
 
 from zkstore import limits
 from zkstore.model.sessions import negotiate
+from zkstore.native import compiled, use_compiled
 from zkstore.protocol import keeper_handshake
 from zkstore.protocol.jute import buffer
 from zkstore.protocol.opcodes import Opcode
@@ -22,11 +23,14 @@ from zkstore.replica.waiting import ConnectionState
 
 _EXPIRIES_PER_TICK: Final = 500  # Bounds the work per tick, so that a mass expiry does not stall other clients.
 _ABANDONED_MAX: Final = 8_192  # While memory is low, local sessions may outnumber connections by at most this many.
+_SERVING: Final = ConnectionState.SERVING
+_CREATE_SESSION: Final = int(Opcode.CREATE_SESSION)
 NO_MEMORY: Final = "the server has no memory for another session"
 CREATE_SESSION_BODY: Final = Struct(f">i{limits.PASSWORD_BYTES}s")
 """The body of a forwarded createSession: the timeout in ms, and the password."""
 
 
+@compiled
 def connect(replica: ReplicaState, connection: ClientConnection, request: ConnectRequest) -> None:
     """Process a ConnectRequest. The checks run in ZooKeeper's order.
 
@@ -69,6 +73,7 @@ def _password(replica: ReplicaState, session_id: int) -> bytes | None:
     return replica.local_sessions.password(session_id) if session is None else session.password
 
 
+@compiled
 def new_session_id(replica: ReplicaState) -> int:
     """Return an unused session id. It contains the server id, so no other server can issue it."""
     session_id = replica.next_session_id
@@ -83,6 +88,7 @@ def pack_create_session(timeout_ms: int, password: bytes) -> bytes:
     return CREATE_SESSION_BODY.pack(timeout_ms, password)
 
 
+@compiled
 def admit(
     replica: ReplicaState, connection: ClientConnection, session_id: int, timeout_ms: int, password: bytes
 ) -> None:
@@ -98,25 +104,26 @@ def admit(
     connection.session_id = session_id
     connection.timeout_ms = timeout_ms
     replica.role.on_identified(connection)
-    connection.state = (
-        ConnectionState.SERVING if is_authenticated(replica, connection) else ConnectionState.AUTHENTICATING
-    )
-    connection.last_opcode, connection.last_xid = Opcode.CREATE_SESSION, 0
+    connection.state = _SERVING if is_authenticated(replica, connection) else ConnectionState.AUTHENTICATING
+    connection.last_opcode, connection.last_xid = _CREATE_SESSION, 0
     connection.last_zxid, connection.last_response_ms = replica.tree.zxid, replica.now_ms
-    _respond(replica, connection, ConnectResponse(0, timeout_ms, session_id, password, False))
+    _respond(replica, connection, timeout_ms, session_id, password)
     replica.just_connected[connection] = None
 
 
 def refuse(replica: ReplicaState, connection: ClientConnection, reason: str | None = None) -> None:
     """Tell the client that its session has expired, and close the connection. A wrong password ends here too."""
-    _respond(replica, connection, ConnectResponse(0, 0, 0, bytes(limits.PASSWORD_BYTES), False))
+    _respond(replica, connection, 0, 0, bytes(limits.PASSWORD_BYTES))
     connection.end(reason)
 
 
-def _respond(replica: ReplicaState, connection: ClientConnection, response: ConnectResponse) -> None:
+@compiled
+def _respond(
+    replica: ReplicaState, connection: ClientConnection, timeout_ms: int, session_id: int, password: bytes
+) -> None:
     read_only = replica.role.is_read_only if connection.wants_read_only_byte else None
     version = keeper_handshake.XID_64 if connection.xid_bytes == 8 else 0
-    connection.send_frame(buffer(response._replace(protocol_version=version, read_only=read_only).encode()))
+    connection.send_frame(buffer(ConnectResponse(version, timeout_ms, session_id, password, read_only).encode()))
 
 
 # --- local sessions ---------------------------------------------------------------------------------
@@ -153,3 +160,6 @@ def expire_local(replica: ReplicaState) -> None:
         connection = replica.by_session.get(session_id)
         if connection is not None:
             connection.end("the session expired")
+
+
+use_compiled(__name__)

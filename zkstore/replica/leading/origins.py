@@ -74,6 +74,6 @@ class Origins:
 
 def _fingerprint(identities: tuple[Identity, ...]) -> tuple[Identity, ...]:
     """Return a value for detecting changes. It outlives the connection, so long identities are replaced by a hash."""
-    if len(identities) <= _KEPT_IDENTITIES_MAX and sum(len(name) for _, name in identities) <= _KEPT_CHARACTERS_MAX:
+    if len(identities) <= _KEPT_IDENTITIES_MAX and sum([len(name) for _, name in identities]) <= _KEPT_CHARACTERS_MAX:
         return identities
     return (Identity("", str(hash(identities))),)

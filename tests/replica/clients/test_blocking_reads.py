@@ -9,7 +9,7 @@ from tests.replica.world import World
 from zkstore.errors import UnimplementedError
 from zkstore.protocol.history import HISTORY, HistoryRequest, Kind
 from zkstore.protocol.opcodes import XID_PING
-from zkstore.replica.clients.history_request import BlockingRead
+from zkstore.replica.clients.blocking_reads import BlockingRead
 from zkstore.replica.settings import RequestLimits
 
 ASKED = HistoryRequest(Kind.FACTS).encode()
