@@ -42,8 +42,8 @@ _SETTINGS: Final = (
     "readonlymode.enabled=true",
 )
 
-# The extra settings for an ensemble, in ticks.
-_ENSEMBLE_SETTINGS: Final = ("initLimit=4", "syncLimit=2")
+# The extra settings for an ensemble, in ticks. They are longer than kazoo's, so that a stall causes no election.
+_ENSEMBLE_SETTINGS: Final = ("initLimit=20", "syncLimit=10")
 
 # Apache serves TLS through Netty, and Debian's zookeeper.jar names only some of Netty's parts.
 _MORE_CLASSES: Final = (

@@ -18,7 +18,7 @@ from typing import Final
 
 import pytest
 
-from tests.interop import kazoo_cluster
+from tests.interop import kazoo_cluster, kazoo_races
 from tests.interop.processes import ENVIRONMENT
 from tests.trials import IN_CI
 from tools.harness.servers import under_test
@@ -28,7 +28,6 @@ pytestmark = [pytest.mark.interop, pytest.mark.heavy, pytest.mark.first]
 
 SUITE_S_MAX: Final = 1200.0
 FAILURES_MAX: Final = 40  # Stop the suite after this many failures.
-RETRIED_MAX: Final = 10
 OUTPUT_SHOWN_MAX: Final = 30_000
 
 ALL: Final = ("kazoo.tests",)
@@ -50,6 +49,12 @@ QUICK_OF_ENSEMBLE: Final = (
     "kazoo.tests.test_client::TestReconfig",
     "kazoo.tests.test_client::TestClient::test_update_host_list",
 )
+
+WITHOUT_SERVER: Final = (
+    "test_client.py::TestClientConstructor::test_connection_timeout",
+    "test_client.py::TestClientConstructor::test_invalid_hostname",
+)
+"""These never reach a server, and depend on the machine's resolver and on a port that is not ours."""
 
 _NEEDS_THREE: Final = "needs an ensemble of three servers, and this is one"
 _NEEDS_MEMBER: Final = "needs a member of an ensemble: a server that stands alone refuses to reconfigure"
@@ -93,6 +98,7 @@ def run_suite(server: str, size: int, home: Path, *selected: str) -> dict[str, s
         kazoo_cluster.REPORT_VARIABLE: str(report),
     }
     command = [sys.executable, "-m", "pytest", "-p", kazoo_cluster.__name__, "-c", os.devnull, "-p", "no:cacheprovider"]
+    command += ["-p", kazoo_races.__name__, *(f"--deselect={name}" for name in WITHOUT_SERVER)]
     command += ["--rootdir", str(_suite_directory()), "--tb=short", "--disable-warnings", "-q"]
     command += [f"--maxfail={FAILURES_MAX}", "--pyargs", *selected]
     with output.open("wb") as to:
@@ -123,11 +129,6 @@ def check_suite(server: str, size: int, home: Path, modules: tuple[str, ...]) ->
     outcomes = run_suite(server, size, home, *modules, *left_out)
     assert outcomes, "no test was run"
     not_passed = {name for name, outcome in outcomes.items() if outcome != "passed"}
-    surprises = sorted(not_passed - exceptions.keys())
-    if 0 < len(surprises) <= RETRIED_MAX:
-        # kazoo waits for fixed times, and a busy machine can exceed them: alone, a test must pass.
-        again = run_suite(server, size, home, *(str(_suite_directory() / name) for name in surprises))
-        not_passed -= {name for name, outcome in again.items() if outcome == "passed"}
     assert not_passed == (exceptions.keys() if modules == ALL else set())
 
 
