@@ -177,10 +177,11 @@ def idle_compiler(machine: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("idle_compiler")
-def test_with_a_compiler_the_build_asks_for_the_cython_that_the_tests_use() -> None:
+def test_with_a_compiler_the_build_asks_for_the_cython_that_the_tests_and_the_manual_name() -> None:
     [requirement] = installation.get_requires_for_build_editable()
     assert requirement.startswith("Cython")
     assert requirement in PROJECT["project"]["optional-dependencies"]["test"]
+    assert f"`{requirement}`" in (ROOT / "zkstore/manual/configuration.md").read_text()
 
 
 @pytest.mark.usefixtures("idle_compiler")

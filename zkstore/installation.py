@@ -28,7 +28,6 @@ from zkstore.common import system
 from zkstore.native import build
 
 _CYTHON: Final = "Cython~=3.3.2"  # 3.3.0 writes invalid C, and a feature release may change what `translation` uses.
-_CYTHON_VERSIONS: Final = r"3\.3\.([2-9]|\d\d)\b"  # The same range, for builds without isolation.
 _GET_COMPILER: Final = "install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev)"
 _NEWEST_WITH_WHEEL: Final = (3, 14)
 _SKIP: Final = "SKIP_LMDB_CHECK"
@@ -111,11 +110,17 @@ def _describe(error: subprocess.CalledProcessError) -> str:
     return f"{program} failed ({next(first_error, f'exit code {error.returncode}')})"
 
 
+def _is_supported(cython_version: str) -> bool:
+    """Return whether this version satisfies `_CYTHON`. In a build without isolation, the installer has not checked."""
+    found, oldest = ([int(number) for number in re.findall(r"\d+", text)[:3]] for text in (cython_version, _CYTHON))
+    return found[:2] == oldest[:2] and found >= oldest
+
+
 def compile_extension(directory: Path, target: Path) -> bool:
     """Compile the extension in `directory`, and put it at `target`. On failure, print why and return False."""
     target.unlink(missing_ok=True)  # Never overwrite in place: that would crash a server that has the file mapped.
     why = _obstacle()
-    if why is None and not re.match(_CYTHON_VERSIONS, found := build.cython_version()):
+    if why is None and not _is_supported(found := build.cython_version()):
         why = f"it needs {_CYTHON}, but {f'version {found}' if found else 'none'} is installed"
     if why is None:
         try:
@@ -142,7 +147,11 @@ def build_in_place() -> bool:
 
 
 def get_requires_for_build_wheel(config_settings: Mapping[str, Any] | None = None) -> list[str]:
-    """Ask the installer for Cython, but only where the extension can be built."""
+    """Ask the installer for Cython, but only where the extension can be built.
+
+    The installer stops if it cannot get it, because PEP 517 has no optional requirements. Fetching Cython here would
+    bypass the index that the user named on the installer's command line, which a hook cannot see.
+    """
     return [] if _obstacle() else [_CYTHON]
 
 
