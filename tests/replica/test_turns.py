@@ -14,6 +14,7 @@ from tests.replica.world import World
 from zkstore.model.acl import CREATE, OPEN_ACL, Acl
 from zkstore.protocol.opcodes import XID_PING, Opcode
 from zkstore.replica.clients import descendants
+from zkstore.replica.settings import RequestLimits
 from zkstore.replica.turns import SLICE_NS, Turns
 
 TURN_NS = 200_000
@@ -211,3 +212,10 @@ def test_a_ping_is_not_held_up_by_the_backlog(world: World) -> None:
         turn(world, has_disk=False)
     turn(world, (other, Frames().set_data(b"/", b"x") * 3 + _HEAD.pack(8, XID_PING, Opcode.PING)), has_disk=False)
     assert [reply.xid for reply in other.replies()] == [XID_PING]
+
+
+def test_a_request_throttle_takes_turns_too() -> None:
+    world = World(turn_ns=TURN_NS, requests=RequestLimits(10))
+    heavy, frames = world.client(), Frames()
+    assert turn(world, (heavy, b"".join(frames.get_data(b"/") for _ in range(2_000)))) < 3 * TURN_NS
+    assert [reply.xid for reply in finish(world, heavy)[0]] == list(range(1, 2_001))

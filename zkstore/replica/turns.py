@@ -82,8 +82,8 @@ class Turns:
         self._queue: _Queue = []
         self._writers: _Queue = []  # These also wait for a shorter backlog.
 
-    @compiled
     @property
+    @compiled
     def is_busy(self) -> bool:
         """Whether `advance` has something to do, so that the server must not sleep."""
         return bool(self._entering or self._queue or (self._writers and self.backlog_ns <= self.backlog_ns_max))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import select
 import ssl
 import struct
 from collections import deque
@@ -13,6 +14,7 @@ import pytest
 
 from tests.authority import ORGANIZATION, Authority
 from tests.net.conftest import Caller, World
+from tests.waiting import wait_until
 from tools.harness.raw_client import connect_request, create, get_data, request, set_data
 from zkstore.net.clients.client_socket import PortSettings
 from zkstore.net.listeners import ClientAuth, Encryption
@@ -42,6 +44,12 @@ class SecureCaller(Caller):
             else:
                 super().say(self._outgoing.read())
                 return self
+
+    def send_hello(self) -> None:
+        """Send the handshake's first message, and do not let the port take a turn."""
+        with pytest.raises(ssl.SSLWantReadError):
+            self._tls.do_handshake()
+        self.socket.sendall(self._outgoing.read())
 
     def _listen(self) -> bool:
         sealed = super().read()
@@ -143,6 +151,21 @@ def secure_world(make_secure_world: MakeSecureWorld) -> World:
 
 
 # --- requests and replies -------------------------------------------------------------------------
+
+
+def test_a_storm_of_handshakes_takes_several_turns(secure_world: World, alice: ssl.SSLContext) -> None:
+    callers = [SecureCaller(secure_world, alice) for _ in range(30)]
+    wait_until(lambda: secure_world.turn() or len(secure_world.port.clients) == 30)
+    for caller in callers:
+        caller.send_hello()
+    sockets = [client.socket for client in secure_world.port.clients.values()]
+    wait_until(lambda: len(select.select(sockets, [], [], 0)[0]) == 30)
+    secure_world.port.turn(may_wait=False)
+    assert sum(client.postponed_input is not None for client in secure_world.port.clients.values()) > 15
+    secure_world.turn()
+    for caller in callers:
+        wait_until(caller._listen)
+        assert caller.join().identities()
 
 
 def test_a_request_is_answered_in_the_turn_in_which_it_comes(secure_world: World, alice: ssl.SSLContext) -> None:

@@ -1,0 +1,105 @@
+"""The client port's own heavy work takes turns: long replies, and events for many sockets."""
+
+from __future__ import annotations
+
+import select
+import socket
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+
+import pytest
+import trio
+import trio.testing
+
+from tests.net.conftest import World
+from tools.harness.raw_client import connect_request, create, get_data, set_data
+from zkstore.net.clients.client_socket import PortSettings
+
+pytestmark = pytest.mark.request_path
+
+Join = Callable[[], socket.socket]
+
+
+@pytest.fixture
+def port() -> Iterator[tuple[World, Join]]:
+    """A world, and a function that opens a session on a socket pair, which delivers bytes at once."""
+    with closing(World(PortSettings(connections_per_address_max=0))) as world, ExitStack() as stack:
+
+        def join() -> socket.socket:
+            ours, theirs = socket.socketpair()
+            stack.enter_context(ours).setblocking(False)
+            world.port.adopt(theirs, ("10.0.0.1", 1), ())
+            ask(world, ours, connect_request(timeout_ms=20_000))
+            return ours
+
+        yield world, join
+
+
+def ask(world: World, client: socket.socket, frame: bytes) -> None:
+    client.sendall(frame)
+    world.turn()
+    client.recv(1 << 10)
+
+
+def count_readable(clients: list[socket.socket]) -> int:
+    poller = select.poll()
+    for client in clients:
+        poller.register(client, select.POLLIN)
+    return len(poller.poll(0))
+
+
+def test_events_for_many_sockets_go_out_over_several_turns_and_the_writer_is_answered_first(
+    port: tuple[World, Join], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world, join = port
+    monkeypatch.setattr("zkstore.net.clients.client_port._SENDS_AT_ONCE", 50)
+    watchers, writer = [join() for _ in range(60)], join()
+    for watcher in watchers:
+        ask(world, watcher, get_data(1, b"/", watch=True))
+    world.now_ms += 1
+    writer.sendall(set_data(1, b"/", b"x"))
+    world.port.turn(may_wait=False)
+    assert (count_readable([writer]), count_readable(watchers)) == (1, 0)
+    world.turn()
+    assert count_readable(watchers) == 60
+
+
+def test_long_replies_to_many_clients_do_not_hold_up_a_short_one(port: tuple[World, Join]) -> None:
+    world, join = port
+    readers, light = [join() for _ in range(120)], join()
+    ask(world, light, create(1, b"/long", bytes(150_000)))
+    for reader in readers:
+        reader.sendall(get_data(1, b"/long"))
+    light.sendall(get_data(2, b"/"))
+    world.port.turn(may_wait=False)
+    assert count_readable([light]) == 1
+    assert count_readable(readers) < 100
+    world.turn()
+    assert count_readable(readers) == 120
+
+
+def test_requests_that_wait_for_their_turn_are_executed_although_the_client_has_left(port: tuple[World, Join]) -> None:
+    world, join = port
+    client = join()
+    client.sendall(set_data(1, b"/", b"") * 2_000)
+    client.shutdown(socket.SHUT_WR)
+    world.turn()
+    assert world.replica.tree.stat(b"/").version == 2_000
+
+
+@pytest.mark.trio
+async def test_a_job_that_another_task_starts_wakes_the_port(port: tuple[World, Join]) -> None:
+    world, _ = port
+    done = trio.Event()
+
+    def job() -> Iterator[int]:
+        yield 1
+        done.set()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(world.port.run)
+        await trio.testing.wait_all_tasks_blocked()
+        world.replica.turns.start(job())
+        world.port.settle()
+        await done.wait()
+        nursery.cancel_scope.cancel()
