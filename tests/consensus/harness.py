@@ -75,6 +75,10 @@ class Disk:
     def end(self) -> LogPosition:
         return (self.segments[-1].last_zxid, self.segments[-1].crc) if self.segments else self.start
 
+    def prefetch(self, zxid: int, bytes_max: int) -> bool:
+        """Return True: reads never block."""
+        return True
+
     def end_at_or_before(self, zxid: int) -> LogPosition | None:
         for one in reversed(self.segments):
             if one.last_zxid <= zxid:
@@ -179,6 +183,11 @@ class Node:
         getattr(self.peer, name)(*arguments)
         self.world.take(self)
 
+    def hold_disk(self) -> None:
+        """Stop the disk, and let the server wait for it, as it does until a disk counts as late."""
+        self.is_slow = True
+        self.peer._core.settings = self.peer.settings._replace(runs_ahead_of_disk=False)
+
     def step_disk(self, count: int = 1) -> None:
         """Complete the next queued disk operations."""
         for _ in range(count):
@@ -195,7 +204,7 @@ class Node:
                 self.learned.append(effect.segment.last_zxid)
             case fx.Committed():
                 assert effect.zxid in self.learned, f"{effect.zxid:#x} is no end of what was learned"
-                assert effect.zxid <= self.disk.end[0], "committed and not on the disk"
+                assert effect.zxid <= self.disk.end[0] or self.is_slow, "committed and not on a healthy disk"
                 self.learned = [zxid for zxid in self.learned if zxid > effect.zxid]
                 self.applied = effect.zxid
                 self.world.check_committed(self, effect.zxid)
@@ -362,7 +371,9 @@ class World:
 
     def check_committed(self, node: Node, zxid: int) -> None:
         """Assert that all servers apply one history. Equal CRCs at a zxid imply equal histories up to it."""
-        point = node.disk.end_at_or_before(zxid)
+        queued = [one.segment for one in node.pending_disk if isinstance(one, fx.Append)]
+        ahead = ((one.last_zxid, one.crc) for one in queued if one.last_zxid == zxid)
+        point = next(ahead, None) or node.disk.end_at_or_before(zxid)
         assert point is not None and point[0] == zxid
         assert self.history.setdefault(zxid, point[1]) == point[1], f"two histories at {zxid:#x}"
 

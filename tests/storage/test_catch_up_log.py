@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.storage.histories import History, create, rewrite_segment
+from tests.waiting import DEADLINE_S, wait_until
+from zkstore.protocol.segment import Segment
 from zkstore.storage.catch_up_log import CatchUpLog
 from zkstore.storage.log import Log
 from zkstore.storage.segment_chain import SegmentEnd
@@ -113,3 +116,29 @@ def test_the_end_of_a_damaged_segment_is_not_found(tmp_path: Path, history: Hist
     assert found.end_at_or_before(EPOCH + 2) is None
     assert len(complaints) == 1
     log.close()
+
+
+def test_a_read_that_stands_still_is_picked_up_later(
+    log: Log, history: History, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    log.truncate_after(log.end.zxid)  # This moves all segments from memory to the table.
+    found, may_read, read_some, first = CatchUpLog(log, fail), threading.Event(), log.read_some, history.segments[0]
+
+    def read_slowly(after_zxid: int, bytes_max: int) -> list[Segment]:
+        assert threading.current_thread() is not threading.main_thread() and may_read.wait(DEADLINE_S)
+        return read_some(after_zxid, bytes_max)
+
+    monkeypatch.setattr(log, "read_some", read_slowly)
+    assert found.prefetch(log.end.zxid, 1 << 20) and not found.prefetch(first.last_zxid, 1 << 20)
+    may_read.set()
+    wait_until(lambda: found.prefetch(first.last_zxid, 1 << 20))
+    assert found.end_at_or_before(first.last_zxid) == (first.last_zxid, first.crc)
+    assert found.read(first.last_zxid, 1 << 20) == history.segments[1:]
+
+
+def test_what_was_fetched_before_a_truncation_is_not_returned(log: Log, history: History) -> None:
+    log.truncate_after(log.end.zxid)
+    found = CatchUpLog(log, fail)
+    wait_until(lambda: found.prefetch(0, 1 << 20))
+    log.truncate_after(history.segments[1].last_zxid)
+    assert found.read(0, 1 << 20) == history.segments[:2]

@@ -1,8 +1,11 @@
 """The state that all roles share: the disk queue, the configuration, the commit point and the pending effects.
 
 Disk effects form a single queue, and they are carried out even if the role that requested them has ended. So `end` is
-where the log will end once the queue is drained, and `durable` is where it ends on disk now. A new role starts only
+where the log will end once the queue is drained, and `durable` is where it ends on disk now. A server votes only
 when the queue is empty, so that a vote or a promise describes a log that is on disk.
+
+A committed txn is on the disks of a quorum, which need not include this server. So a server whose disk is late applies
+such txns before it has written them. If it crashes then, it gets them from the leader again.
 """
 
 from __future__ import annotations
@@ -38,7 +41,7 @@ from zkstore.consensus.effects import (
 )
 from zkstore.consensus.log_reader import BEGINNING, LogPosition, SegmentChain
 from zkstore.consensus.membership import Membership, PeerAddress
-from zkstore.consensus.settings import DurableState, PeerSettings
+from zkstore.consensus.settings import LATE_DISK_MS, DurableState, PeerSettings
 from zkstore.consensus.wildcard_hosts import has_routable_address, with_addresses
 from zkstore.model.zxid import epoch_of
 from zkstore.protocol.messages import ENROLLED, FRESH, LinkMessage
@@ -61,7 +64,7 @@ class Core:
         end: The end of the log once the disk queue is drained.
         durable: The end of the log on disk.
         known_committed: The highest zxid known to be committed.
-        committed_zxid: The commit point reported to the state machine. It is also on this server's disk.
+        committed_zxid: The commit point reported to the state machine. It is past `durable` only if the disk is late.
         config: The committed configuration.
         pending: The (zxid, configuration) of a reconfiguration that is logged but not known to be committed.
         local_members: The members in the local configuration while that applies (see `local_config`), else None.
@@ -70,6 +73,8 @@ class Core:
         first_choice: The server to vote for first in the next election.
         gone: The servers whose votes the next election need not wait for.
         znode_count: The size of the tree, set by the owner.
+        is_memory_tight: Whether the server is at its memory limit, set by the owner.
+        slow_disk_handovers: How often this server has handed over its leadership because of its disk.
         established_peers: The other servers that already belong to an ensemble, set by the owner.
         abilities: The protocol versions of the other servers by id, set by the owner.
     """
@@ -99,10 +104,12 @@ class Core:
         self.gone: frozenset[int] = frozenset()
         self.established_peers: Set[int] = frozenset()
         self.abilities: Mapping[int, VersionSupport] = {}
-        self.is_stopped = False
-        self.backlog_bytes = self.znode_count = 0
+        self.is_stopped = self.is_memory_tight = False
+        self.backlog_bytes = self.znode_count = self.slow_disk_handovers = 0
         self.disk_requested_ms = now_ms
         self._disk: deque[tuple[DiskEffect, LogPosition | None, int]] = deque()
+        self._queued_ms: deque[int] = deque()  # when each effect in `_disk` was requested
+        self._last_write_ms = 0
         self._ends: deque[int] = deque()
 
     # --- effects ----------------------------------------------------------------------------------
@@ -115,9 +122,9 @@ class Core:
         """Close a link."""
         self.effects.append(CloseLink(link, reason))
 
-    def log(self, text: str) -> None:
+    def log(self, text: str, *, is_warning: bool = False) -> None:
         """Write a line to the server's diagnostic log."""
-        self.effects.append(LogLine(text))
+        self.effects.append(LogLine(text, is_warning))
 
     def stop(self, invariant: str, zxid: int, text: str) -> None:
         """Stop this peer permanently because an invariant is violated."""
@@ -139,16 +146,43 @@ class Core:
         """Whether the disk queue is empty."""
         return not self._disk
 
+    @property
+    def disk_wait_ms(self) -> int:
+        """How long the disk has been busy without finishing anything."""
+        return self.now_ms - self.disk_requested_ms if self._disk else 0
+
+    @property
+    def disk_latency_ms(self) -> int:
+        """The duration of the disk's last write, or of the current one if that is longer already."""
+        return max(self.disk_wait_ms, self._last_write_ms)
+
+    @property
+    def is_backlog_full(self) -> bool:
+        """Whether so many applied txns wait for the disk that a learner should take no more."""
+        is_full = self.is_memory_tight or self.backlog_bytes >= self.settings.window_bytes
+        return is_full and self.committed_zxid > self.durable[0]
+
+    @property
+    def is_replacing_log(self) -> bool:
+        """Whether the disk queue truncates the log, or holds parts of a snapshot."""
+        return not all(isinstance(effect, Append | Promise | Adopt | SetEnsembleId) for effect, _, _ in self._disk)
+
+    @property
+    def last_promise(self) -> int:
+        """The promised epoch once the disk queue is drained."""
+        return max([self.promised_epoch, *(effect.epoch for effect, _, _ in self._disk if type(effect) is Promise)])
+
     def _enqueue(self, effect: DiskEffect, point: LogPosition | None = None, size: int = 0) -> None:
         if not self._disk:
             self.disk_requested_ms = self.now_ms
         self._disk.append((effect, point, size))
+        self._queued_ms.append(self.now_ms)
         self.backlog_bytes += size
         self.effects.append(effect)
 
     def promise(self, epoch: int) -> None:
         """Persist the promise never to follow a leader of a lower epoch."""
-        assert epoch > self.promised_epoch, "promises only grow"
+        assert epoch > self.last_promise, "promises only grow"
         self._enqueue(Promise(epoch))
 
     def adopt(self, epoch: int, *, enrols: bool = False) -> None:
@@ -156,7 +190,7 @@ class Core:
 
         A standalone server makes no separate promise. Adopting the epoch also records it as promised.
         """
-        is_promised = epoch <= self.promised_epoch or self.settings.is_standalone
+        is_promised = epoch <= self.last_promise or self.settings.is_standalone
         assert self.adopted_epoch <= epoch and is_promised, "an epoch is promised before it is adopted"
         self._enqueue(Adopt(epoch, enrols, settles=self.settings.is_standalone))
 
@@ -200,12 +234,15 @@ class Core:
         assert self._disk and self._disk[0][0] == effect, f"{effect!r:.60} is not what the disk was to do next"
         asked, point, size = self._disk.popleft()
         self.backlog_bytes -= size
+        # Effects that shared a write are reported one by one. The later ones have waited as long, and change nothing.
+        waited_ms = self.now_ms - self._queued_ms.popleft()
+        self._last_write_ms = max(self.now_ms - self.disk_requested_ms, min(self._last_write_ms, waited_ms))
         self.disk_requested_ms = self.now_ms
         if point is not None:
             self.durable = point
             if isinstance(asked, Append):
                 if self.committed_zxid < self.known_committed:
-                    self._report_committed()
+                    self.report_committed()
             elif isinstance(asked, TruncateLog):
                 self._drop(point[0])
             else:
@@ -226,15 +263,29 @@ class Core:
             self.ensemble_id = asked.ensemble_id
 
     def fail(self, effect: DiskEffect) -> None:
-        """Record that the oldest queued disk effect failed, and discard it and all later ones."""
+        """Record that the oldest queued disk effect failed, and discard it and all later ones.
+
+        Applied txns cannot be taken back, so the effects up to the last of them stay queued for `retry`.
+        """
         assert self._disk and self._disk[0][0] == effect, f"{effect!r:.60} is not what the disk was to do next"
-        was_appending = any(isinstance(effect, Append) for effect, _, _ in self._disk)
-        self._disk.clear()
-        self.backlog_bytes = 0
-        self.end = self.durable
+        self.end, was_appending = self.durable, False
+        while self._disk:
+            last, point, size = self._disk[-1]
+            if type(last) is Append and point is not None and point[0] <= self.committed_zxid:
+                self.end = point
+                break
+            was_appending = was_appending or type(last) is Append
+            self._disk.pop()
+            self._queued_ms.pop()
+            self.backlog_bytes -= size
         self._ends.clear()  # `is_end` now queries the log, which may still hold segments that were to be truncated.
         if was_appending:
-            self._drop(self.durable[0])
+            self._drop(self.end[0])
+
+    def retry(self) -> None:
+        """Request the effects again that `fail` has left in the queue."""
+        self.disk_requested_ms = self.now_ms
+        self.effects += [effect for effect, _, _ in self._disk]
 
     def _drop(self, zxid: int) -> None:
         self.effects.append(Dropped(zxid))
@@ -262,11 +313,14 @@ class Core:
             if self.pending and self.pending[0] <= zxid:
                 self._commit_config(self.pending[1])
                 self.pending = None
-            self._report_committed()
+            self.report_committed()
 
-    def _report_committed(self) -> None:
-        """Report commits only up to the durable end, so that a checkpoint is never ahead of the log."""
-        zxid = min(self.known_committed, self.durable[0])
+    def report_committed(self) -> None:
+        """Report commits up to the durable end, and beyond it if the disk is late."""
+        zxid = self.known_committed
+        if zxid > self.durable[0]:
+            runs_ahead = self._ends and self.settings.runs_ahead_of_disk and self.disk_latency_ms >= LATE_DISK_MS
+            zxid = min(zxid, self._ends[-1] if runs_ahead else self.durable[0])
         if zxid > self.committed_zxid:
             self.committed_zxid = zxid
             ends = self._ends

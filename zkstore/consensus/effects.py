@@ -148,7 +148,7 @@ class Learned(NamedTuple):
 
 
 class Committed(NamedTuple):
-    """Everything up to `zxid`, the end of a segment, is committed and must be applied."""
+    """Everything up to `zxid`, the end of a segment, is committed and must be applied. A slow disk may lack it."""
 
     zxid: int
 
@@ -227,6 +227,7 @@ class LogLine(NamedTuple):
     """A line for the server's diagnostic log, such as a step of an election."""
 
     text: str
+    is_warning: bool = False
 
 
 class Stop(NamedTuple):

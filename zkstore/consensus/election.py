@@ -207,6 +207,11 @@ class FastLeaderElection:
             if self._is_late:
                 self._handle_overdue()
 
+    def follow(self, leading: Vote) -> None:
+        """Decide for the established leader that has sent this vote, without taking part in an election."""
+        self.round, self._is_established = min(leading.round, ROUND_MAX), False
+        self._decide(Candidate(leading.adopted_epoch, leading.last_zxid, leading.leader), "it is already leading")
+
     def establish(self, epoch: int) -> None:
         """Record that the elected leader has established `epoch`, and that this server leads it or is in sync.
 

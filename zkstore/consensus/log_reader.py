@@ -28,6 +28,9 @@ class SegmentChain(Protocol):
     def end(self) -> LogPosition:
         """The end of the last segment, or `start` if the log is empty."""
 
+    def prefetch(self, zxid: int, bytes_max: int) -> bool:
+        """Start to load what the next two methods need for `zxid`. Return whether they can answer without blocking."""
+
     def end_at_or_before(self, zxid: int) -> LogPosition | None:
         """Return the last segment end at or before `zxid`, counting `start`. Return None if `zxid` is before that."""
 

@@ -4,6 +4,8 @@
     leading     `leading.leader.Leader`, on the elected server
     following   `learning.learner.Learner`, on all other servers, including observers
 
+While a slow disk keeps a server from voting, it follows any leader that the others establish.
+
 A role ends as soon as anything puts it in doubt, and the server starts looking again. Only what a role wrote to disk
 outlives it. Events are method calls, and the owner takes the `effects` after each one.
 """
@@ -25,7 +27,7 @@ from zkstore.consensus.learning.learner import Learner
 from zkstore.consensus.local_config import Addresses
 from zkstore.consensus.log_reader import SegmentChain
 from zkstore.consensus.membership import Member, Membership, PeerAddress
-from zkstore.consensus.settings import DurableState, PeerSettings
+from zkstore.consensus.settings import SLOW_DISK_MS, DurableState, PeerSettings
 from zkstore.model.zxid import epoch_of
 from zkstore.protocol.messages import (
     FOLLOWING,
@@ -49,7 +51,7 @@ class LearnerStatus(NamedTuple):
     """A leader's view of one learner.
 
     A learner that is not enrolled may have lost its promises and does not count (see `enrolment`). `local_members_crc`
-    comes from its Join, and `acks_ms` holds its acknowledgement latencies.
+    comes from its Join, `acks_ms` holds its acknowledgement latencies, and `latency_ms` is the current one.
     """
 
     server_id: int
@@ -61,6 +63,7 @@ class LearnerStatus(NamedTuple):
     is_enrolled: bool = True
     local_members_crc: int = 0
     acks_ms: Summary | None = None
+    latency_ms: int = 0
 
 
 class Peer:
@@ -93,6 +96,7 @@ class Peer:
         self._retry_at_ms = self._leaderless_since_ms = now_ms
         self._first_choice: int | None = None
         self._gone: frozenset[int] = frozenset()
+        self._new_leader: Vote | None = None  # the announcement of a leader that this server does not follow yet
 
     # --- state ------------------------------------------------------------------------------------
 
@@ -130,6 +134,15 @@ class Peer:
     @znode_count.setter
     def znode_count(self, count: int) -> None:
         self._core.znode_count = count
+
+    @property
+    def is_memory_tight(self) -> bool:
+        """Whether the server is at its memory limit, set by the owner. It then keeps no txns for a stalled disk."""
+        return self._core.is_memory_tight
+
+    @is_memory_tight.setter
+    def is_memory_tight(self, is_tight: bool) -> None:
+        self._core.is_memory_tight = is_tight
 
     @property
     def abilities(self) -> Mapping[int, VersionSupport]:
@@ -253,13 +266,28 @@ class Peer:
 
     @property
     def in_flight_count(self) -> int:
-        """Segments proposed and not yet both committed and on this server's disk."""
+        """Segments proposed and not yet applied."""
         return len(self._leader.broadcast.in_flight) if self._leader is not None else 0
 
     @property
     def backlog_bytes(self) -> int:
         """The bytes queued for the disk. While this is large, the owner should stop reading from the leader."""
         return self._core.backlog_bytes
+
+    @property
+    def disk_wait_ms(self) -> int:
+        """How long the disk has been busy without finishing anything."""
+        return self._core.disk_wait_ms
+
+    @property
+    def slow_disk_handovers(self) -> int:
+        """How often this server has handed over its leadership because its disk was slow."""
+        return self._core.slow_disk_handovers
+
+    @property
+    def is_handing_over(self) -> bool:
+        """Whether this server leads, and has stopped proposing for a handover."""
+        return self._leader is not None and self._leader.is_handing_over
 
     @property
     def is_stopped(self) -> bool:
@@ -270,6 +298,11 @@ class Peer:
     def takes_part(self) -> bool:
         """Whether this server takes part in consensus: it is not shutting down, and its disk accepts writes."""
         return self._is_disk_ok and not self._is_retired and not self._core.is_stopped
+
+    @property
+    def expects_leader(self) -> bool:
+        """Whether this server could follow a new leader at once."""
+        return self.takes_part and not self._core.is_backlog_full
 
     @property
     def next_due_ms(self) -> int | None:
@@ -295,6 +328,7 @@ class Peer:
                 handle.is_enrolled,
                 handle.join.local_members_crc if handle.join is not None else 0,
                 handle.acks_ms,
+                handle.latency_ms(self.now_ms),
             )
             for handle in self._leader.handlers()
         ]
@@ -326,6 +360,7 @@ class Peer:
             return
         if not self._is_established:
             self._force_local_members()
+        core.report_committed()  # The disk may have become late.
         if self._leader is not None:
             self._leader.tick()
         elif self._learner is not None:
@@ -338,6 +373,10 @@ class Peer:
                 core.close_link(link, f"server {self.settings.server_id} has no leader yet")
         self._advance()
 
+    def on_resumed(self) -> None:
+        """Report that the whole process was paused. That time is not held against the disk."""
+        self._core.disk_requested_ms = self._core.now_ms
+
     def set_own_addresses(self, addresses: tuple[PeerAddress, ...]) -> None:
         """Record the addresses at which peers reach this server, where its own `server.N` line lacks them."""
         self._core.set_own_addresses(addresses)
@@ -345,9 +384,14 @@ class Peer:
     def on_vote(self, vote: Vote) -> None:
         """Process a vote from another server."""
         core = self._core
-        # Between two roles the server does not reply, because its last vote is out of date.
-        if core.is_stopped or not (self._is_electing or not self._is_looking):
+        if core.is_stopped:
             return
+        is_established = vote.state == LEADING and vote.sender == vote.leader != core.server_id and not vote.last_zxid
+        if is_established and vote.adopted_epoch > self.epoch and core.is_voter(vote.sender):
+            self._new_leader = vote
+        if self._is_looking and not self._is_electing:
+            self._advance()
+            return  # Between two roles the server does not reply, because its last vote is out of date.
         wrong = self._election.receive_vote(vote, core.now_ms)
         if wrong is not None:
             core.log(wrong)
@@ -427,7 +471,7 @@ class Peer:
         self._advance()
 
     def on_disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
-        """Report that a disk effect has failed. Neither it nor any later one has reached the disk, or ever will.
+        """Report that a disk effect has failed. Neither it nor any later one has reached the disk, or will.
 
         The role ends, and the server does not lead, follow or vote until `on_disk_ok`. The exception is a sole voter
         whose disk is merely full: it keeps leading, and once its epoch is on disk, each proposal tries the disk again.
@@ -449,7 +493,7 @@ class Peer:
         self._advance()
 
     def on_disk_ok(self) -> None:
-        """Report that the disk accepts writes again."""
+        """Report that the disk accepts writes again. Failed effects that hold applied txns are requested again."""
         core = self._core
         if core.is_stopped or self._is_disk_ok:
             return
@@ -462,6 +506,7 @@ class Peer:
             )
             return
         self._is_disk_ok = True
+        core.retry()
         if self._leader is not None:
             self._leader.disk_ok()
         self._advance()
@@ -520,6 +565,12 @@ class Peer:
             self._leader.hand_over()
             self._advance()
 
+    def offer_leadership(self, server_id: int) -> None:
+        """If this server leads, hand over to that follower, provided that it has all txns within a moment."""
+        if self._leader is not None and not self._core.is_stopped:
+            self._leader.offer_leadership(server_id)
+            self._advance()
+
     def relay(self, link: int, message: LinkMessage) -> None:
         """Send a message from the state machine on a link from `Relay` or `Follow`. Drop it if the link is closed."""
         if self._leader is not None:
@@ -542,9 +593,13 @@ class Peer:
                 self._end_role(core.leaving)
             elif self._is_looking and not self._is_electing:
                 is_ready = self._is_disk_ok and core.is_disk_idle and not self._is_retired
-                if not is_ready or core.now_ms < self._retry_at_ms:
+                if is_ready and core.now_ms >= self._retry_at_ms:
+                    self._elect()
+                elif self._new_leader is not None and self._can_join_ahead_of_disk():
+                    self._election.follow(self._new_leader)
+                    self._take_role(self._new_leader.leader, "this server's disk was too slow to vote")
+                else:
                     break
-                self._elect()
             elif self._is_electing and self._election.decision is not None:
                 self._take_role(self._election.decision.leader, self._election.decision.reason)
             else:
@@ -559,6 +614,12 @@ class Peer:
                 self._failures = 0
                 self._election.establish(role.epoch)
         self._flush_gossip()
+
+    def _can_join_ahead_of_disk(self) -> bool:
+        """Return whether to follow a leader although the disk is busy. See `learning.learner`."""
+        core = self._core
+        is_slow = self.settings.runs_ahead_of_disk and not core.is_disk_idle and core.disk_latency_ms >= SLOW_DISK_MS
+        return is_slow and self.expects_leader and core.is_enrolled and not core.is_replacing_log
 
     def _force_local_members(self) -> None:
         """Force the locally configured members if they omit voters without which no quorum is possible.
@@ -597,8 +658,12 @@ class Peer:
             core.adopt(epoch)
         else:
             self._is_electing = True
+            # A slow server understates its log, so that it loses against an equal one. If a shorter log wins that way,
+            # discovery fails, and the next election has the true zxid.
+            is_slow = core.disk_latency_ms >= SLOW_DISK_MS and self._first_choice is None and not self._failures
+            zxid = max(0, core.durable[0] - 1) if is_slow else core.durable[0]
             self._election.start(
-                core.now_ms, core.adopted_epoch, core.durable[0], first_choice=self._first_choice, gone=self._gone
+                core.now_ms, core.adopted_epoch, zxid, first_choice=self._first_choice, gone=self._gone
             )
 
     def _standalone_epoch(self) -> int:
@@ -609,7 +674,7 @@ class Peer:
 
     def _take_role(self, leader: int, reason: str) -> None:
         core = self._core
-        self._is_electing = False
+        self._is_electing, self._new_leader = False, None
         waiting, self._waiting = self._waiting, {}
         if self.settings.is_standalone:
             core.log("running standalone")
@@ -617,7 +682,7 @@ class Peer:
             self._leader.begin_standalone(self._standalone_epoch())
         elif leader == self.settings.server_id:
             core.log(f"this server was elected leader: {reason}")
-            self._leader = Leader(core)
+            self._leader = Leader(core, is_successor=self._first_choice == leader, is_first_try=not self._failures)
             self._leader.begin()
             for link, (_, join) in waiting.items():
                 self._leader.accept(link)

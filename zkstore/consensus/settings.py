@@ -17,6 +17,15 @@ SYNC_LIMIT_TICKS: Final = 5
 FOUNDING_TICKS: Final = 2
 """Long enough for servers that start together, and short enough if only two of three are started."""
 
+LATE_DISK_MS: Final = 20
+"""While a write takes this long, a server applies what the others have committed without waiting for its own disk."""
+
+SLOW_DISK_MS: Final = 200
+"""While a write takes this long, a server had better not lead."""
+
+STALLED_DISK_MS: Final = 600
+"""How long a disk that stands still may hold up clients before its server gives up its role."""
+
 
 class PeerSettings(NamedTuple):
     """The settings of one peer. Durations are in milliseconds and sizes in bytes.
@@ -31,14 +40,15 @@ class PeerSettings(NamedTuple):
         window_bytes: The most unacknowledged bytes sent to one learner. It covers a fast network's bandwidth-delay
             product. A slower learner is served from the log.
         founding_ticks: How long a quorum of new servers waits for the others before it founds an ensemble.
-        in_flight_bytes_max, in_flight_segments_max: The limits for proposals that are not yet committed and on the
-            leader's disk. Beyond them, `Peer.can_propose` is False.
+        in_flight_segments_max: The limit for proposals that are not yet applied. At it, `Peer.can_propose` is False.
+        in_flight_bytes_max: The same in bytes. It includes applied proposals that are not yet on the leader's disk.
         election: The timing of elections.
         local_members: The members in the local configuration if that applies (see `local_config`), else None. A leader
             proposes them once a quorum has the same ones.
         reconfig_enabled: Whether clients may change the membership.
         ability: The protocol versions that this server speaks, and whether it pins the ensemble's version.
         epoch_counter_max: The zxid counter at which a leader starts a new epoch. It leaves room for pending txns.
+        runs_ahead_of_disk: Whether committed txns may be applied before they are on this server's slow disk.
     """
 
     server_id: int
@@ -56,6 +66,7 @@ class PeerSettings(NamedTuple):
     ability: VersionSupport = DEFAULT_SUPPORT
     epoch_counter_max: int = limits.EPOCH_COUNTER_MAX
     election: ElectionSettings = ElectionSettings()
+    runs_ahead_of_disk: bool = True
 
     @property
     def init_ms(self) -> int:

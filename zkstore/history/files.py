@@ -21,7 +21,7 @@ Guard = Callable[[str, str], Callable[..., None]]
 """The type of `server.runtime.memory.guard`, which aborts building a view before it exhausts memory."""
 
 _VIEWS_MAX: Final = 4  # Each open view holds files and memory, so only a few are cached.
-_ATTEMPTS: Final = 10  # How often to reopen the files while waiting for a txn to appear in them.
+_ATTEMPTS: Final = 16  # How often to reopen the files while waiting for a txn to appear in them.
 _PAUSE_S: Final = 0.01
 _SOURCE_S_MAX: Final = 5.0  # A source is reopened at this age, so that it reflects the current files.
 

@@ -164,7 +164,9 @@ class StateMachine:
         if gap_ms > max(_STALL_MS, replica.settings.tick_ms // _STALLS_PER_TICK):
             replica.notice(f"the server stood still for {gap_ms} ms; sessions get this much longer")
             replica.extend_sessions(gap_ms)
+            self.peer.on_resumed()
         self.peer.znode_count = len(replica.tree.records)
+        self.peer.is_memory_tight = replica.is_memory_tight
         self.peer.tick()
         self._run_effects()
         if not self.is_stopped:
@@ -252,6 +254,11 @@ class StateMachine:
     def hand_over(self, *, retires: bool = False) -> None:
         """Hand leadership over gracefully. `retires` means that this server is about to shut down."""
         self.peer.hand_over(retires=retires)
+        self._run_effects()
+
+    def offer_leadership(self, server_id: int) -> None:
+        """Hand leadership over to this follower, unless it takes too long to catch up."""
+        self.peer.offer_leadership(server_id)
         self._run_effects()
 
     # --- clients' requests ------------------------------------------------------------------------
@@ -463,7 +470,7 @@ class StateMachine:
 
     def _look(self, effect: Look) -> None:
         self._leading = None
-        self.replica.go_idle(effect.reason, expects_leader=self.peer.takes_part)
+        self.replica.go_idle(effect.reason, expects_leader=self.peer.expects_leader)
         self.effects.append(effect)
 
     def _relay(self, effect: Relay) -> None:

@@ -30,6 +30,10 @@ class StandaloneHistory:
         """The same as `start`, because a segment is committed as soon as it is on the local disk."""
         return self.start
 
+    def prefetch(self, zxid: int, bytes_max: int) -> bool:
+        """Return True: reads never block."""
+        return True
+
     def end_at_or_before(self, zxid: int) -> LogPosition | None:
         """Return the end, or None if that is after `zxid`."""
         return self.end if self.end[0] <= zxid else None

@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final, TypeAlias
 
 from zkstore.common import failpoints
+from zkstore.common.background import BackgroundCall
 from zkstore.errors import DamageError
 from zkstore.protocol.segment import Segment
 from zkstore.storage.log import Log
+from zkstore.storage.rechaining import RewrittenRange
 from zkstore.storage.segment_chain import SegmentEnd
+
+_WAIT_S: Final = 0.02  # Enough for a read from a healthy disk. A slower one is picked up at the leader's next tick.
+_FETCHES_KEPT: Final = 8
+
+_Key: TypeAlias = tuple[int, int, RewrittenRange | None]
+_Fetch: TypeAlias = BackgroundCall[tuple[SegmentEnd | None, list[Segment]]]
 
 
 class CatchUpLog:
@@ -17,12 +26,15 @@ class CatchUpLog:
     A damaged segment, and everything before it, is treated as purged. A learner that needs those segments gets a
     snapshot instead, which has its own checksum and does not depend on them. Shutting down would not help: this server
     would be elected again, and fail again. `on_damage` is called once for each damaged position.
+
+    After `prefetch`, the answers for that zxid come from memory. Without it, they are read in the caller's thread.
     """
 
     def __init__(self, log: Log, on_damage: Callable[[str], None]) -> None:
         self._log = log
         self._on_damage = on_damage
         self._damaged_zxid = 0  # the newest zxid at which damage was found
+        self._fetches: dict[_Key, _Fetch] = {}
 
     @property
     def start(self) -> SegmentEnd:
@@ -34,11 +46,35 @@ class CatchUpLog:
         """The last zxid and the CRC of the newest segment."""
         return self._log.end
 
+    def prefetch(self, zxid: int, bytes_max: int) -> bool:
+        """Read the segments after `zxid` in a thread, unless they are in memory. Return whether they are there."""
+        unflushed = self._log.unflushed
+        if zxid >= self._log.end.zxid or (unflushed and unflushed[0].prev_zxid <= zxid):
+            return True
+        key, fetches = self._key(zxid), self._fetches
+        if key in fetches:
+            return fetches[key].wait()
+        done = [each for each, fetch in fetches.items() if fetch.wait()]
+        is_disk_slow = len(done) < len(fetches)
+        for abandoned in done[:-_FETCHES_KEPT]:
+            del fetches[abandoned]
+        fetches[key] = BackgroundCall(lambda: (self._find_end(zxid), self._read(zxid, bytes_max)))
+        return fetches[key].wait(0.0 if is_disk_slow else _WAIT_S)
+
+    def _key(self, zxid: int) -> _Key:
+        """Return a key that changes if the segments after `zxid` are replaced."""
+        return zxid, self._log.generation, self._log.rewritten
+
     def end_at_or_before(self, zxid: int) -> SegmentEnd | None:
         """Like `Log.end_at_or_before`, but return None if the learner needs a snapshot.
 
         That is the case if the log is damaged after `zxid`, or if `forget` has changed the CRC at that position.
         """
+        fetch = self._fetches.get(self._key(zxid))
+        is_fetched = fetch is not None and fetch.wait() and zxid >= self._log.start.zxid
+        return fetch.result()[0] if fetch is not None and is_fetched else self._find_end(zxid)
+
+    def _find_end(self, zxid: int) -> SegmentEnd | None:
         if zxid < self._damaged_zxid:
             return None
         try:
@@ -56,6 +92,10 @@ class CatchUpLog:
 
     def read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
         """Like `Log.read_some`, but return an empty list if the next segment is purged or damaged."""
+        fetch = self._fetches.pop(self._key(after_zxid), None)
+        return fetch.result()[1] if fetch is not None and fetch.wait() else self._read(after_zxid, bytes_max)
+
+    def _read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
         failpoints.hit("sync.history_read")
         try:
             return self._log.read_some(after_zxid, bytes_max)

@@ -182,6 +182,11 @@ class Log:
         """
         return self._chain(after_zxid, SLICE_BYTES)
 
+    @property
+    def generation(self) -> int:
+        """A number that changes whenever segments are truncated, or the log restarts."""
+        return self._generation.current.number
+
     def stored_start(self) -> SegmentEnd:
         """Return `start` as it is on disk. During a purge in another thread, that changes before the attribute."""
         return self._table.start()

@@ -32,7 +32,7 @@ def test_a_server_does_not_vote_until_disk_writes_of_its_earlier_role_are_done()
 def test_a_commit_from_an_earlier_role_is_reported_when_the_disk_reaches_it() -> None:
     world = started()
     follower = next(node for node in world.nodes.values() if node is not world.leader())
-    follower.is_slow = True
+    follower.hold_disk()
     world.leader().propose()
     world.run(1_100)
     world.isolate(follower.server_id)

@@ -76,7 +76,7 @@ def test_a_session_cannot_be_resumed_without_its_password(ensemble: Ensemble, wh
 @pytest.mark.parametrize("where", ["leader", "follower"])
 def test_a_session_that_the_leader_has_not_applied_yet_is_not_refused(ensemble: Ensemble, where: str) -> None:
     leader, (follower, other) = ensemble.leader(), ensemble.followers()
-    leader.is_slow = True
+    leader.hold_disk()
     client = follower.client()
     assert client.session_id
     assert client.session_id not in leader.tree.sessions
@@ -95,7 +95,7 @@ def test_a_session_that_the_leader_has_not_applied_yet_is_not_refused(ensemble: 
 
 def test_a_client_may_write_before_the_leader_has_applied_that_its_session_exists(ensemble: Ensemble) -> None:
     leader, follower = ensemble.leader(), ensemble.followers()[0]
-    leader.is_slow = True
+    leader.hold_disk()
     client = follower.client()
     assert client.session_id not in leader.tree.sessions
     assert client.create(b"/a", flags=1).code == 0
@@ -112,7 +112,7 @@ def test_a_client_may_write_before_the_leader_has_applied_that_its_session_exist
 
 def test_a_session_that_ends_before_the_leader_has_applied_that_it_exists_is_over(ensemble: Ensemble) -> None:
     leader, follower = ensemble.leader(), ensemble.followers()[0]
-    leader.is_slow = True
+    leader.hold_disk()
     client = follower.client()
     client.close()
     late = Forward(FORWARD, 9, client.session_id, 1, Opcode.CREATE, b"", ())

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import threading
 from pathlib import Path
 
 import pytest
 
+from tests.waiting import DEADLINE_S
 from tools.harness.raw_client import RawClient, create, set_data
 from zkstore.model.acl import Identity
 from zkstore.server.audit import log as audit_log
@@ -62,6 +64,23 @@ def test_each_loss_of_lines_is_reported_once(tmp_path: Path, caplog: pytest.LogC
         (directory / "audit.log").unlink()
         directory.rmdir()
     assert caplog.text.count("lines are lost") == 2
+
+
+def test_while_the_file_stands_still_lines_go_to_the_servers_log(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    may_write, written = threading.Event(), []
+    monkeypatch.setattr(audit_log, "_QUEUE_MAX", 1)
+    monkeypatch.setattr(audit_log, "_STALL_S", 0.001)
+    monkeypatch.setattr(audit_log._RotatingFile, "write", lambda _, text: written.append(may_write.wait(DEADLINE_S)))
+    log = AuditLog(tmp_path / "audit.log")
+    with caplog.at_level("INFO"):
+        for _ in range(5):
+            log._put(AuditEvent("create"))
+    may_write.set()
+    log.close()
+    diverted = caplog.text.count("operation=create")
+    assert diverted >= 3 and written == [True] * (6 - diverted)
 
 
 def test_events_can_go_to_the_servers_own_log(caplog: pytest.LogCaptureFixture) -> None:

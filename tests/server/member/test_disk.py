@@ -385,6 +385,30 @@ def test_what_follows_a_failure_was_never_reported_and_is_not_written(
     assert not disk.deferred
 
 
+def test_in_an_ensemble_a_fast_disk_that_stands_still_does_not_hold_the_loop(
+    store: Store, disk: Disk, tasks: list[Append], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, second, *others = tasks
+    gate, append = threading.Event(), store.append
+    disk._latency.is_fast = True
+    with monkeypatch.context() as patient:
+        patient.setattr(disks, "_AWAIT_S", DEADLINE_S)
+        assert [report.task for report in disk.submit([first])] == [first]
+    disk._latency.is_fast = True
+    monkeypatch.setattr(store, "append", lambda segments: gate.wait(DEADLINE_S) and append(segments))
+    assert disk.submit([second]) == disk.submit(others) == []
+    gate.set()
+    assert [report.task for report in finish_all(disk)] == tasks[1:]
+
+
+def test_the_reports_of_a_large_commit_come_in_slices(
+    disk: Disk, tasks: list[Append], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(disks, "_REPORTS_AT_ONCE", 1)
+    disk.submit(tasks)
+    assert [[report.task for report in finish(disk, 1)] for _ in tasks] == [[task] for task in tasks]
+
+
 def commits(pace: SyncLatency, *times_ms: float) -> list[bool]:
     """Return whether the disk counts as fast after each commit."""
     found = []

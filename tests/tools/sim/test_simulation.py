@@ -84,8 +84,8 @@ def test_nothing_is_violated_and_every_rule_is_checked(runs: int) -> None:
         tally.add(outcome)
     only_agreement = run_all(range(max(12, runs // 3)), run_bare)
     assert [name for name in (*RULES, *VERSIONS) if not tally.checks[name]] == []
-    # "code" has no check to count, and runs of consensus only have no releases.
-    assert [name for name in INVARIANTS if not only_agreement.checks[name]] == [*VERSIONS, "code"]
+    # "code" has no check to count, and runs of consensus only have neither releases nor clients that wait.
+    assert [name for name in INVARIANTS if not only_agreement.checks[name]] == [*VERSIONS, "D1", "code"]
     assert tally.operations > 200 * tally.runs
 
 

@@ -17,8 +17,10 @@ from zkstore.consensus.membership import Membership
 from zkstore.model.zxid import counter_of, epoch_of
 from zkstore.protocol.messages import (
     LOOKING,
+    LOST,
     Ack,
     EpochAck,
+    Join,
     LeaderAck,
     LinkMessage,
     NewEpoch,
@@ -41,6 +43,7 @@ VERSIONS: Final = {
 INVARIANTS: Final = {
     **{name: invariants.INVARIANTS[name] for name in _SEEN.split()},
     **VERSIONS,
+    "D1": "while one of three disks is slow or stands still, no write waits for more than a second",
     "code": "no server crashes, stops itself or exceeds its bounds",
 }
 """The invariants checked here. The others concern clients, and are covered by the rules in `verdict`."""
@@ -101,6 +104,7 @@ class InvariantChecker:
         self._acked_epochs: dict[int, int] = {}
         self._digests: dict[int, int] = {}
         self._wiped: set[int] = set()
+        self._without_vote: set[int] = set()  # servers whose last Join disowned the replies that follow it
         self._acknowledged = 0
         self._pending_confirms: dict[tuple[int, int, int], int] = {}
 
@@ -183,6 +187,11 @@ class InvariantChecker:
             is_held = at is not None and at[0] == zxid
             self._check("I11", is_held, server_id, zxid, f"acknowledged; the log ends at {disk.log.end[0]:#x}")
             self._floor[server_id] = max(self._floor.get(server_id, 0), zxid)
+        elif isinstance(message, Join):
+            self._without_vote -= {server_id}
+            self._without_vote |= {server_id} if message.enrolment == LOST else set()
+        elif server_id in self._without_vote and isinstance(message, EpochAck | NewLeaderAck):
+            pass  # It may have joined ahead of its disk. If the leader counts these anyway, I1 or I18 fails.
         elif isinstance(message, NewEpoch):
             text = f"epoch {message.epoch} is announced, {disk.promised_epoch} is promised"
             self._check("R2", disk.promised_epoch >= message.epoch, server_id, 0, text)
@@ -234,8 +243,8 @@ class InvariantChecker:
         """Check a server that starts to follow or observe `leader`."""
         holds = self.leaders.get(epoch) == leader
         self._check("I13", holds, server_id, 0, f"server {leader} is followed and does not lead epoch {epoch}")
-        disk = self.disks[server_id]
-        self._check("I12", disk.adopted_epoch == epoch, server_id, 0, f"epoch {epoch} is followed and not adopted")
+        holds = self.disks[server_id].adopted_epoch == epoch or server_id in self._without_vote
+        self._check("I12", holds, server_id, 0, f"epoch {epoch} is followed and not adopted")
 
     def proposed(self, server_id: int, segment: Segment, new_config: Membership | None) -> None:
         """Check a segment that a leader proposes."""

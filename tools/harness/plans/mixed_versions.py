@@ -8,6 +8,7 @@ from typing import Final
 
 from tools.harness.plans.case import Case
 from tools.harness.plans.faults import LEADER, Fault, Replace, Roll
+from tools.harness.plans.typical import typical
 
 LAST_NUMBER: Final = (1 << 31) - 1
 """The last sequence number. After it, a queue's numbers turn negative or restart at 0."""
@@ -51,33 +52,12 @@ ROLLING_ONLY: Final = "replaced in peace"
 
 
 def rolling_only(case: Case, random: Random) -> Case:
-    """Return a typical three-server case with a steady write load, a rolling upgrade and a rolling downgrade."""
+    """Return a typical case with a rolling upgrade and a rolling downgrade."""
     down_ms, crashes = random.choice((100, 700)), random.random() < 0.5
     return replace(
-        case,
-        voters=(1, 2, 3),
-        observers=(),
-        spares=(),
-        is_grouped=False,
-        weights=(),
-        loses_servers=False,
-        tick_ms=random.choice((200, 500, 2_000)),
-        latency_us=random.choice((100, 300, 2_000)),
-        jitter_us=random.choice((50, 500)),
-        disk_us=random.choice((100, 500, 4_000)),
-        drifts_ppm=(0, 0, 0),
-        window_bytes=1 << 20,
-        in_flight_max=64,
-        clients=8,
-        think_us=20_000,
-        has_operator=False,
-        historians=0,
-        local_sessions=False,
-        upgrades_sessions=False,
+        typical(case, random),
         go_over_ms=200,
         older=(1, 2, 3),
-        children_created=0,
-        calm_ms=12_000,
         plan=ROLLING_ONLY,
         faults=(Roll(1_500, down_ms, True, crashes), Roll(6_500, down_ms, False, crashes)),
     )

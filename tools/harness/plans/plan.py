@@ -15,6 +15,7 @@ from tools.harness.plans import mixed_versions
 from tools.harness.plans.case import DRIFT_PPM_MAX, Case, LeaderRequest
 from tools.harness.plans.faults import AFTER, BEFORE, LEADER, Fault
 from tools.harness.plans.schedules import SCHEDULES, members_replaced
+from tools.harness.plans.typical import sick_disk
 from zkstore.limits import EPOCH_COUNTER_MAX
 
 
@@ -95,6 +96,9 @@ def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Cas
     random = Random(f"peace of case {seed}")
     if not is_bare and random.random() < 0.03:
         return mixed_versions.rolling_only(case, random)
+    random = Random(f"sickness of case {seed}")
+    if not is_bare and servers in (None, 3) and random.random() < 0.03:
+        return sick_disk(case, random)
     return replace(case, plan=name, faults=tuple(sorted(planned, key=lambda fault: fault.at_ms)))
 
 

@@ -71,6 +71,10 @@ class ModelDisk:
         """The end of the last segment."""
         return self.points[-1]
 
+    def prefetch(self, zxid: int, bytes_max: int) -> bool:
+        """Return True: reads never block."""
+        return True
+
     def end_at_or_before(self, zxid: int) -> LogPosition | None:
         """Return the last segment end at or before `zxid`, or None if that is before the log's start."""
         ends = [self.start, *((segment.last_zxid, segment.crc) for segment in self.log)]

@@ -118,7 +118,8 @@ class ModelServer:
 
     def boot(self, event: ServerEvent) -> None:
         """Start the server from its disk."""
-        settings = PeerSettings(self.server_id, fresh_ensemble_id=bytes([self.server_id]) * 16)
+        # States that differ only in their times count as equal here, so a disk's speed must decide nothing.
+        settings = PeerSettings(self.server_id, bytes([self.server_id]) * 16, runs_ahead_of_disk=False)
         state = self.disk.durable_state()
         config, pending = self.disk.config or self.config, []
         for segment in self.disk.log:

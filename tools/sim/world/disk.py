@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, NamedTuple, Protocol
@@ -84,6 +85,7 @@ class SimulatedLog:
         self._segments: list[Segment] = []
         self._ends: list[int] = []
         self.rotten: dict[int, bytes] = {}
+        self.is_stalled: Callable[[], bool] = lambda: False
 
     @property
     def end(self) -> LogPosition:
@@ -92,6 +94,10 @@ class SimulatedLog:
 
     def __len__(self) -> int:
         return len(self._segments)
+
+    def prefetch(self, zxid: int, bytes_max: int) -> bool:
+        """Return whether the segments after `zxid` can be read now. That is not so while the disk stands still."""
+        return zxid >= self.end[0] or not self.is_stalled()
 
     def end_at_or_before(self, zxid: int) -> LogPosition | None:
         """Return the last segment end at or before `zxid`, or None if that is before the log's start."""
@@ -207,6 +213,7 @@ class SimulatedDisk:
         self.ensemble_id: bytes | None = None
         self.enrolment = FRESH
         self.log = SimulatedLog()
+        self.log.is_stalled = lambda: scheduler.now_us < self.condition.stalled_until_us
         self.checkpoint: CheckpointImage | None = None
         self.ensemble_version = FIRST
         self.overflowed_zxid = 0
@@ -251,7 +258,7 @@ class SimulatedDisk:
     def settle(self, image: CheckpointImage, kept: int, ensemble_version: int, overflowed_zxid: int) -> bool:
         """Write the checkpoint and version of a clean shutdown. Return False if the disk is full or failing."""
         assert not self.is_busy, "a write is in progress"
-        if self.condition.is_full or self.condition.is_failing:
+        if self.condition.is_full or self.condition.is_failing or image.zxid > self.log.end[0]:
             return False
         if image.zxid:
             self.checkpoint = image
@@ -264,7 +271,9 @@ class SimulatedDisk:
         generation = self._checkpoint_generation
 
         def finish() -> None:
-            """Keep the checkpoint, unless a crash or a snapshot install has happened meanwhile."""
+            """Keep the checkpoint, unless a crash or a snapshot install has happened meanwhile, or the log lags."""
+            if image.zxid > self.log.end[0]:
+                return
             if generation == self._checkpoint_generation and (
                 self.checkpoint is None or self.checkpoint.zxid <= image.zxid
             ):

@@ -51,7 +51,16 @@ from zkstore.consensus.membership import Membership
 from zkstore.errors import DamageError, PeerMessageError
 from zkstore.limits import PEER_VOTES_PER_SECOND_MAX
 from zkstore.protocol import message_codec, messages
-from zkstore.protocol.messages import LEADING, Join, LinkMessage, SnapshotBegin, SnapshotEnd, SnapshotRows, Vote
+from zkstore.protocol.messages import (
+    LEADING,
+    LOOKING,
+    Join,
+    LinkMessage,
+    SnapshotBegin,
+    SnapshotEnd,
+    SnapshotRows,
+    Vote,
+)
 from zkstore.protocol.segment import Segment
 
 CODE_ERRORS: Final = (AssertionError, LookupError, ValueError, TypeError, AttributeError, ArithmeticError, RuntimeError)
@@ -271,7 +280,10 @@ class Node:
     @property
     def is_choked(self) -> bool:
         """Implements `Endpoint`, as do the following methods."""
-        return self.host is not None and self.host.peer.backlog_bytes > _CHOKED_BYTES
+        if self.host is None or self.host.peer.backlog_bytes <= _CHOKED_BYTES:
+            return False
+        # As in a real server, segments stay within the leader's window. Only a snapshot arrives faster.
+        return self.host.peer.role == LOOKING or self.host.peer.backlog_bytes > 2 * self.world.case.window_bytes
 
     def on_gossip(self, life: int, data: bytes) -> None:
         vote = message_codec.decode(data)

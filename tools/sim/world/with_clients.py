@@ -13,12 +13,14 @@ from typing import Final
 from tools.harness.checkers.check import Tolerances, check
 from tools.harness.checkers.history import RunHistory
 from tools.harness.checkers.mixed_versions import VersionChecker
+from tools.harness.checkers.sick_disk import check_writes_go_on
 from tools.harness.checkers.verdict import Verdict
 from tools.harness.clients import reconfig
 from tools.harness.clients.workloads import Workload
 from tools.harness.plans.case import DRIFT_PPM_MAX, Case, LeaderRequest
 from tools.harness.plans.faults import ClientsBlocked, ClientsCut, Fault, Replace, Roll
 from tools.harness.plans.mixed_versions import is_rolling_only
+from tools.harness.plans.typical import SICK_DISK
 from tools.sim.world.client_network import ClientNetwork
 from tools.sim.world.clock import Clock
 from tools.sim.world.history_reads import SimulatedHistoryStore
@@ -220,6 +222,8 @@ class ServingWorld(World):
         self.history.ended(self.scheduler.now_us)
         if is_rolling_only(self.case):
             self._releases.check_outages(self.history, self.case.faults[0].at_ms * 1000, self.case.calm_ms * 1000)
+        if self.case.plan == SICK_DISK and self.case.faults:
+            check_writes_go_on(self.observer, self.history, self.case.faults[0].at_ms * 1000, self.case.calm_ms * 1000)
         if not self.observer.violations:
             case = self.case
             allowances = Tolerances(

@@ -61,7 +61,7 @@ def main(
     except ConfigError as error:
         print(f"zkstore {command}: {shorten(str(error), MESSAGE_CHARACTERS_MAX)}", file=sys.stderr)
         return 2
-    logs.configure(sys.stderr, config.log_level, os.environ)
+    logs.configure(sys.stderr, config.log_level, os.environ, may_block=config.ensemble is None)
     for warning in warnings:
         logger.warning("%s", warning)
     try:
@@ -97,8 +97,7 @@ def run(config: Config) -> int:
     code = 0
     beside = partial(side_services.opened, show=owner_token.show_at_terminal)
     try:
-        # Exit with os._exit: a normal exit would spend seconds freeing a tree of millions of znodes.
-        trio.run(serve, config, partial(word_handlers, config), _announce, partial(os._exit, 0), beside)
+        trio.run(serve, config, partial(word_handlers, config), _announce, _exit_at_once, beside)
     except* ZkStoreError as errors:
         code = _log_errors(errors)
     except* PermissionError as errors:  # For example, a directory that cannot be searched.
@@ -145,6 +144,13 @@ def _announce(line: str) -> None:
         # Otherwise the interpreter fails again when it flushes stdout at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         logger.warning("stdout takes nothing (%s). %s", error.strerror, line)
+
+
+def _exit_at_once() -> None:
+    """Exit after a clean shutdown. A normal exit would spend seconds freeing a tree of millions of znodes."""
+    for handler in logging.getLogger().handlers:
+        handler.flush()
+    os._exit(0)
 
 
 def _log_errors(errors: BaseExceptionGroup[ZkStoreError | PermissionError]) -> int:

@@ -12,6 +12,7 @@ apply a txn before the leader does, which is why a sync waits for all proposals 
 from __future__ import annotations
 
 from collections import deque
+from itertools import chain
 
 from zkstore.consensus.core import Core
 from zkstore.consensus.leading.learner_handler import LearnerHandler
@@ -24,12 +25,14 @@ from zkstore.protocol.segment import Segment
 
 
 class Broadcast:
-    """The segments in flight: proposed, but not yet both committed and on the leader's disk.
+    """The segments in flight: proposed, but not yet applied.
+
+    An applied segment that the leader's disk still lacks is kept too, because learners cannot get it from the log.
 
     Attributes:
         acked: For each server id, the zxid up to which that server has everything on disk.
         in_flight: The segments, oldest first.
-        in_flight_bytes: Their total size.
+        in_flight_bytes: The total size of all segments that are kept.
     """
 
     def __init__(self, core: Core) -> None:
@@ -38,6 +41,7 @@ class Broadcast:
         self._core = core
         self._epoch = 0
         self.in_flight: deque[Segment] = deque()
+        self._unwritten: deque[Segment] = deque()
         self._by_prev_zxid: dict[int, Segment] = {}
 
     def __len__(self) -> int:
@@ -115,7 +119,7 @@ class Broadcast:
 
     def end_at_or_before(self, zxid: int) -> LogPosition | None:
         """Return the last end of an in-flight segment at or before `zxid`, if any."""
-        for segment in reversed(self.in_flight):
+        for segment in chain(reversed(self.in_flight), reversed(self._unwritten)):
             if segment.last_zxid <= zxid:
                 return segment.last_zxid, segment.crc
         return None
@@ -161,9 +165,11 @@ class Broadcast:
         return end if end > self._core.known_committed else None
 
     def trim(self) -> None:
-        """Drop the segments that are committed and on this server's disk. They can be read from the log."""
-        core, in_flight = self._core, self.in_flight
-        while in_flight and (zxid := in_flight[0].last_zxid) <= core.known_committed and zxid <= core.durable[0]:
-            segment = in_flight.popleft()
+        """Drop the segments that are applied and on this server's disk. They can be read from the log."""
+        core, in_flight, unwritten = self._core, self.in_flight, self._unwritten
+        while in_flight and in_flight[0].last_zxid <= core.committed_zxid:
+            unwritten.append(in_flight.popleft())
+        while unwritten and unwritten[0].last_zxid <= core.durable[0]:
+            segment = unwritten.popleft()
             del self._by_prev_zxid[segment.prev_zxid]
             self.in_flight_bytes -= len(segment.data)

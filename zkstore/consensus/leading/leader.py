@@ -18,13 +18,14 @@ from zkstore.consensus.core import Core
 from zkstore.consensus.effects import Adopt, Append, DiskEffect, Lead, Promise, ProposeNoop, Relay
 from zkstore.consensus.leading.broadcast import Broadcast
 from zkstore.consensus.leading.discovery import GATHERING, Discovery
+from zkstore.consensus.leading.handover import DiskMonitor, Handover, follower_latencies_ms
 from zkstore.consensus.leading.heartbeats import Heartbeats
 from zkstore.consensus.leading.learner_handler import PLACED, Claims, LearnerHandler
 from zkstore.consensus.leading.synchronisation import Synchronisation
 from zkstore.consensus.membership import Membership
+from zkstore.consensus.settings import LATE_DISK_MS, STALLED_DISK_MS
 from zkstore.protocol.messages import (
     ENROL,
-    HAND_OVER,
     REFUSAL,
     UP_TO_DATE,
     Ack,
@@ -32,7 +33,6 @@ from zkstore.protocol.messages import (
     EpochAck,
     Forward,
     Forwards,
-    HandOver,
     Join,
     LinkMessage,
     NewLeaderAck,
@@ -50,63 +50,11 @@ SYNCING: Final = 1
 ACTIVE: Final = 2
 
 
-class _Handover:
-    """A graceful transfer of leadership, started by `begin`.
-
-    The leader stops proposing. Once nothing is in flight, it picks a follower that has the whole log as its successor.
-    It announces the successor to all learners, which vote for it first.
-    """
-
-    def __init__(self, core: Core, broadcast: Broadcast, handles: dict[int, LearnerHandler]) -> None:
-        self.is_in_progress = False
-        self._until_ms = 0
-        self._core = core
-        self._broadcast = broadcast
-        self._handles = handles
-
-    def begin(self) -> None:
-        """Start the handover. Leadership ends as soon as possible, and after `sync_ms` at the latest."""
-        if not self.is_in_progress:
-            self.is_in_progress = True
-            self._until_ms = self._core.now_ms + self._core.settings.sync_ms
-            self.advance()
-
-    def tick(self) -> None:
-        """Step down if a successor is ready or the handover has timed out."""
-        if self._core.now_ms >= self._until_ms:
-            self._core.leave("this server stepped down, although no other server was ready to take over")
-        else:
-            self.advance()
-
-    def advance(self) -> None:
-        """Step down if nothing is in flight, and either a successor is ready or there is no other voter."""
-        core = self._core
-        if core.leaving is not None or len(self._broadcast):
-            return
-        others = core.config.voters - {core.server_id}
-        successor = min((handle.server_id for handle in self._handles.values() if self._is_ready(handle)), default=None)
-        if successor is not None:
-            for handle in self._handles.values():
-                if handle.is_up_to_date:
-                    core.send(handle.link, HandOver(HAND_OVER, successor))
-            core.leave("leadership was handed over", first_choice=successor)
-        elif not others:
-            core.leave("this server has stopped leading")
-
-    def _is_ready(self, handle: LearnerHandler) -> bool:
-        """Return whether the learner could lead at once: it has the whole log and can be elected."""
-        core, server_id = self._core, handle.server_id
-        return (
-            server_id in core.config.voters
-            and handle.is_up_to_date
-            and handle.has_vote
-            and core.config.weight(server_id) > 0
-            and self._broadcast.acked.get(server_id, 0) >= core.end[0]
-        )
-
-
 class Leader:
     """The role of a server that leads, or has been elected to lead.
+
+    `is_successor` means that the last leader has handed over to it. `is_first_try` means that no election has failed
+    here since there was a leader.
 
     Attributes:
         phase: One of the phases above.
@@ -116,7 +64,7 @@ class Leader:
             read, but nothing can be proposed until `disk_ok`.
     """
 
-    def __init__(self, core: Core) -> None:
+    def __init__(self, core: Core, *, is_successor: bool = False, is_first_try: bool = False) -> None:
         self.core = core
         self.phase = DISCOVERING
         self.broadcast = Broadcast(core)
@@ -124,7 +72,9 @@ class Leader:
         self._handles: OrderedDict[int, LearnerHandler] = OrderedDict()  # by link, in the order of sending
         self._discovery = Discovery(core, self._handles)
         self._sync: Synchronisation | None = None
-        self._handover = _Handover(core, self.broadcast, self._handles)
+        self._handover = Handover(core, self.broadcast, self._handles)
+        self._disk_monitor = DiskMonitor(core, self.broadcast, self._handles, self._handover, is_successor=is_successor)
+        self._is_first_try = is_first_try
         self._heartbeats = Heartbeats(core, self._handles)
 
     # --- beginning --------------------------------------------------------------------------------
@@ -388,6 +338,8 @@ class Leader:
         """
         core = self.core
         decides = core.is_enrolled and core.voters == {core.server_id}
+        if not core.is_disk_idle:
+            return False  # Applied txns were lost too. They must be written before anything else.
         if self.phase != ACTIVE and decides:
             self._serve_read_only()
             return True
@@ -437,7 +389,8 @@ class Leader:
         self.broadcast.commit()
         if self._handles and core.known_committed > before:
             for handle in list(self._handles.values()):
-                if handle.sent_leader_ack < core.known_committed:
+                # After a LeaderAck, a follower commits once its disk has the txn. A late disk must not delay that.
+                if handle.sent_leader_ack < core.known_committed or handle.latency_ms(core.now_ms) >= LATE_DISK_MS:
                     self._feed(handle)
                 if not handle.is_enrolled:
                     self._enrol(handle)
@@ -476,9 +429,13 @@ class Leader:
             self._heartbeats.ping()
         self._drop_silent()
         if self.phase == DISCOVERING:
-            if not self.is_read_only:
+            if self._is_disk_in_the_way():
+                core.leave(f"the disk has not stored the new epoch within {core.disk_wait_ms} ms")
+            elif not self.is_read_only:
                 self._discovery.tick()
             return
+        self.broadcast.trim()
+        self._resume_learners()
         alive = self._heartbeats.alive()
         if not core.has_quorum(alive):
             core.leave(f"no quorum: of the voters, only {', '.join(map(str, sorted(alive)))} can be reached")
@@ -490,12 +447,33 @@ class Leader:
             self._handover.tick()
         else:
             self._check_counter()
+            self._disk_monitor.tick()
+
+    def _resume_learners(self) -> None:
+        """Go on with the learners that wait for this server's log to be read, or for a Commit."""
+        assert self._sync is not None, "learners are fed in synchronisation"
+        for handle in list(self._handles.values()):
+            problem = self._sync.place(handle, handle.point) if handle.awaits_log else None
+            if problem is not None:
+                self._drop(handle, problem)
+            elif handle.unacked or handle.sent != self.core.end:
+                self._feed(handle)
+
+    def _is_disk_in_the_way(self) -> bool:
+        """Return whether the disk stalls discovery, although the learners could do without this server.
+
+        Only the first try is given up. If all disks are slow, every leader would otherwise make way for the next.
+        """
+        if not self._is_first_try or self.core.disk_wait_ms < STALLED_DISK_MS:
+            return False
+        return self.core.has_quorum({handle.server_id for handle in self._handles.values() if handle.is_enrolled})
 
     def _is_disk_stuck(self) -> bool:
-        """Return whether the disk has stalled for `sync_ms` while another server could lead."""
+        """Return whether the disk has stalled for `sync_ms`, and there are too few followers for `DiskMonitor`."""
         core = self.core
-        waits_ms = 0 if core.is_disk_idle else core.now_ms - core.disk_requested_ms
-        return waits_ms >= core.settings.sync_ms and core.voters != {core.server_id}
+        if core.disk_wait_ms < core.settings.sync_ms or core.voters == {core.server_id}:
+            return False
+        return not core.has_quorum(set(follower_latencies_ms(core, self._handles)))
 
     def _check_counter(self) -> None:
         core = self.core
@@ -521,6 +499,16 @@ class Leader:
     def confirm(self) -> int:
         """Ask a quorum to confirm that this server still leads, and return the ticket of that check."""
         return self._heartbeats.confirm()
+
+    @property
+    def is_handing_over(self) -> bool:
+        """Whether proposals have stopped for a handover."""
+        return self._handover.is_in_progress
+
+    def offer_leadership(self, server_id: int) -> None:
+        """Hand over to this follower if it has all txns within a moment, and go on leading otherwise."""
+        if self.phase == ACTIVE:
+            self._handover.offer({server_id})
 
     def hand_over(self) -> None:
         """Stop proposing, and transfer leadership once nothing is in flight."""

@@ -58,6 +58,7 @@ class LearnerHandler:
         heard_ms: When its last message arrived.
         epoch: The epoch sent in NewEpoch, or 0 before that.
         point: The end of its log, as last reported in EpochAck or Position.
+        awaits_log: Whether the leader's log is still being read, to compare it with `point`.
         sent: The end of the last segment sent to it.
         sent_committed: The last commit point sent to it.
         takes_leader_acks: Whether its release understands LeaderAck.
@@ -84,6 +85,7 @@ class LearnerHandler:
         self.heard_ms = now_ms
         self.epoch = 0
         self.point: LogPosition = (0, 0)
+        self.awaits_log = False
         self.sent: LogPosition = (0, 0)
         self.sent_committed = 0
         self.takes_leader_acks = False
@@ -101,6 +103,7 @@ class LearnerHandler:
         self.unacked_bytes = 0
         self.unacked_since_ms: deque[int] = deque()
         self.acks_ms = Summary()
+        self._last_ack_ms = 0
 
     def expects(self, message: LinkMessage) -> bool:
         """Return whether the message is valid at this stage."""
@@ -153,7 +156,13 @@ class LearnerHandler:
             self.acked_zxid = zxid
         while self.unacked and self.unacked[0][0] <= zxid:
             self.unacked_bytes -= self.unacked.popleft()[1]
-            self.acks_ms.add(now_ms - self.unacked_since_ms.popleft())
+            self._last_ack_ms = now_ms - self.unacked_since_ms.popleft()
+            self.acks_ms.add(self._last_ack_ms)
+
+    def latency_ms(self, now_ms: int) -> int:
+        """Return how long the last acknowledgement took, or the next one if that is longer already."""
+        waits = self.unacked_since_ms
+        return max(self._last_ack_ms, now_ms - waits[0]) if waits else self._last_ack_ms
 
     @property
     def committed_limit(self) -> int:

@@ -8,7 +8,8 @@
     at the end of a segment, with another CRC        refuses: the histories have diverged, and an operator must decide
 
 Each learner has a cursor into the log and a send window that its acknowledgements advance. Segments are read from the
-log when they are due, so a slow learner needs no queue.
+log when they are due, so a slow learner needs no queue. If the leader's disk is slow to read, the learner waits until
+the next call of `place` or `feed`.
 """
 
 from __future__ import annotations
@@ -77,8 +78,11 @@ class Synchronisation:
     def place(self, handle: LearnerHandler, point: LogPosition) -> str | None:
         """Choose DIFF, TRUNC or SNAP for a learner whose log ends at `point`. Return why it is refused, or None."""
         core = self._core
-        self._progress_ms = core.now_ms
         zxid, crc = handle.point = point
+        handle.awaits_log = not core.history.prefetch(zxid, _READ_BYTES)
+        if handle.awaits_log:
+            return None
+        self._progress_ms = core.now_ms
         own_end = self._end_at_or_before(zxid)
         if own_end is None:
             self._send_snapshot(handle, zxid)
@@ -131,7 +135,7 @@ class Synchronisation:
             return None  # The learner's Position arrived before this report.
         self._progress_ms = self._core.now_ms
         handle.stage = INSTALLING
-        if self._end_at_or_before(point[0]) != point:
+        if self._core.history.prefetch(point[0], _READ_BYTES) and self._end_at_or_before(point[0]) != point:
             return f"the log was purged after the snapshot at {point[0]:#x} while it was sent; join again"
         return None
 
@@ -160,6 +164,8 @@ class Synchronisation:
             self._send_new_leader(handle)
         while handle.sent[0] < limit and handle.unacked_bytes < window:
             segments = self._next_segments(handle.sent[0])
+            if segments is None:
+                break
             if not segments or (segments[0].prev_zxid, segments[0].prev_crc) != handle.sent:
                 return self._fall_back(handle)
             for segment in segments:
@@ -178,9 +184,12 @@ class Synchronisation:
         handle.sent_committed = committed if committed < sent else sent
         return True
 
-    def _next_segments(self, zxid: int) -> list[Segment]:
-        segment = self._broadcast.after(zxid)
-        return [segment] if segment is not None else self._core.history.read(zxid, _READ_BYTES)
+    def _next_segments(self, zxid: int) -> list[Segment] | None:
+        """Return some segments after `zxid`, or None if they are still being read."""
+        segment, history = self._broadcast.after(zxid), self._core.history
+        if segment is not None:
+            return [segment]
+        return history.read(zxid, _READ_BYTES) if history.prefetch(zxid, _READ_BYTES) else None
 
     def _send(self, handle: LearnerHandler, segment: Segment) -> None:
         handle.sent = (segment.last_zxid, segment.crc)

@@ -13,6 +13,11 @@
 
 Messages arrive in order, and the disk works in order. So a segment appended after NewLeader reaches the disk after the
 epoch that it belongs to.
+
+A server with a slow disk may join an established leader *ahead of its disk*, so that it can serve clients meanwhile. It
+queues the same disk effects, but replies without waiting for them. That is safe because it joins as LOST, so the leader
+counts none of these replies, and gives it a vote only once a quorum has committed more than they claimed (see
+`enrolment`). Its Acks always describe the disk.
 """
 
 from __future__ import annotations
@@ -36,6 +41,7 @@ from zkstore.consensus.effects import (
 )
 from zkstore.consensus.learning import validation
 from zkstore.consensus.log_reader import LogPosition
+from zkstore.consensus.settings import STALLED_DISK_MS
 from zkstore.errors import DamageError, FormatTooNewError
 from zkstore.model.zxid import epoch_of
 from zkstore.protocol import segment as segments
@@ -43,6 +49,7 @@ from zkstore.protocol.messages import (
     ACK,
     EPOCH_ACK,
     JOIN,
+    LOST,
     NEW_LEADER_ACK,
     PONG,
     POSITION,
@@ -89,6 +96,8 @@ _REDIAL_MS: Final = 50
 class Learner:
     """The role of a server that follows `leader`, or is trying to. Connecting may take up to `dial_ms`.
 
+    If the disk is busy when the role begins, the server joins ahead of its disk.
+
     Attributes:
         epoch: The leader's epoch, once it is known.
         link: The link to the leader, or None between connection attempts.
@@ -112,6 +121,9 @@ class Learner:
         self._arriving: LogPosition = (0, 0)
         self._serve_from_zxid = 0
         self._leader_acked_zxid = 0
+        self._joins_ahead = not core.is_disk_idle
+        self._joined_zxid = core.end[0] if self._joins_ahead else 0
+        self._had_room_ms = core.now_ms
 
     # --- the link ---------------------------------------------------------------------------------
 
@@ -139,10 +151,8 @@ class Learner:
         version, wish = core.config.version, core.local_members_crc
         ensemble_id = core.ensemble_id or b""
         spoken = core.version_with(self.leader)
-        join = Join(
-            JOIN, spoken, core.server_id, ensemble_id, core.promised_epoch, version, core.declared_enrolment, wish
-        )
-        core.send(link, join)
+        enrolment = LOST if self._joins_ahead else core.declared_enrolment
+        core.send(link, Join(JOIN, spoken, core.server_id, ensemble_id, core.last_promise, version, enrolment, wish))
 
     def on_link_broken(self, link: int) -> None:
         """Handle a broken link. A failed dial is retried for a while, because the leader may still be starting."""
@@ -193,8 +203,24 @@ class Learner:
             self._disconnect(f"server {self.leader} sent no epoch within {settings.init_ms} ms")
         elif self.stage > DIALLING and core.now_ms - self._heard_ms >= settings.sync_ms:
             self._disconnect(f"the leader, server {self.leader}, was silent for {settings.sync_ms} ms")
+        elif self._joins_ahead and self.stage < SYNCING and core.is_disk_idle:
+            self._disconnect("the disk has caught up, so this server can vote again")
         elif self._dial_at_ms is not None and core.now_ms >= self._dial_at_ms:
             self._dial()
+        else:
+            self._check_backlog()
+
+    def _check_backlog(self) -> None:
+        """Leave if the others go on while the disk stands still, and no more txns fit. The clients would hang here."""
+        core = self.core
+        if not (self.is_established and core.is_backlog_full):
+            self._had_room_ms = core.now_ms
+        elif min(core.now_ms - self._had_room_ms, core.disk_wait_ms) >= STALLED_DISK_MS:
+            reason = (
+                f"the disk has made no progress for {core.disk_wait_ms} ms, and {core.backlog_bytes} bytes wait for it"
+            )
+            core.log(f"{reason}; this server leaves the ensemble until they are written", is_warning=True)
+            self._disconnect(reason)
 
     # --- messages ---------------------------------------------------------------------------------
 
@@ -227,6 +253,10 @@ class Learner:
                 return self._pinged(message)
             case NewEpoch() if self.stage == JOINING:
                 return self._new_epoch(message)
+            case Truncate() | SnapshotBegin() if self._joins_ahead:
+                return (
+                    f"the log does not fit that of server {self.leader}, and cannot be changed while the disk is busy"
+                )
             case Truncate() if self.stage == SYNCING:
                 return self._truncate(message)
             case SnapshotBegin() | SnapshotRows() | SnapshotEnd():
@@ -273,7 +303,11 @@ class Learner:
             core.set_ensemble_id(message.ensemble_id)
         self.epoch = message.epoch
         self.stage = PROMISING
-        if message.epoch > core.promised_epoch:
+        if self._joins_ahead:
+            if message.epoch > core.last_promise:
+                core.promise(message.epoch)
+            self._ack_epoch()
+        elif message.epoch > core.promised_epoch:
             self._acked_epoch = core.adopted_epoch
             core.promise(message.epoch)
         elif core.is_disk_idle:
@@ -281,10 +315,10 @@ class Learner:
         return None
 
     def _ack_epoch(self) -> None:
-        """Send EpochAck, now that the promise and the reported log are both on disk."""
-        assert self.core.durable == self.core.end, "no role begins before the disk is idle"
+        """Send EpochAck. If it counts, the promise and the reported log are both on disk."""
+        assert self._joins_ahead or self.core.durable == self.core.end, "an EpochAck that counts describes the disk"
         self.stage = SYNCING
-        self._reply(EpochAck(EPOCH_ACK, self.epoch, self._acked_epoch, *self.core.durable))
+        self._reply(EpochAck(EPOCH_ACK, self.epoch, self._acked_epoch, *self.core.end))
 
     # --- synchronisation --------------------------------------------------------------------------
 
@@ -348,7 +382,13 @@ class Learner:
         if problem is None:
             self.stage = ADOPTING
             self.core.adopt(self.epoch)
+            if self._joins_ahead:
+                self._ack_new_leader()
         return problem
+
+    def _ack_new_leader(self) -> None:
+        self.stage = ADOPTED
+        self._reply(NewLeaderAck(NEW_LEADER_ACK, self.epoch))
 
     # --- broadcast --------------------------------------------------------------------------------
 
@@ -405,13 +445,13 @@ class Learner:
         return problem
 
     def done(self, effect: DiskEffect) -> None:
-        """Handle the completion of a disk effect that this role requested."""
+        """Handle the completion of a disk effect. If this server has joined ahead, it may be an earlier role's."""
         core = self.core
         match effect:
-            case Append():
+            case Append() if core.durable[0] > self._joined_zxid:
                 self._reply(Ack(ACK, core.durable[0]))
                 self._commit_on_both_disks()
-            case Promise():
+            case Promise() if self.stage == PROMISING:
                 self._ack_epoch()
             case SetEnsembleId() if self.stage == PROMISING and core.promised_epoch == self.epoch:
                 self._ack_epoch()
@@ -419,8 +459,7 @@ class Learner:
                 self.stage = SYNCING
                 self._reply(Position(POSITION, *core.durable))
             case Adopt() if self.stage == ADOPTING:
-                self.stage = ADOPTED
-                self._reply(NewLeaderAck(NEW_LEADER_ACK, self.epoch))
+                self._ack_new_leader()
 
     # --- calls from the owner ---------------------------------------------------------------------
 

@@ -15,8 +15,8 @@ from zkstore.protocol.segment import Segment
 
 def check_new_epoch(core: Core, leader: int, message: NewEpoch) -> str | None:
     """Reject a NewEpoch if a later epoch has been promised, or if the leader belongs to another ensemble."""
-    if message.epoch < core.promised_epoch:
-        return f"server {leader} wants epoch {message.epoch}, but this server has promised epoch {core.promised_epoch}"
+    if message.epoch < core.last_promise:
+        return f"server {leader} wants epoch {message.epoch}, but this server has promised epoch {core.last_promise}"
     # With an empty log there is no data to mix up. The stored id came from a leader that never established itself.
     has_history = (core.adopted_epoch > 0 and core.end != BEGINNING) or core.enrolment == LOST
     if core.ensemble_id is not None and core.ensemble_id != message.ensemble_id and has_history:

@@ -1,7 +1,7 @@
 """Formats audit events, and writes them to a rotating file or to the server's log.
 
 A thread does the writing, so that a slow disk does not delay clients. No line may be dropped, so clients do wait once a
-thousand batches of writes are queued.
+thousand batches of writes are queued. If the file's disk stands still, further lines go to the server's log instead.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from functools import lru_cache
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
-from queue import Queue
+from queue import Full, Queue
 from typing import Final
 
 from zkstore.errors import StorageError
@@ -37,6 +37,7 @@ FILE_BYTES_MAX: Final = 10 << 20
 FILES_KEPT: Final = 10
 
 _QUEUE_MAX: Final = 1000
+_STALL_S: Final = 0.25
 _FIELD_CHARACTERS_MAX: Final = MESSAGE_CHARACTERS_MAX // 4  # Three such fields fit into one log message.
 _SOURCE: Final = "audit.Slf4jAuditLogger"
 
@@ -57,7 +58,7 @@ class AuditLog:
     def __init__(self, path: Path | None) -> None:
         self._file = None if path is None else _RotatingFile(path)
         self._user = _process_user()
-        self._has_begun = False
+        self._has_begun = self._is_stalled = False
         self._queue: Queue[tuple[float, list[FinishedWrite] | AuditEvent] | None] = Queue(_QUEUE_MAX)
         self._thread = threading.Thread(target=self._run, name="audit log", daemon=True)
         self._thread.start()
@@ -78,7 +79,18 @@ class AuditLog:
         """Queue the lines for these finished writes."""
         found = finished_writes(proposals, has_failed=has_failed)
         if found:
-            self._queue.put((time.time(), found))
+            self._put(found)
+
+    def _put(self, what: list[FinishedWrite] | AuditEvent) -> None:
+        time_s = time.time()
+        try:
+            self._queue.put((time_s, what), timeout=0 if self._is_stalled else _STALL_S)
+            self._is_stalled = False
+        except Full:
+            if not self._is_stalled:
+                logger.warning("the audit log does not keep up, so its next lines follow here")
+            self._is_stalled = True
+            _log_lines(self._lines(time_s, what))
 
     def close(self) -> None:
         """Flush the queue, after logging that the server stops or that it failed to start."""
@@ -95,14 +107,20 @@ class AuditLog:
 
     def _run(self) -> None:
         while (waiting := self._queue.get()) is not None:
-            time_s, what = waiting
-            found = [what] if isinstance(what, AuditEvent) else [event for write in what for event in events(write)]
-            lines = [line(event, time_s, self._user) for event in found]
+            lines = self._lines(*waiting)
             if self._file is None:
-                for each in lines:
-                    logger.info("%s", each.partition(": ")[2])
+                _log_lines(lines)
             elif lines:
                 self._file.write("\n".join(lines))
+
+    def _lines(self, time_s: float, what: list[FinishedWrite] | AuditEvent) -> list[str]:
+        found = [what] if isinstance(what, AuditEvent) else [event for write in what for event in events(write)]
+        return [line(event, time_s, self._user) for event in found]
+
+
+def _log_lines(lines: list[str]) -> None:
+    for each in lines:
+        logger.info("%s", each.partition(": ")[2])
 
 
 class _RotatingFile(RotatingFileHandler):

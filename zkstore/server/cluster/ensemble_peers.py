@@ -205,7 +205,9 @@ class EnsemblePeers:
     # --- role changes -----------------------------------------------------------------------------
 
     def _log(self, effect: LogLine) -> None:
-        if self._peer.role == LOOKING:
+        if effect.is_warning:
+            self._attempts.warn(effect.text)
+        elif self._peer.role == LOOKING:
             self._attempts.info(effect.text)
         else:
             logger.info("%s", effect.text)

@@ -100,7 +100,8 @@ def _peer_state(
         sync_limit=ensemble.sync_limit,
         local_members=wanted,
         reconfig_enabled=config.reconfig_enabled,
-        ability=versions.VersionSupport(versions.SUPPORTED, ensemble.holds_version, takes_leader_acks=True),
+        ability=versions.DEFAULT_SUPPORT._replace(holds=ensemble.holds_version),
+        runs_ahead_of_disk=not ensemble.is_apaches,  # There, see `disk.DeferredSegments`.
     )
     state = DurableState(
         promised_epoch=log.epochs.accepted,

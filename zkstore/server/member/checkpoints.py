@@ -86,10 +86,10 @@ class Checkpoints:
         """Write a checkpoint whenever one is due, until cancelled."""
         while True:
             await trio.sleep(_POLL_INTERVAL_S)
-            if self._is_due() and not await self.write():
+            if await self._is_due() and not await self.write():
                 await trio.sleep(_RETRY_S)
 
-    def _is_due(self) -> bool:
+    async def _is_due(self) -> bool:
         """Return whether enough was written to justify a checkpoint. The log can only be purged up to a checkpoint.
 
         Both txns and changed znodes count: one txn may change thousands of znodes, and thousands of txns may change the
@@ -102,7 +102,10 @@ class Checkpoints:
         batch_bytes_max = self._store.checkpoint.batch_bytes_max
         if batch_bytes_max is not None:  # An early checkpoint fits into one batch, and so needs no copy of the file.
             growth_max = min(growth_max, max(batch_bytes_max // 2, _SLICE_BYTES))
-        return txns > 0 and self._store.log.used_bytes() - self._log_bytes_at_checkpoint > growth_max
+        return txns > 0 and await self._log_bytes() - self._log_bytes_at_checkpoint > growth_max
+
+    async def _log_bytes(self) -> int:
+        return await trio.to_thread.run_sync(self._store.log.used_bytes)
 
     def pause(self) -> None:
         """Start no checkpoint until `resume`, because the tree or the log is about to be replaced."""
@@ -157,7 +160,7 @@ class Checkpoints:
         try:
             log = self._store.log
             await self._await_log(self._tree.zxid)
-            await in_thread(log.set_committed_epoch, log.epochs.accepted)
+            await in_thread(lambda: log.set_committed_epoch(log.epochs.accepted))
             await in_thread(self._store.snapshot_installed_tree)
             return await in_thread(history_archive.copy, self._store.directory, self._store.history_bytes_max)
         finally:
@@ -214,8 +217,9 @@ class Checkpoints:
             await in_thread(self._store.finish_checkpoint, capture.zxid, capture.digest, capture.sessions, counts)
         except (DiskFullError, GivenUpError) as error:
             _log_failure(_NONE_WRITTEN, error)
-            self._store.abandon_checkpoint()
             self._tree.abandon_capture()
+            with trio.CancelScope(shield=True):
+                await in_thread(self._store.abandon_checkpoint)
             return False
         except trio.Cancelled:
             self._store.abandon_checkpoint()
@@ -227,13 +231,12 @@ class Checkpoints:
         took_ms = (time.perf_counter() - started_s) * 1000
         self.duration_ms.add(took_ms)
         logger.info("checkpoint at zxid %#x: %d changed znodes in %.0f ms", capture.zxid, capture.count, took_ms)
-        if with_snapshot or self._is_snapshot_due():
+        if with_snapshot or await self._is_snapshot_due():
             self._snapshot_s = trio.current_time()
             await self._snapshot_and_purge()
-            self._log_bytes_at_snapshot = (
-                self._store.log.used_bytes()
-            )  # Measured after the purge; otherwise the log could regrow by the purged amount unnoticed.
-        self._log_bytes_at_checkpoint = self._store.log.used_bytes()
+            # Measured after the purge; otherwise the log could regrow by the purged amount unnoticed.
+            self._log_bytes_at_snapshot = await self._log_bytes()
+        self._log_bytes_at_checkpoint = await self._log_bytes()
         # Release memory only when idle. Under load, the next checkpoint reuses it.
         if capture.count >= _MANY_ZNODES and self._tree.dirty_count < _SLICE and not self._is_stopping:
             await in_thread(memory.release_free_memory)
@@ -242,7 +245,7 @@ class Checkpoints:
     async def _await_log(self, zxid: int) -> None:
         """Wait until the log reaches `zxid`. Raises DiskFullError if that takes too long.
 
-        A checkpoint must not be ahead of the log, and an observer's log lags a little (see `disk.DeferredSegments`).
+        A checkpoint must not be ahead of the log, which lags behind the tree on an observer or a slow disk.
         """
         with trio.move_on_after(_LOG_TIMEOUT_S):
             while self._store.log.end.zxid < zxid:
@@ -250,11 +253,11 @@ class Checkpoints:
             return
         raise DiskFullError(f"the log has not reached {zxid:#x} yet")
 
-    def _is_snapshot_due(self) -> bool:
+    async def _is_snapshot_due(self) -> bool:
         """Return whether the snapshot interval has passed, or the log has grown by a good part of the budget."""
         if self._snapshot_s is None or trio.current_time() - self._snapshot_s >= self._snapshot_every_s:
             return True
-        return self._store.log.used_bytes() - self._log_bytes_at_snapshot > self._log_growth_max
+        return await self._log_bytes() - self._log_bytes_at_snapshot > self._log_growth_max
 
     async def _snapshot_and_purge(self) -> None:
         """Copy the checkpoint to a snapshot, then purge history down to its budget, even if the disk is full."""

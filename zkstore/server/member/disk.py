@@ -6,8 +6,11 @@
     deferred   a quorum has the segments, and the      the thread, batched,  by `submit`, before they are on disk
                thread has no earlier task to report    a few ms later
     held back  the same, but there is an earlier task  as above              by `take_reports`, after that task
-    inline     segments, if nothing is in flight and   the event loop        by `submit`, once they are on disk
-               the disk is fast (`SyncLatency`)
+    inline     segments, if nothing is in flight, the  the event loop        by `submit`, once they are on disk
+               disk is fast (`SyncLatency`), and the
+               server is standalone
+    awaited    the same in an ensemble, whose other    the thread            the same if that takes only a moment,
+               servers can commit without this disk                          and by `take_reports` otherwise
     queued     everything else                         the thread            by `take_reports`, once it is on disk
 
 `Disk.descriptor` is readable when there are reports to take. Segments that queue up share one commit. If deferred or
@@ -41,6 +44,8 @@ logger = logging.getLogger(__name__)
 _DEFERRED_BYTES_MAX: Final = 16 << 20
 _GATHER_S: Final = 0.005
 _RETRY_S: Final = 2.0
+_AWAIT_S: Final = 0.004
+_REPORTS_AT_ONCE: Final = 1024  # After a long stall, the loop must serve clients between the reports.
 _ONLY_APPENDS: Final = frozenset({Append})
 
 
@@ -49,10 +54,10 @@ _WRITER_FAILED: Final = "the log's writer failed unexpectedly; see the traceback
 _FAST_MS: Final = 1.0
 _WEIGHT: Final = 0.1  # The weight of the newest commit in the moving average.
 _SPIKE_MS: Final = 4.0  # The most that one commit counts for. Even a fast disk has occasional spikes.
-_STANDSTILL_MS: Final = 20.0  # A single inline commit this slow moves commits back to the thread.
-_ON_TRIAL_MS: Final = 0.8  # The initial average of an inline trial. One commit of 3 ms ends the trial.
+_STANDSTILL_MS: Final = 20.0  # After a single commit this slow, the loop stops waiting.
+_ON_TRIAL_MS: Final = 0.8  # The initial average of a trial. One commit of 3 ms ends the trial.
 _COMMITS_UNTIL_TRIAL: Final = 50
-_STALL_MS: Final = 5.0  # In the thread, timings include waiting for the GIL. Only a commit this slow counts as a stall.
+_STALL_MS: Final = 5.0  # Beside the loop, timings include waiting for the GIL. Only a commit this slow is a stall.
 
 
 class _QueuedTask(NamedTuple):
@@ -64,7 +69,7 @@ class _QueuedTask(NamedTuple):
 
 
 class Disk:
-    """The log writer of one store. For `tree_lock`, see `disk_tasks.Writer`.
+    """The log writer of one store. For `tree_lock`, see `disk_tasks.Writer`. `may_block` allows inline commits.
 
     Attributes:
         descriptor: readable when the thread has something to report.
@@ -72,7 +77,8 @@ class Disk:
         deferred: segments that were reported before they are on disk.
     """
 
-    def __init__(self, store: Store, tree_lock: threading.Lock) -> None:
+    def __init__(self, store: Store, tree_lock: threading.Lock, *, may_block: bool = False) -> None:
+        self._may_block = may_block
         self._wakeup = system.Wakeup()
         self.descriptor = self._wakeup.descriptor
         self.sync_ms = Summary()
@@ -80,6 +86,9 @@ class Disk:
         self.deferred = DeferredSegments(self._writer.execute)
         self._latency = SyncLatency()
         self._queue: SimpleQueue[_QueuedTask | None] = SimpleQueue()
+        # While the loop waits for a commit, the thread wakes it this way, which costs less than the descriptor.
+        self._is_awaited = False
+        self._finished: SimpleQueue[None] = SimpleQueue()
         self._commits: deque[list[TaskReport]] = deque()
         self._deferred_commits: deque[list[TaskReport]] = deque()
         # Reports to release once this many of the tasks submitted to the thread have been reported.
@@ -103,16 +112,26 @@ class Disk:
         Returns their reports if they are already done, or if they are segments that `are_safe` because a quorum has
         them.
         """
+        is_quick = False
         if _ONLY_APPENDS.issuperset(map(type, tasks)):
             if are_safe and self.deferred.has_room:
                 return self._defer(cast("Sequence[Append]", tasks))
-            if self._latency.is_fast and not self._pending and not self.deferred:
+            is_quick = self._latency.is_fast and not self._pending and not self.deferred
+            if is_quick and self._may_block:
                 return self._record_latency(self._execute(tasks, self._generation))
         self._submitted += len(tasks)
         self._pending += len(tasks)
+        self._is_awaited = is_quick
         for task in tasks:
             self._queue.put(_QueuedTask(self._generation, task))
-        return []
+        if not is_quick:
+            return []
+        try:  # noqa: SIM105 - `suppress` costs three calls for each commit.
+            self._finished.get(timeout=_AWAIT_S)
+        except Empty:
+            pass
+        self._is_awaited = False  # Reset this first, so that each report is either taken below or announced.
+        return self._take_commits()
 
     def _defer(self, tasks: Sequence[Append]) -> list[TaskReport]:
         """Report segments before they are written, or hold the reports back until all earlier tasks are reported."""
@@ -128,15 +147,27 @@ class Disk:
     def take_reports(self) -> list[TaskReport]:
         """Return the reports of the tasks that the thread has finished. A failure ends its generation."""
         self._wakeup.clear()
-        taken: list[TaskReport] = []
-        while self._commits:
-            for report in self._record_latency(self._commits.popleft()):
-                taken.append(report)
-                self._pending -= 1
-                if report.error is None:
-                    taken += self._held_back.pop(self._submitted - self._pending, ())
+        taken = self._take_commits()
         while self._deferred_commits:
             taken += [report for report in self._record_latency(self._deferred_commits.popleft()) if report.is_fatal]
+        return taken
+
+    def _take_commits(self) -> list[TaskReport]:
+        taken, commits = [], self._commits
+        while commits and len(taken) < _REPORTS_AT_ONCE:
+            reports = commits.popleft()
+            if len(reports) > _REPORTS_AT_ONCE:  # The last slice records the commit's duration.
+                commits.appendleft(reports[_REPORTS_AT_ONCE:])
+                del reports[_REPORTS_AT_ONCE:]
+            else:
+                self._record_latency(reports)
+            for report in reports:
+                taken.append(report)
+                self._pending -= 1
+                if self._held_back and report.error is None:
+                    taken += self._held_back.pop(self._submitted - self._pending, ())
+        if commits:
+            self._wakeup.set()
         return taken
 
     def _record_latency(self, reports: list[TaskReport]) -> list[TaskReport]:
@@ -179,7 +210,7 @@ class Disk:
             tasks = [task]
             if is_deferred:
                 self.deferred.gather()
-            if isinstance(task, Append):
+            if type(task) is Append and not self._queue.empty():
                 waiting = self._more_appends(tasks, next_)
             if is_deferred:
                 self._write_deferred(cast("Sequence[Append]", tasks), generation)
@@ -208,7 +239,10 @@ class Disk:
 
     def _report(self, commits: deque[list[TaskReport]], reports: list[TaskReport]) -> None:
         commits.append(reports)
-        self._wakeup.set()
+        if self._is_awaited and commits is self._commits:
+            self._finished.put(None)
+        else:
+            self._wakeup.set()
 
     def _more_appends(self, tasks: list[Task], first: _QueuedTask) -> list[_QueuedTask | None]:
         """Add the segments that are already queued to `tasks`. Return the dequeued item that did not fit, if any."""
@@ -232,14 +266,14 @@ class Disk:
 
 
 class SyncLatency:
-    """Tracks recent commit latency, to decide whether the event loop may write to the disk inline.
+    """Tracks recent commit latency, to decide whether the event loop waits for a commit.
 
-    On a fast disk, handing a commit to a thread costs more CPU than waiting for it, because the GIL changes hands
-    twice. When the disk starts to stall, commits move to the thread, so that the loop can still serve reads and pings.
-    From time to time the loop tries inline commits again.
+    On a fast disk, working beside a commit costs more CPU than waiting for it, because the GIL changes hands at every
+    system call. When the disk starts to stall, the loop stops waiting, so that it can still serve reads and pings.
+    From time to time it tries again.
 
     Attributes:
-        is_fast: the loop may run the next commit inline.
+        is_fast: the loop may wait for the next commit.
     """
 
     def __init__(self) -> None:
@@ -248,7 +282,7 @@ class SyncLatency:
         self._commits_until_trial = _COMMITS_UNTIL_TRIAL
 
     def record(self, commit_ms: float) -> None:
-        """Record a commit's duration. It ran inline if the disk `is_fast`, and in the thread otherwise."""
+        """Record a commit's duration. If the disk `is_fast`, the loop has waited for it."""
         if self.is_fast:
             self._average_ms += (min(commit_ms, _SPIKE_MS) - self._average_ms) * _WEIGHT
             self.is_fast = self._average_ms < _FAST_MS and commit_ms < _STANDSTILL_MS

@@ -86,7 +86,7 @@ class Host:
         self.headroom_bytes: int | None = None
         self._check_memory = check_memory
         self._unchecked_bytes = self._incoming_bytes = 0
-        self.disk = Disk(store, checkpoints.lock)
+        self.disk = Disk(store, checkpoints.lock, may_block=member.peer.settings.is_standalone)
         self._member = member
         self._replica = member.replica
         self._store = store

@@ -11,13 +11,19 @@ from __future__ import annotations
 import json
 import logging
 import os
+import threading
 from collections.abc import Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
+from queue import SimpleQueue
 from typing import Any, Final, TextIO
 
 from zkstore.model import escaping
 
 _HANDLER_NAME: Final = "zkstore"
+_WRITE_WAIT_S: Final = 0.1
+_EXIT_WAIT_S: Final = 5.0
+_QUEUED_LINES_MAX: Final = 10_000
 
 _STANDARD_FIELDS: Final = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName"}
 
@@ -27,12 +33,13 @@ _INFO: Final = 6
 _PRIORITIES: Final = {"DEBUG": 7, "INFO": _INFO, "WARNING": 4, "ERROR": 3, "CRITICAL": 2}
 
 
-def configure(stream: TextIO, level: str | int, environ: Mapping[str, str]) -> None:
+def configure(stream: TextIO, level: str | int, environ: Mapping[str, str], *, may_block: bool = True) -> None:
     """Send all further log records to `stream`, as text on a terminal and as JSON elsewhere.
 
-    A second call replaces the first one's handler. `environ` supplies NO_COLOR and systemd's JOURNAL_STREAM.
+    A second call replaces the first one's handler. `environ` supplies NO_COLOR and systemd's JOURNAL_STREAM. Unless
+    logging `may_block`, a stream that stands still does not hold up the caller.
     """
-    handler = logging.StreamHandler(stream)
+    handler = logging.StreamHandler(stream) if may_block else BackgroundHandler(stream)
     handler.set_name(_HANDLER_NAME)
     if stream.isatty():
         handler.setFormatter(TerminalFormatter(with_colour=not environ.get("NO_COLOR")))
@@ -52,6 +59,54 @@ def _is_journal(stream: TextIO, environ: Mapping[str, str]) -> bool:
     except (OSError, ValueError):
         return False
     return environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
+
+
+class BackgroundHandler(logging.Handler):
+    """Writes to a stream in a thread, because the stream may lead to a disk that stands still.
+
+    The caller waits briefly for each line, so that a crash loses none. Once a line is late, the following ones are only
+    queued, or counted if the queue is full.
+    """
+
+    def __init__(self, stream: TextIO) -> None:
+        super().__init__()
+        self._stream = stream
+        self._queue: SimpleQueue[tuple[str, threading.Event]] = SimpleQueue()
+        self._last_written = threading.Event()
+        self._last_written.set()
+        self._dropped = 0
+        threading.Thread(target=self._run, name="log output", daemon=True).start()
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if self._queue.qsize() >= _QUEUED_LINES_MAX:
+            self._dropped += 1
+            return
+        if self._dropped:
+            text, self._dropped = f"{self._dropped} lines are lost, because the log's output was blocked", 0
+            self._put(logging.LogRecord(__name__, logging.WARNING, "", 0, text, None, None))
+        is_behind = not self._last_written.is_set()
+        self._put(record)
+        self._last_written.wait(0.0 if is_behind else _WRITE_WAIT_S)
+
+    def _put(self, record: logging.LogRecord) -> None:
+        try:
+            line = self.format(record)
+        except (TypeError, ValueError):
+            self.handleError(record)
+            return
+        self._last_written = threading.Event()
+        self._queue.put((line + "\n", self._last_written))
+
+    def flush(self) -> None:
+        self._last_written.wait(_EXIT_WAIT_S)
+
+    def _run(self) -> None:
+        while True:
+            line, written = self._queue.get()
+            with suppress(OSError, ValueError):  # There is no other place to report that the stream is full or closed.
+                self._stream.write(line)
+                self._stream.flush()
+            written.set()
 
 
 class TerminalFormatter(logging.Formatter):

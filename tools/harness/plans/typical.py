@@ -1,0 +1,54 @@
+"""Plans for a typical ensemble with a single kind of fault. They check how long that fault makes clients wait."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+from typing import Final
+
+from tools.harness.plans.case import Case
+from tools.harness.plans.faults import LEADER, DiskSlow, DiskStall, Fault
+
+SICK_DISK: Final = "one sick disk"
+"""The name of the plan in which one disk is slow or stands still, and nothing else goes wrong."""
+
+
+def typical(case: Case, random: Random) -> Case:
+    """Return a case of three servers of this release, with a steady write load and without faults."""
+    return replace(
+        case,
+        voters=(1, 2, 3),
+        observers=(),
+        spares=(),
+        is_grouped=False,
+        weights=(),
+        loses_servers=False,
+        tick_ms=random.choice((200, 500, 2_000)),
+        latency_us=random.choice((100, 300, 2_000)),
+        jitter_us=random.choice((50, 500)),
+        disk_us=random.choice((100, 500, 4_000)),
+        drifts_ppm=(0, 0, 0),
+        window_bytes=1 << 20,
+        in_flight_max=64,
+        clients=8,
+        think_us=20_000,
+        has_operator=False,
+        historians=0,
+        local_sessions=False,
+        upgrades_sessions=False,
+        go_over_ms=0,
+        older=(),
+        children_created=0,
+        calm_ms=12_000,
+        faults=(),
+    )
+
+
+def sick_disk(case: Case, random: Random) -> Case:
+    """Return a typical case in which the leader's disk or a follower's gets slow, or stands still."""
+    case = replace(typical(case, random), think_us=60_000, calm_ms=9_000)
+    at_ms, server = random.randrange(1_500, 2_500), random.choice((LEADER, LEADER, -1, -2))
+    for_ms = random.choice((1_500, case.calm_ms, case.calm_ms))
+    factor = random.choice((30, 300, 2_000)) * 1000 // case.disk_us
+    fault: Fault = random.choice((DiskStall(at_ms, server, for_ms), DiskSlow(at_ms, server, for_ms, factor)))
+    return replace(case, plan=SICK_DISK, faults=(fault,))
