@@ -186,7 +186,7 @@ class Node:
     def hold_disk(self) -> None:
         """Stop the disk, and let the server wait for it, as it does until a disk counts as late."""
         self.is_slow = True
-        self.peer._core.settings = self.peer.settings._replace(runs_ahead_of_disk=False)
+        self.settings = self.peer._core.settings = self.settings._replace(runs_ahead_of_disk=False)
 
     def step_disk(self, count: int = 1) -> None:
         """Complete the next queued disk operations."""

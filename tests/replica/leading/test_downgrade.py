@@ -95,7 +95,7 @@ def test_a_new_server_with_a_lagging_disk_records_the_latest_version(ensemble: E
     ensemble.crash(new_client.server_id)
     new_client.disk = harness.Disk()
     new_client.story.clear()
-    new_client.is_slow = True
+    new_client.hold_disk()
     ensemble.start(new_client.server_id)
     while not any(isinstance(effect, Append) for effect in new_client.pending_disk):
         new_client.step_disk(len(new_client.pending_disk))

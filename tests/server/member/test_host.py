@@ -369,6 +369,19 @@ def test_a_few_writes_wait_for_the_segment_before_and_many_do_not() -> None:
     assert leader.sealed == [1, 16]
 
 
+def test_a_small_batch_is_sealed_although_reads_keep_the_loop_busy(monkeypatch: pytest.MonkeyPatch) -> None:
+    leader, clock = FakeMember(), SimpleNamespace(perf_counter=lambda: 1.0)
+    monkeypatch.setattr(host, "time", clock)
+    for count in (8, 1):
+        leader.answer()
+        leader.ask(count)
+        leader.batching.gather()
+    assert leader.sealed == [8]
+    clock.perf_counter = lambda: 1.002
+    leader.batching.gather()
+    assert leader.sealed == [8, 1]
+
+
 def test_a_pipelined_segment_waits_until_it_is_as_large_as_those_in_flight_or_large_enough() -> None:
     leader = FakeMember()
     for _ in range(200):

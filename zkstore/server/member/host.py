@@ -60,6 +60,7 @@ _WAIT_FOR_QUORUM_S: Final = 0.004  # Other trio tasks are delayed this long, but
 # How long to wait for one more request of a batch. Clients that got their replies together send again in a burst, so a
 # longer gap means that the rest is not coming.
 _LINGER_S: Final = 0.00005
+_BATCH_AGE_S_MAX: Final = 0.001  # The same while other input keeps the loop busy, so that it never waits.
 # The largest batch to wait for. While the disk writes it, the loop prepares the next one.
 _BATCH_TARGET_MAX: Final = 16
 _LARGE_BATCH: Final = 64  # A segment's fixed cost is small beside the cost of this many txns.
@@ -268,7 +269,7 @@ class Batching:
         self._run_effects = run_effects
         self._batch_target = 0
         self._lingering_count = 0
-        self._linger_until_s = 0.0
+        self._linger_until_s = self._batch_due_s = 0.0
 
     def gather(self) -> None:
         """After reading input, forward requests, and propose the open batch if it is due."""
@@ -282,9 +283,14 @@ class Batching:
     def _is_due(self, open_count: int) -> bool:
         in_flight = self._member.peer.in_flight_count
         if not in_flight:
-            return open_count >= self._batch_target
+            return open_count >= self._batch_target or self._is_overdue()
         wanted = min(max(self._replica.pending_count, _BATCH_TARGET_MAX), _LARGE_BATCH)
         return in_flight < _IN_FLIGHT_MAX and open_count >= wanted
+
+    def _is_overdue(self) -> bool:
+        now_s = time.perf_counter()
+        self._batch_due_s = self._batch_due_s or now_s + _BATCH_AGE_S_MAX
+        return now_s >= self._batch_due_s
 
     def before_wait(self) -> float:
         """Called when there is no more input. Return how many seconds to wait for more, or for the quorum.
@@ -315,7 +321,7 @@ class Batching:
 
         The same clients are likely to send again after their replies, so this batch's size is the next one's target.
         """
-        self._lingering_count = 0
+        self._lingering_count, self._batch_due_s = 0, 0.0
         self._batch_target = min(self._replica.role.unsealed_count, _BATCH_TARGET_MAX)
         self._member.flush()
         self._run_effects()
