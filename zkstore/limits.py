@@ -14,6 +14,12 @@ Apache's server has no such limit. Its Java client accepts replies up to its own
 accept any size. The Go client's tests list 10,000 children with names of 2,000 bytes.
 """
 
+MULTI_READ_NS_MAX: Final = 200_000_000
+"""The counted work after which a multiRead in Keeper's form fails with SystemError: about that of the largest reply.
+
+It is one step, and a filter can make it look at any number of znodes for a short reply.
+"""
+
 UNSENT_BYTES_MAX: Final = 2 * REPLY_BYTES_MAX
 """The unsent replies for one client: two of the largest, or two of the largest znodes if `jute.maxbuffer` is higher.
 

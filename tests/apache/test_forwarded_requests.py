@@ -8,7 +8,7 @@ from zkstore.apache.forwarded_requests import REJECTED_DELETE, is_readable
 from zkstore.model.acl import OPEN_ACL
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import TERMINATOR
-from zkstore.protocol.opcodes import WRITES, Opcode
+from zkstore.protocol.opcodes import KEEPER_WRITES, WRITES, Opcode
 from zkstore.protocol.records import CreateRequest, DeleteRequest, SetDataRequest
 
 CREATE = CreateRequest(b"/a", b"data", OPEN_ACL, 0).encode()
@@ -29,7 +29,7 @@ def test_requests_as_clients_make_them_are_readable(opcode: int, body: bytes) ->
     assert is_readable(opcode, body)
 
 
-@pytest.mark.parametrize("opcode", sorted(WRITES - {Opcode.CLOSE_SESSION}))
+@pytest.mark.parametrize("opcode", sorted(WRITES - KEEPER_WRITES - {Opcode.CLOSE_SESSION}))
 def test_a_truncated_write_is_not_readable(opcode: int) -> None:
     assert not is_readable(opcode, b"")
     assert not is_readable(opcode, CREATE[:7])

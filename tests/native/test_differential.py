@@ -20,7 +20,7 @@ from tests.native import replay, scenario
 from tests.native.replay import Replicas
 from tools.harness import old_releases
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.opcodes import KEEPER_OPCODES, Opcode
 from zkstore.protocol.records import ReplyHeader
 
 Runs = dict[tuple[str, int], Replicas]
@@ -67,7 +67,8 @@ def reply_codes(run: Replicas) -> Iterator[int]:
 def test_the_scenarios_reach_every_request_and_most_errors(runs: Runs) -> None:
     for server in (0, -1):
         stats = [run.servers[server].stats for run in runs.values() if len(run.servers) == 1 - server]
-        unused = {opcode.name for opcode in Opcode if not any(each.operations[opcode] for each in stats)}
+        released = set(Opcode) - KEEPER_OPCODES
+        unused = {opcode.name for opcode in released if not any(each.operations[opcode] for each in stats)}
         assert unused <= {"NOTIFICATION", "CREATE_SESSION"}
     codes = {code for run in runs.values() for code in reply_codes(run)}
     assert codes >= {0, -1, -5, -6, -8, -101, -102, -103, -108, -110, -111, -114, -121, -123, -125}

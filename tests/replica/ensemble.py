@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Any
 
@@ -16,6 +16,7 @@ from zkstore.model.tree import SessionRecord, Tree
 from zkstore.protocol import messages
 from zkstore.protocol import segment as segments
 from zkstore.protocol.messages import SnapshotBegin, SnapshotEnd, SnapshotRows
+from zkstore.protocol.versions import VersionSupport
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.member import StateMachine
 from zkstore.replica.replica import Replica
@@ -63,6 +64,8 @@ class Host(harness.Node):
         self.is_up = True
         self.member = StateMachine(self.settings, self.config, state, self.disk, replica, tail)
         self.peer = self.member.peer
+        if self.world.abilities is not None:
+            self.peer.abilities = self.world.abilities
         self.call("start")
 
     @property
@@ -126,7 +129,15 @@ class Ensemble(harness.World):
 
     nodes: dict[int, Host]  # type: ignore[assignment]
 
-    def __init__(self, *voters: int, observers: Iterable[int] = (), **settings: Any) -> None:
+    def __init__(
+        self,
+        *voters: int,
+        observers: Iterable[int] = (),
+        abilities: Mapping[int, VersionSupport] | None = None,
+        **settings: Any,
+    ) -> None:
+        """`abilities` is what the servers have announced in their handshakes."""
+        self.abilities = abilities
         super().__init__(harness.members(*voters, observers=observers))
         self.nodes = {n: Host(self, n, self.config, **settings) for n in self.nodes}
         self.start()

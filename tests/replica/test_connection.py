@@ -183,7 +183,7 @@ def test_an_unknown_opcode_is_answered_and_the_connection_goes_on(client: Client
 
 @pytest.mark.parametrize(
     "opcode",
-    sorted(opcode for opcode in set(Opcode) - WITHOUT_BODY if opcode < Opcode.FILTERED_LIST),
+    sorted(set(Opcode) - WITHOUT_BODY),
 )
 @pytest.mark.parametrize("body", [b"", b"\0\0\0\x7fcut", b"\xff\xff\xff\xfe", b"\x7f\xff\xff\xff"])
 def test_a_malformed_body_is_answered_and_the_connection_goes_on(client: Client, opcode: int, body: bytes) -> None:

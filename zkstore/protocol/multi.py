@@ -15,7 +15,7 @@ from zkstore.errors import MarshallingError, ProtocolError
 from zkstore.native import compiled, use_compiled
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.opcodes import KEEPER_WRITES, PLAIN_CREATES, CreateMode, Opcode
+from zkstore.protocol.opcodes import KEEPER_READS, KEEPER_WRITES, PLAIN_CREATES, CreateMode, Opcode
 from zkstore.protocol.records import (
     CreateRequest,
     CreateTtlRequest,
@@ -47,14 +47,13 @@ _HEADER: Final = struct.Struct(">i?i")
 TERMINATOR: Final = _HEADER.pack(-1, True, -1)
 """The header that ends both the operations and the results."""
 
-_WRITES: Final = (
-    frozenset(
-        {*PLAIN_CREATES, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL, Opcode.DELETE, Opcode.SET_DATA, Opcode.CHECK}
-    )
-    - KEEPER_WRITES
+_WRITES: Final = frozenset(
+    {*PLAIN_CREATES, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL, Opcode.DELETE, Opcode.SET_DATA, Opcode.CHECK}
+    | KEEPER_WRITES
 )
 _READS: Final = frozenset({Opcode.GET_DATA, Opcode.GET_CHILDREN})
-_RESULT_HEADERS: Final[dict[int, bytes]] = {opcode: _HEADER.pack(opcode, False, 0) for opcode in _WRITES | _READS}
+_KEEPER_READS: Final = _READS | KEEPER_READS | {Opcode.EXISTS, Opcode.GET_CHILDREN2}
+_RESULT_HEADERS: Final[dict[int, bytes]] = {each: _HEADER.pack(each, False, 0) for each in _WRITES | _KEEPER_READS}
 _RESULT_HEADERS[Opcode.CREATE_CONTAINER] = _RESULT_HEADERS[Opcode.CREATE_TTL] = _RESULT_HEADERS[Opcode.CREATE2]
 
 _RESPONSES: Final[dict[int, type[OpResponse] | None]] = {
@@ -80,6 +79,7 @@ _RESPONSES: Final[dict[int, type[OpResponse] | None]] = {
 _FLAGS: Final = frozenset(CreateMode)
 _TTL_FLAGS: Final = frozenset({CreateMode.TTL, CreateMode.TTL_SEQUENTIAL})
 _CONTAINER: Final = int(CreateMode.CONTAINER)
+_CREATE_IF_NOT_EXISTS: Final = int(Opcode.CREATE_IF_NOT_EXISTS)
 
 
 class Op(NamedTuple):
@@ -146,18 +146,19 @@ class MultiResponse(NamedTuple):
 
 
 @compiled
-def decode_ops(reader: Reader, *, is_read: bool) -> list[Op]:
-    """Decode the operations of a multi or a multiRead.
+def decode_ops(reader: Reader, *, is_read: bool, as_keeper: bool = False) -> list[Op]:
+    """Decode the operations of a multi or a multiRead. `as_keeper` allows the reads of Keeper's form.
 
     Raises `MarshallingError` for an operation that is not allowed there, a null path, an invalid create flag or a
     missing terminator. Raises `TruncatedRecordError` for an incomplete operation.
     """
+    allowed = _WRITES if not is_read else _KEEPER_READS if as_keeper else _READS
     ops: list[Op] = []
     while reader.offset < reader.end:
         opcode, is_done, _ = reader.int32(), reader.boolean(), reader.int32()
         if is_done:
             return ops
-        if opcode not in (_READS if is_read else _WRITES):
+        if opcode not in allowed:
             raise MarshallingError
         ops.append(_op(opcode, cast("Operation", decode_operation(opcode, reader))))
     raise MarshallingError
@@ -176,6 +177,12 @@ def encode_error(code: int) -> bytes:
 
 
 @compiled
+def encode_failed_read(opcode: int, code: int) -> bytes:
+    """Encode an error result of Keeper's multiRead."""
+    return _HEADER.pack(opcode, False, code)
+
+
+@compiled
 def _op(opcode: int, request: Operation) -> Op:
     """Validate and normalise an operation. In a multi, a create's flags take precedence over its opcode.
 
@@ -184,6 +191,8 @@ def _op(opcode: int, request: Operation) -> Op:
     """
     if request.path is None:
         raise MarshallingError
+    if opcode == _CREATE_IF_NOT_EXISTS:
+        return Op(opcode, request)  # It has no variants, and the leader checks its flags.
     if type(request) is CreateTtlRequest and request.flags not in _TTL_FLAGS:
         opcode, request = Opcode.CREATE, CreateRequest(*request[:4])
     elif type(request) is CreateRequest and (request.flags not in _FLAGS or request.flags in _TTL_FLAGS):

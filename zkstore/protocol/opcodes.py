@@ -75,6 +75,7 @@ WRITES: Final = frozenset(
         Opcode.MULTI,
         Opcode.RECONFIG,
         Opcode.CLOSE_SESSION,
+        *KEEPER_WRITES,
     }
 )
 """The requests that go through the leader. The client's own server replies to all others."""

@@ -91,6 +91,7 @@ class ClientConnection:
         waiting: the queue of requests that await their reply, in order.
         deferred_bytes: the estimated size of the queued reads and syncs, including their replies.
         throttled, throttled_bytes: the requests held back by `clients.request_throttle`, and their size.
+        has_keeper_flags: whether the client has read Keeper's feature flags, and so gets its form of multiRead.
         is_local: whether the session is known only to this server.
         is_preauthenticated: whether the code that opened the connection has already authorized the client.
         received, sent: frame counts. These, `established_ms`, `last_*` and `latency_*` serve the four-letter words.
@@ -107,6 +108,7 @@ class ClientConnection:
         "established_ms",
         "finish_ns",
         "fixed_bytes",
+        "has_keeper_flags",
         "identities",
         "identities_bytes",
         "inbox",
@@ -171,6 +173,7 @@ class ClientConnection:
         self.out: list[bytes] = []
         self.out_bytes: i64 = 0
         self.unsent_bytes_max: i64 = 0
+        self.has_keeper_flags: bool = False
         self.paused: bool = False
         self.is_queued: bool = False
         self.work_ns: i64 = 0

@@ -76,6 +76,7 @@ class StateMachine:
         effects: what the host has to do, in order. The host empties the list.
         peer, replica: the host may read these, and feed the replica's connections.
         members: the committed membership.
+        were_old: the last recorded result of `old_servers`, or None if there is none. The host keeps it on disk.
         is_stopped: whether a Stop effect was issued. No further effects are executed after that.
     """
 
@@ -104,6 +105,8 @@ class StateMachine:
         self.peer = Peer(settings, self.members, state, history, replica.now_ms)
         self.effects: list[Effect] = []
         self.is_stopped = False
+        self.were_old: frozenset[int] | None = None
+        replica.keeper.old_servers = self.old_servers
         self._names_members = names_members
         self._leading: LeaderRole | None = None
         self._installed: tuple[Tree, int] | None = None
@@ -319,6 +322,20 @@ class StateMachine:
         here = {learner.server_id for learner in self.peer.learners() if learner.is_up_to_date}
         return self.members.by_id.keys() - {self.replica.settings.server_id} - (here & self.peer.abilities.keys())
 
+    def old_servers(self) -> frozenset[int]:
+        """Return the other members that would not take ClickHouse Keeper's writes as the leader.
+
+        A member that has not been heard since this server started counts as it last did. Without any record, all such
+        voters count as old.
+        """
+        abilities = self.peer.abilities
+        presumed = self.members.voters if self.were_old is None else self.were_old
+        return frozenset(
+            each
+            for each in self.members.by_id.keys() - {self.replica.settings.server_id}
+            if (not abilities[each].takes_keeper_writes if each in abilities else each in presumed)
+        )
+
     def attainable_version(self, *, goes_back: bool = False) -> int:
         """Return the version that the ensemble could switch to now, or else its current version."""
         own, now, before = self.peer.settings.ability, self.members.ensemble_version, versions.SUPPORTED_BY_0_1.most
@@ -459,10 +476,13 @@ class StateMachine:
             return
         has_members = self._names_members and not self.peer.settings.is_standalone
         self.members = self.peer.config  # Until a membership is committed, the peer may know a more complete one.
+        self.replica.keeper.set_leader(is_able=True)
         self._leading = self.replica.lead(effect.epoch, self, self.members if has_members else None)
         self.effects.append(effect)
 
     def _follow(self, effect: Follow) -> None:
+        ability = self.peer.abilities.get(effect.leader)  # An Apache leader has announced none.
+        self.replica.keeper.set_leader(is_able=ability is not None and ability.takes_keeper_writes)
         learning = self.replica.follow(self, effect.link, effect.epoch)
         self.effects.append(effect)
         if self.replica.is_memory_tight and self.peer.role == FOLLOWING:

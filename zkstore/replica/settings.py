@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from zkstore import limits
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
+from zkstore.protocol.keeper import Feature
 from zkstore.replica.connection_throttle import UNLIMITED, TokenBucket
 from zkstore.replica.sasl import SaslSettings
 
@@ -42,6 +43,8 @@ class ReplicaSettings:
         any_sasl_user: the ACL id that matches every client authenticated by SASL.
         requests: the limits of the request throttle, or None if it is disabled.
         turn_ns: the work of each part of a turn (`turns`), or None if the caller does not take turns.
+        keeper_features_off: the features of ClickHouse Keeper that are neither announced nor served.
+        availability_zone: where this server runs, for clients that prefer a near one, or "".
         reconfig_enabled: whether clients may change the membership.
         standalone_enabled: whether a reconfig must leave at least two voters.
         eager_acl_check: whether the receiving server rejects unauthorized writes (`clients.eager_acl_check`).
@@ -70,6 +73,8 @@ class ReplicaSettings:
     skip_acl: bool = False
     extended_types: bool = True
     enforce_quota: bool = False
+    keeper_features_off: frozenset[Feature] = frozenset()
+    availability_zone: str = ""
     reconfig_enabled: bool = False
     standalone_enabled: bool = True
     eager_acl_check: bool = False

@@ -22,6 +22,7 @@ from zkstore.protocol.segment import Segment
 from zkstore.replica.children_cache import ChildrenCache
 from zkstore.replica.connection import ClientConnection, FourLetterWordHandler
 from zkstore.replica.connection_memory import ConnectionMemory
+from zkstore.replica.keeper_features import KeeperFeatures
 from zkstore.replica.local_sessions import LocalSessions
 from zkstore.replica.long_requests import LongRequests
 from zkstore.replica.mirrors import Mirrors
@@ -86,6 +87,7 @@ class ReplicaState:
         children_cache: encoded getChildren responses.
         watches: which connection watches which path.
         mirrors: the streams of clients that keep a copy of a subtree.
+        keeper: which of ClickHouse Keeper's features are announced and served.
         syncs: the pending syncs of this server's clients.
         tracker: the live global sessions and their deadlines. Only the leader fills it.
         local_sessions: the sessions that only this server knows.
@@ -123,6 +125,7 @@ class ReplicaState:
         "hold_until_ms",
         "is_memory_tight",
         "just_connected",
+        "keeper",
         "learned_crc",
         "learned_zxid",
         "local_sessions",
@@ -194,6 +197,7 @@ class ReplicaState:
         self.send_early: Callable[[], None] | None = None
         self.apply_hook: ApplyHook | None = None
         self.notices: list[str] = []
+        self.keeper = KeeperFeatures(settings, self.notice)
         self.make_password = make_password
         self.next_session_id = first_session_id(settings.server_id, time_ms)
         self.role: Role = IdleRole("the server is starting")

@@ -393,6 +393,8 @@ def replica_settings(config: Config, auth: Authentication) -> ReplicaSettings:
         any_sasl_user=config.sasl_any_user,
         skip_acl=config.skip_acl,
         extended_types=config.extended_types,
+        keeper_features_off=config.keeper_features_off,
+        availability_zone=config.availability_zone or "",
         container_check_interval_ms=config.container_check_ms,
         container_never_used_ms=config.container_unused_ms,
         container_reaps_per_minute=config.container_reaps,

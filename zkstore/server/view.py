@@ -23,7 +23,7 @@ from zkstore.model.tree import Tree
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.clients.client_socket import ClientSocket
 from zkstore.net.clients.traffic import Traffic
-from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.opcodes import KEEPER_READS, Opcode
 from zkstore.replica.clients import authentication
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.member import StateMachine
@@ -77,6 +77,10 @@ _OPERATION_CODES: Final[dict[int, str]] = {
     Opcode.RECONFIG: "RECO",
     Opcode.WHO_AM_I: "HOMI",
     Opcode.CLOSE_SESSION: "CLOS",
+    Opcode.CREATE_IF_NOT_EXISTS: "CREA",
+    **dict.fromkeys((Opcode.TRY_REMOVE, Opcode.REMOVE_RECURSIVE), "DELE"),
+    **dict.fromkeys((Opcode.CHECK_NOT_EXISTS, Opcode.CHECK_STAT), "CHEC"),
+    **dict.fromkeys(KEEPER_READS, "GETC"),
 }
 """The codes that `cons` prints for a connection's last operation."""
 

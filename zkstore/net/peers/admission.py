@@ -19,7 +19,7 @@ from zkstore.protocol.messages import Join, Message, Vote
 from zkstore.protocol.versions import DEFAULT_SUPPORT, FIRST, VersionSupport
 
 _LINE: Final = "line"
-_FLAGS: Final = ("holds", "takes_leader_acks")  # These fields of `VersionSupport` are sent by name if they are true.
+_FLAGS: Final = VersionSupport._fields[1:]  # They are sent by name if they are true.
 
 
 class PeerAdmission:
@@ -36,6 +36,7 @@ class PeerAdmission:
         secret: the shared secret that authenticates servers, or None if the ensemble has none.
         ability: the protocol versions that this server supports.
         abilities: the versions that other servers announced in a successful handshake, by id.
+        on_ability: called after each of them was recorded.
         ensemble_version: the ensemble's protocol version, which every server must support.
     """
 
@@ -55,6 +56,7 @@ class PeerAdmission:
         self.secret = secret
         self.ability = ability
         self.abilities: dict[int, VersionSupport] = {}
+        self.on_ability: Callable[[], None] = lambda: None
         self.ensemble_version = FIRST
         self.server_id = server_id
         self._is_member = is_member
@@ -150,6 +152,7 @@ class PeerAdmission:
             )
         fields = message.fields or {}
         self.abilities[server_id] = VersionSupport(versions, **{name: fields.get(name) is True for name in _FLAGS})
+        self.on_ability()
         return ""
 
 

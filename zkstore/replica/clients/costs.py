@@ -13,6 +13,7 @@ from zkstore.native.primitives import cut
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import decode_ops
 from zkstore.protocol.opcodes import WRITES, Opcode
+from zkstore.protocol.records import FilteredListRequest, Operation, SetAclRequest, decode_operation
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
@@ -28,8 +29,10 @@ _WRITTEN_BYTE_NS: Final[i64] = 2
 _GET_DATA: Final = int(Opcode.GET_DATA)
 _MULTI_READ: Final = int(Opcode.MULTI_READ)
 _GET_EPHEMERALS: Final = int(Opcode.GET_EPHEMERALS)
+_REMOVE_RECURSIVE: Final = int(Opcode.REMOVE_RECURSIVE)
 _LISTINGS: Final = frozenset({Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2})
-_WALKS: Final = frozenset({Opcode.GET_ALL_CHILDREN_NUMBER})
+_KEEPER_LISTINGS: Final = frozenset({Opcode.FILTERED_LIST, Opcode.LIST_WITH_STAT_AND_DATA})
+_WALKS: Final = frozenset({Opcode.GET_ALL_CHILDREN_NUMBER, Opcode.GET_CHILDREN_RECURSIVE})
 """Reads of a whole subtree, whose cost is unknown until they are done."""
 # Requests that consist of many parts, and their cost for each byte if the parts are short.
 _BYTE_NS: Final[dict[int, int]] = {
@@ -41,12 +44,15 @@ _BYTE_NS: Final[dict[int, int]] = {
 # Above this many outstanding bytes, assume that a queued read returns a value that is being written. Below it, even
 # many reads of such values take little memory.
 _HEAVY_WRITES_BYTES: Final = 1 << 20
+_MEASURED_CHILDREN_MAX: Final = 32  # Adding up more records than this would be work in itself.
+_UNKNOWN_BYTES: Final[i64] = 2 * SLICE_NS  # This makes a read count as long.
 
 
 @compiled
 def write_ns(proposal: Proposal) -> i64:
     """Return the cost of a write that was submitted."""
-    return _WRITE_NS * (len(proposal.operations) + 1) + _WRITTEN_BYTE_NS * proposal.size
+    walk_ns: i64 = SLICE_NS if proposal.opcode == _REMOVE_RECURSIVE or _REMOVE_RECURSIVE in proposal.operations else 0
+    return _WRITE_NS * (len(proposal.operations) + 1) + _WRITTEN_BYTE_NS * proposal.size + walk_ns
 
 
 @compiled
@@ -62,6 +68,8 @@ def read_ns(opcode: int, size: i64, reply_size: i64) -> i64:
 def request_ns(replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader) -> i64:
     """Return the cost of any request that has not been executed yet."""
     size: i64 = body.end - body.offset
+    if opcode == _REMOVE_RECURSIVE:
+        return SLICE_NS
     if opcode in WRITES:
         byte_ns: i64 = _BYTE_NS.get(opcode, _WRITTEN_BYTE_NS)
         return _WRITE_NS + byte_ns * size
@@ -82,7 +90,12 @@ def reply_bytes(replica: ReplicaState, connection: ClientConnection, opcode: int
     elif opcode in _LISTINGS:
         size = _listing_bytes(replica, cut(body, 4, -1))
     elif opcode == _MULTI_READ:
-        size = _multi_read_bytes(replica, body)
+        size = _multi_read_bytes(replica, body, connection.has_keeper_flags)
+    elif opcode in _KEEPER_LISTINGS:
+        try:
+            size = _part_bytes(replica, opcode, decode_operation(opcode, Reader(body)), _average_write_bytes(replica))
+        except TruncatedRecordError:
+            size = 0
     elif opcode == _GET_EPHEMERALS and (owned := replica.tree.ephemerals.get(connection.session_id)):
         size = len(owned) * (len(next(reversed(owned))) + 4)
     return size
@@ -96,20 +109,34 @@ def _listing_bytes(replica: ReplicaState, path: bytes) -> i64:
 
 
 @compiled
-def _multi_read_bytes(replica: ReplicaState, body: bytes) -> i64:
+def _multi_read_bytes(replica: ReplicaState, body: bytes, as_keeper: bool) -> i64:
     try:
-        ops = decode_ops(Reader(body), is_read=True)
+        ops = decode_ops(Reader(body), is_read=True, as_keeper=as_keeper)
     except (RequestError, TruncatedRecordError):
         return 0  # The reply will be an error, which is short.
     size: i64 = 0
     written = _average_write_bytes(replica)
     for op in ops:
-        path = op.request.path or b""
-        if op.opcode == _GET_DATA:
-            size += max(len(replica.tree.records.get(path, b"")), written)
-        else:
-            size += _listing_bytes(replica, path)
+        size += _part_bytes(replica, op.opcode, op.request, written)
     return size
+
+
+@compiled
+def _part_bytes(replica: ReplicaState, opcode: int, request: Operation | SetAclRequest, written: i64) -> i64:
+    """Return the size of one read's result, if each value that it returns has at least `written` bytes."""
+    path = request.path or b""
+    if opcode == _GET_DATA:
+        return max(len(replica.tree.records.get(path, b"")), written)
+    if opcode in _LISTINGS or (type(request) is FilteredListRequest and not request.kind):
+        return _listing_bytes(replica, path)
+    if opcode in _WALKS:
+        return _UNKNOWN_BYTES
+    if opcode not in _KEEPER_LISTINGS:
+        return 0
+    children: dict[bytes, None] = replica.tree.children.get(path) or {}
+    if len(children) > _MEASURED_CHILDREN_MAX:
+        return _UNKNOWN_BYTES
+    return sum([len(child) + max(len(replica.tree.records[child]), written) for child in children])
 
 
 @compiled

@@ -50,6 +50,7 @@ from zkstore.replica import children_cache
 from zkstore.replica.clients import descendants, events
 from zkstore.replica.clients.costs import READ_NS
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.keeper_features import KEEPER_ZNODES
 from zkstore.replica.state import ReplicaState
 
 _GET_DATA: Final = int(Opcode.GET_DATA)
@@ -62,12 +63,12 @@ Response = bytes | tuple[bytes, ...] | SlicedRead | None
 @compiled
 def exists(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes | None:
     """Serve exists. A watch is set even if the znode does not exist."""
-    path, watch = _path(body.buffer()), body.boolean()
+    path, watch = requested_path(body.buffer()), body.boolean()
     if 0 in path:
         raise BadArgumentsError(path)
-    record = _readable_record(replica, connection, path)
+    record = readable_record(replica, connection, path)
     if watch:
-        _reserve_watch(connection, path)
+        reserve_watch(connection, path)
         replica.watches.watch_data(path, connection)
     if record is None:
         return bytes(STAT_BYTES) if path == PROBE else None
@@ -77,12 +78,14 @@ def exists(replica: ReplicaState, connection: ClientConnection, body: Reader) ->
 @compiled
 def get_data(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes | None:
     """Serve getData. The record already starts with the encoded response."""
-    path, watch = _path(body.buffer()), body.boolean()
-    record = _readable_record(replica, connection, path)
+    path, watch = requested_path(body.buffer()), body.boolean()
+    record = readable_record(replica, connection, path)
+    if path in KEEPER_ZNODES:
+        record = replica.keeper.read(replica.tree, connection, path)
     if record is None:
         return None
     if watch:
-        _reserve_watch(connection, path)
+        reserve_watch(connection, path)
         replica.watches.watch_data(path, connection)
     return cut(record, 0, image_end(record))
 
@@ -90,21 +93,21 @@ def get_data(replica: ReplicaState, connection: ClientConnection, body: Reader) 
 @compiled
 def get_children(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes | None:
     """Serve getChildren. The names are in order of creation."""
-    path, watch = _path(body.buffer()), body.boolean()
-    return None if _readable_record(replica, connection, path) is None else _children(replica, connection, path, watch)
+    path, watch = requested_path(body.buffer()), body.boolean()
+    return None if readable_record(replica, connection, path) is None else _children(replica, connection, path, watch)
 
 
 @compiled
 def get_children2(replica: ReplicaState, connection: ClientConnection, body: Reader) -> tuple[bytes, bytes] | None:
     """Serve getChildren2, which returns the names and the Stat."""
-    path, watch = _path(body.buffer()), body.boolean()
-    record = _readable_record(replica, connection, path)
+    path, watch = requested_path(body.buffer()), body.boolean()
+    record = readable_record(replica, connection, path)
     return None if record is None else (_children(replica, connection, path, watch), stat_bytes_of(record))
 
 
 def get_acl(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve getACL. Without the ADMIN permission, the client sees digests with their secret part redacted."""
-    path = _path(PathRequest.decode(body).path)
+    path = requested_path(PathRequest.decode(body).path)
     record = replica.tree.records.get(path)
     if record is None:
         raise NoNodeError(path)
@@ -114,7 +117,7 @@ def get_acl(replica: ReplicaState, connection: ClientConnection, body: Reader) -
     if not replica.allows(acl, acls.ADMIN, connection.identities):
         acl = acls.redact(acl)
     reply = jute.acl(acl) + stat_bytes_of(record)
-    _check_reply_size(replica, path, len(reply))
+    check_reply_size(replica, path, len(reply))
     return reply
 
 
@@ -127,8 +130,8 @@ def sync(replica: ReplicaState, connection: ClientConnection, body: Reader) -> b
 
 def get_all_children_number(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes | SlicedRead:
     """Serve getAllChildrenNumber."""
-    path = _path(PathRequest.decode(body).path)
-    if _readable_record(replica, connection, path) is None:
+    path = requested_path(PathRequest.decode(body).path)
+    if readable_record(replica, connection, path) is None:
         raise NoNodeError(path)
     return descendants.count(replica, connection, path)
 
@@ -139,7 +142,7 @@ def get_ephemerals(replica: ReplicaState, connection: ClientConnection, body: Re
     owned = replica.tree.ephemerals.get(connection.session_id, {})
     replica.turns.work_ns += READ_NS // 20 * len(owned)
     found = owned if prefix.strip() in (b"", b"/") else {path: None for path in owned if path.startswith(prefix)}
-    return children_cache.encode(found, 0, partial(_reserve_reply, replica, connection, prefix))
+    return children_cache.encode(found, 0, partial(reserve_reply, replica, connection, prefix))
 
 
 def who_am_i(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
@@ -156,7 +159,7 @@ def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader
     granted: i64 = 0
     for op in decode_ops(body, is_read=True):
         replica.turns.work_ns += READ_NS
-        path = _path(op.request.path)
+        path = requested_path(op.request.path)
         record: bytes | None = replica.tree.records.get(path)
         if record is None or not _may_read(replica, connection, path):
             results.write(encode_error(NoNodeError.code if record is None else NoAuthError.code))
@@ -164,10 +167,10 @@ def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader
         is_data: bool = op.opcode == _GET_DATA
         reply = cut(record, 0, image_end(record)) if is_data else _children(replica, connection, path, False)
         size += len(reply)
-        _check_reply_size(replica, path, size)  # One small request can name a large znode a thousand times.
+        check_reply_size(replica, path, size)  # One small request can name a large znode a thousand times.
         if size > granted:
             granted = size + size // 8  # The buffer over-allocates as it grows.
-            _reserve_memory(connection, granted, is_lasting=False)
+            reserve_memory(connection, granted, is_lasting=False)
         results.write(encode_result(op.opcode, b""))
         results.write(reply)
     results.write(TERMINATOR)
@@ -207,7 +210,7 @@ def _set_watches(replica: ReplicaState, connection: ClientConnection, request: S
     missed: list[tuple[EventType, bytes]] = []
     record: bytes | None
     for given in request.data:
-        path = _path(given)
+        path = requested_path(given)
         record = records.get(path)
         if record is None:
             missed.append((EventType.NODE_DELETED, path))
@@ -216,13 +219,13 @@ def _set_watches(replica: ReplicaState, connection: ClientConnection, request: S
         else:
             watches.watch_data(path, connection)
     for given in request.exist:
-        path = _path(given)
+        path = requested_path(given)
         if path in records:
             missed.append((EventType.NODE_CREATED, path))
         else:
             watches.watch_data(path, connection)
     for given in request.child:
-        path = _path(given)
+        path = requested_path(given)
         record = records.get(path)
         if record is None:
             missed.append((EventType.NODE_DELETED, path))
@@ -239,10 +242,10 @@ def _set_watches(replica: ReplicaState, connection: ClientConnection, request: S
 def add_watch(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve addWatch. The path is not checked, and the response is an error code of 0."""
     request = AddWatchRequest.decode(body)
-    path = _path(request.path)
+    path = requested_path(request.path)
     if request.mode not in (AddWatchMode.PERSISTENT, AddWatchMode.PERSISTENT_RECURSIVE):
         raise MarshallingError(path)
-    _reserve_memory(connection, 2 * (WATCH_BYTES + len(path)), is_lasting=True)
+    reserve_memory(connection, 2 * (WATCH_BYTES + len(path)), is_lasting=True)
     replica.watches.add_persistent(path, connection, recursive=request.mode == AddWatchMode.PERSISTENT_RECURSIVE)
     return pack_int32(0)
 
@@ -274,7 +277,7 @@ def remove_watches(replica: ReplicaState, connection: ClientConnection, body: Re
 
 
 @compiled
-def _path(path: bytes | None) -> bytes:
+def requested_path(path: bytes | None) -> bytes:
     """Reject a null path, and map the empty string to the root as ZooKeeper does."""
     if path is None:
         raise MarshallingError
@@ -282,12 +285,12 @@ def _path(path: bytes | None) -> bytes:
 
 
 def _watch_path(path: bytes | None) -> bytes:
-    """Like `_path`, but map a null path to one that has no watches, so that it gives NoWatcherError."""
-    return b"" if path is None else _path(path)
+    """Like `requested_path`, but map a null path to one that has no watches, so that it gives NoWatcherError."""
+    return b"" if path is None else requested_path(path)
 
 
 @compiled
-def _readable_record(replica: ReplicaState, connection: ClientConnection, path: bytes) -> bytes | None:
+def readable_record(replica: ReplicaState, connection: ClientConnection, path: bytes) -> bytes | None:
     """Return a znode's record, or None if there is none. Raise NoAuthError if the client may not read it."""
     record: bytes | None = replica.tree.records.get(path)
     if record is not None and path in replica.tree.special and not _may_read(replica, connection, path):
@@ -304,16 +307,16 @@ def _may_read(replica: ReplicaState, connection: ClientConnection, path: bytes) 
 def _children(replica: ReplicaState, connection: ClientConnection, parent: bytes, watch: bool) -> bytes:
     """Return the encoded vector of a znode's children's names. A refused request sets no watch."""
     if watch:
-        _reserve_watch(connection, parent)
-    reply = replica.children_cache.get(parent, partial(_reserve_reply, replica, connection, parent))
-    _check_reply_size(replica, parent, len(reply))
+        reserve_watch(connection, parent)
+    reply = replica.children_cache.get(parent, partial(reserve_reply, replica, connection, parent))
+    check_reply_size(replica, parent, len(reply))
     if watch:
         replica.watches.watch_children(parent, connection)
     return reply
 
 
 @compiled
-def _reserve_watch(connection: ClientConnection, path: bytes) -> None:
+def reserve_watch(connection: ClientConnection, path: bytes) -> None:
     if not connection.try_reserve(WATCH_BYTES + len(path)):
         raise SystemFailureError(path)
 
@@ -330,20 +333,20 @@ def _reserve_watches(replica: ReplicaState, connection: ClientConnection, lists:
         raise SystemFailureError
 
 
-def _reserve_reply(replica: ReplicaState, connection: ClientConnection, path: bytes, size: int) -> None:
+def reserve_reply(replica: ReplicaState, connection: ClientConnection, path: bytes, size: int) -> None:
     """Check the size limit, and reserve memory, before a long reply is built."""
-    _check_reply_size(replica, path, size)
-    _reserve_memory(connection, size, is_lasting=False)
+    check_reply_size(replica, path, size)
+    reserve_memory(connection, size, is_lasting=False)
 
 
 @compiled
-def _reserve_memory(connection: ClientConnection, size: i64, *, is_lasting: bool) -> None:
+def reserve_memory(connection: ClientConnection, size: i64, *, is_lasting: bool) -> None:
     if not connection.try_reserve(size, is_lasting=is_lasting):
         raise SystemFailureError
 
 
 @compiled
-def _check_reply_size(replica: ReplicaState, path: bytes, size: i64) -> None:
+def check_reply_size(replica: ReplicaState, path: bytes, size: i64) -> None:
     """Raise AnswerTooLargeError for an oversized reply. Only replies that combine many znodes or entries can be."""
     if size > replica.frame_bytes_max and size > limits.REPLY_BYTES_MAX:
         raise AnswerTooLargeError(path, size, max(replica.frame_bytes_max, limits.REPLY_BYTES_MAX))
@@ -361,7 +364,6 @@ READS: Final[dict[int, Callable[[ReplicaState, ClientConnection, Reader], Respon
     Opcode.GET_ALL_CHILDREN_NUMBER: get_all_children_number,
     Opcode.GET_EPHEMERALS: get_ephemerals,
     Opcode.WHO_AM_I: who_am_i,
-    Opcode.MULTI_READ: multi_read,
     Opcode.SET_WATCHES: set_watches,
     Opcode.SET_WATCHES2: set_watches2,
     Opcode.ADD_WATCH: add_watch,

@@ -25,6 +25,7 @@ from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients import blocking_reads, costs, events
 from zkstore.replica.clients.blocking_reads import BlockingRead
+from zkstore.replica.clients.keeper_reads import KEEPER_HANDLERS
 from zkstore.replica.clients.reads import READS, SlicedRead
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
@@ -44,7 +45,7 @@ THROTTLED: Final = 1 << 32
 @compiled
 def serve_read(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode: int, body: Reader) -> None:
     """Serve a request that does not change the tree, and send the reply."""
-    read = READS.get(opcode)
+    read = READS.get(opcode) or KEEPER_HANDLERS.get(opcode)
     if read is None:
         _reply_without_handler(replica, connection, xid, opcode)
         return

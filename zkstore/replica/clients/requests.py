@@ -51,6 +51,7 @@ _ENDED: Final = ConnectionState.ENDED
 _PING: Final = int(Opcode.PING)
 _CLOSE_SESSION: Final = int(Opcode.CLOSE_SESSION)
 _SYNC: Final = int(Opcode.SYNC)
+_UNKNOWN: Final = int(Opcode.ERROR)  # No handler has it, so the reply is Unimplemented.
 _NOT_PLAIN_READS: Final = frozenset({*LOGIN_OPCODES, Opcode.SYNC, HISTORY, MIRROR})
 
 Serve = Callable[[ReplicaState, ClientConnection, bytes], None]
@@ -231,7 +232,9 @@ def _stall_if_overloaded(replica: ReplicaState, connection: ClientConnection, op
 @compiled
 def _execute(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode: i64, body: Reader) -> None:
     """Execute one request, or queue it."""
-    if opcode in WRITES:
+    if replica.keeper.refused and replica.keeper.refuses(opcode, body):
+        _read(replica, connection, xid, _UNKNOWN, body)
+    elif opcode in WRITES:
         _write(replica, connection, xid, opcode, body)
     elif opcode == _PING:
         connection.reply(XID_PING, replica.tree.zxid, 0, b"")

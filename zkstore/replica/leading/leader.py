@@ -80,6 +80,7 @@ from zkstore.protocol.records import (
 from zkstore.protocol.segment import Segment
 from zkstore.replica import local_sessions
 from zkstore.replica.clients import sessions
+from zkstore.replica.clients.costs import READ_NS
 from zkstore.replica.clients.replies import reply_to_sync, reply_to_syncs, reply_to_write
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leading.downgrade import Downgrade
@@ -262,6 +263,7 @@ class LeaderRole:
             proposal.txn = self._prepare(requester, proposal, context, body)
         except (MultiFailedError, RequestError, TruncatedRecordError) as error:
             self._fail(proposal, context, error)
+        replica.turns.work_ns += READ_NS * context.removed_count
         proposal.size += OPERATION_BYTES * len(proposal.operations) + _acl_memory_bytes(proposal.txn)
         self.propose(proposal)
         return proposal

@@ -30,7 +30,6 @@ from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.member import boot
 from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.server.member.disk_tasks import MarkLinesOutdated
 from zkstore.server.member.host import Host
 from zkstore.server.member.peers import NoPeers, Peers
 from zkstore.storage.recovery import Recovered
@@ -160,7 +159,7 @@ class Cluster:
             boot.open_peer_port(ensemble, self._member.peer.own_line or ensemble.me),
             dispatch=self._dispatch,
             on_client_move=self._on_client_move,
-            on_lines_outdated=lambda members_crc: self._host.record(MarkLinesOutdated(members_crc)),
+            record=lambda task: self._host.record(task),
             certificates=self._certificates,
         )
 

@@ -24,7 +24,7 @@ from zkstore.server.cluster.dynamic_config import DynamicConfigFiles
 from zkstore.server.cluster.peer_addresses import PeerAddresses
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.server.member.disk_tasks import Task
+from zkstore.server.member.disk_tasks import MarkLinesOutdated, MarkOldServers, MetadataTask, Task
 from zkstore.server.member.peers import MODES, AttemptLog
 from zkstore.server.member.role_metrics import RoleMetrics
 from zkstore.storage.snapshots import OutgoingSnapshot
@@ -57,10 +57,13 @@ class EnsemblePeers:
         *,
         dispatch: Callable[[Callable[[], None]], None],
         on_client_move: Callable[[Member, Member], None],
-        on_lines_outdated: Callable[[int], None],
+        record: Callable[[MetadataTask], None],
         certificates: Certificates | None = None,
     ) -> None:
-        """`dispatch` runs a member event that does not come from `sources`. See `PeerAddresses` for the callbacks."""
+        """`dispatch` runs a member event that does not come from `sources`, and `record` stores metadata.
+
+        See `PeerAddresses` for `on_client_move`.
+        """
         settings = member.peer.settings
         self.serving = trio.Event()
         self.role_metrics = RoleMetrics(member.replica.now_ms)
@@ -86,7 +89,7 @@ class EnsemblePeers:
             self.links,
             config,
             on_client_move,
-            on_lines_outdated,
+            lambda members_crc: record(MarkLinesOutdated(members_crc)),
             on_members=lambda members: None if self._files is None else self._files.update(members),
         )
         self._leader_link = 0
@@ -114,6 +117,9 @@ class EnsemblePeers:
         }
         self._addresses.refresh()
         self._peer.abilities = self.links.admission.abilities
+        self._record = record
+        member.were_old = store.log.old_servers
+        self.links.admission.on_ability = self._note_old_servers
 
     @property
     def mode(self) -> str:
@@ -160,6 +166,13 @@ class EnsemblePeers:
     def on_accepted(self, link: int, server_id: int) -> None:
         """Handle a link that another server has opened. The member handles the other `PeerEvents` directly."""
         self._member.on_accepted(link)
+
+    def _note_old_servers(self) -> None:
+        """Remember which members are old, so that one that is down counts the same after a restart of this server."""
+        old = self._member.old_servers()
+        if old != self._member.were_old:
+            self._member.were_old = old
+            self._record(MarkOldServers(old))
 
     # --- outgoing messages ------------------------------------------------------------------------
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 from zkstore import limits
 from zkstore.model.acl import DIGEST_ALGORITHM
 from zkstore.net.listeners import ClientAuth
+from zkstore.protocol.keeper import Feature
 from zkstore.replica.connection_throttle import BlueSettings, TokenBucket
 from zkstore.replica.settings import RequestLimits
 from zkstore.server.config import value_parsers as parse
@@ -163,6 +164,12 @@ class Config:
         "ms after which a container that never had a child is deleted; 0: never")
     extended_types: bool = setting(True, "extendedTypesEnabled", parse.boolean, "allow TTL znodes")
     enforce_quota: bool = setting(False, "enforceQuota", parse.boolean, "refuse writes beyond a hard quota")
+
+    # ClickHouse.
+    keeper_features_off: frozenset[Feature] = setting(frozenset(), "zkstore.keeperFeaturesOff", parse.keeper_features,
+        "ClickHouse Keeper's feature flags to switch off, with commas; * for all")
+    availability_zone: str | None = setting(None, "zkstore.availabilityZone", parse.name,
+        "this server's zone, for ClickHouse servers that prefer their own")
 
     # Access control.
     reconfig_enabled: bool = setting(False, "reconfigEnabled", parse.boolean,

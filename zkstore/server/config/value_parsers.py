@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from zkstore.net.listeners import ClientAuth
+from zkstore.protocol.keeper import Feature
 from zkstore.server.config.value_cleanup import QUOTES
 
 INT_MAX: Final = 2**31 - 1
@@ -357,6 +358,14 @@ def four_letter_words(text: str) -> frozenset[str] | Adjusted:
     return Adjusted(
         found - unknown, f"the server does not know {', '.join(sorted(unknown))}; choose from {known}, or * for all"
     )
+
+
+def keeper_features(text: str) -> frozenset[Feature]:
+    """Parse a list of ClickHouse Keeper's feature flags, in any case."""
+    found = {word.upper() for word in words(text)}
+    if found - Feature.__members__.keys() - {"*"}:
+        raise ValueError(f"* or a list of {', '.join(feature.name.lower() for feature in Feature)}")
+    return frozenset(feature for feature in Feature if found & {feature.name, "*"})
 
 
 def client_auth(text: str) -> ClientAuth:

@@ -51,7 +51,13 @@ class MarkEpochSettled(NamedTuple):
     epoch: int
 
 
-MetadataTask: TypeAlias = MarkLinesOutdated | MarkEpochSettled
+class MarkOldServers(NamedTuple):
+    """Records which members lack ClickHouse Keeper's requests. See `StateMachine.old_servers`."""
+
+    server_ids: frozenset[int]
+
+
+MetadataTask: TypeAlias = MarkLinesOutdated | MarkEpochSettled | MarkOldServers
 """Tasks that record metadata. Nothing waits for them."""
 
 Task: TypeAlias = DiskEffect | Probe | MetadataTask | SetEnsembleVersion
@@ -167,6 +173,9 @@ class Writer:
             case MarkEpochSettled():
                 with suppress(StorageError):  # Only tools that inspect the directory need this value.
                     log.set_committed_epoch(task.epoch)
+            case MarkOldServers():
+                with suppress(StorageError):  # After a restart, the next handshakes tell it again.
+                    log.set_old_servers(task.server_ids)
             case SetEnsembleVersion():
                 self._pending_version = task
                 with suppress(StorageError):  # The next task retries it.

@@ -13,7 +13,7 @@ import logging
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, cast
+from typing import Any, Final, cast, get_args
 
 from zkstore.common import failpoints
 from zkstore.common.clock import monotonic_ms
@@ -36,7 +36,7 @@ from zkstore.errors import DiskFullError, InvariantError, StorageError
 from zkstore.replica.member import StateMachine
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.disk import Disk
-from zkstore.server.member.disk_tasks import MarkEpochSettled, MarkLinesOutdated, MetadataTask, Probe, Task, TaskReport
+from zkstore.server.member.disk_tasks import MetadataTask, Probe, Task, TaskReport
 from zkstore.server.member.peers import Peers
 from zkstore.server.runtime import memory
 from zkstore.storage.store import Store
@@ -51,7 +51,7 @@ _TREE_BYTES_MIN: Final = 1 << 20
 _PROBE_EVERY_MS: Final = 2_000
 _ERROR_LOG_INTERVAL_MS: Final = 10_000
 
-_REPORTED_OTHERWISE: Final = frozenset({Probe, Install, MarkLinesOutdated, MarkEpochSettled, SetEnsembleVersion})
+_REPORTED_OTHERWISE: Final = frozenset({Probe, Install, *get_args(MetadataTask), SetEnsembleVersion})
 """Tasks that are not reported through `StateMachine.on_disk_done`. Nothing waits for the last three."""
 
 

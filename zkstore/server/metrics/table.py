@@ -14,7 +14,7 @@ from zkstore import native
 from zkstore.common.summary import Summary
 from zkstore.model import downgrade_request
 from zkstore.model.watches import EventType
-from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.opcodes import CHECKS, KEEPER_READS, PLAIN_CREATES, Opcode
 from zkstore.protocol.versions import SUPPORTED_BY_0_1
 from zkstore.server.metrics.metric import (
     COUNTER,
@@ -254,15 +254,15 @@ _REQUESTS: Final = (
            lambda server: server.requests.requests_dropped),
     Metric("op_count_total", COUNTER, "all requests", lambda server: server.requests.requests),
     _operations("op_count_add_watch", Opcode.ADD_WATCH),
-    _operations("op_count_check", Opcode.CHECK),
+    _operations("op_count_check", *CHECKS),
     _operations("op_count_check_watches", Opcode.CHECK_WATCHES),
     _operations("op_count_close_session", Opcode.CLOSE_SESSION),
-    _operations("op_count_create", Opcode.CREATE, Opcode.CREATE2, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL),
-    _operations("op_count_delete", Opcode.DELETE),
+    _operations("op_count_create", *PLAIN_CREATES, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL),
+    _operations("op_count_delete", Opcode.DELETE, Opcode.TRY_REMOVE, Opcode.REMOVE_RECURSIVE),
     _operations("op_count_exists", Opcode.EXISTS),
     _operations("op_count_get_acl", Opcode.GET_ACL),
     _operations("op_count_get_all_children_number", Opcode.GET_ALL_CHILDREN_NUMBER),
-    _operations("op_count_get_children", Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2),
+    _operations("op_count_get_children", Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2, *KEEPER_READS),
     _operations("op_count_get_data", Opcode.GET_DATA),
     _operations("op_count_get_ephemerals", Opcode.GET_EPHEMERALS),
     _operations("op_count_multi", Opcode.MULTI),

@@ -1,0 +1,286 @@
+"""Handlers for ClickHouse Keeper's reads, and for its form of multiRead. They follow the rules of `reads`.
+
+Each reply shows the tree at one moment, as in Keeper. A long list with Stats, data or a filter is encoded in slices,
+from the children's records of that moment. With a watch, or in a multiRead, it is encoded at once, because no event may
+overtake the reply that tells the client of its watch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final, cast
+
+from zkstore import limits
+from zkstore.errors import (
+    MarshallingError,
+    NoAuthError,
+    NoNodeError,
+    RequestError,
+    SystemFailureError,
+    UnimplementedError,
+)
+from zkstore.model import acl as acls
+from zkstore.model.acl import Identity
+from zkstore.model.integers import pack_int32
+from zkstore.model.paths import ROOT
+from zkstore.model.record import extras_of, image_end, stat_bytes_of
+from zkstore.model.stat import OWNER_FROM_END, STAT_BYTES
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.native.primitives import cut, int64_at, names_bytes, sized
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.keeper import ListKind
+from zkstore.protocol.multi import TERMINATOR, encode_failed_read, encode_result
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import FilteredListRequest, ListWithDataRequest, SubtreeRequest
+from zkstore.replica import children_cache
+from zkstore.replica.clients import reads
+from zkstore.replica.clients.costs import READ_NS
+from zkstore.replica.clients.reads import (
+    Response,
+    SlicedRead,
+    check_reply_size,
+    readable_record,
+    requested_path,
+    reserve_memory,
+    reserve_reply,
+    reserve_watch,
+)
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.state import ReplicaState
+from zkstore.replica.turns import SLICE_NS
+
+_LOOKUP_NS: Final[i64] = 60  # to find a child's record, or to encode its path
+_CHILD_NS: Final[i64] = 250  # to check a child's ACL and kind, and to encode it
+_SLICE_CHILDREN: Final = SLICE_NS // _CHILD_NS
+_COPIED_BYTES: Final = 16  # two references for each child
+_CHECKED_BYTES: Final[i64] = 64 << 10  # A growing reply is checked against its limits at such intervals.
+_PERSISTENT: Final = int(ListKind.PERSISTENT)
+_EPHEMERAL: Final = int(ListKind.EPHEMERAL)
+_EMPTY_VECTOR: Final = pack_int32(0)
+
+_Handler = Callable[[ReplicaState, ClientConnection, Reader], Response]
+
+
+def filtered_list(replica: ReplicaState, connection: ClientConnection, body: Reader) -> Response:
+    """Serve filteredList. A filter reveals something of each child, so the client must be able to read them all."""
+    request = FilteredListRequest.decode(body)
+    return _list(replica, connection, ListWithDataRequest(*request, False, False), has_details=False)
+
+
+def list_with_stat_and_data(replica: ReplicaState, connection: ClientConnection, body: Reader) -> Response:
+    """Serve listWithStatAndData."""
+    return _list(replica, connection, ListWithDataRequest.decode(body), has_details=True)
+
+
+def get_children_recursive(replica: ReplicaState, connection: ClientConnection, body: Reader) -> Response:
+    """Serve getChildrenRecursive: the paths below a znode, breadth first, without the subtrees that are unreadable."""
+    request = SubtreeRequest.decode(body)
+    top = requested_path(request.path)
+    if readable_record(replica, connection, top) is None:
+        return None
+    return _descendants(replica, connection, top, request.znodes_max)
+
+
+@compiled
+def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader) -> Response:
+    """Serve multiRead, in Keeper's form if the client has read the feature flags. That form sets watches."""
+    if not connection.has_keeper_flags:
+        return reads.multi_read(replica, connection, body)
+    parts: list[bytes] = []
+    size: i64 = 0
+    granted: i64 = 0
+    end_ns: i64 = replica.turns.work_ns + limits.MULTI_READ_NS_MAX
+    while True:
+        opcode, is_done, _ = body.int32(), body.boolean(), body.int32()
+        if is_done:
+            parts.append(TERMINATOR)
+            return b"".join(parts)
+        if replica.turns.work_ns > end_ns:
+            raise SystemFailureError
+        replica.turns.work_ns += READ_NS
+        result = _read_part(replica, connection, opcode, body)
+        size += len(result)
+        check_reply_size(replica, ROOT, size)
+        if size > granted:
+            granted = size + size // 8
+            reserve_memory(connection, 2 * granted, is_lasting=False)  # Joining the parts copies them.
+        parts.append(result)
+
+
+@compiled
+def _read_part(replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader) -> bytes:
+    """Serve the next operation of a multiRead, and return its result."""
+    read = _PARTS.get(opcode)
+    if read is None:
+        raise MarshallingError
+    if opcode in replica.keeper.refused:
+        raise UnimplementedError
+    try:
+        response = read(replica, connection, body)
+        if response is None:
+            return encode_failed_read(opcode, NoNodeError.code)
+        if isinstance(response, tuple):
+            response = b"".join(response)
+        elif not isinstance(response, bytes):
+            response = _finish(replica, response)
+    except MarshallingError:
+        raise
+    except RequestError as error:
+        return encode_failed_read(opcode, error.code)
+    return encode_result(opcode, response)
+
+
+# --- lists ----------------------------------------------------------------------------------------
+
+
+def _list(
+    replica: ReplicaState, connection: ClientConnection, request: ListWithDataRequest, *, has_details: bool
+) -> Response:
+    """Serve a list. With `has_details`, the response ends with the vectors of Stats and of data."""
+    if request.kind == ListKind.ALL and not request.with_stat and not request.with_data:
+        plain = reads.get_children2(replica, connection, Reader(request.encode()))
+        return plain if plain is None or not has_details else (*plain, _EMPTY_VECTOR, _EMPTY_VECTOR)
+    path = requested_path(request.path)
+    record = readable_record(replica, connection, path)
+    if record is None:
+        return None
+    children = replica.tree.children.get(path, {})
+    reserve_memory(connection, _COPIED_BYTES * len(children), is_lasting=False)
+    replica.turns.work_ns += _LOOKUP_NS * len(children)
+    paths, records = list(children), list(map(replica.tree.records.__getitem__, children))
+    encode = partial(_encode_children, replica, connection.identities, request, len(path.rstrip(b"/")) + 1)
+    check_size = partial(reserve_reply, replica, connection, path)
+
+    def job() -> SlicedRead:
+        names, stats, values = [], [], []
+        count = size = 0
+        for at in range(0, len(paths), _SLICE_CHILDREN):
+            sliced = records[at : at + _SLICE_CHILDREN]
+            found = encode(paths[at : at + _SLICE_CHILDREN], sliced, size, check_size)
+            count += found[0]
+            for vector, part in zip((names, stats, values), found[1:], strict=True):
+                vector.append(part)
+                size += len(part)
+            yield _CHILD_NS * len(sliced) + len(values[-1]) // 4
+        check_size(size)
+        parts = [pack_int32(count), *names, stat_bytes_of(record)]
+        if has_details:
+            parts += [pack_int32(count * request.with_stat), *stats, pack_int32(count * request.with_data), *values]
+        return b"".join(parts)
+
+    if not request.watch and len(paths) > _SLICE_CHILDREN:
+        return job()
+    response = _finish(replica, job())
+    if request.watch:
+        reserve_watch(connection, path)
+        replica.watches.watch_children(path, connection)
+    return response
+
+
+@compiled
+def _encode_children(
+    replica: ReplicaState,
+    identities: tuple[Identity, ...],
+    request: ListWithDataRequest,
+    name_at: i64,
+    paths: list[bytes],
+    records: list[bytes],
+    size: i64,
+    check_size: Callable[[int], None],
+) -> tuple[int, bytes, bytes, bytes]:
+    """Return how many of these children the request wants, and their encoded names, Stats and data.
+
+    `check_size` gets the reply's size as it grows from `size`. Raise NoAuthError if a child is unreadable.
+    """
+    names: list[bytes] = []
+    stats: list[bytes] = []
+    values: list[bytes] = []
+    kind: i64 = request.kind
+    with_stat: bool = request.with_stat
+    with_data: bool = request.with_data
+    checked: i64 = size
+    for index in range(len(paths)):
+        path: bytes = paths[index]
+        record: bytes = records[index]
+        end = image_end(record)
+        extras = None if end == len(record) else extras_of(record)
+        if extras is not None and not replica.allows(extras.acl, acls.READ, identities):
+            raise NoAuthError(path)
+        if kind == (_PERSISTENT if int64_at(record, end - OWNER_FROM_END) else _EPHEMERAL):
+            continue
+        size += len(path) - name_at + (end - STAT_BYTES if with_data else 0)
+        if size > checked:
+            check_size(size)
+            checked = size + _CHECKED_BYTES
+        names.append(sized(cut(path, name_at, len(path))))
+        if with_stat:
+            stats.append(cut(record, end - STAT_BYTES, end))
+        if with_data:
+            values.append(cut(record, 0, end - STAT_BYTES))
+    return len(names), b"".join(names), b"".join(stats), b"".join(values)
+
+
+def _finish(replica: ReplicaState, job: SlicedRead) -> bytes:
+    """Run a job to its end, and return its response."""
+    try:
+        while True:
+            replica.turns.work_ns += next(job)
+    except StopIteration as end:
+        return cast("bytes", end.value)
+
+
+# --- subtrees -------------------------------------------------------------------------------------
+
+
+@compiled
+def _descendants(replica: ReplicaState, connection: ClientConnection, top: bytes, znodes_max: i64) -> bytes:
+    """Return the vector of paths. Whole parents are encoded at once, as for getChildren, wherever that is possible."""
+    tree = replica.tree
+    parts: list[bytes] = []
+    count: i64 = 0
+    size: i64 = 4
+    parents = [top] if top in tree.children else []
+    for parent in parents:
+        if count == znodes_max:
+            break
+        children: dict[bytes, None] = tree.children[parent]
+        if len(children) > znodes_max - count or not children.keys().isdisjoint(tree.special.keys()):
+            children = _first_readable(replica, connection, children, znodes_max - count)
+        replica.turns.work_ns += READ_NS + _LOOKUP_NS * len(children)
+        length = names_bytes(children, 0)
+        size += length - 4
+        reserve_reply(replica, connection, top, size)
+        parts.append(cut(children_cache.encode(children, 0, None), 4, length))
+        count += len(children)
+        parents += sorted(children.keys() & tree.children.keys())  # This iterates over the smaller one.
+    return pack_int32(count) + b"".join(parts)
+
+
+@compiled
+def _first_readable(
+    replica: ReplicaState, connection: ClientConnection, children: dict[bytes, None], count: i64
+) -> dict[bytes, None]:
+    """Return the first `count` children that the client may read."""
+    found: dict[bytes, None] = {}
+    for child in children:
+        if len(found) == count:
+            break
+        replica.turns.work_ns += _CHILD_NS
+        if replica.allows(replica.tree.acl(child), acls.READ, connection.identities):
+            found[child] = None
+    return found
+
+
+_PARTS: Final[dict[int, _Handler]] = {
+    **{each: reads.READS[each] for each in (Opcode.EXISTS, Opcode.GET_DATA, Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2)},
+    Opcode.FILTERED_LIST: filtered_list,
+    Opcode.LIST_WITH_STAT_AND_DATA: list_with_stat_and_data,
+    Opcode.GET_CHILDREN_RECURSIVE: get_children_recursive,
+}
+"""The reads that Keeper's multiRead may contain. Each handler reads exactly its own record."""
+
+use_compiled(__name__)
+
+KEEPER_HANDLERS: Final[dict[int, _Handler]] = {**_PARTS, Opcode.MULTI_READ: multi_read}
+"""The handlers for the opcodes that `reads.READS` lacks."""

@@ -1,0 +1,131 @@
+"""Decides which of ClickHouse Keeper's features a server announces, and which of their requests it serves.
+
+A client reads the flags once for each connection, and a connection ends with its leader. So what is served depends only
+on the settings and the leader, and never changes under a client. Announcing also needs every other member, because a
+client that has come to depend on a feature would lose it when an older release leads.
+
+The znodes that announce features exist only for getData. They are not stored, so clients may create `/keeper` and
+anything below it, and then read what they wrote. The exception is a copy of Keeper's own znodes, as a migration brings
+it: that describes another server, so getData replaces its data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Set
+from typing import Final, final
+
+from zkstore.errors import RequestError, TruncatedRecordError
+from zkstore.model import record as records
+from zkstore.model.stat import Stat
+from zkstore.model.tree import Tree
+from zkstore.native import compiled, use_compiled
+from zkstore.protocol import keeper
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.keeper import Feature
+from zkstore.protocol.multi import decode_ops
+from zkstore.protocol.opcodes import KEEPER_OPCODES, Opcode
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.settings import ReplicaSettings
+
+KEEPER_ZNODES: Final = frozenset(
+    {keeper.FEATURE_FLAGS, keeper.API_VERSION, keeper.MAX_REQUEST_SIZE, keeper.AVAILABILITY_ZONE}
+)
+
+_UNSTORED: Final = Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
+_FLAGS_BYTES_MAX: Final = 4  # Room for twice as many flags as Keeper has.
+
+
+@compiled
+@final
+class KeeperFeatures:
+    """One server's side of the feature flags.
+
+    Attributes:
+        refused: the opcodes that get Unimplemented, alone or in a multi.
+        old_servers: returns the members that do not know Keeper's requests, or may not. The member sets it.
+    """
+
+    __slots__ = ("_enabled", "_has_able_leader", "_notice", "_noticed", "_settings", "old_servers", "refused")
+
+    def __init__(self, settings: ReplicaSettings, notice: Callable[[str], None]) -> None:
+        self._settings = settings
+        self._notice = notice
+        self._noticed: dict[str, str] = {}
+        self._enabled = frozenset(Feature) - settings.keeper_features_off
+        if not settings.extended_types:
+            self._enabled -= {Feature.CREATE_TTL}
+        self._has_able_leader = True
+        self.refused: frozenset[int] = frozenset()
+        self.old_servers: Callable[[], Set[int]] = frozenset
+        self.set_leader(is_able=True)
+
+    def set_leader(self, *, is_able: bool) -> None:
+        """Set whether the new leader knows Keeper's requests. An older one would close the link over them."""
+        self._has_able_leader = is_able
+        self.refused = frozenset(
+            each for each in KEEPER_OPCODES if not is_able or Feature[each.name] not in self._enabled
+        )
+
+    def refuses(self, opcode: int, body: Reader) -> bool:
+        """Return whether a request is refused, or is a multi with such an operation. `body` stays unread."""
+        if opcode != Opcode.MULTI:
+            return opcode in self.refused
+        try:
+            return any(op.opcode in self.refused for op in decode_ops(Reader(body.rest()), is_read=False))
+        except (RequestError, TruncatedRecordError):
+            return False  # The leader says what is wrong with it.
+
+    def read(self, tree: Tree, connection: ClientConnection, path: bytes) -> bytes | None:
+        """Return the record that getData shows for one of `KEEPER_ZNODES`, or None if there is none."""
+        stored = tree.records.get(path)
+        if stored is not None and not _has_copy_of_keepers(tree):
+            if path == keeper.FEATURE_FLAGS:
+                self._notice_once("stored", f"{path.decode()} is a client's own znode, which misleads ClickHouse")
+            return stored
+        features = self._announced()
+        data = self._data(path, features)
+        if stored is not None:
+            self._notice_once("stored", "/keeper holds a copy of Keeper's znodes, which getData ignores; delete it")
+        elif not features or not data:
+            return None
+        if path in (keeper.FEATURE_FLAGS, keeper.API_VERSION) and Feature.MULTI_READ in features:
+            connection.has_keeper_flags = True
+        stat = _UNSTORED if stored is None else records.stat_of(stored)
+        return records.make(data, stat._replace(data_length=len(data)))
+
+    def _announced(self) -> frozenset[Feature]:
+        old = self.old_servers()
+        if not self._enabled or (self._has_able_leader and not old):
+            self._noticed.pop("withheld", None)
+            return self._enabled
+        who = "these servers run" if old else "the leader runs"
+        ids = f": {', '.join(map(str, sorted(old)))}" if old else ""
+        self._notice_once(
+            "withheld", f"ClickHouse Keeper's features are not announced until {who} a zkstore that has them{ids}"
+        )
+        return frozenset()
+
+    def _data(self, path: bytes, features: frozenset[Feature]) -> bytes:
+        """Return a znode's data, which is empty if the server has nothing to say there."""
+        if path == keeper.FEATURE_FLAGS:
+            return keeper.encode_features(features)
+        if path == keeper.API_VERSION:  # Each version includes the one before it. Keeper stays at 2.
+            return b"0" if Feature.FILTERED_LIST not in features else b"2" if Feature.MULTI_READ in features else b"1"
+        if path == keeper.MAX_REQUEST_SIZE:
+            return b"%d" % self._settings.frame_bytes_max if Feature.MAX_REQUEST_SIZE in features else b""
+        return self._settings.availability_zone.encode()
+
+    def _notice_once(self, topic: str, text: str) -> None:
+        if self._noticed.get(topic) != text:
+            self._noticed[topic] = text
+            self._notice(text)
+
+
+def _has_copy_of_keepers(tree: Tree) -> bool:
+    """Return whether the stored flags look like Keeper's: a few bytes with the first flag set, unlike any ASCII."""
+    record = tree.records.get(keeper.FEATURE_FLAGS)
+    data = b"" if record is None else records.data_of(record) or b""
+    return len(data) <= _FLAGS_BYTES_MAX and Feature.FILTERED_LIST in keeper.decode_features(data)
+
+
+use_compiled(__name__)
