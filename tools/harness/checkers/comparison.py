@@ -6,31 +6,44 @@ tree has reached their zxid, and then checks them in the order in which they arr
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, cast
 
 from tools.harness.checkers.expected_replies import expected_read_reply, sort_names
 from tools.harness.checkers.history import WRITES, Call, RecordedConnection, RunHistory, SeenNotification, name_of
 from tools.harness.checkers.history_reads import HistoryReadChecker
+from tools.harness.checkers.keeper_reads import MULTI_HEADER, expected_result, sorted_response
 from tools.harness.checkers.verdict import Verdict
 from tools.harness.checkers.watches import WatchModel
 from zkstore.model.acl import Acl
 from zkstore.model.tree import Tree
 from zkstore.protocol.history import HISTORY
-from zkstore.protocol.opcodes import AddWatchMode, Opcode
-from zkstore.protocol.records import AddWatchRequest, PathWatchRequest, RemoveWatchesRequest, SetWatches2
+from zkstore.protocol.keeper import FEATURE_FLAGS
+from zkstore.protocol.multi import TERMINATOR, MultiRequest, Op
+from zkstore.protocol.opcodes import KEEPER_READS, AddWatchMode, Opcode
+from zkstore.protocol.records import (
+    AddWatchRequest,
+    FilteredListRequest,
+    ListWithDataRequest,
+    Operation,
+    PathWatchRequest,
+    RemoveWatchesRequest,
+    SetWatches2,
+)
 
 SYSTEM_FAILURE: Final = -1
 NO_WATCHER: Final = -121
 _ADDED_WATCH: Final = bytes(4)
+_FLAGS_REQUEST: Final = PathWatchRequest(FEATURE_FLAGS, False)
 
 
 class _Reader:
     """One connection in the replay: its watches, and how many of its replies and events have been checked."""
 
-    __slots__ = ("channel", "next", "restored", "watcher")
+    __slots__ = ("channel", "has_keeper_flags", "next", "restored", "watcher")
 
     def __init__(self, channel: RecordedConnection) -> None:
         self.channel = channel
+        self.has_keeper_flags = False
         self.next = 0
         self.watcher = WatchModel(channel.identities)
         self.restored: list[tuple[int, bytes]] = []
@@ -142,8 +155,17 @@ class Comparison:
         if call.opcode == HISTORY:
             self._compare_history_read(call)
             return
-        code, body = self._expected_read(reader, call)
-        if (call.code, sort_names(call.opcode, call.body) if not call.code else b"") != (code, body):
+        if call.opcode == Opcode.GET_DATA and call.request == _FLAGS_REQUEST and not call.code:
+            reader.has_keeper_flags = True  # The replies to Keeper's requests will show whether they are true.
+            return
+        if call.opcode in KEEPER_READS or (call.opcode == Opcode.MULTI_READ and reader.has_keeper_flags):
+            (code, body), found = self._expected_keeper_read(reader, call), sorted_response(call.opcode, call.body)
+        else:
+            (code, body), found = (
+                self._expected_read(reader, call),
+                sort_names(call.opcode, call.body) if not call.code else b"",
+            )
+        if (call.code, found) != (code, body):
             verdict.violate(
                 "reads", call.zxid, f"{call!r} with {call.body[:200]!r}; expected code {code} with {body[:200]!r}"
             )
@@ -195,13 +217,32 @@ class Comparison:
                 watcher.remove(path, request.type)
             return 0, b""
         code, body = expected_read_reply(self._tree, call)
-        if isinstance(request, PathWatchRequest) and request.watch and request.path is not None:
-            if not code:
-                of_children = call.opcode in (Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2)
-                (watcher.child if of_children else watcher.data).add(request.path)
-            elif call.opcode == Opcode.EXISTS and request.path not in self._tree.records:
-                watcher.data.add(request.path)
+        self._note_watch(watcher, call.opcode, request, code)
         return code, body
+
+    def _expected_keeper_read(self, reader: _Reader, call: Call) -> tuple[int, bytes]:
+        """Like `_expected_read`, for one of Keeper's reads or its multiRead."""
+
+        def result(op: Op) -> tuple[int, bytes]:
+            code, body = expected_result(self._tree, op, call.connection.identities)
+            self._note_watch(reader.watcher, op.opcode, op.request, code)
+            return code, body
+
+        if not isinstance(call.request, MultiRequest):
+            return result(Op(call.opcode, cast("Operation", call.request)))
+        results = [(op.opcode, *result(op)) for op in call.request.ops]
+        return 0, b"".join(MULTI_HEADER.pack(opcode, False, code) + body for opcode, code, body in results) + TERMINATOR
+
+    def _note_watch(self, watcher: WatchModel, opcode: int, request: object, code: int) -> None:
+        if (
+            isinstance(request, PathWatchRequest | FilteredListRequest | ListWithDataRequest)
+            and request.watch
+            and request.path is not None
+        ):
+            if not code:
+                (watcher.data if opcode in (Opcode.EXISTS, Opcode.GET_DATA) else watcher.child).add(request.path)
+            elif opcode == Opcode.EXISTS and request.path not in self._tree.records:
+                watcher.data.add(request.path)
 
     def _compare_restored(self, reader: _Reader, call: Call, missed: list[tuple[int, bytes]]) -> None:
         self._verdict.counts["restored watches"] += 1

@@ -8,7 +8,7 @@ flags.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from struct import Struct
 from typing import Final, NamedTuple
 
@@ -17,8 +17,8 @@ from tools.harness.checkers.history import Call
 from zkstore.model import acl as acls
 from zkstore.model import record as records
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
-from zkstore.model.paths import PROTECTED, parent_of
-from zkstore.model.stat import children_created
+from zkstore.model.paths import PROTECTED, is_at_or_below, parent_of
+from zkstore.model.stat import Stat, children_created, wrap32
 from zkstore.model.tree import Tree
 from zkstore.model.txns import (
     CREATE,
@@ -34,8 +34,9 @@ from zkstore.model.txns import (
 )
 from zkstore.protocol import jute
 from zkstore.protocol.multi import TERMINATOR, MultiRequest, encode_error, encode_result
-from zkstore.protocol.opcodes import PLAIN_CREATES, CreateMode, Opcode
+from zkstore.protocol.opcodes import KEEPER_WRITES, PLAIN_CREATES, CreateMode, Opcode
 from zkstore.protocol.records import (
+    CheckStatRequest,
     CheckVersionRequest,
     CreateRequest,
     CreateTtlRequest,
@@ -44,6 +45,7 @@ from zkstore.protocol.records import (
     PathWatchRequest,
     SetAclRequest,
     SetDataRequest,
+    SubtreeRequest,
 )
 
 BAD_ARGUMENTS: Final = -8
@@ -62,6 +64,7 @@ _SEQUENTIAL: Final = (
 )
 ON_LOCAL_SESSION: Final = -120
 _COUNTER_END: Final = 1 << 31
+_THIS_ZXID: Final = -2  # It stands for the zxid of the write that is being planned, which no client knows yet.
 
 _EPHEMERAL: Final = (CreateMode.EPHEMERAL, CreateMode.EPHEMERAL_SEQUENTIAL)
 
@@ -71,12 +74,17 @@ Identities = tuple[Identity, ...]
 class _ExpectedZnode(NamedTuple):
     """What the model tracks of a znode. `created` counts all children ever created, as a signed 32-bit number."""
 
-    version: int
-    aversion: int
+    stat: Stat
     created: int
-    num_children: int
     owner: int
     acl: tuple[Acl, ...]
+
+    def changed(self, **fields: int) -> _ExpectedZnode:
+        return self._replace(stat=self.stat._replace(**fields))
+
+    def with_children(self, difference: int) -> _ExpectedZnode:
+        cversion, num_children = wrap32(self.stat.cversion + 1), self.stat.num_children + difference
+        return self.changed(cversion=cversion, num_children=num_children, pzxid=_THIS_ZXID)
 
 
 class ExpectedError(Exception):
@@ -88,17 +96,21 @@ class ExpectedError(Exception):
 
 
 class ExpectedOutcome(NamedTuple):
-    """A write's expected effect: `changes` if `code` is 0, else none. `failed_at` indexes a multi's failed op."""
+    """A write's expected effect: `changes` if `code` is 0, else none.
+
+    `failed_at` indexes a multi's failed op, and `counts` has the number of changes that each op makes.
+    """
 
     code: int
     changes: tuple[Change, ...]
     failed_at: int = 0
+    counts: tuple[int, ...] = ()
 
 
 class _View:
     """A tree overlaid with the changes of a multi's earlier operations."""
 
-    def __init__(self, tree: Tree, call: Call, time_ms: int, overflows: bool) -> None:
+    def __init__(self, tree: Tree, call: Call, time_ms: int, overflows: bool, code: int) -> None:
         self._tree = tree
         self._changed: dict[bytes, _ExpectedZnode | None] = {}
         self._identities = call.connection.identities
@@ -107,22 +119,65 @@ class _View:
         self._xid = call.xid
         self._time_ms = time_ms
         self._overflows = overflows
+        self._code = code
 
-    def operation(self, opcode: int, request: object) -> Change | None:
-        """Return the change that one operation makes, or None for a check. Raise ExpectedError if it fails."""
+    def operation(self, opcode: int, request: object, order: Sequence[Change]) -> list[Change]:
+        """Return the changes that one operation makes. Raise ExpectedError if it fails. For `order`, see `plan`."""
+        if (
+            isinstance(request, CreateRequest)
+            and opcode == Opcode.CREATE_IF_NOT_EXISTS
+            and self._find(_given(request.path))
+        ):
+            self._require(acls.CREATE, self._get(parent_of(_given(request.path))))
+            return []
         if isinstance(request, CreateRequest | CreateTtlRequest):
-            return self._create(opcode, request)
+            return [self._create(opcode, request)]
         if isinstance(request, DeleteRequest):
-            return self._delete(request)
+            try:
+                return [self._delete(request)]
+            except ExpectedError as refusal:
+                if opcode == Opcode.TRY_REMOVE and refusal.code in (NO_NODE, BAD_VERSION, NOT_EMPTY):
+                    return []
+                raise
+        if isinstance(request, SubtreeRequest):
+            return self._remove_recursive(request, [change.path for change in order])
         if isinstance(request, SetDataRequest):
-            return self._set_data(request)
+            return [self._set_data(request)]
         if isinstance(request, SetAclRequest):
-            return self._set_acl(request)
-        assert isinstance(request, CheckVersionRequest), f"{request!r} is no operation"
-        znode = self._get(_given(request.path))
+            return [self._set_acl(request)]
+        assert isinstance(request, CheckVersionRequest | CheckStatRequest), f"{request!r} is no operation"
+        self._check(opcode, request)
+        return []
+
+    def _check(self, opcode: int, request: CheckVersionRequest | CheckStatRequest) -> None:
+        path = _given(request.path)
+        if opcode == Opcode.CHECK_NOT_EXISTS and self._find(path) is None:
+            return
+        znode = self._get(path)
         self._require(acls.READ, znode)
-        _require_version(request.version, znode.version)
-        return None
+        if opcode != Opcode.CHECK_NOT_EXISTS:
+            _require_version(request.version, znode.stat.version)
+        elif request.version in (-1, znode.stat.version):
+            raise ExpectedError(NODE_EXISTS)
+        if isinstance(request, CheckStatRequest):
+            for expected, actual in zip(request.stat, znode.stat, strict=True):
+                _require_version(expected, actual)
+
+    def _remove_recursive(self, request: SubtreeRequest, order: Sequence[bytes]) -> list[Change]:
+        top = _given(request.path)
+        if parent := self._find(parent_of(top)):
+            self._require(acls.DELETE, parent)
+        below = [
+            path for path in {*self._tree.records, *self._changed} if is_at_or_below(path, top) and self._find(path)
+        ]
+        codes = {NOT_EMPTY} if len(below) > request.znodes_max else set()
+        for znode in map(self._get, below):
+            needed = (acls.DELETE, acls.READ) if znode.stat.num_children else (acls.DELETE,)
+            codes |= {NO_AUTH for each in needed if not acls.allows(znode.acl, each, self._identities)}
+        if codes:
+            raise ExpectedError(self._code if self._code in codes else min(codes))
+        paths = order[: len(below)] if sorted(order[: len(below)]) == sorted(below) else sorted(below, reverse=True)
+        return [self._delete(DeleteRequest(path, -1)) for path in paths]
 
     def _find(self, path: bytes) -> _ExpectedZnode | None:
         if path in self._changed:
@@ -132,9 +187,7 @@ class _View:
             return None
         stat = tree.stat(path)
         created = children_created(stat.cversion, stat.num_children, has_overflowed=path in tree.overflowed)
-        return _ExpectedZnode(
-            stat.version, stat.aversion, created, stat.num_children, tree.stored_owner(path), tree.acl(path)
-        )
+        return _ExpectedZnode(stat, created, tree.stored_owner(path), tree.acl(path))
 
     def _get(self, path: bytes) -> _ExpectedZnode:
         znode = self._find(path)
@@ -167,13 +220,14 @@ class _View:
         elif request.flags in _EPHEMERAL:
             owner = self._session_id
         acl = tuple(Acl(perms, scheme or "", acl_id or "") for perms, scheme, acl_id in request.acl or ())
-        self._changed[path] = _ExpectedZnode(0, 0, 0, 0, owner, acl)
+        zxid, time_ms, shown_owner = _THIS_ZXID, self._time_ms, owner if owner == self._session_id else 0
+        stat = Stat(zxid, zxid, time_ms, time_ms, 0, 0, 0, shown_owner, len(request.data or b""), 0, zxid)
+        self._changed[path] = _ExpectedZnode(stat, 0, owner, acl)
         kind, created = CREATE, parent.created + 1
         if created == 0 or (created == _COUNTER_END and self._overflows):
             kind, created = CREATE_OVERFLOWING, -created
-        self._changed[parent_path] = parent._replace(
-            created=created % _COUNTER_END if created > 0 else created, num_children=parent.num_children + 1
-        )
+        created = created % _COUNTER_END if created > 0 else created
+        self._changed[parent_path] = parent.with_children(1)._replace(created=created)
         entries = None if acl == OPEN_ACL else acl
         return CreateTxn(kind, self._session_id, self._xid, self._time_ms, path, request.data, entries, owner)
 
@@ -185,76 +239,81 @@ class _View:
         parent = self._get(parent_path)
         self._require(acls.DELETE, parent)
         znode = self._get(path)
-        _require_version(request.version, znode.version)
-        if znode.num_children:
+        _require_version(request.version, znode.stat.version)
+        if znode.stat.num_children:
             raise ExpectedError(NOT_EMPTY)
         self._changed[path] = None
-        self._changed[parent_path] = parent._replace(num_children=parent.num_children - 1)
+        self._changed[parent_path] = parent.with_children(-1)
         return DeleteTxn(DELETE, self._session_id, self._xid, self._time_ms, path)
 
     def _set_data(self, request: SetDataRequest) -> SetDataTxn:
         path = _given(request.path)
         znode = self._get(path)
         self._require(acls.WRITE, znode)
-        _require_version(request.version, znode.version)
-        version = znode.version + 1
-        self._changed[path] = znode._replace(version=version)
+        _require_version(request.version, znode.stat.version)
+        version = znode.stat.version + 1
+        self._changed[path] = znode.changed(
+            version=version, mzxid=_THIS_ZXID, mtime_ms=self._time_ms, data_length=len(request.data or b"")
+        )
         return SetDataTxn(SET_DATA, self._session_id, self._xid, self._time_ms, path, request.data, version)
 
     def _set_acl(self, request: SetAclRequest) -> SetAclTxn:
         path = _given(request.path)
         znode = self._get(path)
         self._require(acls.ADMIN, znode)
-        _require_version(request.version, znode.aversion)
+        _require_version(request.version, znode.stat.aversion)
         acl = tuple(Acl(perms, scheme or "", acl_id or "") for perms, scheme, acl_id in request.acl or ())
-        aversion = znode.aversion + 1
-        self._changed[path] = znode._replace(aversion=aversion, acl=acl)
+        aversion = znode.stat.aversion + 1
+        self._changed[path] = znode.changed(aversion=aversion)._replace(acl=acl)
         return SetAclTxn(SET_ACL, self._session_id, self._xid, self._time_ms, path, acl, aversion)
 
 
-def plan(tree: Tree, call: Call, time_ms: int, *, overflows: bool = False) -> ExpectedOutcome:
+def plan(
+    tree: Tree, call: Call, time_ms: int, *, overflows: bool = False, order: Sequence[Change] = (), code: int = 0
+) -> ExpectedOutcome:
     """Return the expected effect of a write on `tree`, which has applied everything before it.
 
     After 2147483647, sequence numbers turn negative if `overflows` is set, and otherwise restart at 0. Which one
     applies depends on the ensemble's version when the leader gets the request.
+
+    A removeRecursive may visit siblings in any order. So the changes that the server made decide the `order` of its
+    deletes, and the server's `code` decides which of two reasons to fail it meets first.
     """
-    view = _View(tree, call, time_ms, overflows)
+    view = _View(tree, call, time_ms, overflows, code)
     request = call.request
     operations = [(call.opcode, request)] if not isinstance(request, MultiRequest) else list(request.ops)
     changes: list[Change] = []
+    counts: list[int] = []
     for index, (opcode, operation) in enumerate(operations):
         try:
-            change = view.operation(opcode, operation)
+            made = view.operation(opcode, operation, order[len(changes) :])
         except ExpectedError as refusal:
             return ExpectedOutcome(refusal.code, (), index)
-        if change is not None:
-            changes.append(change)
-    return ExpectedOutcome(0, tuple(changes))
+        changes += made
+        counts.append(len(made))
+    return ExpectedOutcome(0, tuple(changes), counts=tuple(counts))
 
 
 def expected_write_reply(call: Call, planned: ExpectedOutcome, made: Iterable[bytes | None]) -> tuple[int, bytes]:
     """Return the code and body of a write's reply. `made` has each change's new record, or None for a delete."""
     request = call.request
-    changes = zip(planned.changes, made, strict=True)
+    changes = list(zip(planned.changes, made, strict=True))
     if not isinstance(request, MultiRequest):
-        if planned.code:
-            return planned.code, b""
-        change, record = next(changes)
-        return 0, _changed_body(call.opcode, change, record)
+        return (planned.code, b"") if planned.code else (0, _response(call.opcode, request, changes))
     if planned.code:
         codes = [0] * planned.failed_at + [planned.code] + [-2] * (len(request.ops) - planned.failed_at - 1)
         return 0, b"".join(map(encode_error, codes)) + TERMINATOR
     results = []
-    for opcode, _ in request.ops:
-        body = b""
-        if opcode != Opcode.CHECK:
-            change, record = next(changes)
-            body = _changed_body(opcode, change, record)
-        results.append(encode_result(opcode, body))
+    for (opcode, operation), count in zip(request.ops, planned.counts, strict=True):
+        results.append(encode_result(opcode, _response(opcode, operation, changes[:count])))
+        del changes[:count]
     return 0, b"".join(results) + TERMINATOR
 
 
-def _changed_body(opcode: int, change: Change, record: bytes | None) -> bytes:
+def _response(opcode: int, request: object, changes: Sequence[tuple[Change, bytes | None]]) -> bytes:
+    if opcode in KEEPER_WRITES:
+        return jute.buffer(request.path) if isinstance(request, CreateRequest) else b""
+    change, record = changes[0] if changes else (None, None)
     if record is None:
         return b""
     if isinstance(change, CreateTxn):

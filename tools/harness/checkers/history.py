@@ -15,7 +15,7 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import CloseSessionTxn, CreateSessionTxn, Txn
 from zkstore.protocol import segment as segments
 from zkstore.protocol.history import HISTORY
-from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.opcodes import KEEPER_WRITES, Opcode
 from zkstore.protocol.segment import Segment
 
 WRITES: Final = frozenset(
@@ -30,6 +30,7 @@ WRITES: Final = frozenset(
         Opcode.MULTI,
         Opcode.RECONFIG,
         Opcode.CLOSE_SESSION,
+        *KEEPER_WRITES,
     }
 )
 _CONTACTS_KEPT: Final = 64

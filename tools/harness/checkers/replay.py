@@ -188,7 +188,8 @@ class Replay:
             )
             return
         overflows = any(change.kind == CREATE_OVERFLOWING for change in changes)
-        planned = plan(self._tree, call, txn.time_ms, overflows=overflows)
+        code = txn.code if isinstance(txn, ErrorTxn) else 0
+        planned = plan(self._tree, call, txn.time_ms, overflows=overflows, order=changes, code=code)
         if planned.code == ON_LOCAL_SESSION:
             verdict.seen["ephemerals of local sessions that were refused"] += 1
             if self._history.upgrades:
@@ -196,7 +197,7 @@ class Replay:
         if rule == "multi":
             verdict.counts["multi"] += 1
             verdict.seen["multi that failed" if planned.code else "multi that succeeded"] += 1
-        if planned.code != (txn.code if isinstance(txn, ErrorTxn) else 0) or planned.changes != changes:
+        if planned.code != code or planned.changes != changes:
             verdict.violate(rule, zxid, f"{call!r}: the history has {txn!r}, expected is {planned!r}")
         made = [self._change(zxid, change) for change in changes]
         self._count_sequences(zxid, call, changes)

@@ -221,7 +221,7 @@ def watching(random: Random) -> Recipe:
     """Set, check and remove watches of all kinds, and wait for an event."""
     requests = []
     for _ in range(random.randrange(1, 5)):
-        path = _tree_path(random)
+        path = tree_path(random)
         requests.append(
             random.choice(
                 (
@@ -240,13 +240,15 @@ def watching(random: Random) -> Recipe:
     yield WaitForEvent(_SECOND_US // 5)
 
 
-def _tree_path(random: Random) -> bytes:
+def tree_path(random: Random) -> bytes:
+    """Return a path in the small tree that many recipes change."""
     depth = random.choice((0, 1, 1, 2, 2, 3))
     return b"/tree" + b"".join([b"/%c" % random.choice(b"ab") for _ in range(depth)])
 
 
-def _change(random: Random) -> Request:
-    path = _tree_path(random)
+def random_change(random: Random) -> Request:
+    """Build a create, setData or delete in that tree."""
+    path = tree_path(random)
     flags = random.choice((0, 0, 0, CreateMode.EPHEMERAL, CreateMode.PERSISTENT_SEQUENTIAL))
     return random.choice(
         (
@@ -269,7 +271,7 @@ def _harmless_change(random: Random) -> Request:
 
 
 def _random_read(random: Random) -> Request:
-    path = _tree_path(random)
+    path = tree_path(random)
     return random.choice(
         (
             get(Opcode.EXISTS, path),
@@ -285,10 +287,10 @@ def _random_read(random: Random) -> Request:
 
 def random_multi(random: Random) -> Recipe:
     """Send a multi of random changes to a small tree. Many of them fail."""
-    change = random.choice((_change, _harmless_change))
+    change = random.choice((random_change, _harmless_change))
     changes = [change(random) for _ in range(random.randrange(1, 6))]
     if random.random() < 0.3:
-        changes.insert(random.randrange(len(changes) + 1), check(_tree_path(random), random.choice((-1, 0))))
+        changes.insert(random.randrange(len(changes) + 1), check(tree_path(random), random.choice((-1, 0))))
     yield (multi(*changes), _random_read(random))
 
 
@@ -303,7 +305,7 @@ def delete_subtree(random: Random) -> Recipe:
 def pipelined(random: Random) -> Recipe:
     """Pipeline a burst of random reads and writes."""
     yield tuple(
-        _change(random) if random.random() < 0.5 else _random_read(random) for _ in range(random.randrange(2, 15))
+        random_change(random) if random.random() < 0.5 else _random_read(random) for _ in range(random.randrange(2, 15))
     )
 
 

@@ -15,6 +15,7 @@ from tools.harness.checkers.expected_replies import NODE_EXISTS
 from tools.harness.checkers.history import Call, RunHistory
 from tools.harness.clients import history_reads, reconfig
 from tools.harness.clients.client import ClientState, ClientWorld, RecordingClient
+from tools.harness.clients.keeper import KEEPER_RECIPES
 from tools.harness.clients.recipes import (
     CREDENTIALS,
     RECIPES,
@@ -25,10 +26,12 @@ from tools.harness.clients.recipes import (
     WaitForEvent,
     big_values,
     create,
+    get,
     path_request,
     probe_unreadable_znode,
     sync_then_read,
 )
+from zkstore.protocol.keeper import FEATURE_FLAGS
 from zkstore.protocol.opcodes import Opcode
 
 _HOP: Final = 0.02
@@ -263,6 +266,24 @@ class HistoryProber(Actor):
         return history_reads.read_history(self._random, self._zxids, only_looks=self._is_super)
 
 
+class KeeperUser(Actor):
+    """An actor that reads Keeper's feature flags on each connection, and uses the features if they are announced."""
+
+    _has_features = False
+
+    def connected(self) -> None:
+        """Read the flags before running any recipe."""
+        self._abandon()
+        self._go(self._read_flags())
+
+    def _read_flags(self) -> Recipe:
+        (found,) = yield (get(Opcode.GET_DATA, FEATURE_FLAGS),)
+        self._has_features = not found.code
+
+    def _choose(self) -> Recipe:
+        return self._random.choice(KEEPER_RECIPES)(self._random) if self._has_features else super()._choose()
+
+
 class Workload:
     """A set of actors. Each has its own random generator, so that one actor's choices do not affect another's.
 
@@ -284,6 +305,7 @@ class Workload:
         are_loyal: bool = False,
         has_operator: bool = False,
         historians: int = 0,
+        keeper_users: int = 0,
         is_small: bool = False,
     ) -> None:
         weights = [weight for _, weight in RECIPES]
@@ -326,15 +348,16 @@ class Workload:
                 )
             )
 
-        for _ in range(historians):
+        for kind in [HistoryProber] * historians + [KeeperUser] * keeper_users:
+            credentials = (*CREDENTIALS, reconfig.CREDENTIAL) if kind is HistoryProber else CREDENTIALS
             self.actors.append(
-                HistoryProber(
+                kind(
                     world,
                     history,
                     Random(random.getrandbits(64)),
                     servers,
                     timeout_ms=random.choice(timeouts_ms),
-                    credential=random.choice((*CREDENTIALS, reconfig.CREDENTIAL)),
+                    credential=random.choice(credentials),
                     think_us=think_us,
                     weights=added_up,
                     is_loyal=are_loyal,

@@ -39,6 +39,7 @@ class Case:
         weights: (voter, weight) for each voter whose weight is not 1.
         has_operator: whether a super user's client reconfigures the ensemble from time to time.
         historians: the number of clients that only try to read history that ACLs hide from them.
+        keeper_users: the number of further clients that use ClickHouse Keeper's requests.
         checkpoint_ms: the checkpoint interval, or 0 for none. A checkpoint drops all but `checkpoint_kept` segments
             of the log before it, so that lagging servers need a snapshot.
         local_sessions: whether new sessions are local. With `upgrades_sessions`, they become global before they own
@@ -82,6 +83,7 @@ class Case:
     upgrades_sessions: bool = False
     loses_servers: bool = False
     historians: int = 0
+    keeper_users: int = 0
     go_over_ms: int = 0
     older: tuple[int, ...] = ()
     children_created: int = 0
@@ -126,6 +128,7 @@ class Case:
             f" network {self.latency_us}+{self.jitter_us} us, disk {self.disk_us} us;"
             f" {self.clients} clients{' and an operator' * self.has_operator}"
             f"{f' of the recipe {self.recipe}' * bool(self.recipe)}"
+            f"{f' and {self.keeper_users} users of Keeper' * bool(self.keeper_users)}"
             f"{f' and {self.historians} historians' * bool(self.historians)}, {len(self.asks)} requests,"
             f"{self._describe_releases()}"
             f" calm from {self.calm_ms / 1000:.3f} s on"

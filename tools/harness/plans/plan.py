@@ -78,7 +78,8 @@ def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Cas
         are_local = random.random() < 0.2
         # They are rare because they send requests nonstop, which nearly doubles the time of a run.
         has_historians = Random(f"historians of case {seed}").random() < 0.15
-        case = replace(case, historians=2 * has_historians)
+        has_keeper_users = Random(f"keeper users of case {seed}").random() < 0.3
+        case = replace(case, historians=2 * has_historians, keeper_users=2 * has_keeper_users)
         case = replace(case, local_sessions=are_local, upgrades_sessions=are_local and random.random() < 0.8)
         random = Random(f"lines of case {seed}")
         if random.random() < 0.15 and not case.is_grouped:

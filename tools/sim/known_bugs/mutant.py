@@ -108,7 +108,13 @@ class Mutant:
 
 def case_of(seed: int, bias: Bias | None, *, is_bare: bool) -> Case:
     """Return the case for a seed, with the bias applied if there is one."""
-    case = replace(planning.make(seed, is_bare=is_bare), local_sessions=False, upgrades_sessions=False, historians=0)
+    case = replace(
+        planning.make(seed, is_bare=is_bare),
+        local_sessions=False,
+        upgrades_sessions=False,
+        historians=0,
+        keeper_users=0,
+    )
     return case if bias is None else bias(case, Random(f"focus {seed}"))
 
 

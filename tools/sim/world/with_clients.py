@@ -82,6 +82,7 @@ class ServingWorld(World):
             are_loyal=case.local_sessions,
             has_operator=case.has_operator,
             historians=case.historians,
+            keeper_users=case.keeper_users,
         )
         self.scheduler.call_in(200_000, self.workload.start)
 

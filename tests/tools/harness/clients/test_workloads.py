@@ -19,7 +19,9 @@ SEEDS = range(4)
 
 @pytest.fixture(scope="module")
 def runs() -> list[tuple[MiniWorld, Verdict]]:
-    worlds = [play(seed, for_s=20, clients=8, faults=12, think_us=40_000, historians=2) for seed in SEEDS]
+    worlds = [
+        play(seed, for_s=20, clients=8, faults=12, think_us=40_000, historians=2, keeper_users=2) for seed in SEEDS
+    ]
     return [(world, check(world.history, ALLOWANCES)) for world in worlds]
 
 
@@ -43,9 +45,10 @@ def test_the_workload_covers_all_kinds_of_replies_txns_and_events(runs: list[tup
     for _, verdict in runs:
         seen += verdict.seen
     must = {f"event {int(event_type)}" for event_type in EventType if event_type <= EventType.NODE_CHILDREN_CHANGED}
-    must |= {f"{opcode.name} 0" for opcode in Opcode if opcode.name not in UNUSED and opcode < Opcode.FILTERED_LIST}
+    must |= {f"{opcode.name} 0" for opcode in Opcode if opcode.name not in UNUSED}
     must |= {"HISTORY 0", "HISTORY -101", "HISTORY -102"}
     must |= {"CREATE -101", "CREATE -102", "CREATE -108", "CREATE -110", "DELETE -111", "SET_DATA -103"}
+    must |= {"CHECK_NOT_EXISTS -110", "CHECK_STAT -103", "REMOVE_RECURSIVE -102", "REMOVE_RECURSIVE -111"}
     must |= {"REMOVE_WATCHES -121", "multi that failed", "multi that succeeded", "events that setWatches made up"}
     assert must - set(seen) == set()
 
