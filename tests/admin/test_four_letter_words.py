@@ -29,7 +29,13 @@ def mntr(view: ServerView) -> dict[str, str]:
 
 
 def ask(word: bytes, view: ServerView | None = None) -> str:
-    return FourLetterWords(view or RecordedServer(), {"*"}).run(word).decode()
+    return answer(FourLetterWords(view or RecordedServer(), {"*"}), word)
+
+
+def answer(words: FourLetterWords, word: bytes) -> str:
+    said = words.run(word)
+    assert said is not None
+    return (said if isinstance(said, bytes) else b"".join(said)).decode()
 
 
 @pytest.fixture(autouse=True)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 
 import pytest
 
-from tests.admin.test_four_letter_words import RecordedServer
+from tests.admin.test_four_letter_words import RecordedServer, ask
+from tests.replica.test_turns import TURN_NS, turn
 from tests.replica.world import World
 from zkstore.admin.four_letter_words import word_handlers
 from zkstore.server.config.config import Config
@@ -45,3 +46,35 @@ def test_a_word_that_fails_closes_only_its_own_connection(word: bytes, caplog: p
     asking = world.raw_client()
     asking.receive(b"ruok")
     assert asking.output() == b"imok"
+
+
+class Crowded(RecordedServer):
+    """A server with thousands of connections, ephemerals and watches."""
+
+    paths = tuple(b"/%d" % number for number in range(2_000))
+
+    def connections(self) -> Iterable[ConnectionStats]:
+        return list(super().connections())[:1] * len(self.paths)
+
+    def ephemerals(self) -> Mapping[int, Collection[bytes]]:
+        return {1: self.paths}
+
+    def data_watches(self) -> Iterable[tuple[bytes, Collection[int]]]:
+        return [(b"/popular", range(len(self.paths)))]
+
+    def watched_paths(self) -> Iterable[tuple[int, Collection[bytes]]]:
+        return [(1, self.paths)]
+
+
+@pytest.mark.parametrize("word", [b"cons", b"stat", b"dump", b"wchc", b"wchp"])
+def test_a_long_reply_is_sent_in_slices_and_further_input_is_dropped(word: bytes) -> None:
+    world, view = World(turn_ns=TURN_NS), Crowded()
+    world.replica.words.update(word_handlers(Config(data_dir=Path("data"), four_letter_words=frozenset("*")), view))
+    asking, pieces = world.raw_client(), []
+    asking.receive(word)
+    while not asking.is_ended:
+        turn(world, (asking, b"\n"))
+        pieces.append(asking.output())
+    assert b"".join(pieces).decode() == ask(word, view)
+    assert max(piece.count(b"\n") for piece in pieces) < len(view.paths) / 3
+    assert asking.connection.sent == 1

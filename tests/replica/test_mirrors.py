@@ -273,7 +273,7 @@ def read_in_turns(world: World, followers: list[Follower]) -> int:
     most_ns, is_busy = 0, True
     while is_busy:
         most_ns = max(most_ns, turn(world))
-        is_busy = any([follower.read() for follower in followers]) or world.replica.turns.is_busy
+        is_busy = sum(follower.read() for follower in followers) > 0 or world.replica.turns.is_busy
     return most_ns
 
 

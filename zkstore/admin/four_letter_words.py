@@ -3,6 +3,9 @@
 The output matches ZooKeeper's byte for byte, because scripts, dashboards and client libraries parse it. The exception
 is `hash`: it lists zkstore's own digests, taken at segment boundaries, so it can only compare zkstore servers.
 
+A reply that grows with the connections, sessions or watches is produced in pieces, while the server goes on serving.
+So it need not show one moment.
+
 Source: ZooKeeper administrator's guide, "The Four Letter Words"; compared with a running Apache 3.8.
 """
 
@@ -11,9 +14,10 @@ from __future__ import annotations
 import logging
 import struct
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
 
 from zkstore.admin import java_format, server_info
 from zkstore.errors import ProtocolError
@@ -27,7 +31,11 @@ from zkstore.version import ZOOKEEPER_VERSION
 
 logger = logging.getLogger(__name__)
 
+T = TypeVar("T")
+
 _TRACE_MASK: Final = struct.Struct(">q")
+_PIECE_BYTES: Final = 32 << 10  # A piece of this size takes about one slice of work (`replica.turns`).
+_LINE_BYTES: Final = 64  # What each line counts as besides its text.
 
 
 class FourLetterWords:
@@ -41,7 +49,7 @@ class FourLetterWords:
         listed = {word.encode() for word in allowed}
         self._allowed = WORDS if b"*" in listed else WORDS & listed
 
-    def run(self, word: bytes, following: bytes = b"") -> bytes | None:
+    def run(self, word: bytes, following: bytes = b"") -> bytes | Iterator[bytes] | None:
         """Return the reply to `word`, which is one of `WORDS`. `following` holds the bytes received after it.
 
         Returns None if the word's argument is still incomplete.
@@ -56,6 +64,8 @@ class FourLetterWords:
             return _ALWAYS_AVAILABLE[word](self._view).encode()
         if not self._view.is_serving():
             return f"{server_info.NOT_SERVING}\n".encode()
+        if word in _LISTS:
+            return _pieces(_LISTS[word](self._view))
         return _WHILE_SERVING[word](self._view).encode("utf-8", "replace")
 
     def _set_trace_mask(self, following: bytes) -> bytes | None:
@@ -63,6 +73,19 @@ class FourLetterWords:
             return None
         (self._view.trace_mask,) = _TRACE_MASK.unpack_from(following)
         return b"%d" % self._view.trace_mask
+
+
+def _pieces(lines: Iterable[str]) -> Iterator[bytes]:
+    """Join lines into pieces. An empty line stands for work that has no output yet."""
+    piece: list[str] = []
+    size = 0
+    for line in lines:
+        piece.append(line)
+        size += _LINE_BYTES + len(line)
+        if size >= _PIECE_BYTES:
+            yield "".join(piece).encode("utf-8", "replace")
+            piece, size = [], 0
+    yield "".join(piece).encode("utf-8", "replace")
 
 
 def word_handlers(config: Config, view: ServerView) -> Mapping[bytes, FourLetterWordHandler]:
@@ -74,15 +97,25 @@ def word_handlers(config: Config, view: ServerView) -> Mapping[bytes, FourLetter
     words = FourLetterWords(view, config.four_letter_words)
     failed: set[bytes] = set()
 
-    def handle(word: bytes, _: ClientConnection, following: bytes) -> bytes | None:
-        """Run a word, and turn any failure into a ProtocolError, which closes the connection."""
+    @contextmanager
+    def guarded(word: bytes) -> Iterator[None]:
+        """Turn any failure into a ProtocolError, which closes the connection."""
         try:
-            return words.run(word, following)
+            yield
         except Exception as error:
             if word not in failed:  # Monitoring polls every few seconds, so log the traceback only once.
                 failed.add(word)
                 logger.exception("the four-letter word %s failed; closing its connection", word.decode())
             raise ProtocolError(f"the word {word.decode()} could not be answered ({error!r})") from error
+
+    def guarded_pieces(word: bytes, pieces: Iterator[bytes]) -> Iterator[bytes]:
+        with guarded(word):
+            yield from pieces
+
+    def handle(word: bytes, _: ClientConnection, following: bytes) -> bytes | Iterator[bytes] | None:
+        with guarded(word):
+            reply = words.run(word, following)
+        return guarded_pieces(word, reply) if isinstance(reply, Iterator) else reply
 
     return {word: partial(handle, word) for word in WORDS}
 
@@ -145,9 +178,10 @@ def _srvr(view: ServerView) -> str:
     return _version_lines(view) + _overview_lines(view)
 
 
-def _stat(view: ServerView) -> str:
-    clients = "".join(f" {_connection(stats)})\n" for stats in view.connections())
-    return f"{_version_lines(view)}Clients:\n{clients}\n{_overview_lines(view)}"
+def _stat(view: ServerView) -> Iterator[str]:
+    yield f"{_version_lines(view)}Clients:\n"
+    yield from (f" {_connection(stats)})\n" for stats in view.connections())
+    yield f"\n{_overview_lines(view)}"
 
 
 def _version_lines(view: ServerView) -> str:
@@ -183,8 +217,9 @@ def _connection(stats: ConnectionStats) -> str:
     return f"{address}[{stats.interest:x}](queued={stats.queued},recved={stats.received},sent={stats.sent}"
 
 
-def _cons(view: ServerView) -> str:
-    return "".join(f" {_connection(stats)}{_session(stats)})\n" for stats in view.connections()) + "\n"
+def _cons(view: ServerView) -> Iterator[str]:
+    yield from (f" {_connection(stats)}{_session(stats)})\n" for stats in view.connections())
+    yield "\n"
 
 
 def _session(stats: ConnectionStats) -> str:
@@ -211,66 +246,70 @@ def _srst(view: ServerView) -> str:
     return "Server stats reset.\n"
 
 
-def _dump(view: ServerView) -> str:
+def _dump(view: ServerView) -> Iterator[str]:
     """List sessions by expiry time, ephemerals by session, and connections by expiry time."""
-    by_expiry: defaultdict[int, list[str]] = defaultdict(list)
+    by_expiry: defaultdict[int, list[ConnectionStats]] = defaultdict(list)
     for stats in view.connections():
-        address = java_format.socket_address(stats.host, stats.port)
-        session_id = hex_text(stats.session.session_id if stats.session is not None else 0)
-        by_expiry[stats.expires_ms].append(f"\tip: {address} sessionId: {session_id}\n")
-    ephemerals = view.ephemerals()
-    owners = "".join(
-        f"{hex_text(session_id)}:\n" + "".join(f"\t{_path(path)}\n" for path in paths)
-        for session_id, paths in ephemerals.items()
-    )
-    return (
-        f"SessionTracker dump:\n{_sessions(view)}"
-        f"ephemeral nodes dump:\nSessions with Ephemerals ({len(ephemerals)}):\n{owners}"
-        f"Connections dump:\nConnections Sets {_expiry_sets(sorted(by_expiry.items()))}"
-    )
+        by_expiry[stats.expires_ms].append(stats)
+        yield ""
+    yield "SessionTracker dump:\n"
+    yield from _sessions(view)
+    ephemerals = list(view.ephemerals().items())
+    yield f"ephemeral nodes dump:\nSessions with Ephemerals ({len(ephemerals)}):\n"
+    for session_id, paths in ephemerals:
+        yield f"{hex_text(session_id)}:\n"
+        yield from map(_path_line, list(paths))
+    yield "Connections dump:\n"
+    yield from _expiry_sets("Connections", sorted(by_expiry.items()), _connection_line)
 
 
-def _sessions(view: ServerView) -> str:
+def _sessions(view: ServerView) -> Iterator[str]:
     """List the global sessions, preceded by the local ones if local sessions are enabled."""
     local = view.local_expiry_buckets()
-    sessions = f"Session Sets {_expiry_sets(_session_lines(view.expiry_buckets()))}"
-    if view.overview().mode in ("follower", "observer"):
-        sessions = _global_sessions(view.session_timeouts())
-    elif local is not None:
-        sessions = f"Global {sessions}"
-    return sessions if local is None else f"Local Session Sets {_expiry_sets(_session_lines(local))}{sessions}"
+    if local is not None:
+        yield from _session_sets("Local Session", local)
+    if view.overview().mode in ("follower", "observer"):  # A learner leaves the expiry to the leader.
+        timeouts = view.session_timeouts()
+        yield f"Global Sessions({len(timeouts)}):\n"
+        yield from (f"{hex_text(each)}\t{timeouts[each]}ms\n" for each in sorted(timeouts))
+    else:
+        yield from _session_sets("Session" if local is None else "Global Session", view.expiry_buckets())
 
 
-def _global_sessions(timeouts: Mapping[int, int]) -> str:
-    """List sessions as `dump` does on a learner, which leaves their expiry to the leader."""
-    lines = "".join(f"{hex_text(each)}\t{timeout}ms\n" for each, timeout in sorted(timeouts.items()))
-    return f"Global Sessions({len(timeouts)}):\n{lines}"
+def _session_sets(title: str, buckets: Iterable[ExpiryBucket]) -> Iterator[str]:
+    return _expiry_sets(title, [(bucket.expires_ms, bucket.session_ids) for bucket in buckets], _session_line)
 
 
-def _session_lines(buckets: Iterable[ExpiryBucket]) -> list[tuple[int, list[str]]]:
-    return [
-        (bucket.expires_ms, [f"\t{hex_text(session_id)}\n" for session_id in bucket.session_ids]) for bucket in buckets
-    ]
-
-
-def _expiry_sets(buckets: list[tuple[int, list[str]]]) -> str:
+def _expiry_sets(title: str, buckets: Sequence[tuple[int, Collection[T]]], line: Callable[[T], str]) -> Iterator[str]:
     """Format "(buckets)/(entries)", followed by each bucket's time and entries."""
-    entries = sum(len(lines) for _, lines in buckets)
-    body = "".join(f"{len(lines)} expire at {java_format.date(at)}:\n" + "".join(lines) for at, lines in buckets)
-    return f"({len(buckets)})/({entries}):\n{body}"
+    yield f"{title} Sets ({len(buckets)})/({sum(len(entries) for _, entries in buckets)}):\n"
+    for at_ms, entries in buckets:
+        yield f"{len(entries)} expire at {java_format.date(at_ms)}:\n"
+        yield from map(line, entries)
 
 
-def _hash(view: ServerView) -> str:
-    return "".join(f"{zxid:x}: {digest}\n" for zxid, digest in view.digests())
+def _connection_line(stats: ConnectionStats) -> str:
+    session_id = hex_text(stats.session.session_id if stats.session is not None else 0)
+    return f"\tip: {java_format.socket_address(stats.host, stats.port)} sessionId: {session_id}\n"
 
 
-def _mntr(view: ServerView) -> str:
+def _session_line(session_id: int) -> str:
+    return f"\t{hex_text(session_id)}\n"
+
+
+def _path_line(path: bytes) -> str:
+    return f"\t{_path(path)}\n"
+
+
+def _hash(view: ServerView) -> Iterator[str]:
+    yield from (f"{zxid:x}: {digest}\n" for zxid, digest in view.digests())
+
+
+def _mntr(view: ServerView) -> Iterator[str]:
     from zkstore.server.metrics.reading import for_mntr  # Imported lazily, to keep startup fast.
 
-    return "".join(
-        f"zk_{name}\t{java_format.double(value) if isinstance(value, float) else value}\n"
-        for name, value in for_mntr(view).items()
-    )
+    for name, value in for_mntr(view).items():
+        yield f"zk_{name}\t{java_format.double(value) if isinstance(value, float) else value}\n"
 
 
 def _wchs(view: ServerView) -> str:
@@ -278,24 +317,18 @@ def _wchs(view: ServerView) -> str:
     return f"{totals.connections} connections watching {totals.paths} paths\nTotal watches:{totals.watches}\n"
 
 
-def _wchp(view: ServerView) -> str:
-    return (
-        "".join(
-            f"{_path(path)}\n" + "".join(f"\t{hex_text(session_id)}\n" for session_id in session_ids)
-            for path, session_ids in view.data_watches()
-        )
-        + "\n"
-    )
+def _wchp(view: ServerView) -> Iterator[str]:
+    for path, session_ids in view.data_watches():
+        yield f"{_path(path)}\n"
+        yield from map(_session_line, session_ids)
+    yield "\n"
 
 
-def _wchc(view: ServerView) -> str:
-    return (
-        "".join(
-            f"{hex_text(session_id)}\n" + "".join(f"\t{_path(path)}\n" for path in paths)
-            for session_id, paths in view.watched_paths()
-        )
-        + "\n"
-    )
+def _wchc(view: ServerView) -> Iterator[str]:
+    for session_id, paths in view.watched_paths():
+        yield f"{hex_text(session_id)}\n"
+        yield from map(_path_line, paths)
+    yield "\n"
 
 
 def _path(path: bytes) -> str:
@@ -307,19 +340,22 @@ _ALWAYS_AVAILABLE: Final[dict[bytes, Callable[[ServerView], str]]] = {b"envi": _
 
 _WHILE_SERVING: Final[dict[bytes, Callable[[ServerView], str]]] = {
     b"conf": _conf,
-    b"cons": _cons,
     b"crst": _crst,
     b"dirs": _dirs,
-    b"dump": _dump,
-    b"hash": _hash,
-    b"mntr": _mntr,
     b"srst": _srst,
     b"srvr": _srvr,
-    b"stat": _stat,
-    b"wchc": _wchc,
-    b"wchp": _wchp,
     b"wchs": _wchs,
 }
 
-WORDS: Final = frozenset({b"gtmk", b"stmk", *_ALWAYS_AVAILABLE, *_WHILE_SERVING})
+_LISTS: Final[dict[bytes, Callable[[ServerView], Iterator[str]]]] = {
+    b"cons": _cons,
+    b"dump": _dump,
+    b"hash": _hash,
+    b"mntr": _mntr,
+    b"stat": _stat,
+    b"wchc": _wchc,
+    b"wchp": _wchp,
+}
+
+WORDS: Final = frozenset({b"gtmk", b"stmk", *_ALWAYS_AVAILABLE, *_WHILE_SERVING, *_LISTS})
 """Every word that is recognised in the first four bytes of a connection, whether whitelisted or not."""

@@ -26,8 +26,9 @@ _SMALL_CONNECTION_BYTES: Final = 16 << 10  # A connection that stays below this 
 _SLACK_PARTS: Final = 8  # A connection is measured again when it has grown by one part in this many.
 _FRAME_BYTES: Final = 48  # Python's overhead for each queued frame.
 _IDENTITY_BYTES: Final = 128  # Python's overhead for each identity.
-_LONG_BYTES: Final = 64 << 10  # Frames above this size may be shared between connections.
-_FEW_FRAMES: Final = 64  # Only output queues up to this length are inspected frame by frame.
+_LONG_BYTES: Final = 64 << 10  # Replies above this size may share their parts with other connections.
+_FEW_FRAMES: Final = 64  # An output queue is inspected frame by frame up to this length,
+_INSPECTED_BYTES: Final = 4 << 10  # and one frame more for each of these that it holds.
 # Limits how often all connections are measured, so that this takes at most about 5% of the time.
 _MEASUREMENTS_PER_MS: Final = 20
 
@@ -183,17 +184,12 @@ class ConnectionMemory:
         return self._replica.now_ms >= self._recount_due_ms
 
     def _recount(self) -> dict[ClientConnection, int]:
-        """Measure all connections and return their sizes. A long frame shared by many counts once in the total."""
+        """Measure all connections and return their sizes. A frame shared by many counts once in the total."""
         self._recount_due_ms = self._replica.now_ms + 1 + len(self._counted) // _MEASUREMENTS_PER_MS
         sizes = {connection: self._measure(connection) for connection in self._counted}
         seen: set[int] = set()
         for connection, held in sizes.items():
-            shared = 0
-            if connection.out_bytes and len(connection.out) <= _FEW_FRAMES:
-                for frame in connection.out:
-                    shared += len(frame) if len(frame) > _LONG_BYTES and id(frame) in seen else 0
-                    seen.add(id(frame))
-            self._account(connection, max(0, held - shared), 0)
+            self._account(connection, max(0, held - _repeated_bytes(connection, seen)), 0)
         self._largest_bytes = max(sizes.values(), default=0)
         return sizes
 
@@ -236,10 +232,26 @@ def guaranteed_bytes(server_bytes_max: int) -> int:
     return min(server_bytes_max // limits.CONNECTIONS_PARTS_MAX, 2 * limits.UNSENT_BYTES_MAX)
 
 
+def _is_inspected(connection: ClientConnection) -> bool:
+    """Return whether to look at each queued frame. A backlog of short ones would take long, and shares little."""
+    return len(connection.out) <= _FEW_FRAMES + connection.out_bytes // _INSPECTED_BYTES
+
+
+def _repeated_bytes(connection: ClientConnection, seen: set[int]) -> int:
+    """Return the size of the queued frames that are in `seen`, or are queued twice, and add all frames to `seen`."""
+    out = connection.out
+    if connection.out_bytes <= _LONG_BYTES or not _is_inspected(connection):
+        return 0
+    sizes = dict(zip(map(id, out), map(len, out), strict=True))
+    new = sizes.keys() - seen
+    seen |= new
+    return sum(map(len, out)) - sum(map(sizes.__getitem__, new))
+
+
 def _sent_bytes(connection: ClientConnection) -> int:
     """Estimate the bytes that are sent but still in memory, because a frame is freed only after its last byte."""
     out = connection.out
-    return max(0, sum(map(len, out)) - connection.out_bytes) if len(out) <= _FEW_FRAMES else len(out[0])
+    return max(0, sum(map(len, out)) - connection.out_bytes) if _is_inspected(connection) else len(out[0])
 
 
 use_compiled(__name__)

@@ -26,6 +26,7 @@ class ConnectionState(IntEnum):
     CLOSING = 3
     ENDED = 4
     AUTHENTICATING = 5
+    REPORTING = 6
 
 
 class Deferred(NamedTuple):

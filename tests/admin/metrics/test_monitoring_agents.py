@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.admin.route_calls import ask
+from tests.admin.test_four_letter_words import answer
 from tests.server.test_view import World
 from zkstore.admin.four_letter_words import FourLetterWords
 
@@ -37,12 +38,6 @@ def words(tmp_path: Path) -> Iterator[FourLetterWords]:
     with world.join():
         yield FourLetterWords(world.view, ["*"])
     world.close()
-
-
-def answer(words: FourLetterWords, word: bytes) -> str:
-    said = words.run(word)
-    assert said is not None
-    return said.decode()
 
 
 def test_telegraf_reads_every_line_of_mntr(words: FourLetterWords) -> None:

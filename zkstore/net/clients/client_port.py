@@ -503,7 +503,7 @@ class ClientPort:
 
     def _lose(self, client: ClientSocket, reason: str | None) -> None:
         """Drop a connection whose client is gone, and count it as lost unless it was already ending."""
-        if client.connection.state not in (_CLOSING, _ENDED):
+        if client.connection.state not in (_CLOSING, ConnectionState.REPORTING, _ENDED):
             self._replica.stats.connections_lost += 1
         self._drop(client, reason)
 
@@ -619,7 +619,7 @@ def _send_some(client: ClientSocket) -> tuple[int, bool]:
 
 def _has_pending_replies(connection: ClientConnection) -> bool:
     """Return whether the client is still owed any replies."""
-    has_requests = connection.waiting or connection.state is ConnectionState.CONNECTING
+    has_requests = connection.waiting or connection.state in (ConnectionState.CONNECTING, ConnectionState.REPORTING)
     return bool(connection.out or (has_requests and connection.state is not _ENDED))
 
 

@@ -245,8 +245,8 @@ class HttpConnection:
             await content(self._send_piece)
 
     async def _send_pieces(self, pieces: Iterator[bytes]) -> None:
-        if (producing := _PRODUCING.get(None)) is None:
-            _PRODUCING.set(producing := trio.Lock())
+        producing = _PRODUCING.get(trio.Lock())
+        _PRODUCING.set(producing)
         is_done = False
         while not is_done:
             async with producing:

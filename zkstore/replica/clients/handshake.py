@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from zkstore import limits
@@ -17,6 +18,7 @@ from zkstore.replica.clients import pending_connections, sessions
 from zkstore.replica.clients.authentication import authenticate, is_authenticated, negotiate_sasl
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
+from zkstore.replica.turns import SLICE_NS
 from zkstore.replica.waiting import ConnectionState
 
 _TLS_HELLO: Final = 0x1603  # The first two bytes of a TLS handshake record.
@@ -36,9 +38,12 @@ def receive_handshake(replica: ReplicaState, connection: ClientConnection, data:
         reply = replica.words[word](connection, data[4:])
         if reply is None:
             connection.inbox = data  # stmk takes an argument, which has not arrived yet.
-            return
-        connection.send_frame(reply)
-        connection.end(None)
+        elif isinstance(reply, bytes):
+            connection.send_frame(reply)
+            connection.end(None)
+        else:
+            connection.state = ConnectionState.REPORTING
+            replica.turns.start(_report(connection, reply), connection)
         return
     length = int32_at(data, 0)
     if not 0 <= length <= _frame_limit(replica):
@@ -61,6 +66,19 @@ def receive_handshake(replica: ReplicaState, connection: ClientConnection, data:
         return
     connection.xid_bytes = options.xid_bytes
     pending_connections.connect(replica, connection, request)
+
+
+def _report(connection: ClientConnection, pieces: Iterator[bytes]) -> Iterator[int]:
+    """Send the reply to a four-letter word, one piece in each slice, and end the connection."""
+    try:
+        while connection.state is ConnectionState.REPORTING and (piece := next(pieces, None)) is not None:
+            if piece:
+                connection.send_frame(piece)
+                connection.sent = 1  # The stats count the whole reply as one packet.
+            yield SLICE_NS
+    except ProtocolError as error:
+        connection.end(str(error))
+    connection.end(None)
 
 
 def receive_login(replica: ReplicaState, connection: ClientConnection, data: bytes) -> None:
