@@ -1,0 +1,185 @@
+"""Finds the HTTP ports of servers, and runs admin commands there.
+
+A server on this machine is found by its client address, and the caller is its owner. Any other server is expected to
+have its HTTP port at `--admin-port`, and gets the caller's login.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import ssl
+from collections.abc import Iterable, Mapping, Sequence
+from http import HTTPStatus
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from typing import Any, Final, NamedTuple
+from urllib.parse import urlsplit
+
+from zkstore.cli.common import connect_errors, credentials, local_servers, parsing, tls_flags
+from zkstore.cli.common.local_servers import RunningServer
+from zkstore.client import connect_string
+from zkstore.client.connect_string import Address
+from zkstore.errors import ConfigError, ZkStoreError
+from zkstore.net import local_sockets
+
+DEFAULT_PORT: Final = 8080
+
+_RESPONSE_BYTES_MAX: Final = 16 << 20
+_PORT_MAX: Final = 65_535
+
+
+class AdminError(ZkStoreError):
+    """An admin command has failed. The message is one line, and does not name the server."""
+
+
+class AdminPort(NamedTuple):
+    """A server's HTTP port. `token` is set if the server runs on this machine, and is known to hold the port."""
+
+    address: Address
+    token: str = ""
+    is_secure: bool = False
+
+
+def is_local(address: Address) -> bool:
+    """Return whether an address is a loopback address."""
+    return address.host == "localhost" or local_sockets.is_loopback(address.host)
+
+
+def server_at(address: Address, here: Iterable[RunningServer]) -> RunningServer | None:
+    """Return the server on this machine that has this client address."""
+    names = ("127.0.0.1", "::1") if address.host == "localhost" else (address.host,)
+    meant = {(host, address.port) for host in (*names, "0.0.0.0", "::")} if is_local(address) else set()
+    serving = [server for server in here if address.port in server.addresses.client_ports]
+    return next((server for server in serving if meant & server.listeners), None)
+
+
+def port_of(server: RunningServer) -> AdminPort | None:
+    """Return the HTTP port of a server on this machine, or None if it has none on loopback."""
+    link = urlsplit(server.link)
+    address = Address(link.hostname or "", link.port or 0)
+    is_its_own = any((host, address.port) in server.listeners for host in (address.host, "0.0.0.0", "::"))
+    return AdminPort(address, server.token, link.scheme == "https") if is_its_own else None
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the options that `AdminClient` reads. The command itself adds the servers' names."""
+    parser.add_argument(
+        "--admin-port",
+        metavar="PORT",
+        type=parsing.positive,
+        help=f"the HTTP port of servers on other machines (default: that of a server here, or else {DEFAULT_PORT})",
+    )
+    parser.add_argument(
+        "--timeout-ms",
+        metavar="MS",
+        type=parsing.positive,
+        default=3_000,
+        help="how long to wait for each server (default: 3000)",
+    )
+    credentials.add_argument(parser)
+    tls_flags.add_arguments(parser)
+
+
+class AdminClient:
+    """Runs admin commands with the options of `add_arguments`. Raises ConfigError."""
+
+    def __init__(self, options: argparse.Namespace) -> None:
+        self._tls = tls_flags.tls_context(options)
+        self._timeout_s: float = options.timeout_ms / 1000
+        self._given_port: int | None = options.admin_port
+        self._usual_port = self._given_port or DEFAULT_PORT
+        self._login = next((scheme.encode() + b" " + credential for scheme, credential in options.auth), None)
+        if self._usual_port > _PORT_MAX:
+            raise ConfigError(f"--admin-port: {self._usual_port} is no port")
+
+    def find(self, names: Sequence[str]) -> dict[str, AdminPort | str]:
+        """Return the port of each server by its name, or else why it has none. Raises ConfigError.
+
+        Names are client addresses or HTTP URLs, and may be joined by commas. Without any, find this machine's servers.
+        """
+        names = [each for name in names for each in name.split(",") if each]
+        addresses = {name: connect_string.parse(name).addresses[0] for name in names if "://" not in name}
+        here = local_servers.running() if not names or any(map(is_local, addresses.values())) else []
+        if not names:
+            found = filter(None, (server.client_address(is_secure=False) for server in here))
+            addresses = {str(address): address for address in sorted(Address(*each) for each in found)}
+        taken = [port.address for port in map(port_of, here) if port]
+        self._usual_port = self._given_port or (taken[0].port if taken and not names else DEFAULT_PORT)
+        ports: dict[str, AdminPort | str] = {}
+        for name in names or addresses:
+            port = self._find_one(addresses[name], here, taken) if name in addresses else _parse_url(name)
+            if isinstance(port, AdminPort) and port in ports.values():
+                port = f"{port.address} is the HTTP port of another server; name this one as http://HOST:PORT"
+            ports.setdefault(name, port)
+        return ports
+
+    def _find_one(self, address: Address, here: list[RunningServer], taken: list[Address]) -> AdminPort | str:
+        if (server := server_at(address, here)) is not None:
+            return port_of(server) or "it has no HTTP port on loopback; see admin.serverPort, and its log"
+        if is_local(address):
+            if connect_errors.no_listener_hint(str(address)):
+                return "not running"
+            if any(each.port == self._usual_port for each in taken):
+                return "it is not a server of yours; name its HTTP port as http://HOST:PORT"
+        return self.at_host(address.host)
+
+    def at_host(self, host: str) -> AdminPort:
+        """Return the port at which a server on another machine is expected."""
+        return AdminPort(Address(host, self._usual_port), is_secure=self._tls is not None)
+
+    def run(self, port: AdminPort, command: str, body: Mapping[str, object] | None = None) -> dict[str, Any]:
+        """Run a command, which may have a query, and return its fields. Post `body` if given. Raises AdminError."""
+        login = f"Bearer {port.token}".encode() if port.token else self._login
+        connection = self._connection(port)
+        try:
+            connection.request(
+                "GET" if body is None else "POST",
+                f"/commands/{command}",
+                None if body is None else json.dumps(body),
+                {} if login is None else {"Authorization": login.decode("latin-1")},
+            )
+            with connection.getresponse() as response:
+                status, content = response.status, response.read(_RESPONSE_BYTES_MAX)
+        except TimeoutError:
+            raise AdminError(f"no answer within {self._timeout_s:g} s") from None
+        except (OSError, UnicodeError) as error:
+            raise AdminError(f"HTTP port {port.address.port}: {connect_errors.describe(error)}") from None
+        except (HTTPException, ValueError):
+            raise AdminError(f"port {port.address.port} does not speak HTTP") from None
+        finally:
+            connection.close()
+        return _fields(status, content)
+
+    def _connection(self, port: AdminPort) -> HTTPConnection:
+        if not port.is_secure:
+            return HTTPConnection(*port.address, timeout=self._timeout_s)
+        tls = self._tls
+        if port.token and tls is None:  # The kernel has said who listens there, which proves more than a certificate.
+            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+        return HTTPSConnection(*port.address, timeout=self._timeout_s, context=tls)
+
+
+def _parse_url(name: str) -> AdminPort:
+    try:
+        url = urlsplit(name)
+        if url.scheme in ("http", "https") and url.hostname:
+            return AdminPort(Address(url.hostname, url.port or DEFAULT_PORT), is_secure=url.scheme == "https")
+    except ValueError:
+        pass
+    raise ConfigError(f"{name!r} is neither HOST:PORT nor http://HOST:PORT")
+
+
+def _fields(status: int, content: bytes) -> dict[str, Any]:
+    if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+        raise AdminError("not allowed; log in with --auth-file, or run this on its machine")
+    try:
+        fields = json.loads(content)
+    except (ValueError, RecursionError):
+        fields = None
+    if not isinstance(fields, dict):
+        raise AdminError(f"HTTP {status}: {content[:200].decode('utf-8', 'replace').strip()}")
+    if error := fields.get("error"):
+        is_unknown = str(error).startswith("Unknown command")
+        raise AdminError("it lacks this command: an older release, or Apache's server" if is_unknown else str(error))
+    return fields
