@@ -66,7 +66,7 @@ def test_a_subtree_comes_back_beside_what_is_there(
         "2": b"2",
     }
     assert capsys.readouterr().out.endswith(
-        "at /copy: done: 4 create\nnote: 1 ephemerals were left out, because they belong to their sessions\n"
+        " to /copy; writes done: 4 create\nnote: left out 1 ephemeral, because ephemerals belong to their sessions\n"
     )
 
 

@@ -128,7 +128,7 @@ def test_the_ancestors_of_a_live_ephemeral_stay(
     assert undo.main(asked) == 0
     out = capsys.readouterr().out
     assert f"back to {since}: 1 write: done" in out
-    assert "1 ephemerals were left out" in out
+    assert "left out 1 ephemeral," in out
     assert sorted(client.get_children("/app")) == ["a", "b", "workers"]
 
 

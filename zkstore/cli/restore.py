@@ -12,7 +12,7 @@ import trio
 
 from zkstore.cli.common import connect_errors, credentials, terminal, tls_flags
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.common.planned_writes import add_advance_max, print_failure, step_text, step_value
+from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, print_failure, step_text, step_value
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
 from zkstore.cli.common.tls_flags import dialler
 from zkstore.client.client import Client, connect
@@ -99,7 +99,8 @@ def _into_directory(
         terminal.print_json(report, indent=2, is_ascii=True)
     else:
         terminal.print_text(
-            f"restored into {options.directory}: {landed.znodes:,} znodes, {landed.sessions:,} sessions,"
+            f"restored into {options.directory}: {terminal.counted(landed.znodes, 'znode')},"
+            f" {terminal.counted(landed.sessions, 'session')},"
             f" as of zxid {landed.zxid:#x}\nstart it with: zkstore serve --data-dir {quote(str(options.directory))}"
         )
     return 0
@@ -127,15 +128,14 @@ def _into_server(options: argparse.Namespace, source: Source, zxid: int | None, 
     if options.dry_run:
         for step in steps:
             terminal.print_text(step_text(step))
-    done = "would be done" if options.dry_run else "done"
+    done = "writes that would be done" if options.dry_run else "writes done"
     counts = ", ".join(
         f"{count:,} {verb.value}" for verb in StepVerb if (count := sum(step.verb is verb for step in steps))
     )
-    terminal.print_text(
-        f"{below} as of zxid {view.zxid:#x}, at {options.target or below}: {done}: {counts or 'nothing'}"
-    )
-    if ephemerals:
-        print(f"note: {ephemerals:,} ephemerals were left out, because they belong to their sessions")
+    action = "would restore" if options.dry_run else "restored"
+    target = f" to {options.target}" if options.target else ""
+    terminal.print_text(f"{action} {below} as of zxid {view.zxid:#x}{target}; {done}: {counts or 'none'}")
+    note_ephemerals(ephemerals)
     return 0
 
 

@@ -11,7 +11,7 @@ import trio
 
 from zkstore.cli.common import connect_errors, credentials, terminal, tls_flags
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.common.planned_writes import add_advance_max, print_failure, step_text, step_value
+from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, print_failure, step_text, step_value
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.common.tls_flags import dialler
@@ -116,8 +116,7 @@ def _print(options: argparse.Namespace, back_to: str, plan: Plan, warnings: list
         terminal.print_text(step_text(step))
     done = "done" if options.apply else "nothing was done; --to HOST:PORT --apply does it" if steps else "nothing to do"
     print(f"back to {back_to}: {counted(len(steps), 'write')}: {done}")
-    if plan.ephemerals:
-        print(f"note: {plan.ephemerals:,} ephemerals were left out, because they belong to their sessions")
+    note_ephemerals(plan.ephemerals)
 
 
 def _parser() -> Parser:

@@ -85,10 +85,8 @@ def _repaired_text(done: RepairResult, options: argparse.Namespace) -> str:
     lines = [f"{number}. {message}" for number, message in enumerate(left.damage, 1)]
     if lines:
         lines.insert(0, "Damage found:")
-    lines.append(
-        f"saved into {options.repair_to}: {landed.znodes:,} znodes, {landed.sessions:,} sessions, as of zxid"
-        f" {landed.zxid:#x}"
-    )
+    counts = f"{terminal.counted(landed.znodes, 'znode')}, {terminal.counted(landed.sessions, 'session')}"
+    lines.append(f"saved into {options.repair_to}: {counts}, as of zxid {landed.zxid:#x}")
     if not left.is_all:
         lines.append(
             f"left out: everything after {landed.zxid:#x}; how much is not known, because the log cannot be read"

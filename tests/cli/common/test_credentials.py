@@ -13,6 +13,7 @@ import pytest
 from zkstore.cli import main
 from zkstore.cli.common import credentials
 from zkstore.cli.common.parsing import Parser
+from zkstore.model.acl import digest_id
 from zkstore.testing.servers import Server
 
 ALICE = ("digest", b"alice:pa:ss#1 ")
@@ -121,6 +122,24 @@ def test_a_variable_for_other_commands_does_not_hinder_one_that_needs_no_server(
         capsys.readouterr()
         assert main.main(["shell", "-server", server.address, "whoami"]) == 0
         assert "digest: alice" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("password", "said"),
+    [
+        ("pw", ["you are the user super"]),
+        ("wrong", ["you are not the user super"]),
+        ("pw ", ["line 1 ends with a blank", "you are not the user super"]),
+    ],
+)
+def test_whoami_says_whether_the_password_of_super_is_right(
+    password: str, said: list[str], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with Server(super_digest=digest_id(b"super:pw")) as server:
+        monkeypatch.setenv(credentials.VARIABLE, f"digest:super:{password}")
+        assert main.main(["shell", "-server", server.address, "whoami"]) == 0
+    lines = capsys.readouterr().err.splitlines()
+    assert all(part in line for part, line in zip(said, lines, strict=True))
 
 
 def test_credentials_may_come_from_stdin_if_nothing_else_reads_it(

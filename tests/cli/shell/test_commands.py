@@ -385,6 +385,14 @@ async def test_a_quota_that_no_server_keeps_is_refused(
 
 
 @pytest.mark.trio
+async def test_history_with_a_path_says_where_the_history_of_a_znode_is(
+    shell: LiveShell, capsys: pytest.CaptureFixture[str]
+) -> None:
+    await execute(shell, ["history", "/app"])
+    assert "`zkstore inspect DIR history /app`" in capsys.readouterr().err
+
+
+@pytest.mark.trio
 async def test_redo_repeats_a_command_and_stands_for_it_in_the_history(shell: LiveShell) -> None:
     shell.history = ["create /n", "redo 0"]
     assert await execute(shell, ["redo", "0"]) == 0

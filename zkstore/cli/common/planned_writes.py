@@ -26,6 +26,11 @@ def step_text(step: SubtreeWrite) -> str:
     return " ".join(words) + (f"  ({', '.join(known)})" if known else "")
 
 
+def note_ephemerals(count: int) -> None:
+    if count:
+        print(f"note: left out {terminal.counted(count, 'ephemeral')}, because ephemerals belong to their sessions")
+
+
 def step_value(step: SubtreeWrite) -> dict[str, Any]:
     """Convert a planned write to a JSON value."""
     value: dict[str, Any] = {"do": step.verb.value, "path": path_text(step.path.encode()), "version": step.version}

@@ -43,6 +43,11 @@ async def _addauth(shell: Shell, line: CommandLine) -> CommandResult:
 async def _whoami(shell: Shell, line: CommandLine) -> CommandResult:
     identities = await shell.client.who_am_i()
     lines = ["Auth scheme: User", *(on_a_line(f"{scheme}: {user}") for scheme, user in identities)]
+    # The list is zkCli.sh's, in which a wrong password looks like a login: the digest scheme accepts any.
+    if any(scheme == _SUPER for scheme, _ in identities):
+        shell.print_error("you are the user super, and pass every ACL")
+    elif (_DIGEST, _SUPER) in identities:
+        shell.print_error("you are not the user super: the password is wrong, or this server has no superDigest")
     return CommandResult("\n".join(lines), [{"scheme": scheme, "user": user} for scheme, user in identities])
 
 

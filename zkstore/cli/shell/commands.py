@@ -58,6 +58,12 @@ async def _version(shell: Shell, line: CommandLine) -> CommandResult:
 
 
 async def _history(shell: Shell, line: CommandLine) -> CommandResult:
+    if line.words:
+        path = escape_line(line.word(0))
+        raise UsageError(
+            f"history lists the shell's last commands. For a znode's history, run `zkstore inspect DIR history {path}`"
+            f' on a server, or `get {path} --at "1h ago"` here'
+        )
     start = max(0, len(shell.history) - HISTORY_LINES)
     lines = [f"{number} - {entry}" for number, entry in enumerate(shell.history[start:], start)]
     return CommandResult("\n".join(lines), shell.history[start:])
@@ -105,7 +111,7 @@ COMMANDS: Final[dict[str, Command]] = {
         Command("exit", "", _quit, needs_connection=False),
         Command("help", "[command]", _help, max_words=1, needs_connection=False),
         Command("version", "", _version, needs_connection=False),
-        Command("history", "", _history, needs_connection=False),
+        Command("history", "", _history, max_words=1, needs_connection=False),
         Command("redo", "cmdno", _redo, min_words=1, max_words=1, needs_connection=False),
     )
 }
