@@ -71,7 +71,7 @@ def run(markdown: str, directory: Path) -> None:
         pytest.skip("needs a network of its own, which the system does not grant (unshare)")
     script = directory / "page.sh"
     text, outputs = _script(markdown)
-    require(*set(re.findall(r"\b(curl|nc|openssl) ", text)))
+    require(*set(re.findall(r"\b(curl|nc|openssl|rclone) ", text)))
     script.write_text(text)
     empty = directory / "empty"
     empty.mkdir()

@@ -13,8 +13,9 @@ import pytest
 
 from tests import documented
 from tests.storage.backup.apache_server import require_apache
-from tools.release import manual_tables
+from tools.release import command_tables, manual_tables
 from zkstore import client, manual
+from zkstore.admin.four_letter_words import WORDS
 from zkstore.cli.main import COMMANDS
 from zkstore.cli.manual import program
 from zkstore.cli.manual.layout import laid_out
@@ -159,6 +160,13 @@ def test_every_setting_stands_in_the_manual_with_all_its_names() -> None:
     page = manual.page("configuration")
     for setting in SETTINGS:
         assert f"| `{setting.key}` | `{setting.field}` |" in page
+
+
+def test_every_command_and_word_stands_in_the_manual_and_no_other() -> None:
+    rows = dict(re.findall(r"^\| `(\w+)` \| (.*) \|$", manual.page("commands"), re.MULTILINE))
+    assert rows.keys() >= command_tables.MEANINGS.keys() | {word.decode() for word in WORDS}
+    assert rows["shed_connections"].startswith("`shed` | POST | closes")
+    assert rows["configuration"].startswith("`conf`, `config` | GET | ")
 
 
 def test_the_reference_has_every_public_name_of_the_client_and_each_member() -> None:

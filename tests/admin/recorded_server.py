@@ -20,6 +20,7 @@ from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.standalone import standalone_member
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.health.warnings import Warnings
 from zkstore.server.member.role_metrics import RoleMetrics
 from zkstore.server.stats import (
     TRACE_MASK,
@@ -96,6 +97,7 @@ class RecordedServer:
             replica.watches.watch_data(b"/%d" % number, watcher)
         self.member, self.traffic, self.started_ms = standalone_member(replica), Traffic(replica), 0
         self.checkpoints_ms = self.stalls_ms = self.recovery_ms = self.recovered_txns = Summary()
+        self.warnings = Warnings(replica, self.config)
         self.fsync_ms = Summary()
         self.fsync_ms.add(0, times=5)
         self.fsync_ms.add(1)

@@ -141,5 +141,5 @@ def test_a_standalone_server_downgrades_once_no_counter_is_negative(tmp_path: Pa
         assert format_of(server) == 1
         server.start()
         wait_until(lambda: server.run(lambda service: ORDER not in service.replica.tree.records))
-        assert zkstore(["status", server.address]) == 0
+        assert zkstore(["status", "--versions", server.address]) == 0
         assert "version is 5: servers can go back" in capsys.readouterr().out

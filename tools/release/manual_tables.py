@@ -1,4 +1,4 @@
-"""Writes the manual's tables of settings, metrics, alerts and differences, and the client's reference.
+"""Writes the manual's tables of settings, metrics, alerts, commands and differences, and the client's reference.
 
     python -m tools.release.manual_tables
 
@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
+from tools.release import command_tables
 from tools.release.client_reference import reference
 from zkstore import manual
 from zkstore.admin.metrics import FILES
@@ -110,6 +111,15 @@ def _alerts() -> str:
     return table(("alert", "what it means", "what to do"), rows)
 
 
+def _admin_commands() -> str:
+    heading = "command", "also", "method", "what it shows or does"
+    return f"{table(heading, command_tables.admin_commands())}\n\n{command_tables.public_commands()}"
+
+
+def _four_letter_words() -> str:
+    return table(("word", "what it shows or does"), command_tables.four_letter_words())
+
+
 _PARTS: Final[dict[str, Callable[[], str]]] = {
     "client reference": reference,
     "settings": _settings,
@@ -118,6 +128,8 @@ _PARTS: Final[dict[str, Callable[[], str]]] = {
     "differences in configuration": _configuration_differences,
     "metrics": _metrics,
     "alerts": _alerts,
+    "admin commands": _admin_commands,
+    "four-letter words": _four_letter_words,
 }
 
 if __name__ == "__main__":

@@ -99,6 +99,7 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
             web_ui = web_factory.for_server(service)
             server.routes, server.token = _routes(service.view, web_ui.routes), service.token
             server.lender = service.replica.memory
+            service.view.warnings.add_port("admin", certificates)
             nursery.start_soon(web_ui.run)
             if warning := open_root_warning(service.view):
                 logger.warning("%s", warning)

@@ -171,6 +171,13 @@ class History:
         """
         return await self._query(Kind.SEGMENTS, lambda reply: (tuple(map(bytes, reply[0])), bool(reply[1])), after_zxid)
 
+    async def report_backup(self, zxid: int) -> None:
+        """Tell the server that a backup of the tree at `zxid` is complete, so that it does not warn of an old one.
+
+        Raises NoAuthError unless this client may copy that whole tree.
+        """
+        await self._query(Kind.BACKED_UP, lambda _: None, zxid)
+
     async def _query(
         self,
         kind: Kind,

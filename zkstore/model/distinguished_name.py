@@ -1,6 +1,6 @@
-"""Formats the subject of a client certificate as the id of the x509 scheme.
+"""Formats the subject of a client certificate as the id of the x509 scheme, and reads when a certificate expires.
 
-ACLs store this text, so it must exactly match Java's `X500Principal.getName()`. That is RFC 2253 with its nine
+ACLs store the subject, so it must exactly match Java's `X500Principal.getName()`. That is RFC 2253 with its nine
 keywords, other attributes as a dotted OID with a hexadecimal value, and a few more escaped characters than the RFC
 requires. The format needs the raw bytes, so this module parses the DER itself.
 """
@@ -8,11 +8,13 @@ requires. The format needs the raw bytes, so this module parses the DER itself.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import datetime
 from typing import Final, NamedTuple
 
 from zkstore.errors import ProtocolError
 
 _INTEGER: Final = 0x02
+_UTC_TIME: Final = 0x17
 _EXPLICIT_VERSION: Final = 0xA0
 _STRING_TAGS: Final = frozenset({0x0C, 0x13, 0x14, 0x16, 0x1B, 0x1C, 0x1E})  # UTF8, Printable, T61, IA5, etc.
 _ESCAPED: Final = frozenset(',=+<>#;"\\')
@@ -30,21 +32,37 @@ _KEYWORDS: Final = {
 }
 
 
+class CertificateSummary(NamedTuple):
+    """Who a certificate names, who issued it, and the last moment at which it is valid."""
+
+    subject: str
+    issuer: str
+    not_after_ms: int
+
+
 def subject_of(certificate: bytes) -> str:
     """Return the subject of a DER-encoded X.509 certificate. Raises ProtocolError if it is malformed."""
     try:
         (outer,) = _elements(certificate)
-        signed, *_ = _elements(outer.content)
-        fields = list(_elements(signed.content))
-        if fields[0].tag == _EXPLICIT_VERSION:
-            del fields[0]
-        serial, _, _, _, subject = fields[:5]  # skipping the signature algorithm, issuer and validity
-        if serial.tag != _INTEGER:
-            raise ValueError
-        names = [_relative_name(name) for name in _elements(subject.content)]
+        _, _, subject = _signed_fields(outer)
+        return _name(subject)
     except (ValueError, IndexError):
         raise ProtocolError("the certificate's subject cannot be read") from None
-    return ",".join(reversed(names))
+
+
+def summary_of(certificate: bytes) -> CertificateSummary:
+    """Like `subject_of`, with issuer and expiry. Trust settings, which OpenSSL may append, are ignored."""
+    try:
+        outer, *_ = _elements(certificate)
+        issuer, validity, subject = _signed_fields(outer)
+        _, not_after = _elements(validity.content)
+        text = not_after.content.decode("ascii")
+        if not_after.tag == _UTC_TIME:  # RFC 5280: a year of two digits lies between 1950 and 2049.
+            text = ("19" if text >= "50" else "20") + text
+        not_after_s = datetime.fromisoformat(f"{text[:8]}T{text[8:]}").timestamp()
+        return CertificateSummary(_name(subject), _name(issuer), int(not_after_s) * 1000)
+    except (ValueError, IndexError):
+        raise ProtocolError("the certificate cannot be read") from None
 
 
 class _Element(NamedTuple):
@@ -66,6 +84,22 @@ def _elements(der: bytes) -> Iterator[_Element]:
             raise ValueError
         yield _Element(der[at], der[start : start + length], der[at : start + length])
         at = start + length
+
+
+def _signed_fields(certificate: _Element) -> tuple[_Element, _Element, _Element]:
+    """Return a certificate's issuer, validity and subject."""
+    signed, *_ = _elements(certificate.content)
+    fields = list(_elements(signed.content))
+    if fields[0].tag == _EXPLICIT_VERSION:
+        del fields[0]
+    serial, _, issuer, validity, subject = fields[:5]  # skipping the signature algorithm
+    if serial.tag != _INTEGER:
+        raise ValueError
+    return issuer, validity, subject
+
+
+def _name(name: _Element) -> str:
+    return ",".join(reversed([_relative_name(each) for each in _elements(name.content)]))
 
 
 def _relative_name(name: _Element) -> str:

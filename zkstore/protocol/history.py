@@ -2,7 +2,7 @@
 
 Its opcode is far from all of ZooKeeper's. The request is a jute record. The response body is msgpack, and after an
 error it holds a readable message. A server without this feature replies UNIMPLEMENTED. `history.access` decides what a
-client may see.
+client may see. Without the setting, a server still serves the user super the kinds that a backup needs.
 
     FACTS       a dictionary that describes the available history; see `server.history.reader`
     RESOLVE     converts `text`, a zxid or a time, to a zxid
@@ -13,6 +13,7 @@ client may see.
     SEGMENTS    [[segment, ...], whether that is all]: the raw segments after `zxid`; only for the super user
     EVENTS      [[[zxid, time in ms, event type, path], ...], last zxid searched, last zxid available]: the events
                 that a persistent recursive watch on `path` would have delivered after `zxid`
+    BACKED_UP   nil; tells the server that a backup of the tree at `zxid` is complete. Refused like SLICE
 """
 
 from __future__ import annotations
@@ -43,6 +44,10 @@ class Kind(IntEnum):
     SLICE = 5
     SEGMENTS = 6
     EVENTS = 7
+    BACKED_UP = 8
+
+
+BACKUP_KINDS: Final = frozenset({Kind.FACTS, Kind.RESOLVE, Kind.SLICE, Kind.SEGMENTS, Kind.BACKED_UP})
 
 
 class HistoryRequest(NamedTuple):

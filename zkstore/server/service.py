@@ -18,7 +18,7 @@ import sys
 import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
@@ -42,6 +42,7 @@ from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.history.forgetting import ForgetWorker
 from zkstore.server.history.mirror_catch_up import MirrorCatchUp
+from zkstore.server.history.service import HistoryService
 from zkstore.server.member import boot
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.host import Host
@@ -50,9 +51,6 @@ from zkstore.server.view import ServerView
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
-
-if TYPE_CHECKING:
-    from zkstore.server.history.service import HistoryService
 
 logger = logging.getLogger(__name__)
 
@@ -155,18 +153,12 @@ class Service:
         self.cluster.attach(self.host, self.port)
         if not failpoints.are_armed():  # Failpoints rely on replies being sent after the commit.
             self.replica.send_early = self.port.send_early
-        self.history: HistoryService | None = None
+        self.history = HistoryService(self.replica, config, self.port.settle)
         if config.history_enabled:
-            # Imported lazily, so that a server without history starts faster.
-            from zkstore.server.history.service import HistoryService
-
-            self.history = HistoryService(self.replica, config.data_dir, config.data_log_dir, self.port.settle)
             self.replica.mirrors.key = secrets.token_bytes(16)
         self.forget_worker = ForgetWorker(self.replica, store, self.checkpoints, is_standalone=config.ensemble is None)
         self._mirror_catch_up = MirrorCatchUp(self.replica, config.data_dir, config.data_log_dir, self.port.settle)
-        self.forget_worker.readers.append(self._mirror_catch_up.invalidate)
-        if self.history is not None:
-            self.forget_worker.readers.append(self.history.invalidate)
+        self.forget_worker.readers += [self._mirror_catch_up.invalidate, self.history.invalidate]
         plain, secure = self.ports.plain, self.ports.secure
         self._bound = replace(config, client_port=plain and plain[1], secure_client_port=secure and secure[1])
         self.view: ServerView = ServerView(
@@ -178,6 +170,8 @@ class Service:
             self.checkpoints,
             self.cluster.peers.role_metrics,
         )
+        self.view.warnings.add_port("client", auth.certificates)
+        self.view.warnings.add_port("quorum", certificates)
         self.view.recovered_txns.add(recovered.report.txns)
         self.replica.words.update(words_of(self.view))
 
@@ -216,8 +210,8 @@ class Service:
                 nursery.start_soon(self.checkpoints.run)
                 nursery.start_soon(self.forget_worker.run)
                 nursery.start_soon(self._mirror_catch_up.run)
-                if self.history is not None:
-                    nursery.start_soon(self.history.run)
+                nursery.start_soon(self.history.run)
+                nursery.start_soon(self.view.warnings.run)
                 for files in self._files:
                     nursery.start_soon(files.watch)
                 task_status.started()

@@ -29,6 +29,7 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.member import StateMachine
 from zkstore.replica.waiting import ConnectionState
 from zkstore.server.config.config import Config
+from zkstore.server.health.warnings import Warnings
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.peers import MODES
 from zkstore.server.member.role_metrics import RoleMetrics
@@ -104,6 +105,7 @@ class ServerView:
         recovery_ms, recovered_txns: how long recovery took, and how many txns it replayed.
         transfers: HTTP snapshots and restores that were rejected or failed, by metric name.
         restore_ms: how long each successful restore took.
+        warnings: what will fail later, unless the operator acts.
     """
 
     def __init__(
@@ -133,6 +135,7 @@ class ServerView:
         self.recovered_txns = Summary()
         self.transfers: Counter[str] = Counter()
         self.restore_ms = Summary()
+        self.warnings = Warnings(replica, self.config)
 
     def config(self) -> Config:
         """Return the server's configuration, with the ports that it actually listens on."""

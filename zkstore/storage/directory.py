@@ -12,6 +12,7 @@
     lock            locked by the server that owns the directory
     clean           the clean-shutdown marker
     opening         exists during startup and recovery; if it is left behind, that start crashed
+    committed, last-backup   what the server and `zkstore backup` tell each other, see `backup_markers`
     myid            the server's id in its ensemble; written by the operator, read by the configuration
 
 The format file is written last when a directory is created, so a directory without it holds no data yet. Foreign files

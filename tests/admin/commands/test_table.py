@@ -127,7 +127,8 @@ def test_every_command_that_apache_has_is_there() -> None:
     listing = ask(Server(), "").content.decode()
     names = re.findall(r'<a href="/commands/(\w+)">\1</a>\n<br/>', listing)
     more = {"monitor", "environment", "system_properties", "snapshot", "restore", "shed_connections"}
-    assert set(names) == {*RECORDED, *more, "connection_stat_reset", "stat_reset", "observer_connection_stat_reset"}
+    resets = "connection_stat_reset", "stat_reset", "observer_connection_stat_reset"
+    assert set(names) == {*RECORDED, *more, *resets, "warnings"}
     assert ask(Server(), "/").content == listing.encode()
 
 

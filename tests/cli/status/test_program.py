@@ -17,6 +17,7 @@ from zkstore.cli.status.ensemble_survey import Survey, SurveyedServer, compare, 
 from zkstore.client.connect_string import Address
 from zkstore.server.addresses_file import ServerAddresses
 from zkstore.testing.servers import Server
+from zkstore.version import VERSION
 
 HISTORY = (
     "zk_history_used_bytes\t1048576\nzk_history_budget_bytes\t1073741824\nzk_history_oldest_zxid\t4294967298\n"
@@ -112,6 +113,23 @@ def test_it_says_which_releases_run_and_whether_servers_can_go_back() -> None:
     ]
     told = json.loads(program.as_json(ensemble_survey.Survey([over], [])))
     assert (told["ensemble_version"], told["can_go_back"], told["servers"][0]["release"]) == (6, False, "0.2.0")
+
+
+def test_the_ensembles_version_is_left_out_while_all_run_this_release() -> None:
+    settled = Survey([read("a:1", with_versions(VERSION, 6, 5))], ["-"])
+    assert program.as_text(settled).endswith(f"\nrelease: {VERSION}")
+    assert "the ensemble's version is 5" in program.as_text(settled, with_versions=True)
+
+
+def test_a_warning_is_shown_once_and_names_its_servers_unless_all_have_it() -> None:
+    servers = trio_of()
+    for size, server in enumerate(servers):
+        server.warnings = [{"kind": "large_value", "path": "/a", "message": f"/a has {size} bytes"}]
+    servers[1].warnings += [{"kind": "certificate", "message": "it expires"}]
+    assert program.as_text(Survey(servers, [])).splitlines()[-2:] == [
+        "warning: /a has 0 bytes",
+        "warning: b:2: it expires",
+    ]
 
 
 def test_it_says_which_servers_run_with_the_extension_and_why_others_do_not() -> None:

@@ -142,6 +142,7 @@ def test_confluents_variables_apply_only_if_they_are_meant_for_a_server(tmp_path
 def test_the_port_for_prometheus_is_set_by_the_class_that_opens_it() -> None:
     extra = "metricsProvider.className=x.y.PrometheusMetricsProvider metricsProvider.httpPort=7070"
     assert load(None, {}, {"ZOO_CFG_EXTRA": extra}) == (Config(metrics_enabled=True, metrics_port=7070), [])
+    assert load(None, {"metrics_enabled": "true"}, {})[0].metrics_enabled is True
     silent = {"ZOO_CFG_EXTRA": "metricsProvider.className=x.DefaultMetricsProvider"}
     assert load(None, {}, silent) == (Config(metrics_enabled=False), [])
     config, [warning] = load(None, {}, {"ZOO_CFG_EXTRA": "metricsProvider.className=org.example.Graphite"})

@@ -50,6 +50,7 @@ from zkstore.server import transfer_files
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.runtime import memory
 from zkstore.server.view import ServerView
+from zkstore.storage import backup_markers
 from zkstore.storage.backup.apache import snapshot_reader
 from zkstore.storage.backup.apache.layout import ApacheFile
 from zkstore.storage.durable_files import owner_only_opener
@@ -169,6 +170,10 @@ class _Snapshots:
             async with file:
                 while chunk := await file.read(_CHUNK_BYTES):
                     await send(chunk)
+            try:
+                await trio.to_thread.run_sync(backup_markers.write_last_backup, config.data_dir)
+            except StorageError as error:
+                logger.warning("the time of this backup cannot be recorded: %s", error)
 
         name = f'attachment; filename="{path.name}"'
         headers |= {"Content-Length": str(size), "Content-Disposition": name}

@@ -41,6 +41,7 @@ async def opened(config: Config, names: Collection[str]) -> AsyncIterator[Callab
     def attach(view: ServerView) -> None:
         """Switch to the routes of the recovered server."""
         server.routes = Routes(scraping.routes(view, is_for_scraping=True))
+        view.warnings.add_port("metrics", certificates)
 
     async with trio.open_nursery() as nursery:
         if listeners:

@@ -6,15 +6,18 @@ import argparse
 import json
 import re
 import sys
+import time
 from collections.abc import Callable
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, BinaryIO, Final
 
 from zkstore.cli.common import credentials, terminal, tls_flags, tls_options
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.tls_flags import tls_context
-from zkstore.errors import ConfigError, DirectoryUnusableError, StorageError
+from zkstore.errors import ConfigError, DirectoryUnusableError, StorageError, ZkStoreError
+from zkstore.storage import backup_markers
 from zkstore.storage.backup import backup_writer
 from zkstore.storage.backup.atomic_files import atomic_write
 from zkstore.storage.backup.backup_writer import BackupSummary
@@ -24,12 +27,16 @@ _EPILOG: Final = """\
 SOURCE is one of these:
   - a data directory; its server may be running, and is not disturbed
   - a folder below its snapshots/, or another backup
-  - HOST:PORT of a running server that was started with --history-enabled
+  - HOST:PORT of a running server
 
-Over the network, the user super gets everything. Other users get a backup only if the ACLs, then and now, let them
-read the whole tree, and none of it has been deleted since. Their backup lacks the passwords of sessions.
+Over the network, the user super gets everything. Other users need a server with --history-enabled. They get a backup
+only if the ACLs, then and now, let them read the whole tree, and none of it has been deleted since. Their backup lacks
+the passwords of sessions.
 
-The directory of an ensemble's member may end with txns that are not committed yet; backup and inspect warn of that.
+A running server is backed up to its last committed txn. It is then told of the backup, unless you give --at, and warns
+when its newest backup gets too old. `zkstore manual backup` shows how to make backups on a schedule.
+
+The directory of a member that has crashed may end with txns that were never committed; the command warns of that.
 The command checks all that it copies. The file is compressed, and each of its parts has a checksum.
 `zkstore inspect FILE` shows a backup's contents, and `zkstore restore FILE ...` restores it.
 
@@ -48,23 +55,23 @@ _ADDRESSES: Final = re.compile(
 )
 """Matches one or more server addresses, without a chroot."""
 
+COMMIT_WAIT_S: Final = 5.0
+_POLL_S: Final = 0.02
+
+Output = AbstractContextManager[BinaryIO]
+"""The file to write. The backup is complete when this context has been left."""
+
 
 def main(arguments: list[str]) -> int:
     options = _parser().parse(arguments)
     progress = progress_to_stderr("zkstore backup")
+    is_piped = str(options.file) == "-"
     try:
-        if str(options.file) == "-":
-            written = _write(options, sys.stdout.buffer, progress)
-            terminal.clear_status()
-            print(_as_text(_report("-", written)), file=sys.stderr)
-            _warn(written)
-            return 0
-        if options.file.is_file() and not options.force:
+        if not is_piped and options.file.is_file() and not options.force:
             raise DirectoryUnusableError(
                 "the file already exists", where=options.file, advice="Name another file, or add --force to replace it"
             )
-        with atomic_write(options.file) as file:
-            written = _write(options, file, progress)
+        written = _write(options, nullcontext(sys.stdout.buffer) if is_piped else atomic_write(options.file), progress)
     except (StorageError, ConfigError) as error:
         terminal.print_error(f"zkstore backup: {error}")
         return 1
@@ -72,32 +79,65 @@ def main(arguments: list[str]) -> int:
         terminal.print_error("zkstore backup: stopped; nothing was written")
         return 1
     report = _report(str(options.file), written)
-    terminal.print_text(json.dumps(report, indent=2) if options.json else _as_text(report), is_json=options.json)
-    _warn(written)
+    if is_piped:
+        _note(_as_text(report), prefix="")
+    else:
+        terminal.print_text(json.dumps(report, indent=2) if options.json else _as_text(report), is_json=options.json)
+    if written.committed_zxid < written.zxid:
+        _note(
+            f"what comes after {written.committed_zxid:#x} is not known to be committed: this member wrote it, but its"
+            " ensemble may have dropped it. Choose an earlier point with --at, or back up HOST:PORT, which gives only"
+            " committed txns"
+        )
     return 0
 
 
-def _warn(written: BackupSummary) -> None:
-    if written.committed_zxid < written.zxid:
-        print(
-            f"zkstore backup: what comes after {written.committed_zxid:#x} is not known to be committed: this"
-            " member wrote it, but its ensemble may have dropped it. Choose an earlier point with --at, or back"
-            " up HOST:PORT, which gives only committed txns",
-            file=sys.stderr,
-        )
+def _note(text: str, prefix: str = "zkstore backup: ") -> None:
+    terminal.clear_status()
+    print(prefix + text, file=sys.stderr)
 
 
-def _write(options: argparse.Namespace, file: Any, progress: Callable[[str], None]) -> BackupSummary:
+def _note_unrecorded(error: ZkStoreError) -> None:
+    _note(f"the backup is complete, but the server could not be told, and may warn that its newest is old: {error}")
+
+
+def _write(options: argparse.Namespace, output: Output, progress: Callable[[str], None]) -> BackupSummary:
     if not options.source.exists() and _ADDRESSES.fullmatch(str(options.source)):
-        return _write_remote(options, file, progress)
+        return _write_remote(options, output, progress)
     if options.auth or (tls_flags.are_given(options) and tls_options.from_arguments(options).is_on):
         raise StorageError("--auth and TLS are for a running server, HOST:PORT", where=options.source)
-    with open_source(options.source, log_directory=options.log_directory) as source:
-        zxid = source.resolve_or_newest(options.at)
-        return backup_writer.write(source, file, zxid=zxid, with_history=options.history, progress=progress)
+    with output as file, ExitStack() as stack:
+        source = stack.enter_context(open_source(options.source, log_directory=options.log_directory))
+        zxid, data_dir = source.resolve_or_newest(options.at), source.info.path
+        is_live = options.at is None and bool(source.info.holder)
+        if is_live and not source.info.is_committed and _wait_for_commit(data_dir, zxid):
+            source = stack.enter_context(open_source(options.source, log_directory=options.log_directory))
+            logged_zxid, zxid = zxid, source.info.committed_zxid
+            if zxid < logged_zxid:
+                _note(
+                    f"this member has logged txns up to {logged_zxid:#x}, but has not seen them committed, so they"
+                    f" are left out. Check `zkstore status`; --at {logged_zxid:#x} includes them"
+                )
+        written = backup_writer.write(source, file, zxid=zxid, with_history=options.history, progress=progress)
+    if is_live:
+        try:
+            backup_markers.write_last_backup(data_dir)
+        except StorageError as error:
+            _note_unrecorded(error)
+    return written
 
 
-def _write_remote(options: argparse.Namespace, file: Any, progress: Callable[[str], None]) -> BackupSummary:
+def _wait_for_commit(data_dir: Path, zxid: int) -> bool:
+    """Wait a while for a running member to commit `zxid`. Return False if its release does not say what it commits."""
+    if not (data_dir / backup_markers.COMMITTED).exists():
+        return False
+    deadline_s = time.monotonic() + COMMIT_WAIT_S
+    while (backup_markers.read_committed(data_dir) or 0) < zxid and time.monotonic() < deadline_s:
+        time.sleep(_POLL_S)
+    return True
+
+
+def _write_remote(options: argparse.Namespace, output: Output, progress: Callable[[str], None]) -> BackupSummary:
     from zkstore.cli.backup import remote  # Imports the client, which a backup of a directory does not need.
 
     if options.log_directory is not None:
@@ -105,16 +145,14 @@ def _write_remote(options: argparse.Namespace, file: Any, progress: Callable[[st
     tls = tls_context(options)
     servers, with_history = str(options.source), options.history
     job = remote.RemoteBackup(servers, at=options.at, with_history=with_history, auth=options.auth, tls=tls)
-    written, has_passwords = remote.write(job, file, progress)
-    terminal.clear_status()
+    written, has_passwords, unrecorded = remote.write(job, output, progress)
     if not has_passwords and written.sessions:
-        print(
-            "zkstore backup: sessions have other passwords in this backup, because only the user super (see"
-            " `zkstore manual security`)"
-            " may see the real ones. After a restore, clients cannot resume these sessions, and their ephemerals"
-            " expire",
-            file=sys.stderr,
+        _note(
+            "sessions have other passwords in this backup, because only the user super (see `zkstore manual security`)"
+            " may see the real ones. After a restore, clients cannot resume these sessions, and their ephemerals expire"
         )
+    if unrecorded is not None:
+        _note_unrecorded(unrecorded)
     return written
 
 
@@ -134,10 +172,8 @@ def _report(out: str, written: BackupSummary) -> dict[str, Any]:
 
 def _as_text(report: dict[str, Any]) -> str:
     history = f", with its history since {report['first_zxid']}" if report["segments"] else ""
-    return (
-        f"backed up to {report['out']}: {report['znodes']:,} znodes, {report['sessions']:,} sessions,"
-        f" as of zxid {report['zxid']}{history}; {report['bytes']:,} bytes"
-    )
+    counts = f"{terminal.counted(report['znodes'], 'znode')}, {terminal.counted(report['sessions'], 'session')}"
+    return f"backed up to {report['out']}: {counts}, as of zxid {report['zxid']}{history}; {report['bytes']:,} bytes"
 
 
 def _parser() -> Parser:

@@ -9,16 +9,16 @@ from __future__ import annotations
 import secrets
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
-from contextlib import aclosing, suppress
+from contextlib import AbstractContextManager, ExitStack, aclosing, suppress
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, NamedTuple
 
 import trio
 
 from zkstore.cli.common import connect_errors, credentials
 from zkstore.client import Client, connect, dial_tcp, dial_tls
 from zkstore.client.history import HistoryFacts, Slice
-from zkstore.errors import ConfigError, DamageError, NoAuthError, RequestError, StorageError, ZkStoreError
+from zkstore.errors import ConfigError, DamageError, HistoryError, NoAuthError, RequestError, StorageError, ZkStoreError
 from zkstore.limits import PASSWORD_BYTES
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
 from zkstore.protocol import segment as segments_
@@ -130,10 +130,19 @@ class RemoteBackup:
         self.auth = auth
 
 
-def write(job: RemoteBackup, file: BinaryIO, progress: Callable[[str], None]) -> tuple[BackupSummary, bool]:
-    """Back up a running server. Also return whether it revealed the session passwords. Raises StorageError."""
+class RemoteResult(NamedTuple):
+    """A complete backup, whether it has the real session passwords, and why the server could not be told of it."""
+
+    written: BackupSummary
+    has_passwords: bool
+    unrecorded: ZkStoreError | None = None
+
+
+def write(job: RemoteBackup, output: AbstractContextManager[BinaryIO], progress: Callable[[str], None]) -> RemoteResult:
+    """Back up a running server, and tell it so once `output` has been closed. Raises StorageError."""
     try:
-        return trio.run(_write, job, file, progress)
+        with ExitStack() as stack:
+            return trio.run(_write, job, stack.enter_context(output), stack.close, progress)
     except StorageError:
         raise
     except ConfigError as error:
@@ -149,7 +158,9 @@ def write(job: RemoteBackup, file: BinaryIO, progress: Callable[[str], None]) ->
         raise StorageError(f"{job.servers}: {credentials.explain(error)}") from error
 
 
-async def _write(job: RemoteBackup, file: BinaryIO, progress: Callable[[str], None]) -> tuple[BackupSummary, bool]:
+async def _write(
+    job: RemoteBackup, file: BinaryIO, complete: Callable[[], None], progress: Callable[[str], None]
+) -> RemoteResult:
     connect_errors.warn_if_nothing_listens(job.servers)
     client = connect(
         job.servers,
@@ -159,7 +170,12 @@ async def _write(job: RemoteBackup, file: BinaryIO, progress: Callable[[str], No
         dial=job.dial,
     )
     async with client:
-        history = await client.history.facts()
+        try:
+            history = await client.history.facts()
+        except HistoryError as error:
+            raise StorageError(
+                str(error), where=job.servers, advice="For a backup, it is enough to log in as super with --auth-file"
+            ) from error
         if job.with_history and not history.sees_all:
             raise StorageError(
                 "history contains session passwords, so only the user super may copy it (`zkstore manual security`)",
@@ -178,7 +194,13 @@ async def _write(job: RemoteBackup, file: BinaryIO, progress: Callable[[str], No
             )
 
         written = await trio.to_thread.run_sync(in_thread, abandon_on_cancel=True)
-        return written, history.sees_all
+        await trio.to_thread.run_sync(complete)
+        try:
+            if job.at is None:
+                await client.history.report_backup(written.zxid)
+        except ZkStoreError as error:
+            return RemoteResult(written, history.sees_all, error)
+        return RemoteResult(written, history.sees_all)
 
 
 async def _first(slices: AsyncGenerator[Slice, None]) -> Slice:

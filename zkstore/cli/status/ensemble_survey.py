@@ -1,7 +1,8 @@
 """Queries an ensemble's servers with four-letter words, and compares their responses.
 
 Only `srvr` is allowed on every server. If `mntr`, `hash` and `dirs` are not in 4lw.commands.whitelist, a local server
-is queried on its HTTP port instead. For a remote server, those fields stay empty.
+is queried on its HTTP port instead. For a remote server, those fields stay empty. Likewise, only a local server names
+what it warns of; `mntr` has the numbers.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import json
 import re
 import ssl
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -21,8 +22,11 @@ from zkstore.client.connect_string import Address
 from zkstore.common.ipv6_zones import with_numeric_zone
 from zkstore.model import zxid as zxids
 from zkstore.native import ExtensionState
+from zkstore.server.health.kinds import WarningKind
 
 NOT_SERVING: Final = "not serving: it has no leader, or its disk takes no writes; its log says which"
+
+ONLY_TLS: Final = "this port speaks only TLS; add --tls, or --ca and --cert"
 
 _NO_RESPONSE: Final = "no answer"
 _NOT_LISTED: Final = "not in the whitelist"
@@ -33,6 +37,21 @@ _ZKSTORE_ONLY: Final = re.compile("zk_(version_|downgrade_|ensemble_version|can_
 """Metrics about a zkstore ensemble. They do not apply to an observer of an Apache ensemble."""
 
 _RELEASE: Final = re.compile(r"-zkstore-([^\s,]+)")
+
+_UNNAMED_WARNINGS: Final = {
+    WarningKind.BACKUP: "there is no recent backup (zkstore.backupWarningHours)",
+    WarningKind.CERTIFICATE: "a certificate expires soon, or has expired; the log names it",
+    WarningKind.LARGE_VALUE: "values near jute.maxbuffer, where clients fail: {}; the log names them",
+    WarningKind.LARGE_LIST: "lists of children near jute.maxbuffer, where clients fail: {}; the log names them",
+}
+
+
+class AdminPort(NamedTuple):
+    """The HTTP port of a server on this machine, and its owner's token. That server is known to hold the port."""
+
+    address: Address
+    token: str
+    is_secure: bool = False
 
 
 @dataclass(slots=True)
@@ -57,6 +76,8 @@ class SurveyedServer:
         voters: the number of voters in its ensemble.
         compiled, extension: whether it uses the C extension, and the extension's state, which says why not.
         data_dir: its data directory, if the server was found on this machine.
+        refused_words: the four-letter words that its whitelist lacks.
+        warnings: as the admin command `warnings` returns them. From `mntr`, each has only `kind` and `message`.
     """
 
     address: str
@@ -84,6 +105,8 @@ class SurveyedServer:
     compiled: bool | None = None
     extension: ExtensionState | None = None
     data_dir: str | None = None
+    refused_words: list[str] | None = None
+    warnings: list[dict[str, Any]] | None = None
     digests: dict[int, str] = field(default_factory=dict, repr=False)
 
 
@@ -98,17 +121,20 @@ async def survey(
     addresses: Sequence[Address],
     tls: ssl.SSLContext | None,
     timeout_s: float,
-    http_ports: Mapping[Address, Address] | None = None,
+    http_ports: Mapping[Address, AdminPort] | None = None,
     may_lack_leader: bool = False,
+    tls_ports: Collection[Address] = (),
 ) -> Survey:
     """Query all servers concurrently, falling back to `http_ports` for words that are not whitelisted.
 
-    `may_lack_leader` means that the addresses need not cover the whole ensemble.
+    `may_lack_leader` means that the addresses need not cover the whole ensemble. `tls_ports` are known to speak only
+    TLS, so without `tls` their servers are queried by HTTP alone.
     """
     replies: dict[Address, SurveyedServer] = {}
 
     async def query(address: Address) -> None:
-        replies[address] = await _query_server(address, tls, timeout_s, (http_ports or {}).get(address))
+        is_closed = tls is None and address in tls_ports
+        replies[address] = await _query_server(address, tls, timeout_s, (http_ports or {}).get(address), is_closed)
 
     async with trio.open_nursery() as nursery:
         for address in addresses:
@@ -121,27 +147,54 @@ async def survey(
 
 
 async def _query_server(
-    address: Address, tls: ssl.SSLContext | None, timeout_s: float, http: Address | None
+    address: Address, tls: ssl.SSLContext | None, timeout_s: float, http: AdminPort | None, is_closed: bool
 ) -> SurveyedServer:
-    words: dict[str, str] = {}
+    words = dict.fromkeys(_WORDS, _NOT_LISTED)
     try:
         with trio.fail_after(timeout_s):
-            for word in _WORDS:
+            for word in () if is_closed else _WORDS:
                 words[word] = await _send_command(address, tls, word)
     except trio.TooSlowError:
         return SurveyedServer(str(address), f"{_NO_RESPONSE} within {timeout_s:g} s")
     except (OSError, UnicodeError, trio.BrokenResourceError) as error:  # UnicodeError: an invalid host name.
         return SurveyedServer(str(address), connect_errors.describe(error))
+    warnings = None
     if http is not None:
         with trio.move_on_after(timeout_s), suppress(OSError, trio.BrokenResourceError, ValueError, LookupError):
+            warnings = (await admin_command(http, "warnings")).get("warnings")
             for word in [word for word in _WORDS if _NOT_LISTED in words[word]]:
-                reply = await _send_command(http, None, f"GET /commands/{word} HTTP/1.0\r\nHost: {http}\r\n\r\n")
-                words[word] = _as_word(word, json.loads(reply.partition("\r\n\r\n")[2]))
-    return read(str(address), words)
+                words[word] = _as_word(word, await admin_command(http, word))
+    if is_closed and words["srvr"] == _NOT_LISTED:
+        return SurveyedServer(str(address), ONLY_TLS)
+    server = read(str(address), words)
+    if warnings is not None:
+        server.warnings = warnings
+    return server
+
+
+async def admin_command(port: AdminPort, name: str) -> dict[str, Any]:
+    """Run an admin command as the server's owner. Raises OSError, trio.BrokenResourceError and ValueError."""
+    tls = None
+    if port.is_secure:  # The kernel has said who listens there, which proves more than a certificate would.
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    request = f"GET /commands/{name} HTTP/1.0\r\nHost: {port.address}\r\nAuthorization: Bearer {port.token}\r\n\r\n"
+    reply = await _send_command(port.address, tls, request)
+    fields: dict[str, Any] = json.loads(reply.partition("\r\n\r\n")[2])
+    return fields
 
 
 def _as_word(word: str, fields: Mapping[str, Any]) -> str:
     """Convert an admin command's JSON response to the output of the four-letter word with the same name."""
+    if fields.get("error"):
+        return str(fields["error"])
+    if word == "srvr":
+        stats = fields["server_stats"]
+        connections = stats["num_alive_client_connections"] + 1  # The word counts its own connection.
+        return (
+            f"Zookeeper version: {fields['version']}\nConnections: {connections}\n"
+            f"Zxid: {stats['last_processed_zxid']:#x}\nMode: {stats['server_state']}\n"
+        )
     if word == "hash":
         return "".join(f"{each['zxid']:x}: {each['digest']}\n" for each in fields["digests"])
     form = "zk_{}\t{}\n" if word == "mntr" else "{}: {}\n"
@@ -212,8 +265,17 @@ def read(address: str, words: Mapping[str, str]) -> SurveyedServer:
         voters=_number(mntr.get("zk_quorum_size")),
         compiled=None if extension is None else extension is ExtensionState.USED,
         extension=extension,
+        refused_words=[word for word in _WORDS if _NOT_LISTED in words[word]],
+        warnings=_counted_warnings(mntr),
         digests=_digests(words["hash"]),
     )
+
+
+def _counted_warnings(mntr: Mapping[str, str]) -> list[dict[str, Any]] | None:
+    counts = {kind: _number(mntr.get(f"zk_{kind}_zkstore_warnings")) for kind in WarningKind}
+    if None in counts.values():
+        return None
+    return [{"kind": kind, "message": _UNNAMED_WARNINGS[kind].format(count)} for kind, count in counts.items() if count]
 
 
 def _number(text: str | None, base: int = 10) -> int | None:

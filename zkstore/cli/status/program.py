@@ -16,13 +16,14 @@ from zkstore.cli.common.local_servers import RunningServer
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import duration_text, size_text
 from zkstore.cli.common.tls_flags import tls_context
-from zkstore.cli.status.ensemble_survey import Survey, SurveyedServer, survey
+from zkstore.cli.status.ensemble_survey import AdminPort, Survey, SurveyedServer, survey
 from zkstore.client import connect_string
 from zkstore.client.connect_string import Address
 from zkstore.errors import ConfigError
 from zkstore.model import zxid as zxids
 from zkstore.net import local_sockets
 from zkstore.protocol.versions import Versions
+from zkstore.version import VERSION
 
 _EPILOG: Final = """\
 Without addresses, it shows your zkstore servers on this machine, one table for each ensemble or standalone server.
@@ -35,6 +36,9 @@ columns:
 
 A dash means that the server did not report the value. A remote server reports everything only if its
 4lw.commands.whitelist has mntr, hash and dirs.
+
+Warnings follow the table: of large znodes, certificates that expire, and a backup that is too old. They do not change
+the exit code. Only a server on this machine names the znodes; see `zkstore manual monitoring`.
 
 exit codes:
   0  one server leads, and all serve and agree with it (observers may be named without their leader)
@@ -71,14 +75,16 @@ def main(arguments: list[str]) -> int:
     surveys = []
     for group in groups or [{_DEFAULT_ADDRESS: None}]:
         http_ports = {address: port for address, server in group.items() if server and (port := _http_port(server))}
-        found = trio.run(survey, list(group), tls, options.timeout_ms / 1000, http_ports, not named)
+        tls_ports = [address for address, server in group.items() if server and _is_tls_port(server, address.port)]
+        found = trio.run(survey, list(group), tls, options.timeout_ms / 1000, http_ports, not named, tls_ports)
         for surveyed, server in zip(found.servers, group.values(), strict=False):
             surveyed.data_dir = server and str(server.data_dir)
         surveys.append(found)
     if options.json:
         terminal.print_text(as_json(*surveys), is_json=True)
     else:
-        terminal.print_text("\n\n".join(as_text(found) if named else _as_text_of_local(found) for found in surveys))
+        to_text = as_text if named else _as_text_of_local
+        terminal.print_text("\n\n".join(to_text(found, with_versions=options.versions) for found in surveys))
     if not named and not groups and any(server.trouble for server in surveys[0].servers):
         why = "no server was found on this machine"
         if not local_sockets.is_visible():
@@ -114,15 +120,21 @@ def _local_groups(here: Sequence[RunningServer], is_secure: bool) -> list[dict[A
     return sorted(groups, key=lambda group: min(address.port for address in group))
 
 
-def _http_port(server: RunningServer) -> Address | None:
+def _http_port(server: RunningServer) -> AdminPort | None:
     link = urlsplit(server.link)
     address = Address(link.hostname or "", link.port or 0)
-    return address if link.scheme == "http" and any(port == address.port for _, port in server.listeners) else None
+    is_its_own = any((host, address.port) in server.listeners for host in (address.host, "0.0.0.0", "::"))
+    return AdminPort(address, server.token, link.scheme == "https") if is_its_own else None
 
 
-def _as_text_of_local(surveyed: Survey) -> str:
+def _is_tls_port(server: RunningServer, port: int) -> bool:
+    plain, secure, _ = server.addresses
+    return secure is not None and port == secure[1] and (plain is None or port != plain[1])
+
+
+def _as_text_of_local(surveyed: Survey, *, with_versions: bool) -> str:
     """Format a survey of discovered servers, adding their data directories and a note on missing voters."""
-    lines = [as_text(surveyed)]
+    lines = [as_text(surveyed, with_versions=with_versions)]
     if directories := [server.data_dir for server in surveyed.servers if server.data_dir]:
         lines.append(f"data: {', '.join(directories)}")
     voters = max((server.voters or 0 for server in surveyed.servers), default=0)
@@ -135,8 +147,8 @@ def _as_text_of_local(surveyed: Survey) -> str:
     return "\n".join(lines)
 
 
-def as_text(surveyed: Survey) -> str:
-    """Format a survey as a table, followed by the findings, the versions and the state of the C extension."""
+def as_text(surveyed: Survey, *, with_versions: bool = False) -> str:
+    """Format a survey as a table, followed by findings, warnings, versions and the state of the C extension."""
     rows = [_HEADINGS, *map(_row, surveyed.servers)]
     widths = [max(len(row[column]) for row in rows if len(row) > 2) for column in range(len(_HEADINGS))]
     widths[0] = max(len(row[0]) for row in rows)
@@ -145,7 +157,9 @@ def as_text(surveyed: Survey) -> str:
             *(_line(row, widths) for row in rows),
             "",
             *(surveyed.findings or [_healthy_summary(surveyed.servers)]),
-            *_versions(surveyed),
+            *_whitelist_advice(surveyed.servers),
+            *_warnings(surveyed.servers),
+            *_versions(surveyed, is_asked=with_versions),
             *_extension(surveyed.servers),
         ]
     )
@@ -202,15 +216,35 @@ def _healthy_summary(servers: Sequence[SurveyedServer]) -> str:
     return f"{leader.address} leads in epoch {leader.epoch}; {agreement}"
 
 
-def _versions(surveyed: Survey) -> Iterator[str]:
-    """Yield lines on the releases in use, and on whether servers can go back to release 0.1.0."""
+def _whitelist_advice(servers: Sequence[SurveyedServer]) -> Iterator[str]:
+    if refusing := [server.address for server in servers if server.refused_words]:
+        words = ",".join(dict.fromkeys(word for server in servers for word in server.refused_words or ()))
+        where = "each server" if len(refusing) == len(servers) > 1 else ", ".join(refusing)
+        yield f"not all was checked: add {words} to 4lw.commands.whitelist on {where}"
+
+
+def _warnings(servers: Sequence[SurveyedServer]) -> Iterator[str]:
+    """Yield each warning once. It names its servers, unless all have it."""
+    reports: dict[tuple[str, str], tuple[str, list[str]]] = {}
+    for server in servers:
+        for warning in server.warnings or ():
+            key = warning["kind"], warning.get("path") or warning["message"]  # A znode's size differs as servers lag.
+            reports.setdefault(key, (warning["message"], []))[1].append(server.address)
+    for message, addresses in reports.values():
+        where = "" if len(addresses) == len(servers) else f"{', '.join(addresses)}: "
+        yield f"warning: {where}{terminal.on_a_line(message)}"
+
+
+def _versions(surveyed: Survey, *, is_asked: bool) -> Iterator[str]:
+    """Yield the releases in use. During an upgrade or a downgrade, add whether servers can go back to release 0.1.0."""
     releases = {server.release for server in surveyed.servers if server.release}
     if len(releases) == 1:
-        yield f"release: {releases.pop()}"
+        yield f"release: {min(releases)}"
     elif releases:
         yield "releases: " + ", ".join(f"{each.address} {each.release}" for each in surveyed.servers if each.release)
     version, can_go_back = _ensemble_version(surveyed)
-    if version is None:
+    is_changing = releases != {VERSION} or any(each.version_held or each.downgrade_ordered for each in surveyed.servers)
+    if version is None or not (is_asked or is_changing):
         return
     ranges = {
         each.address: Versions(each.version_least, each.version_most)
@@ -285,6 +319,9 @@ def _parser() -> Parser:
         nargs="*",
         metavar="HOST:PORT,...",
         help="the servers' client addresses, separated by commas or spaces (default: the servers of this machine)",
+    )
+    parser.add_argument(
+        "--versions", action="store_true", help="always show the ensemble's version, and whether it can be downgraded"
     )
     parser.add_json()
     parser.add_argument(

@@ -112,6 +112,7 @@ class BlockingHistory(BlockingWrapper[History]):
     events = iterator_method(History.events)
     slices = iterator_method(History.slices)
     segments = blocking_method(History.segments)
+    report_backup = blocking_method(History.report_backup)
 
 
 class BlockingHeld(BlockingWrapper[Held]):

@@ -20,7 +20,9 @@ import trio
 from zkstore.errors import ConfigError
 from zkstore.net.file_watch import POLL_INTERVAL_S, FileWatch
 from zkstore.net.listeners import ClientAuth
+from zkstore.net.tls.expiry import Expiry, first_expiry
 from zkstore.net.tls.key_stores import REVOCATIONS, KeyFile, load_identity, load_trust, read_password
+from zkstore.net.tls.pem import Block
 
 logger = logging.getLogger(__name__)
 
@@ -147,6 +149,7 @@ class Certificates:
     Attributes:
         context: the context for accepted connections.
         dialling_context: the context for outgoing connections, or None unless `dials` is set.
+        expiry: the certificate in use that expires first.
         checks_names, checks_callers: copied from the settings. A connection makes these checks after its handshake.
     """
 
@@ -155,7 +158,7 @@ class Certificates:
         self._dials = dials
         self.checks_names, self.checks_callers = settings.checks_names, settings.checks_callers
         self._files = FileWatch(settings.files)
-        self.context, self.dialling_context = self._load()
+        self.context, self.dialling_context, self.expiry = self._load()
 
     async def watch(self) -> None:
         """Check the files for changes every few seconds, until cancelled."""
@@ -168,7 +171,7 @@ class Certificates:
         if not self._files.has_changed() and not even_if_unchanged:
             return
         try:
-            self.context, self.dialling_context = self._load()
+            self.context, self.dialling_context, self.expiry = self._load()
         except ConfigError as error:
             logger.error("the changed TLS files cannot be used, so the server keeps the previous ones. %s", error)
         else:
@@ -176,13 +179,18 @@ class Certificates:
                 "the server has reloaded the TLS files: new connections get %s", self._settings.certificate_file
             )
 
-    def _load(self) -> tuple[ssl.SSLContext, ssl.SSLContext | None]:
+    def _load(self) -> tuple[ssl.SSLContext, ssl.SSLContext | None, Expiry | None]:
         """Load the contexts for both directions. If either fails, neither is used."""
-        return load_context(self._settings), load_context(self._settings, dials=True) if self._dials else None
+        context, expiry = _load_context(self._settings, dials=False)
+        return context, load_context(self._settings, dials=True) if self._dials else None, expiry
 
 
 def load_context(settings: TlsSettings, *, dials: bool = False) -> ssl.SSLContext:
     """Build a server context, or a client context if `dials` is set. Raises ConfigError."""
+    return _load_context(settings, dials=dials)[0]
+
+
+def _load_context(settings: TlsSettings, *, dials: bool) -> tuple[ssl.SSLContext, Expiry | None]:
     names = settings.names
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT if dials else ssl.PROTOCOL_TLS_SERVER)
     # Disable session resumption. Clients stay connected for hours, so it would save nothing, and it would let a TLS
@@ -191,10 +199,10 @@ def load_context(settings: TlsSettings, *, dials: bool = False) -> ssl.SSLContex
     if not dials:
         context.num_tickets = 0
     restrict_protocols(context, settings.versions, settings.ciphers, names)
-    _load_key(context, settings)
+    chain, authorities = _load_key(context, settings), []
     if settings.ca_file is not None:
         passwords = settings.ca_password, settings.ca_password_file
-        load_trust(context, _key_file(settings.ca_file, names.trust_store, names, *passwords))
+        authorities = load_trust(context, _key_file(settings.ca_file, names.trust_store, names, *passwords))
     elif settings.client_auth is not ClientAuth.NONE:
         raise ConfigError(
             f"{names.client_auth}={settings.client_auth.value} needs {names.trust_store}: name a PEM file with the "
@@ -210,17 +218,17 @@ def load_context(settings: TlsSettings, *, dials: bool = False) -> ssl.SSLContex
         context.check_hostname = False  # See `Certificates.checks_names`.
     else:
         context.verify_mode = _VERIFY_MODES[settings.client_auth]
-    return context
+    return context, first_expiry(chain, authorities)
 
 
 # --- files ----------------------------------------------------------------------------------------
 
 
-def _load_key(context: ssl.SSLContext, settings: TlsSettings) -> None:
+def _load_key(context: ssl.SSLContext, settings: TlsSettings) -> list[Block]:
     names, passwords = settings.names, (settings.key_password, settings.key_password_file)
     certificate = _key_file(settings.certificate_file, names.key_store, names, *passwords)
     key = None if settings.key_file is None else _key_file(settings.key_file, names.key_file, names, *passwords)
-    load_identity(context, certificate, key)
+    return load_identity(context, certificate, key)
 
 
 def _key_file(

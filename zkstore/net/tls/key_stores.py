@@ -6,7 +6,6 @@ is detected from a file's content, never from its name. Private keys stay in mem
 
 from __future__ import annotations
 
-import base64
 import itertools
 import re
 import shlex
@@ -88,8 +87,11 @@ class KeyFile(NamedTuple):
     has_password: bool
 
 
-def load_identity(context: ssl.SSLContext, certificate: KeyFile, key: KeyFile | None = None) -> None:
-    """Load a certificate and its private key, which may be in a separate file, into `context`. Raises ConfigError."""
+def load_identity(context: ssl.SSLContext, certificate: KeyFile, key: KeyFile | None = None) -> list[Block]:
+    """Load a certificate and its private key, which may be in a separate file, into `context`.
+
+    Return the certificate's chain. Raises ConfigError.
+    """
     blocks = _open(certificate, CERTIFICATE)
     chain = _blocks_of_kind(blocks, CERTIFICATE, certificate)
     if key is None:
@@ -123,14 +125,15 @@ def load_identity(context: ssl.SSLContext, certificate: KeyFile, key: KeyFile | 
         else:
             problem = f"the certificate or the private key is damaged ({reason or error}); export them again"
         raise ConfigError(f"{key.label}: {problem}") from None
-    if _DSA_KEY in base64.b64decode("".join(chain[0].text.splitlines()[1:-1])):
+    if _DSA_KEY in chain[0].der:
         raise ConfigError(f"{certificate.label}: it has a DSA key, which TLS no longer supports; {_NEW_KEY_ADVICE}")
+    return chain
 
 
-def load_trust(context: ssl.SSLContext, file: KeyFile, kind: PemKind = AUTHORITY) -> None:
-    """Load a file's trusted authorities or revocation lists into `context`. Raises ConfigError."""
+def load_trust(context: ssl.SSLContext, file: KeyFile, kind: PemKind = AUTHORITY) -> list[Block]:
+    """Load a file's trusted authorities or revocation lists into `context`, and return them. Raises ConfigError."""
     blocks = _open(file, kind)
-    _blocks_of_kind(blocks, kind, file)
+    loaded = _blocks_of_kind(blocks, kind, file)
     try:
         with pem.in_memory("".join(block.text for block in blocks)) as path:
             context.load_verify_locations(path)
@@ -138,6 +141,7 @@ def load_trust(context: ssl.SSLContext, file: KeyFile, kind: PemKind = AUTHORITY
         raise ConfigError(f"{file.label}: it is damaged ({error.reason or error}); export it again") from None
     except OSError as error:
         raise ConfigError(f"{file.label}: {error}") from None
+    return loaded
 
 
 def read_password(path: Path, setting: str) -> str:

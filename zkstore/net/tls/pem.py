@@ -6,6 +6,7 @@ indented as in YAML, or saved as UTF-16. The base64 between BEGIN and END surviv
 
 from __future__ import annotations
 
+import base64
 import re
 from contextlib import AbstractContextManager
 from typing import Final, NamedTuple
@@ -23,6 +24,11 @@ class Block(NamedTuple):
 
     label: str
     text: str
+
+    @property
+    def der(self) -> bytes:
+        """The content of an object that has no headers, such as a certificate."""
+        return base64.b64decode("".join(self.text.splitlines()[1:-1]))
 
 
 def blocks(content: bytes) -> list[Block]:

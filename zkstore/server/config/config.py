@@ -120,6 +120,14 @@ class Config:
     compiled: bool = setting(True, "zkstore.compiled", parse.boolean,
         "use the C extension if it is built; false runs pure Python")
 
+    # Warnings.
+    size_warning_percent: int = setting(75, "zkstore.sizeWarningPercent", parse.whole_number(0, 100),
+        "warn of a value or a list of children from this share of jute.maxbuffer on; 0: never")
+    certificate_warning_days: int = setting(21, "zkstore.certificateWarningDays", parse.whole_number(0),
+        "warn this many days before a certificate expires; 0: never")
+    backup_warning_hours: float | None = setting(None, "zkstore.backupWarningHours", parse.hours,
+        "warn if no backup is this recent; 0: never; by default 48, and only after a first backup")
+
     # Throttling.
     throttle_tokens: int = setting(0, "connection_throttle_tokens", parse.limit,
         "tokens of the connection throttle: how many sessions may connect in a burst; 0: no limit")
@@ -257,7 +265,7 @@ class Config:
     # The port that Prometheus scrapes.
     # If None, the port is open when one of the two port numbers is set.
     metrics_enabled: bool | None = setting(None, "metricsProvider.className", parse.metrics_provider,
-        "a class name that ends in PrometheusMetricsProvider opens the metrics port")
+        "true, or a class name that ends in PrometheusMetricsProvider, opens the metrics port")
     metrics_host: str = setting("0.0.0.0", "metricsProvider.httpHost", parse.listening_host,
         "address to listen on for the metrics port")
     metrics_port: int | None = setting(None, "metricsProvider.httpPort", parse.whole_number(0, 65535),

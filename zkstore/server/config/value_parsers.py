@@ -321,6 +321,13 @@ def ratio(text: str) -> float:
     raise ValueError("a number from 0 to 1, such as 0.02")
 
 
+def hours(text: str) -> float:
+    """Parse a number of hours, which may have a fraction."""
+    if re.fullmatch(r"\d{1,6}(?:\.\d{1,9})?", text):
+        return float(text)
+    raise ValueError("a number of hours, such as 26 or 1.5")
+
+
 def port(text: str) -> int | None:
     """Parse a port. -1 means none, as in the output of `conf`, and is returned as None."""
     if text == "-1":
@@ -471,7 +478,9 @@ def host_names(text: str) -> frozenset[str]:
 
 
 def metrics_provider(text: str) -> bool | Adjusted:
-    """Whether the class is ZooKeeper's Prometheus provider. `mntr` reports metrics either way."""
+    """Parse a boolean, or whether a class is ZooKeeper's Prometheus provider. `mntr` reports metrics either way."""
+    if text.lower() in _TRUE + _FALSE:
+        return boolean(text)
     name = text.rpartition(".")[2]
     if name != _PROMETHEUS and name not in _PROVIDERS_WITHOUT_PORT:
         return Adjusted(

@@ -78,7 +78,10 @@ class HistoryStore(Protocol):
 class HistoryReader:
     """Serves history with access control. `live_tree` returns the current tree on each call."""
 
-    def __init__(self, store: HistoryStore, live_tree: Callable[[], Tree]) -> None:
+    def __init__(
+        self, store: HistoryStore, live_tree: Callable[[], Tree], record_backup: Callable[[], None] = lambda: None
+    ) -> None:
+        self._record_backup = record_backup
         self._store = store
         self._tree = live_tree
         self._copy_check = CopyCheck(store.segments, store.check_intact, self._live_record)
@@ -90,6 +93,7 @@ class HistoryReader:
             Kind.SLICE: self._slice,
             Kind.SEGMENTS: self._segments,
             Kind.EVENTS: self._events,
+            Kind.BACKED_UP: self._backed_up,
         }
 
     def execute(self, query: HistoryQuery) -> tuple[int, bytes]:
@@ -210,6 +214,12 @@ class HistoryReader:
             found.append(segment.data)
             size += len(segment.data)
         return found, True
+
+    def _backed_up(self, query: HistoryQuery) -> None:
+        access = query.access
+        if not access.is_super and not self._copy_check.may_copy_all(access, self._view(query), query.end_zxid):
+            raise NoAuthError(ROOT)  # Otherwise any client could suppress the warning of an old backup.
+        self._record_backup()
 
     def _events(self, query: HistoryQuery) -> tuple[list[walk.Event], int, int]:
         after, end, access = query.request.zxid, query.end_zxid, query.access

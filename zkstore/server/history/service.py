@@ -7,17 +7,22 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from pathlib import Path
-from typing import Final
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Final
 
 import trio
 
-from zkstore.errors import MarshallingError, TruncatedRecordError
-from zkstore.history.files import HistoryFiles
+from zkstore.errors import MarshallingError, TruncatedRecordError, UnimplementedError
+from zkstore.model.acl import has_super
+from zkstore.protocol.history import BACKUP_KINDS
 from zkstore.replica.replica import Replica
 from zkstore.replica.waiting import HistoryRead
-from zkstore.server.history.reader import HistoryQuery, HistoryReader, decode_query
+from zkstore.server.config.config import Config
 from zkstore.server.runtime import memory
+from zkstore.storage.backup_markers import write_last_backup
+
+if TYPE_CHECKING:
+    from zkstore.server.history.reader import HistoryQuery, HistoryReader
 
 _CLOSE_WHEN_IDLE_S: Final = 30.0
 _KEEPALIVE_INTERVAL_S: Final = 1.0
@@ -26,25 +31,42 @@ _KEEPALIVE_INTERVAL_S: Final = 1.0
 class HistoryService:
     """Serves one replica's history requests from its data directory. `settle` flushes the replies that are ready."""
 
-    def __init__(
-        self, replica: Replica, data_dir: Path, log_directory: Path | None, settle: Callable[[], object]
-    ) -> None:
-        self._reader = HistoryReader(HistoryFiles(data_dir, log_directory, memory.guard), lambda: replica.tree)
+    def __init__(self, replica: Replica, config: Config, settle: Callable[[], object]) -> None:
+        self._config = config
         self._replica = replica
         self._settle = settle
         self._is_stale = False
         # Unbounded, but each connection has at most one request queued.
-        self._sender, self._receiver = trio.open_memory_channel[tuple[HistoryRead, HistoryQuery]](math.inf)
+        self._sender, self._receiver = trio.open_memory_channel["tuple[HistoryRead, HistoryQuery]"](math.inf)
         replica.read_history = self.begin
 
+    @cached_property
+    def _reader(self) -> HistoryReader:
+        # Imported at the first request, so that a server starts faster.
+        from zkstore.history.files import HistoryFiles
+        from zkstore.server.history.reader import HistoryReader
+
+        data_dir = self._config.data_dir
+        files = HistoryFiles(data_dir, self._config.data_log_dir, memory.guard)
+        return HistoryReader(files, lambda: self._replica.tree, partial(write_last_backup, data_dir))
+
     def begin(self, lookup: HistoryRead) -> None:
-        """Queue a request that is ready to run, or reject it if it is malformed."""
+        """Queue a request that is ready to run, or reject it. With history off, super can still make a backup."""
+        is_enabled = self._config.history_enabled
+        if not is_enabled and not has_super(lookup.identities):
+            lookup.reply(UnimplementedError.code, b"")
+            return
+        from zkstore.server.history.reader import decode_query
+
         try:
             query = decode_query(self._replica, lookup)
         except TruncatedRecordError:
             lookup.reply(MarshallingError.code, b"")
             return
-        self._sender.send_nowait((lookup, query))
+        if is_enabled or query.request.kind in BACKUP_KINDS:
+            self._sender.send_nowait((lookup, query))
+        else:
+            lookup.reply(UnimplementedError.code, b"")
 
     def invalidate(self) -> None:
         """Discard the open files before the next request, because history was erased."""
@@ -52,15 +74,15 @@ class HistoryService:
 
     async def run(self) -> None:
         """Serve requests until cancelled."""
+        idle_s = math.inf  # No file is open yet.
         while True:
-            with trio.move_on_after(_CLOSE_WHEN_IDLE_S) as waiting:
+            with trio.move_on_after(idle_s) as waiting:
                 lookup, query = await self._receiver.receive()
-            if self._is_stale:
+            if self._is_stale or waiting.cancelled_caught:
                 self._is_stale = False
                 self._reader.close()
-            if waiting.cancelled_caught:
-                self._reader.close()
-            elif lookup.is_wanted:
+            idle_s = math.inf if waiting.cancelled_caught else _CLOSE_WHEN_IDLE_S
+            if not waiting.cancelled_caught and lookup.is_wanted:
                 await self._serve(lookup, query)
 
     async def _serve(self, lookup: HistoryRead, query: HistoryQuery) -> None:

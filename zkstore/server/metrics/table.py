@@ -16,6 +16,7 @@ from zkstore.model import downgrade_request
 from zkstore.model.watches import EventType
 from zkstore.protocol.opcodes import CHECKS, KEEPER_READS, PLAIN_CREATES, Opcode
 from zkstore.protocol.versions import SUPPORTED_BY_0_1
+from zkstore.server.health.kinds import WarningKind
 from zkstore.server.metrics.metric import (
     COUNTER,
     GAUGE,
@@ -119,6 +120,16 @@ def _history_seconds(server: Scrape) -> Value | None:
     return None if oldest_ms is None else max(0, server.replica.time_ms - oldest_ms) // 1000
 
 
+def _backup_age_seconds(server: Scrape) -> Value | None:
+    newest_ms = server.view.warnings.backups.newest_ms()
+    return None if newest_ms is None else max(0, server.replica.time_ms - newest_ms) // 1000
+
+
+def _certificate_seconds(server: Scrape) -> Mapping[str, Value]:
+    expiries = server.view.warnings.expiries()
+    return {port: (expiry.time_ms - server.replica.time_ms) // 1000 for port, expiry in expiries.items()}
+
+
 def _can_go_back(server: Scrape) -> Value:
     return int(server.member.members.ensemble_version <= SUPPORTED_BY_0_1.most and not server.tree.overflowed)
 
@@ -153,6 +164,13 @@ _OWN: Final = (
     Metric("zkstore_can_go_back", GAUGE, "1 if the ensemble can still be downgraded", _can_go_back),
     Metric("zkstore_extension", GAUGE, f"1 for the state of the C extension: {', '.join(native.ExtensionState)}",
            lambda server: {native.load().state.value: 1}, label="state"),
+    Metric("zkstore_warnings", GAUGE, f"current warnings of each kind: {', '.join(WarningKind)}",
+           lambda server: server.view.warnings.counts(), label="kind"),
+    Metric("zkstore_backup_age_seconds", GAUGE, "age of the ensemble's newest backup; missing before the first",
+           _backup_age_seconds),
+    Metric("zkstore_certificate_remaining_seconds", GAUGE,
+           "time until a certificate of this port expires: client, quorum, admin or metrics",
+           _certificate_seconds, label="port"),
 )
 
 _CONNECTIONS: Final = (

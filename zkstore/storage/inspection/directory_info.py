@@ -9,9 +9,10 @@ from pathlib import Path
 from typing import Final
 
 from zkstore.errors import DamageError, FormatTooNewError, MovedOnError, StorageError
+from zkstore.model import zxid as zxids
 from zkstore.protocol import segment as segments_
+from zkstore.storage import backup_markers, durable_files, history_archive
 from zkstore.storage import directory as directory_
-from zkstore.storage import durable_files, history_archive
 from zkstore.storage.checked_json import read_shutdown_marker
 from zkstore.storage.directory import DataDirectory
 from zkstore.storage.inspection.protocols import SegmentLog, TreeImage
@@ -58,6 +59,7 @@ def open_directory(path: Path, log_directory: Path | None) -> SourceParts:
         raise
     except StorageError as error:
         problems.append(str(error))
+    applied_zxid = backup_markers.read_committed(layout.root)
     images = _images(layout, info)
     log = _open_log(layout, info)  # Open the log last, so that a running server's log covers all the images.
     if info.unfinished and (log is None or log.start.zxid or images):  # A server's first checkpoint may be unfinished.
@@ -70,6 +72,9 @@ def open_directory(path: Path, log_directory: Path | None) -> SourceParts:
             problems.append(f"{layout.log}: this log belongs to another data directory")
         log = _unless_restarted(log, images, info)
     _measure(layout, log, images, info)
+    # Within an epoch, all logs are prefixes of the leader's. The end of another epoch may have been dropped.
+    if info.holder and applied_zxid is not None and zxids.epoch_of(applied_zxid) == zxids.epoch_of(info.end.zxid):
+        info.committed_zxid = max(info.committed_zxid, min(applied_zxid, info.end.zxid))
     return info, images, log, (lambda: None) if log is None else log.close
 
 

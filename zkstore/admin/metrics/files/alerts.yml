@@ -140,3 +140,40 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
           description: "At the limit, new clients cannot connect."
           action: "Raise the limit on open files (ulimit -n, LimitNOFILE). Look for a client that leaks connections."
+
+      # The server's settings hold the thresholds of the next four, so that its log and `zkstore status` agree.
+      - alert: ZkstoreLargeValue
+        expr: max by (job) (zkstore_warnings{kind="large_value"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} znodes of {{ $labels.job }} have a value near jute.maxbuffer"
+          description: "If the value grows further, writing it fails."
+          action: "Find the znode with `zkstore status` on a server, or in its log. Split the value, or raise jute.maxbuffer on all servers and clients."
+
+      - alert: ZkstoreLargeList
+        expr: max by (job) (zkstore_warnings{kind="large_list"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} znodes of {{ $labels.job }} have a list of children near jute.maxbuffer"
+          description: "If the list grows further, Java clients that ask for it lose their connection."
+          action: "Find the znode with `zkstore status` on a server, or in its log. Delete children, or spread them over several parents."
+
+      - alert: ZkstoreCertificateExpires
+        expr: zkstore_warnings{kind="certificate"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires soon, or has expired"
+          description: "Once it has expired, new TLS connections fail."
+          action: "Find the certificate in the server's log, and replace its file. The server reloads it without a restart."
+
+      - alert: ZkstoreBackupOld
+        expr: max by (job) (zkstore_warnings{kind="backup"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has no recent backup"
+          description: "The newest backup is older than zkstore.backupWarningHours."
+          action: "Find out why the job fails: `journalctl -u zkstore-backup`. See `zkstore manual backup`."

@@ -1,0 +1,96 @@
+"""The rows of the manual's lists of admin commands and four-letter words.
+
+The names come from the server's own routes and tables, so a new command appears by itself. Its description is its entry
+in `MEANINGS`, or else the first line of its handler's docstring.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterator, Sequence
+from typing import Final, cast
+
+from zkstore.admin.commands.table import COMMANDS
+from zkstore.admin.four_letter_words import WORDS
+from zkstore.admin.http_routes import SOURCES, Recovering
+from zkstore.net.http.routes import Route
+from zkstore.server.config.config import Config
+from zkstore.server.view import ServerView
+
+MEANINGS: Final = {
+    "configuration": "ports, directories, timeouts and the server's id",
+    "connection_stat_reset": "resets the counters of all connections",
+    "connections": "each connection, with its session, counters and latencies",
+    "dirs": "the size of the data and of the log on disk",
+    "dump": "sessions by expiry time, and their ephemerals",
+    "environment": "the release, the host and the process",
+    "get_trace_mask": "the trace mask",
+    "hash": "recent digests of the tree, to compare servers",
+    "initial_configuration": "the settings that differ from their defaults",
+    "is_read_only": "whether the server serves only reads",
+    "last_snapshot": "the zxid and time of the newest snapshot",
+    "leader": "the leader's id and address",
+    "monitor": "all metrics that name no znode",
+    "observer_connection_stat_reset": "does nothing; ZooKeeper's tools may call it",
+    "observers": "the observers that are in sync with this server",
+    "restore": "makes the tree equal to the snapshot in the body; sessions stay",
+    "ruok": "replies if the server runs",
+    "server_stats": "the role, the zxid, the number of znodes, counters and latencies",
+    "set_trace_mask": "sets the trace mask, which has no effect",
+    "shed_connections": 'closes a share of the connections; the body is like `{"percentage": 30}`',
+    "snapshot": "the tree, as a snapshot for Apache's server",
+    "stat_reset": "resets the server's counters and latencies",
+    "stats": "the server's stats, and a line for each connection",
+    "system_properties": "the environment, and the settings that differ from their defaults",
+    "voting_view": "the voters and their addresses",
+    "warnings": "large znodes, certificates that expire, a backup that is too old",
+    "watch_summary": "the number of data watches, and of their connections and paths",
+    "watches": "the watched paths of each session",
+    "watches_by_path": "the sessions that watch each path",
+    "zabstate": "the server's phase in the protocol between servers",
+}
+"""By the primary name of an admin command, or by a four-letter word that is no admin command."""
+
+
+def admin_commands() -> Iterator[Sequence[str]]:
+    """Yield the name, the aliases, the methods and the meaning of each admin command."""
+    for name, routes in sorted(_routes_by_command().items()):
+        aliases = dict.fromkeys(f"`{alias}`" for alias in map(_name, routes) if alias != name)
+        methods = dict.fromkeys(route.method for route in routes)
+        yield f"`{name}`", ", ".join(aliases), ", ".join(methods), _meaning(name, routes[0].handler)
+
+
+def public_commands() -> str:
+    """Return the sentence that names the commands that need no rights."""
+    names = ", ".join(f"`{command.names[0]}`" for command in COMMANDS if command.is_public)
+    return f"Any caller may run {names}."
+
+
+def four_letter_words() -> Iterator[Sequence[str]]:
+    """Yield each word and its meaning, which is that of the admin command with the same name."""
+    commands = {name: command for command in COMMANDS for name in command.names}
+    for word in sorted(each.decode() for each in WORDS):
+        yield f"`{word}`", _meaning(commands[word].names[0], None) if word in commands else MEANINGS.get(word, "")
+
+
+def _routes_by_command() -> dict[str, list[Route]]:
+    """Group the routes by their command's primary name. Outside `COMMANDS`, aliases follow it and share its handler."""
+    config = Config()
+    view = cast(ServerView, Recovering(config))
+    primary = {name: command.names[0] for command in COMMANDS for name in command.names}
+    first_name: dict[object, str] = {}
+    grouped: dict[str, list[Route]] = {}
+    for route in (route for source in SOURCES for route in source(view)):
+        name = _name(route)
+        if route.path == f"{config.admin_command_url}/{name}" and name not in ("", "*"):
+            grouped.setdefault(primary.get(name) or first_name.setdefault(route.handler, name), []).append(route)
+    return grouped
+
+
+def _name(route: Route) -> str:
+    return route.path.rpartition("/")[2]
+
+
+def _meaning(name: str, handler: object) -> str:
+    function = next((command.run for command in COMMANDS if command.names[0] == name), handler)
+    return MEANINGS.get(name) or (inspect.getdoc(function) or "").partition("\n")[0]

@@ -1,0 +1,28 @@
+"""The admin command `warnings`. Any caller may run it, and learns the names of the znodes that it may read."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from zkstore.admin import server_info
+from zkstore.admin.commands.responses import command_response
+from zkstore.net.http.messages import Request, Response
+from zkstore.net.http.routes import Route
+from zkstore.server.http_rights import HttpRights
+from zkstore.server.view import ServerView
+
+NAME: Final = "warnings"
+
+
+def routes(view: ServerView, url: str) -> Iterator[Route]:
+    """Yield the command's route. It needs no leader, because an expired certificate may be why there is none."""
+
+    async def handle(request: Request) -> Response:
+        if view.is_recovering:
+            return command_response(NAME, {}, server_info.NOT_SERVING)
+        rights = HttpRights(view, request)
+        warnings = view.warnings.current(rights.access.identities if rights.is_admitted else None)
+        return command_response(NAME, {"warnings": [each._asdict() for each in warnings]})
+
+    yield Route("GET", f"{url}/{NAME}", handle)

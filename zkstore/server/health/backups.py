@@ -1,0 +1,98 @@
+"""The server's part in backups: it says what is committed, and keeps the time of the newest backup.
+
+A backup leaves its time in the data directory of one server (`storage.backup_markers`). In an ensemble, that server
+copies it to a znode, so that the others do not take themselves for unprotected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from zkstore.model.acl import READ, Acl
+from zkstore.model.forget_requests import SUPER_ACL
+from zkstore.model.record import data_of
+from zkstore.net.file_watch import FileWatch
+from zkstore.protocol.opcodes import CreateMode, Opcode
+from zkstore.protocol.records import CreateRequest, SetAclRequest, SetDataRequest
+from zkstore.replica import server_writes
+from zkstore.replica.replica import Replica
+from zkstore.server.config.config import Config
+from zkstore.storage import backup_markers
+
+ZNODE: Final = b"/zookeeper/backup"
+"""Holds the time of the ensemble's newest backup, in ms since 1970."""
+
+_ACL: Final = (*SUPER_ACL, Acl(READ, "world", "anyone"))
+"""Only super can set this ACL, so nobody else can forge the time. Tools that copy the whole tree can read the znode."""
+
+_INTERVAL_S: Final = 0.25
+_RETRY_MS_MIN: Final = 1_000
+_RETRY_MS_MAX: Final = 600_000
+_CLOCK_SKEW_MS: Final = 600_000
+
+
+class BackupTracker:
+    """Tracks the backups of one server and its ensemble. `config` returns the server's current configuration."""
+
+    def __init__(self, replica: Replica, config: Callable[[], Config]) -> None:
+        self._replica = replica
+        self._config = config
+        self._data_dir = config().data_dir
+        self._file = FileWatch([self._data_dir / backup_markers.LAST_BACKUP])
+        self._file_ms = backup_markers.read_last_backup(self._data_dir)
+        self._attempt_ms = self._retry_ms = 0
+
+    def newest_ms(self) -> int | None:
+        """Return the time of the newest backup of any server of the ensemble, or None if none is known."""
+        return max(self._own_ms(), self._shared_ms()) or None
+
+    async def run(self) -> None:
+        """Keep the file `committed` and the znode up to date, until cancelled. A standalone server needs neither."""
+        written_zxid = None
+        while (ensemble := self._config().ensemble) is not None:
+            if (zxid := self._replica.tree.zxid) != written_zxid:
+                with suppress(OSError):  # The disk is full. A backup then tells what it could not confirm.
+                    await trio.to_thread.run_sync(backup_markers.write_committed, self._data_dir, zxid)
+                    written_zxid = zxid
+            if not ensemble.is_apaches:  # An observer changes nothing in Apache's ensemble.
+                self._share()
+            await trio.sleep(_INTERVAL_S)
+
+    def _share(self) -> None:
+        """Write this server's time to the znode if it is newer. The write gets no reply, so retry until it shows."""
+        replica, own_ms = self._replica, self._own_ms()
+        if own_ms <= self._shared_ms() or not replica.role.is_serving or replica.role.is_read_only:
+            self._retry_ms = 0
+            return
+        if replica.now_ms < self._attempt_ms + self._retry_ms:
+            return
+        self._attempt_ms = replica.now_ms
+        self._retry_ms = min(max(2 * self._retry_ms, _RETRY_MS_MIN), _RETRY_MS_MAX)  # A refused write is a txn too.
+        data = b"%d" % own_ms
+        if ZNODE not in replica.tree.records:
+            request = CreateRequest(ZNODE, data, _ACL, CreateMode.PERSISTENT)
+            server_writes.write(replica, Opcode.CREATE, request.encode())
+            return
+        if replica.tree.acl(ZNODE) != _ACL:
+            server_writes.write(replica, Opcode.SET_ACL, SetAclRequest(ZNODE, _ACL, -1).encode())
+        server_writes.write(replica, Opcode.SET_DATA, SetDataRequest(ZNODE, data, -1).encode())
+
+    def _own_ms(self) -> int:
+        if self._file.has_changed():
+            self._file_ms, self._retry_ms = backup_markers.read_last_backup(self._data_dir), 0
+        return self._unless_in_future(self._file_ms or 0)
+
+    def _shared_ms(self) -> int:
+        tree = self._replica.tree
+        if ZNODE in tree.records and tree.acl(ZNODE) == _ACL:
+            with suppress(ValueError):  # written by hand
+                return self._unless_in_future(int(data_of(tree.records[ZNODE]) or b""))
+        return 0
+
+    def _unless_in_future(self, time_ms: int) -> int:
+        """Return 0 for a time from a clock that was wrong. It would suppress the warning until that time has come."""
+        return time_ms if 0 < time_ms <= self._replica.time_ms + _CLOCK_SKEW_MS else 0

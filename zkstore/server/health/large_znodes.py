@@ -1,0 +1,94 @@
+"""Finds the values and the lists of children whose replies are near the size that clients accept.
+
+A scan walks the tree in short slices while it changes, so writes pay nothing. The scan only finds candidates. Their
+sizes are read from the current tree, so a znode that has shrunk is dropped at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import compress, repeat
+from typing import Final
+
+import trio
+
+from zkstore.model.integers import INT32
+from zkstore.model.paths import ROOT, join
+from zkstore.model.tree import Tree
+
+SLICE_ZNODES: Final = 1500
+"""How many znodes a slice visits. That takes less than a millisecond."""
+
+_PARENT_ZNODES: Final = 10  # Opening a list of children costs as much as visiting this many znodes.
+_PAUSE_S: Final = 0.05  # After each slice, so that the scan takes about 1% of a core.
+_REST_S: Final = 1.0
+
+
+class LargeZnodes:
+    """The znodes whose value or list of children has `bytes_min` or more. `tree` returns the current tree."""
+
+    def __init__(self, tree: Callable[[], Tree], bytes_min: int) -> None:
+        self._tree = tree
+        self._bytes_min = bytes_min
+        self._values: set[bytes] = set()
+        self._bytes_per_child: dict[bytes, float] = {}
+
+    def values(self) -> dict[bytes, int]:
+        """Return the length of each large value, by path."""
+        tree = self._tree()
+        sizes = {path: tree.stat(path).data_length for path in self._values if path in tree.records}
+        return self._large(sizes)
+
+    def lists(self) -> dict[bytes, int]:
+        """Return the encoded length of each large list, by parent. Since the last scan, it follows the child count."""
+        children = self._tree().children
+        sizes = {path: round(each * len(children.get(path, ()))) for path, each in self._bytes_per_child.items()}
+        return self._large(sizes)
+
+    def _large(self, sizes: dict[bytes, int]) -> dict[bytes, int]:
+        return {path: size for path, size in sizes.items() if size >= self._bytes_min}
+
+    async def run(self) -> None:
+        """Scan again and again while the tree changes, until cancelled."""
+        scanned_zxid = None
+        while True:
+            if (zxid := self._tree().zxid) != scanned_zxid:
+                scanned_zxid = zxid
+                for _ in self.scan():
+                    await trio.sleep(_PAUSE_S)
+            await trio.sleep(_REST_S)
+
+    def scan(self) -> Iterator[None]:
+        """Walk the whole tree once, and yield after each slice. The tree may change, or be replaced, meanwhile."""
+        self._values.add(ROOT)
+        parents, visited = [ROOT], 0
+        while parents:
+            parent = parents.pop()
+            paths = list(self._tree().children.get(parent, ()))  # A dict cannot be iterated while it changes.
+            count = len(paths)
+            list_bytes = count * (INT32.size - len(join(parent, b"")))  # A name has a length, and lacks the parent.
+            visited += _PARENT_ZNODES
+            while True:
+                if visited >= SLICE_ZNODES:
+                    visited = 0
+                    yield
+                if not paths:
+                    break
+                batch = paths[visited - SLICE_ZNODES :]
+                del paths[-len(batch) :]
+                visited += len(batch)
+                list_bytes += sum(map(len, batch))
+                parents += self._visit(batch)
+            if count and list_bytes >= self._bytes_min:
+                self._bytes_per_child[parent] = list_bytes / count
+            else:
+                self._bytes_per_child.pop(parent, None)
+        self._values = set(self.values())
+        self._bytes_per_child = {path: self._bytes_per_child[path] for path in self.lists()}
+
+    def _visit(self, paths: list[bytes]) -> list[bytes]:
+        """Note the long records among these znodes, and return those that have children. The loops run in C."""
+        tree = self._tree()
+        lengths = map(len, map(tree.records.get, paths, repeat(b"")))
+        self._values.update(compress(paths, map(self._bytes_min.__le__, lengths)))
+        return list(filter(tree.children.__contains__, paths))

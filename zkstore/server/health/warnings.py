@@ -1,0 +1,180 @@
+"""Decides what to warn of, and tells each caller as much as it may know. The log, metrics and HTTP all ask here."""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from datetime import UTC, datetime
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import trio
+
+from zkstore.model import acl as acls
+from zkstore.model.acl import SUPER, Identity
+from zkstore.model.escaping import escape_line, shorten
+from zkstore.model.paths import ROOT, parent_of, text_of
+from zkstore.replica.replica import Replica
+from zkstore.server.config.config import Config
+from zkstore.server.health.backups import BackupTracker
+from zkstore.server.health.kinds import WarningKind
+from zkstore.server.health.large_znodes import LargeZnodes
+
+if TYPE_CHECKING:
+    from zkstore.net.tls.certificates import Certificates
+    from zkstore.net.tls.expiry import Expiry
+
+logger = logging.getLogger(__name__)
+
+NAMED_MAX: Final = 20
+"""How many znodes of each kind are named. The others are counted."""
+
+_HOUR_MS: Final = 3_600_000
+_DAY_MS: Final = 24 * _HOUR_MS
+_BACKUP_HOURS: Final = 48
+_CHECK_INTERVAL_S: Final = 1.0
+_BURST_MS: Final = 60_000
+_BURST_LINES_MAX: Final = 10
+
+
+class HealthWarning(NamedTuple):
+    """One warning. A field is None where it does not apply.
+
+    Attributes:
+        message: one line for an operator.
+        path, size_bytes: a large znode, and the size of its value or list.
+        znodes: for a warning without a path, how many large znodes it stands for.
+        time_ms: when the certificate expires, or when the newest backup was made.
+    """
+
+    kind: WarningKind
+    message: str
+    path: str | None = None
+    size_bytes: int | None = None
+    znodes: int | None = None
+    time_ms: int | None = None
+
+
+class Warnings:
+    """The warnings of one server. `config` returns its current configuration."""
+
+    def __init__(self, replica: Replica, config: Callable[[], Config]) -> None:
+        self._replica = replica
+        self._config = config
+        self._certificates: dict[str, Certificates] = {}
+        self.backups = BackupTracker(replica, config)
+        bytes_min = config().frame_bytes_max * config().size_warning_percent // 100
+        self.large_znodes = LargeZnodes(lambda: replica.tree, bytes_min)
+        self._logged_ms: dict[tuple[WarningKind, str], int] = {}
+
+    def add_port(self, name: str, certificates: Certificates | None) -> None:
+        """Watch the expiry of a port's certificates. None means that it does not speak TLS."""
+        if certificates is not None:
+            self._certificates[name] = certificates
+
+    def current(self, identities: tuple[Identity, ...] | None) -> list[HealthWarning]:
+        """Return the warnings for a caller with these identities. None is a caller that may read no znode.
+
+        A znode is named only if the caller may read it and all its ancestors. Of the others it learns only the number.
+        """
+        return [
+            *self._of_backups(),
+            *self._of_certificates(),
+            *self._of_znodes(WarningKind.LARGE_VALUE, self.large_znodes.values(), identities),
+            *self._of_znodes(WarningKind.LARGE_LIST, self.large_znodes.lists(), identities),
+        ]
+
+    def counts(self) -> dict[str, int]:
+        """Return how many backups, certificates or znodes each kind warns of. Anybody may know that."""
+        counts = dict.fromkeys(map(str, WarningKind), 0)
+        for warning in self.current(None):
+            counts[warning.kind] += warning.znodes or 1
+        return counts
+
+    def expiries(self) -> dict[str, Expiry]:
+        """Return the certificate that expires first at each port."""
+        return {port: each.expiry for port, each in self._certificates.items() if each.expiry is not None}
+
+    async def run(self) -> None:
+        """Gather the facts and log the warnings, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.backups.run)
+            if self._config().size_warning_percent:
+                nursery.start_soon(self.large_znodes.run)
+            while True:
+                await trio.sleep(_CHECK_INTERVAL_S)
+                self.log()
+
+    def log(self) -> None:
+        """Log each warning once a day. Large znodes may come and go, so each kind also has a limit for a minute."""
+        now_ms = self._replica.now_ms
+        logged = self._logged_ms = {key: at_ms for key, at_ms in self._logged_ms.items() if now_ms - at_ms < _DAY_MS}
+        recent = Counter(kind for (kind, _), at_ms in logged.items() if now_ms - at_ms < _BURST_MS)
+        for warning in self.current((SUPER,)):
+            key = warning.kind, shorten(warning.path or "") if warning.path or warning.znodes else warning.message
+            if key not in logged and recent[warning.kind] < _BURST_LINES_MAX:
+                logged[key] = now_ms
+                recent[warning.kind] += 1
+                logger.warning("%s", warning.message)
+
+    def _of_backups(self) -> Iterator[HealthWarning]:
+        asked_hours, newest_ms = self._config().backup_warning_hours, self.backups.newest_ms()
+        hours = _BACKUP_HOURS if asked_hours is None else asked_hours
+        if newest_ms is None:
+            if asked_hours:
+                text = f"no backup is recorded, and zkstore.backupWarningHours expects one every {hours:g} hours"
+                yield HealthWarning(WarningKind.BACKUP, text)
+        elif hours and self._replica.time_ms - newest_ms > hours * _HOUR_MS:
+            text = (
+                f"the newest backup is of {_time_text(newest_ms)}, more than {hours:g} hours ago"
+                " (zkstore.backupWarningHours)"
+            )
+            yield HealthWarning(WarningKind.BACKUP, text, time_ms=newest_ms)
+
+    def _of_certificates(self) -> Iterator[HealthWarning]:
+        days, now_ms = self._config().certificate_warning_days, self._replica.time_ms
+        ports: dict[Expiry, list[str]] = {}
+        for port, expiry in self.expiries().items():
+            if days and expiry.time_ms - now_ms < days * _DAY_MS:
+                ports.setdefault(expiry, []).append(port)
+        for (time_ms, subject), (*others, last) in sorted(ports.items()):
+            where = f"{', '.join(others)} and {last} ports" if others else f"{last} port"
+            text = (
+                f"the certificate {_shown(subject)} {'expires' if time_ms > now_ms else 'expired'} at"
+                f" {_time_text(time_ms)}; renew it for the {where}"
+            )
+            yield HealthWarning(WarningKind.CERTIFICATE, text, time_ms=time_ms)
+
+    def _of_znodes(
+        self, kind: WarningKind, sizes: Mapping[bytes, int], identities: tuple[Identity, ...] | None
+    ) -> Iterator[HealthWarning]:
+        what = "value" if kind is WarningKind.LARGE_VALUE else "list of children"
+        limit = f"clients fail above {self._config().frame_bytes_max:,} bytes (jute.maxbuffer)"
+        named: list[bytes] = []
+        if identities is not None:
+            largest_first = sorted(sizes, key=lambda path: (-sizes[path], path))
+            named += islice((path for path in largest_first if self._may_know(path, identities)), NAMED_MAX)
+        for path in named:
+            text = f"the {what} of {_shown(text_of(path))} has {sizes[path]:,} bytes; {limit}"
+            yield HealthWarning(kind, text, text_of(path), sizes[path])
+        if others := len(sizes) - len(named):
+            count = f"{others:,} {'other ' if named else ''}{'znode has' if others == 1 else 'znodes have'}"
+            yield HealthWarning(kind, f"{count} a large {what}; {limit}", znodes=others)
+
+    def _may_know(self, path: bytes, identities: tuple[Identity, ...]) -> bool:
+        if acls.has_super(identities):
+            return True
+        while self._replica.allows(self._replica.tree.acl(path), acls.READ, identities):
+            if path == ROOT:
+                return True
+            path = parent_of(path)
+        return False
+
+
+def _shown(name: str) -> str:
+    return escape_line(shorten(name))
+
+
+def _time_text(time_ms: int) -> str:
+    return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%d %H:%M} UTC"
