@@ -215,11 +215,12 @@ class Disk:
             if is_deferred:
                 self._write_deferred(cast("Sequence[Append]", tasks), generation)
             elif generation > self._failed_generation:
-                reports = [TaskReport(task, StorageError(_WRITER_FAILED), is_fatal=True)]
                 try:
                     reports = self._execute(tasks, generation)
-                finally:
-                    self._report(self._commits, reports)
+                except BaseException:
+                    self._report(self._commits, [TaskReport(task, StorageError(_WRITER_FAILED), is_fatal=True)])
+                    raise
+                self._report(self._commits, reports)
 
     def _write_deferred(self, tasks: Sequence[Append], generation: int) -> None:
         """Write deferred segments, retrying as needed. Those after a failure were never reported, and are dropped."""
