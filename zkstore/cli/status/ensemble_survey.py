@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple
 import trio
 
 from zkstore.cli.common import connect_errors
+from zkstore.cli.common.admin_ports import AdminPort
 from zkstore.client.connect_string import Address
 from zkstore.common.ipv6_zones import with_numeric_zone
 from zkstore.model import zxid as zxids
@@ -44,14 +45,6 @@ _UNNAMED_WARNINGS: Final = {
     WarningKind.LARGE_VALUE: "values near jute.maxbuffer, where clients fail: {}; the log names them",
     WarningKind.LARGE_LIST: "lists of children near jute.maxbuffer, where clients fail: {}; the log names them",
 }
-
-
-class AdminPort(NamedTuple):
-    """The HTTP port of a server on this machine, and its owner's token. That server is known to hold the port."""
-
-    address: Address
-    token: str
-    is_secure: bool = False
 
 
 @dataclass(slots=True)

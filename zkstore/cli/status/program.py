@@ -6,17 +6,17 @@ import json
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict
 from typing import Final
-from urllib.parse import urlsplit
 
 import trio
 
 from zkstore import native
 from zkstore.cli.common import local_servers, parsing, terminal, tls_flags
+from zkstore.cli.common.admin_ports import is_local, port_of, server_at
 from zkstore.cli.common.local_servers import RunningServer
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import duration_text, size_text
 from zkstore.cli.common.tls_flags import tls_context
-from zkstore.cli.status.ensemble_survey import AdminPort, Survey, SurveyedServer, survey
+from zkstore.cli.status.ensemble_survey import Survey, SurveyedServer, survey
 from zkstore.client import connect_string
 from zkstore.client.connect_string import Address
 from zkstore.errors import ConfigError
@@ -68,13 +68,13 @@ def main(arguments: list[str]) -> int:
     except ConfigError as error:
         terminal.print_error(f"zkstore status: {error}")
         return 2
-    here = local_servers.running() if not named or any(map(_is_local, named)) else []
+    here = local_servers.running() if not named or any(map(is_local, named)) else []
     groups = (
-        [{address: _server_at(address, here) for address in named}] if named else _local_groups(here, tls is not None)
+        [{address: server_at(address, here) for address in named}] if named else _local_groups(here, tls is not None)
     )
     surveys = []
     for group in groups or [{_DEFAULT_ADDRESS: None}]:
-        http_ports = {address: port for address, server in group.items() if server and (port := _http_port(server))}
+        http_ports = {address: port for address, server in group.items() if server and (port := port_of(server))}
         tls_ports = [address for address, server in group.items() if server and _is_tls_port(server, address.port)]
         found = trio.run(survey, list(group), tls, options.timeout_ms / 1000, http_ports, not named, tls_ports)
         for surveyed, server in zip(found.servers, group.values(), strict=False):
@@ -96,17 +96,6 @@ def main(arguments: list[str]) -> int:
     return 1 if any(found.findings for found in surveys) else 0
 
 
-def _is_local(address: Address) -> bool:
-    return address.host == "localhost" or local_sockets.is_loopback(address.host)
-
-
-def _server_at(address: Address, here: Iterable[RunningServer]) -> RunningServer | None:
-    names = ("127.0.0.1", "::1") if address.host == "localhost" else (address.host,)
-    meant = {(host, address.port) for host in (*names, "0.0.0.0", "::")} if _is_local(address) else set()
-    serving = [server for server in here if address.port in server.addresses.client_ports]
-    return next((server for server in serving if meant & server.listeners), None)
-
-
 def _local_groups(here: Sequence[RunningServer], is_secure: bool) -> list[dict[Address, RunningServer | None]]:
     """Group this machine's servers by ensemble, sorted by port."""
     groups: list[dict[Address, RunningServer | None]] = []
@@ -115,16 +104,9 @@ def _local_groups(here: Sequence[RunningServer], is_secure: bool) -> list[dict[A
         if at:
             groups.append({address: at[address] for address in sorted(at)})
     usual = {each.host for each in local_sockets.tcp_sockets(_DEFAULT_ADDRESS.port) if each.is_listening}
-    if usual & {"0.0.0.0", "::", "127.0.0.1", "::1"} and _server_at(_DEFAULT_ADDRESS, here) is None:
+    if usual & {"0.0.0.0", "::", "127.0.0.1", "::1"} and server_at(_DEFAULT_ADDRESS, here) is None:
         groups.append({_DEFAULT_ADDRESS: None})  # Apache ZooKeeper, an older release, or another user's server
     return sorted(groups, key=lambda group: min(address.port for address in group))
-
-
-def _http_port(server: RunningServer) -> AdminPort | None:
-    link = urlsplit(server.link)
-    address = Address(link.hostname or "", link.port or 0)
-    is_its_own = any((host, address.port) in server.listeners for host in (address.host, "0.0.0.0", "::"))
-    return AdminPort(address, server.token, link.scheme == "https") if is_its_own else None
 
 
 def _is_tls_port(server: RunningServer, port: int) -> bool:
