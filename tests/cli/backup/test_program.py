@@ -93,15 +93,15 @@ def test_only_super_backs_up_a_server_without_history_and_that_is_remembered(
         assert program.main([*login, "--at", "0x2", server.address, str(tmp_path / "old.zkb")]) == 0
         assert program.main(["--at", "0x2", str(server.data_dir), str(tmp_path / "older.zkb")]) == 0
         assert program.main([*login, server.address, str(tmp_path / "missing" / "a.zkb")]) == 1
-        assert newest_ms(server) is None
+        assert backup_markers.read_last_backup(server.data_dir) is None
         capsys.readouterr()
 
         assert program.main([*login, "--history", server.address, str(file)]) == 0
         assert capsys.readouterr().err == ""
         assert holds(file, b"/b")
-        made_ms = newest_ms(server)
+        made_ms = wait_until(lambda: newest_ms(server))
         server.restart()
-        assert newest_ms(server) == made_ms is not None
+        assert newest_ms(server) == made_ms
 
 
 def test_only_a_client_that_could_make_a_backup_may_report_one() -> None:
@@ -110,10 +110,10 @@ def test_only_a_client_that_could_make_a_backup_may_report_one() -> None:
         zxid = client.history.facts().end_zxid
         with pytest.raises(NoAuthError):
             client.history.report_backup(zxid)
-        assert newest_ms(server) is None
+        assert backup_markers.read_last_backup(server.data_dir) is None
         client.add_auth("digest", b"alice:pw")
         client.history.report_backup(zxid)
-        assert newest_ms(server) is not None
+        wait_until(lambda: newest_ms(server))
 
 
 def test_a_backup_succeeds_even_if_the_server_cannot_be_told(

@@ -64,11 +64,11 @@ def status_of(server: Server, capsys: pytest.CaptureFixture[str], code: int = 0)
 def test_a_backup_is_missed_if_one_was_made_or_asked_for(
     tmp_path: Path, hours: int | None, age_hours: int | None, warns: bool
 ) -> None:
-    replica, warnings = without_server(tmp_path, backup_warning_hours=hours)
     if age_hours is not None:
         (tmp_path / "lock").touch()
         backup_markers.write_last_backup(tmp_path)
-        replica.time_ms = wall_ms() + age_hours * HOUR_MS
+    replica, warnings = without_server(tmp_path, backup_warning_hours=hours)
+    replica.time_ms += (age_hours or 0) * HOUR_MS
     assert warnings.counts()["backup"] == warns
 
 

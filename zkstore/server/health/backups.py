@@ -15,7 +15,6 @@ import trio
 from zkstore.model.acl import READ, Acl
 from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.model.record import data_of
-from zkstore.net.file_watch import FileWatch
 from zkstore.protocol.opcodes import CreateMode, Opcode
 from zkstore.protocol.records import CreateRequest, SetAclRequest, SetDataRequest
 from zkstore.replica import server_writes
@@ -42,8 +41,8 @@ class BackupTracker:
         self._replica = replica
         self._config = config
         self._data_dir = config().data_dir
-        self._file = FileWatch([self._data_dir / backup_markers.LAST_BACKUP])
         self._file_ms = backup_markers.read_last_backup(self._data_dir)
+        self._written_zxid: int | None = None
         self._attempt_ms = self._retry_ms = 0
 
     def newest_ms(self) -> int | None:
@@ -51,16 +50,24 @@ class BackupTracker:
         return max(self._own_ms(), self._shared_ms()) or None
 
     async def run(self) -> None:
-        """Keep the file `committed` and the znode up to date, until cancelled. A standalone server needs neither."""
-        written_zxid = None
-        while (ensemble := self._config().ensemble) is not None:
-            if (zxid := self._replica.tree.zxid) != written_zxid:
-                with suppress(OSError):  # The disk is full. A backup then tells what it could not confirm.
-                    await trio.to_thread.run_sync(backup_markers.write_committed, self._data_dir, zxid)
-                    written_zxid = zxid
-            if not ensemble.is_apaches:  # An observer changes nothing in Apache's ensemble.
+        """Keep the files and the znode up to date, until cancelled. A standalone server only has to read."""
+        while True:
+            ensemble = self._config().ensemble
+            committed_zxid = None if ensemble is None else self._replica.tree.zxid
+            file_ms = await trio.to_thread.run_sync(self._use_files, committed_zxid)
+            if file_ms != self._file_ms:
+                self._file_ms, self._retry_ms = file_ms, 0
+            if ensemble is not None and not ensemble.is_apaches:  # An observer changes nothing in Apache's ensemble.
                 self._share()
             await trio.sleep(_INTERVAL_S)
+
+    def _use_files(self, committed_zxid: int | None) -> int | None:
+        """Write `committed`, and read `last-backup`. This runs in a thread, because the disk may stand still."""
+        if committed_zxid is not None and committed_zxid != self._written_zxid:
+            with suppress(OSError):  # The disk is full. A backup then tells what it could not confirm.
+                backup_markers.write_committed(self._data_dir, committed_zxid)
+                self._written_zxid = committed_zxid
+        return backup_markers.read_last_backup(self._data_dir)
 
     def _share(self) -> None:
         """Write this server's time to the znode if it is newer. The write gets no reply, so retry until it shows."""
@@ -82,8 +89,6 @@ class BackupTracker:
         server_writes.write(replica, Opcode.SET_DATA, SetDataRequest(ZNODE, data, -1).encode())
 
     def _own_ms(self) -> int:
-        if self._file.has_changed():
-            self._file_ms, self._retry_ms = backup_markers.read_last_backup(self._data_dir), 0
         return self._unless_in_future(self._file_ms or 0)
 
     def _shared_ms(self) -> int:
