@@ -10,7 +10,9 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl
 
 from tests.interop.processes import ServerProcess
+from tests.replica.keeper.frames import remove_recursive
 from tests.waiting import DEADLINE_S
+from tools.harness.raw_client import RawClient, request
 from zkstore.cli import undo
 
 Captured = pytest.CaptureFixture[str]
@@ -92,6 +94,15 @@ def test_one_txn_is_undone(server: ServerProcess, client: KazooClient, capsys: C
     assert value["is_applied"] is True
     assert (client.get("/app/a")[0], client.get("/app/b/c")[0]) == (b"1", b"stays")
     assert client.exists("/app/m") is None
+
+
+def test_a_recursive_delete_is_undone(server: ServerProcess, client: KazooClient) -> None:
+    with RawClient(server.port) as raw:
+        raw.handshake()
+        reply = raw.call(request(1, *remove_recursive(b"/app")))
+    assert (reply.code, client.exists("/app")) == (0, None)
+    assert undo.main([str(server.data_dir), "--txn", hex(reply.zxid), *to(server), "--apply"]) == 0
+    assert [client.get(path)[0] for path in ("/app", "/app/a", "/app/b/c")] == [b"root", b"1", b"deep"]
 
 
 def test_a_create_is_not_undone_if_the_znode_has_newer_children(

@@ -8,7 +8,9 @@ from kazoo.protocol.connection import _CONNECTION_DROP
 
 from tests.client.recipes.test_mirror import CHANGED, CREATED, DELETED, Dialler, read_tree, run, take
 from tests.interop.conftest import Connect, Servers
+from tests.replica.keeper import frames
 from tests.waiting import DEADLINE_S, wait_until
+from tools.harness.raw_client import RawClient, request
 from zkstore.client import connect as open_client
 
 pytestmark = [pytest.mark.interop, pytest.mark.heavy]
@@ -34,6 +36,14 @@ def test_a_session_takes_its_ephemerals_and_watches_along(observed_ensemble: Ser
         assert other.exists("/on-the-move").owner_session_id == session[0]
     client.stop()
     wait_until(lambda: other.exists("/on-the-move") is None)
+
+
+def test_the_observer_announces_none_of_keepers_features_and_forwards_none(observed_ensemble: Servers) -> None:
+    asked = frames.read(4, b"/keeper/feature_flags"), frames.try_remove(b"/a"), frames.multi(frames.try_remove(b"/a"))
+    with RawClient(int(observed_ensemble.hosts.split(",")[0].rpartition(":")[2])) as client:
+        client.handshake()
+        codes = [client.call(request(1, *each)).code for each in (*asked, frames.remove(b"/a/none"))]
+    assert codes == [frames.NO_NODE, frames.UNIMPLEMENTED, frames.UNIMPLEMENTED, frames.NO_NODE]
 
 
 def connected_to(client: object) -> str:

@@ -12,10 +12,12 @@ from typing import Any
 
 from tests.native.replay import TOP, ZNODES, Replicas
 from tests.replica.client import Ops, Verbs
+from tests.replica.keeper import frames as keeper
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.record import TTL_MS_MAX
 from zkstore.protocol import jute
 from zkstore.protocol.history import HISTORY
+from zkstore.protocol.keeper import FEATURE_FLAGS
 from zkstore.protocol.multi import Op
 from zkstore.protocol.opcodes import XID_AUTH, XID_PING, Opcode
 from zkstore.protocol.records import (
@@ -30,6 +32,7 @@ from zkstore.protocol.records import (
 )
 from zkstore.replica.waiting import ConnectionState
 
+WITH_KEEPER = "with Keeper's requests"
 KINDS: dict[str, dict[str, Any]] = {
     "usual": {},
     "overloaded": {"outstanding_max": 12, "frame_bytes_max": 8_180},
@@ -37,6 +40,7 @@ KINDS: dict[str, dict[str, Any]] = {
     "with local sessions": {"local_sessions": True, "local_sessions_upgrading": True},
     "checking ACLs eagerly": {"eager_acl_check": True},
     "at the top of 64 bits": {"leader_id": 254, "epoch": TOP, "time_ms": (1 << 63) - (1 << 41)},
+    WITH_KEEPER: {"enforce_quota": True},
 }
 """The arguments of `Replicas` for each kind of scenario."""
 
@@ -78,12 +82,14 @@ class _Client:
 def run(kind: str, seed: int, steps: int = 60) -> Replicas:
     """Run a scenario. Odd seeds have a learner, and the seed also decides the share of unusual requests."""
     replicas = Replicas({"has_learner": bool(seed % 2), **KINDS[kind]})
-    _Scenario(replicas, Random(f"{kind} {seed}"), oddness=(0.3, 0.1, 0.5)[seed % 3]).run(steps)
+    oddness = (0.3, 0.1, 0.5)[seed % 3]
+    _Scenario(replicas, Random(f"{kind} {seed}"), oddness, has_keeper=kind == WITH_KEEPER).run(steps)
     return replicas
 
 
 class _Scenario:
-    def __init__(self, replicas: Replicas, random: Random, oddness: float) -> None:
+    def __init__(self, replicas: Replicas, random: Random, oddness: float, *, has_keeper: bool) -> None:
+        self._has_keeper = has_keeper
         self._replicas, self._do = replicas, replicas.do
         self._random, self._oddness = random, oddness
         self._servers = range(len(replicas.servers))
@@ -175,6 +181,9 @@ class _Scenario:
 
     def _request(self, client: _Client) -> bytes:
         random, say, path = self._random, client.frames, self._path()
+        if self._has_keeper and random.random() < 0.4:
+            whole = say._do(*self._keeper_request())
+            return self._spoil(whole) if self._is_odd() and random.random() < 0.3 else whole
         if self._is_odd():
             return self._odd_request(say, path)
         tree = self._replicas.servers[client.server].tree
@@ -187,6 +196,38 @@ class _Scenario:
             lambda: say.multi(*[self._operation() for _ in range(random.randrange(4))]),
         )
         return random.choices(choices, (3, 3, 3, 1, 1))[0]()
+
+    def _keeper_request(self) -> keeper.Request:
+        random = self._random
+        writes, reads = ([make() for _ in range(3)] for make in (self._keeper_write, self._keeper_read))
+        flags = keeper.read(Opcode.GET_DATA, FEATURE_FLAGS)
+        return random.choice((*writes, *reads[:2], keeper.multi(*writes), keeper.multi_read(*reads), flags))
+
+    def _keeper_write(self) -> keeper.Request:
+        random, path = self._random, self._random.choice((self._path, self._new_path))()
+        version, limit = random.choice((-1, -1, 0, TOP)), random.choice((0, 2, keeper.NO_LIMIT))
+        stat = keeper.ANY_STAT._replace(**{random.choice(keeper.ANY_STAT._fields): random.randrange(2)})
+        return random.choice(
+            (
+                keeper.check_not_exists(path, version),
+                keeper.check_stat(path, stat, version),
+                keeper.create_if_not_exists(path, self._data() or b"", random.choice((0, 0, 0, 1, 2))),
+                keeper.try_remove(path, version),
+                keeper.remove_recursive(path, limit),
+            )
+        )
+
+    def _keeper_read(self) -> keeper.Request:
+        random, path, watch = self._random, self._path(), self._is_odd()
+        kind = random.choice((0, 1, 2, 255))
+        return random.choice(
+            (
+                keeper.filtered_list(path, kind, watch),
+                keeper.list_with(path, kind, stat=not self._is_odd(), data=not self._is_odd(), watch=watch),
+                keeper.list_recursive(path, random.choice((0, 2, keeper.NO_LIMIT))),
+                keeper.read(random.choice((Opcode.EXISTS, Opcode.GET_DATA, Opcode.GET_CHILDREN2)), path, watch),
+            )
+        )
 
     def _operation(self) -> Op:
         random, path, new = self._random, self._path(), self._new_path()

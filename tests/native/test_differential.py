@@ -1,7 +1,7 @@
 """Random requests give the same replies, segments and digests compiled, in Python alone and in release 735a9d00.
 
 This process runs each scenario, and a process of the other build or release replays its script. No request
-of these scenarios has been corrected since that release, so the comparison makes no exception.
+of these scenarios has been corrected since that release, so the comparison leaves out only Keeper's, which it lacks.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tests.native import replay, scenario
 from tests.native.replay import Replicas
 from tools.harness import old_releases
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.opcodes import KEEPER_OPCODES, Opcode
+from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import ReplyHeader
 
 Runs = dict[tuple[str, int], Replicas]
@@ -50,7 +50,9 @@ def test_python_alone_does_what_compiled_code_does(extension: ModuleType, runs: 
 
 
 def test_release_735a9d00_did_the_same(runs: Runs, released_code: Callable[[str], Path]) -> None:
-    assert_replays(runs, released_code("735a9d00"))
+    assert_replays(
+        {name: run for name, run in runs.items() if name[0] != scenario.WITH_KEEPER}, released_code("735a9d00")
+    )
 
 
 def reply_codes(run: Replicas) -> Iterator[int]:
@@ -67,8 +69,7 @@ def reply_codes(run: Replicas) -> Iterator[int]:
 def test_the_scenarios_reach_every_request_and_most_errors(runs: Runs) -> None:
     for server in (0, -1):
         stats = [run.servers[server].stats for run in runs.values() if len(run.servers) == 1 - server]
-        released = set(Opcode) - KEEPER_OPCODES
-        unused = {opcode.name for opcode in released if not any(each.operations[opcode] for each in stats)}
+        unused = {opcode.name for opcode in Opcode if not any(each.operations[opcode] for each in stats)}
         assert unused <= {"NOTIFICATION", "CREATE_SESSION"}
     codes = {code for run in runs.values() for code in reply_codes(run)}
     assert codes >= {0, -1, -5, -6, -8, -101, -102, -103, -108, -110, -111, -114, -121, -123, -125}

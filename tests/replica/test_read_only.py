@@ -2,22 +2,26 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from tests.replica.client import Client
 from tests.replica.ensemble import Ensemble, Host
+from tests.replica.keeper import frames
 from zkstore.errors import NotReadOnlyError
 from zkstore.model.tree import Tree
 from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.versions import DEFAULT_SUPPORT
 from zkstore.replica.read_only import READ_ONLY_DELAY_MS, ReadOnlyRole
 
 NOT_READ_ONLY = NotReadOnlyError.code
 TIMEOUT_MS = 10_000
 
 
-def left_alone(*, read_only_mode: bool = True, local_sessions: bool = True) -> tuple[Ensemble, Host]:
+def left_alone(*, read_only_mode: bool = True, local_sessions: bool = True, **more: Any) -> tuple[Ensemble, Host]:
     """Return an ensemble that has written /a, and one of its servers, which has lost all the others."""
-    ensemble = Ensemble(1, 2, 3, read_only_mode=read_only_mode, local_sessions=local_sessions)
+    ensemble = Ensemble(1, 2, 3, read_only_mode=read_only_mode, local_sessions=local_sessions, **more)
     ensemble.settle()
     assert ensemble[1].client().create(b"/a", b"x").code == 0
     ensemble.settle()
@@ -47,6 +51,13 @@ def test_a_member_without_a_leader_serves_a_read_only_client(host: Host) -> None
     client = reader(host)
     assert client.get_data(b"/a").data == b"x"
     assert host.tree.sessions.get(client.session_id) is None
+
+
+def test_keepers_reads_are_served_and_its_writes_refused() -> None:
+    _, host = left_alone(abilities=dict.fromkeys((1, 2, 3), DEFAULT_SUPPORT))
+    client = reader(host)
+    assert frames.ask(client, frames.list_recursive(b"/a")) == frames.names()
+    assert frames.ask(client, frames.remove_recursive(b"/a")) == NOT_READ_ONLY
 
 
 def test_a_read_write_client_is_disconnected(host: Host) -> None:

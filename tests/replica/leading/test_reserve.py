@@ -8,6 +8,7 @@ import pytest
 
 from tests.replica.client import Client, Ops
 from tests.replica.ensemble import Ensemble
+from tests.replica.keeper import frames
 from tests.replica.world import World
 from zkstore import limits
 from zkstore.model import acl as acls
@@ -39,6 +40,21 @@ def test_a_client_that_has_drawn_its_part_is_refused_and_its_neighbour_is_not(wo
     assert drain(greedy.reconnect(), b"") == 0
     assert neighbour.create(b"/mine", bytes(10_000)).code == OK
     assert world.client().create(b"/a newcomer's", bytes(1_000)).code == OK
+
+
+def test_keepers_writes_cost_what_they_create_and_refund_what_they_delete(world: World) -> None:
+    client = world.client()
+    client.create(b"/there")
+    fill(world)
+    there, large = (frames.create_if_not_exists(path, bytes(100_000)) for path in (b"/there", b"/large"))
+    assert frames.call(client, frames.multi(frames.check_not_exists(b"/large"), there)).codes == [OK, OK]
+    for request in (large, frames.multi(frames.try_remove(b"/there"), there)):
+        assert frames.ask(client, request) == SYSTEM_ERROR
+    half = frames.multi(frames.remove_recursive(b"/none"), frames.create_if_not_exists(b"/there/half", bytes(40_000)))
+    assert frames.call(client, half).codes == [OK, OK]
+    assert client.create(b"/other", bytes(40_000)).code == SYSTEM_ERROR
+    assert frames.ask(client, frames.remove_recursive(b"/there")) == b""
+    assert client.create(b"/other", bytes(40_000)).code == OK
 
 
 def test_new_sessions_take_nothing_from_older_ones(world: World) -> None:

@@ -8,9 +8,11 @@ from collections.abc import Sequence
 import pytest
 
 from tests.replica.ensemble import Ensemble
+from tests.replica.keeper import frames
 from tests.replica.world import World
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.txns import CREATE_OVERFLOWING, MultiTxn
+from zkstore.protocol.versions import DEFAULT_SUPPORT
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
 from zkstore.server.audit import events
@@ -105,6 +107,26 @@ def test_a_multi_is_logged_change_by_change_and_as_one_where_it_failed(world: Wo
         ("multiOperation", None, None),
     ]
     assert seen[-1]["result"] == "failure"
+
+
+def test_keepers_writes_are_logged_as_the_changes_that_they_make() -> None:
+    follower = Ensemble(1, 2, 3, abilities=dict.fromkeys((1, 2, 3), DEFAULT_SUPPORT)).followers()[0]
+    log, client = Log(follower.replica), follower.client()
+    for request in (
+        *[frames.create_if_not_exists(b"/a")] * 2,
+        frames.multi(frames.create_if_not_exists(b"/a"), frames.try_remove(b"/b"), frames.create(b"/a/b", flags=1)),
+        *(frames.check_not_exists(b"/b"), frames.remove_recursive(b"/a", 1)),
+        *[frames.remove_recursive(b"/a")] * 2,
+    ):
+        frames.call(client, request)
+    seen = [fields(each) for each in log.lines()]
+    assert [(each["operation"], each["znode"], each.get("znode_type"), each["result"]) for each in seen] == [
+        ("create", "/a", "persistent", "success"),
+        ("create", "/a/b", "ephemeral", "success"),
+        ("delete", "/a", None, "failure"),
+        ("delete", "/a/b", None, "success"),
+        ("delete", "/a", None, "success"),
+    ]
 
 
 def test_a_create_in_a_multi_is_logged_even_if_it_overflows_its_parents_counter(world: World) -> None:

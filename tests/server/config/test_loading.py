@@ -7,6 +7,7 @@ import pytest
 
 from zkstore import limits
 from zkstore.errors import ConfigError
+from zkstore.protocol.keeper import Feature
 from zkstore.replica.settings import RequestLimits
 from zkstore.server.config.config import Config
 from zkstore.server.config.loading import load
@@ -430,3 +431,10 @@ def test_an_unreadable_file_gives_a_clear_error(tmp_path: Path) -> None:
             load(tmp_path / name, {}, {})
         assert complaint in str(caught.value)
         assert str(tmp_path) in str(caught.value)
+
+
+def test_keepers_features_are_switched_off_by_name(tmp_path: Path) -> None:
+    config, _ = load_lines(tmp_path, "zkstore.keeperFeaturesOff=multi_read, TRY_REMOVE")
+    assert config.keeper_features_off == {Feature.MULTI_READ, Feature.TRY_REMOVE}
+    assert load_lines(tmp_path, "zkstore.keeperFeaturesOff=*")[0].keeper_features_off == set(Feature)
+    assert "filtered_list, multi_read" in refusal(tmp_path, "zkstore.keeperFeaturesOff=multiread")

@@ -13,6 +13,7 @@ from tools.harness.checkers.history import RunHistory
 from zkstore.model.sessions import SessionTracker
 from zkstore.model.tree import Tree
 from zkstore.model.watches import Watches
+from zkstore.protocol.multi import encode_error
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.segment import Segment
 from zkstore.replica.clients import reads
@@ -182,3 +183,30 @@ def test_a_bug_in_the_server_is_found(
         if broken & rules:
             return
     raise AssertionError(f"{SEEDS_MAX} runs did not find it")
+
+
+def _a_check_stat_that_compares_only_the_version(patch: Patch) -> None:
+    patch.setattr("zkstore.replica.leading.prepare._matches", lambda *_: True)
+
+
+def _a_filter_that_keeps_ephemerals(patch: Patch) -> None:
+    patch.setattr("zkstore.replica.clients.keeper_reads._PERSISTENT", -1)
+
+
+def _a_multi_read_that_fails_in_apaches_form(patch: Patch) -> None:
+    patch.setattr("zkstore.replica.clients.keeper_reads.encode_failed_read", lambda _, code: encode_error(code))
+
+
+@pytest.mark.parametrize(
+    ("put_in", "rule"),
+    [
+        (_a_check_stat_that_compares_only_the_version, "writes"),
+        (_a_filter_that_keeps_ephemerals, "reads"),
+        (_a_multi_read_that_fails_in_apaches_form, "reads"),
+    ],
+    ids=lambda value: value.__name__.strip("_") if callable(value) else "",
+)
+def test_a_bug_in_keepers_requests_is_found(put_in: Callable[[Patch], None], rule: str, monkeypatch: Patch) -> None:
+    put_in(monkeypatch)
+    worlds = (play(seed, for_s=5, clients=4, faults=0, think_us=20_000, keeper_users=3) for seed in range(SEEDS_MAX))
+    assert any(found.rule == rule for world in worlds for found in check(world.history, ALLOWANCES).violations)
