@@ -358,19 +358,20 @@ class TxnPreparer:
         top = _not_null(request.path)
         if top in PROTECTED:
             raise BadArgumentsError(top)
-        parent = self._outstanding.get(paths.requested_parent(top))
+        parent_path = paths.requested_parent(top)
+        parent = self._outstanding.get(parent_path)
         if parent is None:
             return
         self._check_acl(acls.DELETE, parent.acl, context, top)
         if self._outstanding.get(top) is None:
             return
-        for path in reversed(self._removable(context, top, request.znodes_max)):
-            self._record_deletion_of(context.zxid, path)
+        self._record_lost_child(context.zxid, parent_path, parent)
+        for path in reversed(self._record_subtree_deletion(context, top, request.znodes_max)):
             changes.append(DeleteTxn(DELETE, context.session_id, context.cxid, context.time_ms, path))
 
     @compiled
-    def _removable(self, context: RequestContext, top: bytes, znodes_max: i64) -> list[bytes]:
-        """Return a subtree's paths, parents first. Raise NoAuthError, or NotEmptyError if there are too many.
+    def _record_subtree_deletion(self, context: RequestContext, top: bytes, znodes_max: i64) -> list[bytes]:
+        """Return the deleted paths, parents first. After NoAuthError or NotEmptyError, the caller must roll back.
 
         As in Keeper, the client needs DELETE on each znode. It also needs READ on each parent, so that it cannot delete
         what it could not have found with getChildren.
@@ -378,6 +379,7 @@ class TxnPreparer:
         found = [top]
         context.removed_count += 1
         context.removed_bytes += len(top)
+        bytes_max: i64 = limits.REMOVE_RECURSIVE_BYTES_MAX
         path: bytes
         for path in found:
             znode = self._outstanding.get(path)
@@ -387,13 +389,15 @@ class TxnPreparer:
                 self._check_acl(acls.READ, znode.acl, context, path)
             # A child's path is longer than its parent's, so a huge parent is refused before it is listed.
             least_bytes: i64 = context.removed_bytes + znode.num_children * len(path)
-            if len(found) + znode.num_children > znodes_max or least_bytes > limits.REMOVE_RECURSIVE_BYTES_MAX:
+            if len(found) + znode.num_children > znodes_max or least_bytes > bytes_max:
                 raise NotEmptyError(top)
             if znode.num_children:
                 for child in self._outstanding.children(path, znode.num_children):
                     found.append(child)
                     context.removed_count += 1
                     context.removed_bytes += len(child)
+            self._outstanding.change(path, znode, context.zxid)
+            znode.exists = False
         return found
 
     # --- multi ------------------------------------------------------------------------------------
@@ -500,6 +504,10 @@ class TxnPreparer:
     ) -> None:
         self._outstanding.change(path, znode, zxid)
         znode.exists = False
+        self._record_lost_child(zxid, parent_path, parent)
+
+    @compiled
+    def _record_lost_child(self, zxid: i64, parent_path: bytes, parent: ChangeRecord) -> None:
         self._outstanding.change(parent_path, parent, zxid)
         parent.num_children -= 1
         parent.pzxid = zxid
