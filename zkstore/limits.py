@@ -118,14 +118,15 @@ SEGMENT_TXNS_MAX: Final = 4_096
 SEGMENT_BYTES_MAX: Final = 8 << 20
 """The most data in one segment. The check follows each addition, so a request of any size fits."""
 
-CLOSE_SESSION_BYTES_MAX: Final = FRAME_BYTES_MAX
-"""The total size of the ephemeral paths in one closeSession: the same as one request.
+CLOSE_SESSION_PATHS_MAX: Final = 1_000
+"""The ephemerals that one closeSession deletes. Each KiB of their paths counts as one more.
 
-Any further ephemerals are deleted first. Otherwise the txn could grow too large to read (ZOOKEEPER-4306).
+If a session has more, they are deleted in slices first. Otherwise the txn would hold up all clients, and could grow too
+large to read (ZOOKEEPER-4306).
 """
 
-REMOVE_RECURSIVE_BYTES_MAX: Final = CLOSE_SESSION_BYTES_MAX
-"""The total size of the paths that one request may delete by removeRecursive, because they too go into one txn.
+REMOVE_RECURSIVE_BYTES_MAX: Final = FRAME_BYTES_MAX
+"""The total size of the paths that one request may delete by removeRecursive, because they go into one txn.
 
 Beyond it the request fails with NotEmpty, as it does beyond its own limit. Clients then delete the subtree in parts.
 """
@@ -138,6 +139,9 @@ ORIGINS_REPEAT_BYTES: Final = HISTORY_BYTES_MAX >> 5
 
 TURN_NS: Final = 3_000_000
 """The work that a server does for new input, and then for heavy clients, before it looks for input again."""
+
+CROWD_WATCHERS_MIN: Final = 32
+"""From this many persistent or recursive watchers of one path on, it is cheaper to send a segment's events together."""
 
 OUTSTANDING_REQUESTS_MAX: Final = 20_000
 """The most writes proposed but not yet applied. Beyond it, connections with an outstanding write are not read."""

@@ -41,16 +41,16 @@ def test_a_data_watch_fires_once(
     watches: Watches[str], change: Callable[[Watches[str]], object], event_type: EventType
 ) -> None:
     watches.watch_data(b"/a/b", "w")
-    assert change(watches) == [(event_type, b"/a/b", ["w"])]
+    assert change(watches) == [(event_type, b"/a/b", ["w"], [])]
     assert change(watches) == []
 
 
 def test_a_child_watch_hears_of_children_that_come_and_go(watches: Watches[str]) -> None:
     watches.watch_children(b"/a", "w")
-    assert watches.created(b"/a/b", b"/a") == [(CHILDREN_CHANGED, b"/a", ["w"])]
+    assert watches.created(b"/a/b", b"/a") == [(CHILDREN_CHANGED, b"/a", ["w"], [])]
     assert watches.created(b"/a/c", b"/a") == []
     watches.watch_children(b"/a", "w")
-    assert watches.deleted(b"/a/b", b"/a") == [(CHILDREN_CHANGED, b"/a", ["w"])]
+    assert watches.deleted(b"/a/b", b"/a") == [(CHILDREN_CHANGED, b"/a", ["w"], [])]
 
 
 def test_a_child_watch_ignores_data(watches: Watches[str]) -> None:
@@ -61,15 +61,15 @@ def test_a_child_watch_ignores_data(watches: Watches[str]) -> None:
 
 def test_the_children_of_the_root_can_be_watched(watches: Watches[str]) -> None:
     watches.watch_children(b"/", "w")
-    assert watches.created(b"/a", b"/") == [(CHILDREN_CHANGED, b"/", ["w"])]
+    assert watches.created(b"/a", b"/") == [(CHILDREN_CHANGED, b"/", ["w"], [])]
 
 
 def test_the_node_comes_before_its_parent(watches: Watches[str]) -> None:
     watches.watch_children(b"/a", "parent")
     watches.watch_data(b"/a/b", "node")
     assert watches.created(b"/a/b", b"/a") == [
-        (CREATED, b"/a/b", ["node"]),
-        (CHILDREN_CHANGED, b"/a", ["parent"]),
+        (CREATED, b"/a/b", ["node"], []),
+        (CHILDREN_CHANGED, b"/a", ["parent"], []),
     ]
 
 
@@ -78,7 +78,7 @@ def test_a_deletion_is_told_once_to_each_watcher_of_data_or_children(watches: Wa
     watches.watch_children(b"/a", "children")
     watches.watch_data(b"/a", "data")
     watches.watch_data(b"/a", "both")
-    assert watches.deleted(b"/a", b"/") == [(DELETED, b"/a", ["data", "both", "children"])]
+    assert watches.deleted(b"/a", b"/") == [(DELETED, b"/a", ["data", "both", "children"], [])]
     assert watches.watch_count == 0
 
 
@@ -86,7 +86,7 @@ def test_registering_twice_is_registering_once(watches: Watches[str]) -> None:
     watches.watch_data(b"/a", "w")
     watches.watch_data(b"/a", "w")
     assert watches.watch_count == 1
-    assert watches.changed(b"/a") == [(DATA_CHANGED, b"/a", ["w"])]
+    assert watches.changed(b"/a") == [(DATA_CHANGED, b"/a", ["w"], [])]
 
 
 def test_watchers_hear_in_the_order_in_which_they_registered(watches: Watches[str]) -> None:
@@ -102,26 +102,26 @@ def test_watchers_hear_in_the_order_in_which_they_registered(watches: Watches[st
 def test_a_persistent_watch_hears_everything_of_its_path_again_and_again(watches: Watches[str]) -> None:
     watches.add_persistent(b"/a", "w", recursive=False)
     for _ in range(2):
-        assert watches.created(b"/a", b"/") == [(CREATED, b"/a", ["w"])]
-        assert watches.changed(b"/a") == [(DATA_CHANGED, b"/a", ["w"])]
-        assert watches.created(b"/a/b", b"/a") == [(CHILDREN_CHANGED, b"/a", ["w"])]
+        assert watches.created(b"/a", b"/") == [(CREATED, b"/a", ["w"], [])]
+        assert watches.changed(b"/a") == [(DATA_CHANGED, b"/a", ["w"], [])]
+        assert watches.created(b"/a/b", b"/a") == [(CHILDREN_CHANGED, b"/a", ["w"], [])]
         assert watches.changed(b"/a/b") == []
-        assert watches.deleted(b"/a", b"/") == [(DELETED, b"/a", ["w"])]
+        assert watches.deleted(b"/a", b"/") == [(DELETED, b"/a", ["w"], [])]
 
 
 def test_a_recursive_watch_hears_of_itself_and_all_below_but_never_of_changed_children(watches: Watches[str]) -> None:
     watches.add_persistent(b"/a", "w", recursive=True)
     for path, parent in ((b"/a", b"/"), (b"/a/b", b"/a"), (b"/a/b/c", b"/a/b")):
-        assert watches.created(path, parent) == [(CREATED, path, ["w"])]
-        assert watches.changed(path) == [(DATA_CHANGED, path, ["w"])]
-        assert watches.deleted(path, parent) == [(DELETED, path, ["w"])]
+        assert watches.created(path, parent) == [(CREATED, path, ["w"], [])]
+        assert watches.changed(path) == [(DATA_CHANGED, path, ["w"], [])]
+        assert watches.deleted(path, parent) == [(DELETED, path, ["w"], [])]
     assert watches.changed(b"/ab") == []
 
 
 def test_a_recursive_watch_at_the_root_hears_of_everything(watches: Watches[str]) -> None:
     watches.add_persistent(b"/", "w", recursive=True)
-    assert watches.changed(b"/x/y") == [(DATA_CHANGED, b"/x/y", ["w"])]
-    assert watches.changed(b"/") == [(DATA_CHANGED, b"/", ["w"])]
+    assert watches.changed(b"/x/y") == [(DATA_CHANGED, b"/x/y", ["w"], [])]
+    assert watches.changed(b"/") == [(DATA_CHANGED, b"/", ["w"], [])]
 
 
 def test_one_event_per_watcher_however_many_registrations_match(watches: Watches[str]) -> None:
@@ -129,7 +129,7 @@ def test_one_event_per_watcher_however_many_registrations_match(watches: Watches
     watches.add_persistent(b"/a", "w", recursive=True)
     watches.add_persistent(b"/a", "w", recursive=False)
     watches.watch_data(b"/a", "w")
-    assert watches.changed(b"/a") == [(DATA_CHANGED, b"/a", ["w"])]
+    assert watches.changed(b"/a") == [(DATA_CHANGED, b"/a", ["w"], [])]
 
 
 def test_a_standard_watch_does_not_end_a_persistent_one(watches: Watches[str]) -> None:
@@ -180,7 +180,7 @@ def test_a_removed_recursive_watch_is_silent_below_its_path(watches: Watches[str
     watches.add_persistent(b"/a", "w", recursive=True)
     watches.add_persistent(b"/a", "v", recursive=True)
     assert watches.remove(b"/a", "w", kind)
-    assert watches.changed(b"/a/b") == [(DATA_CHANGED, b"/a/b", ["v"])]
+    assert watches.changed(b"/a/b") == [(DATA_CHANGED, b"/a/b", ["v"], [])]
     assert watches.remove(b"/a", "v", kind)
     assert watches.changed(b"/a/b") == []
 
@@ -192,9 +192,51 @@ def test_dropping_a_watcher_leaves_the_others(watches: Watches[str]) -> None:
         watches.add_persistent(b"/", watcher, recursive=True)
     watches.drop("w")
     watches.drop("nobody")
-    assert watches.changed(b"/a") == [(DATA_CHANGED, b"/a", ["v"])]
+    assert watches.changed(b"/a") == [(DATA_CHANGED, b"/a", ["v"], [])]
     assert dict(watches.by_watcher()) == {"v": [b"/"]}
     assert watches.connections_watching == 1
+
+
+def test_a_dropped_watcher_is_silent_and_uncounted_before_its_watches_are_swept(watches: Watches[str]) -> None:
+    many = [b"/%d" % number for number in range(100)]
+    watches.add_persistent(b"/", "w", recursive=True)
+    for path in many:
+        watches.watch_data(path, "w")
+        watches.watch_children(path, "w")
+    watches.watch_data(b"/0", "v")
+    assert watches.drop("w")
+    assert (watches.connections_watching, watches.paths_watched, watches.watch_count) == (1, 1, 1)
+    assert dict(watches.by_path()) == {b"/0": ["v"]}
+    assert watches.weight_bytes("w") == 0
+    assert watches.deleted(b"/1", b"/") == []
+    assert watches.changed(b"/0") == [(DATA_CHANGED, b"/0", ["v"], [])]
+    counts = list(iter(lambda: watches.sweep(30), 0))
+    assert max(counts) == 30 and len(counts) > 5
+    watches.watch_data(b"/other", "v")
+    watches.watch_children(b"/other", "v")
+    assert not any(watches.concerns(path, b"/") for path in many)
+
+
+def test_a_watcher_that_keeps_reconnecting_frees_as_many_watches_as_it_adds(watches: Watches[str]) -> None:
+    many = [b"/%d" % number for number in range(100)]
+    for watcher in "abc":
+        for path in many:
+            watches.watch_data(path, watcher)
+        assert watches.sweep(1) == 0
+        assert dict(watches.by_path()) == {path: [watcher] for path in many}
+        watches.drop(watcher)
+
+
+def test_all_watches_work_after_the_tables_were_split(watches: Watches[str]) -> None:
+    many = [b"/%d" % number for number in range(21_000)]
+    for path in many:
+        watches.watch_data(path, "w")
+    assert watches.watch_count == watches.paths_watched == len(many)
+    assert sorted(watches.held("w")) == sorted(dict(watches.by_path())) == sorted(many)
+    assert watches.weight_bytes("w") > 200 * len(many)
+    assert watches.remove(many[0], "w", WatchKind.DATA)
+    assert [path for path in many if not watches.changed(path)] == many[:1]
+    assert watches.watch_count == watches.paths_watched == 0
 
 
 # --- stats ----------------------------------------------------------------------------------------
@@ -287,9 +329,9 @@ def register(watches: Watches[int], naive: NaiveWatches, what: str, path: bytes,
             naive.add(table, path, watcher, what)
 
 
-@given(st.lists(STEPS, max_size=40))
-def test_any_history_fires_what_the_naive_model_fires(steps: list[tuple[str, bytes, int]]) -> None:
-    watches: Watches[int] = Watches()
+@given(st.lists(STEPS, max_size=40), st.sampled_from([1, 2, 100]))
+def test_any_history_fires_what_the_naive_model_fires(steps: list[tuple[str, bytes, int]], crowd_min: int) -> None:
+    watches: Watches[int] = Watches(crowd_min)
     naive = NaiveWatches()
     for what, path, watcher in steps:
         if what in ("create", "change", "delete"):
@@ -301,7 +343,9 @@ def test_any_history_fires_what_the_naive_model_fires(steps: list[tuple[str, byt
             else:
                 events = watches.changed(path)
             assert all(len(event.watchers) == len(set(event.watchers)) for event in events)
-            assert [(e.event_type, e.path, set(e.watchers)) for e in events] == naive_events(naive, what, path)
+            assert all(crowd.keys().isdisjoint(event.watchers) for event in events for crowd in event.crowds)
+            fired = [(event.event_type, event.path, set(event.watchers).union(*event.crowds)) for event in events]
+            assert fired == naive_events(naive, what, path)
         elif what == "drop":
             watches.drop(watcher)
             naive.drop(watcher)

@@ -29,6 +29,7 @@ _CONTAINER_OWNER: Final = -(1 << 63)  # marks a container, so it must not be a s
 
 
 _SESSION: Final = Struct(">qq")
+_TOMBSTONE_PREFIX: Final = b"closing:"
 
 
 class SessionRecord(NamedTuple):
@@ -42,6 +43,22 @@ class SessionRecord(NamedTuple):
 def session_digest(session_id: int, session: SessionRecord) -> int:
     """Return a session's contribution to the tree's digest."""
     return crc32(session.password, crc32(_SESSION.pack(session_id, session.timeout_ms)))
+
+
+def tombstone_of(session_id: int) -> SessionRecord:
+    """Return the record of a tombstone, which marks a session as closing while its ephemerals are being deleted.
+
+    A tombstone is stored as a session of its own, so that logs, checkpoints and snapshots carry it. Its timeout is 0,
+    so a release that knows no tombstones simply expires it.
+    """
+    return SessionRecord(0, _TOMBSTONE_PREFIX + session_id.to_bytes(8, signed=True))
+
+
+def closing_session_id(timeout_ms: int, password: bytes) -> int | None:
+    """Return the id of the session that a tombstone marks, or None if these are the fields of an ordinary session."""
+    if timeout_ms or not password.startswith(_TOMBSTONE_PREFIX):
+        return None
+    return int.from_bytes(password.removeprefix(_TOMBSTONE_PREFIX), signed=True)
 
 
 @compiled

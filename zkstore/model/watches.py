@@ -7,16 +7,22 @@ standard watch is removed when it fires.
 A watcher is any hashable object; the server uses its connections. The layout is optimised for two common cases. A
 change that nobody watches costs one or two lookups. And because many paths have exactly one watcher, the table stores a
 sole watcher directly, without a container.
+
+Two kinds of work would grow with the number of watches, and are avoided. A dropped watcher is silent at once, but its
+entries stay in the index by path until `sweep` removes them. And many persistent or recursive watchers of one path form
+a *crowd*, which a notification refers to instead of listing its members.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Iterable, Iterator
+from collections.abc import Hashable, Iterator
 from enum import IntEnum
 from typing import Final, Generic, NamedTuple, TypeVar, final
 
+from zkstore import limits
 from zkstore.errors import MarshallingError
+from zkstore.model.path_table import PathTable
 from zkstore.model.paths import ROOT, parent_of
 from zkstore.native import compiled, i64, use_compiled
 
@@ -52,11 +58,19 @@ class WatchKind(IntEnum):
 
 
 class Notification(NamedTuple, Generic[W]):
-    """An event and its distinct watchers. Those of the path itself come first, in order of registration."""
+    """An event and its watchers.
+
+    Attributes:
+        watchers: the distinct watchers that are in none of the crowds. Those of the path itself come first, in order of
+        registration.
+        crowds: further watchers. These are the index's own dicts, so they change as watches come and go. They may
+        overlap, and may contain dropped watchers.
+    """
 
     event_type: EventType
     path: bytes
     watchers: list[W]
+    crowds: list[dict[W, None]]
 
 
 _CREATED: Final = EventType.NODE_CREATED
@@ -72,6 +86,7 @@ _ALL: Final = _STANDARD | _PERSISTENT | _RECURSIVE
 _SHORT_PATH_BYTES: Final = 64
 _WATCH_BYTES: Final = 180  # a short path, and its entry in the table by path
 _RECURSIVE_BYTES: Final = 320
+_SWEPT_AT_ONCE: Final = 16  # Most watchers have no more watches than this, and so need no later sweep.
 
 WATCH_BYTES: Final = 240
 """The approximate memory of one watch, not counting its path."""
@@ -91,85 +106,123 @@ _MODES_OF_KIND: Final[dict[int, tuple[int, int]]] = {
 class _Table(Generic[W]):
     """One watch table, indexed by path (`at`) and by watcher (`of`). Only the second index holds the modes."""
 
-    __slots__ = ("at", "more_bytes", "of", "recursive_at")
+    __slots__ = ("at", "crowd_at", "crowd_min", "dropped", "has_many", "more_bytes", "of", "pairs", "recursive_at")
 
-    def __init__(self) -> None:
-        self.at: dict[bytes, W | dict[W, None]] = {}
+    def __init__(self, crowd_min: i64) -> None:
+        self.crowd_min = crowd_min
+        self.at: PathTable[W | dict[W, None]] = PathTable()
         # A watcher keeps its entry after its last watch has fired, and still counts as watching.
-        self.of: dict[W, dict[bytes, int]] = {}
+        self.of: dict[W, PathTable[int]] = {}
         # The recursive watches, so that a change checks its ancestors only if there are any.
         self.recursive_at: dict[bytes, dict[W, None]] = {}
+        # The large entries of `at` that are known to have no standard watch, so that firing leaves them unchanged.
+        self.crowd_at: dict[bytes, dict[W, None]] = {}
+        # The watches of dropped watchers that are still to be swept. None of these dicts is empty.
+        self.dropped: list[tuple[W, dict[bytes, int]]] = []
         # Each watcher's extra memory for long paths and recursive watches. Ordinary watches have a fixed cost.
         self.more_bytes: Counter[W] = Counter()
+        # The number of (path, watcher) pairs. A pair in several modes counts once.
+        self.pairs: i64 = 0
+        # Whether some path may have `crowd_min` watchers, in any mode.
+        self.has_many: bool = False
 
     @compiled
     def add(self, path: bytes, watcher: W, mode: i64) -> None:
         """Add a watch in a single `mode`, keeping the watcher's other modes on that path."""
-        held: dict[bytes, int] | None = self.of.get(watcher)
-        if held is None:
-            held = self.of[watcher] = {}
+        paths: PathTable[int] | None = self.of.get(watcher)
+        if paths is None:
+            paths = self.of[watcher] = PathTable()
+        held: dict[bytes, int] = paths.shard_for_adding(path)
         modes: i64 = held.get(path, 0)
         if modes & mode:
             return
+        if self.dropped:
+            self.sweep(1)  # So dropped watches cannot pile up, however fast clients reconnect.
         held[path] = modes | mode
         if mode == _RECURSIVE:
             self.recursive_at.setdefault(path, {})[watcher] = None
             self.more_bytes[watcher] += _RECURSIVE_BYTES + len(path)
+        elif mode == _STANDARD and self.crowd_at:
+            self.crowd_at.pop(path, None)
         if modes:
             return
+        self.pairs += 1
         if len(path) > _SHORT_PATH_BYTES:
             self.more_bytes[watcher] += len(path)
-        there = self.at.setdefault(path, watcher)
+        at: dict[bytes, W | dict[W, None]] = self.at.shard_for_adding(path)
+        there = at.setdefault(path, watcher)
         if isinstance(there, dict):
             there[watcher] = None
+            self.has_many = self.has_many or len(there) >= self.crowd_min
         elif there is not watcher:
-            self.at[path] = {there: None, watcher: None}
+            at[path] = {there: None, watcher: None} if there in self.of else watcher
 
     @compiled
     def watchers(self, path: bytes) -> list[W]:
         """Return the watchers registered at exactly `path`, in any mode."""
-        if path not in self.at:
+        at: dict[bytes, W | dict[W, None]] = self.at.shard(path)
+        if path not in at:
             return []
-        there = self.at[path]
-        return list(there) if isinstance(there, dict) else [there]
+        there = at[path]
+        return self.without_dropped(list(there) if isinstance(there, dict) else [there])
 
     @compiled
-    def fire(self, path: bytes) -> list[W]:
-        """Return the watchers registered at exactly `path`, and remove their standard watches."""
+    def without_dropped(self, watchers: list[W]) -> list[W]:
+        """Return those watchers that have not been dropped."""
+        return [watcher for watcher in watchers if watcher in self.of] if self.dropped else watchers
+
+    @compiled
+    def fire(self, path: bytes, crowds: list[dict[W, None]]) -> list[W]:
+        """Return the watchers at exactly `path`, and remove their standard watches. A crowd goes to `crowds`."""
+        if self.crowd_at and path in self.crowd_at:
+            crowds.append(self.crowd_at[path])
+            return []
         fired = self.watchers(path)
         if not fired:
             return fired
         left: dict[W, None] = {}
         for watcher in fired:
-            held: dict[bytes, int] = self.of[watcher]
-            modes: i64 = held[path]
+            paths: PathTable[int] = self.of[watcher]
+            held: dict[bytes, int] = paths.shard(path)
+            modes: i64 = held.get(path, 0)
             if modes == _STANDARD:
                 del held[path]
+                self.pairs -= 1
                 if len(path) > _SHORT_PATH_BYTES:
                     self.more_bytes[watcher] -= len(path)
-            else:
+            elif modes:
                 held[path] = modes & ~_STANDARD
                 left[watcher] = None
+        at: dict[bytes, W | dict[W, None]] = self.at.shard(path)
         if not left:
-            del self.at[path]
+            del at[path]
+        elif len(left) >= self.crowd_min:
+            at[path] = self.crowd_at[path] = left
         elif len(left) < len(fired):
-            self.at[path] = left
+            at[path] = left
         return fired
 
-    def modes(self, path: bytes, watcher: W) -> int:
-        held = self.of.get(watcher)
-        return 0 if held is None else held.get(path, 0)
+    @compiled
+    def modes(self, path: bytes, watcher: W) -> i64:
+        paths: PathTable[int] | None = self.of.get(watcher)
+        return 0 if paths is None else paths.shard(path).get(path, 0)
+
+    def paths_of(self, watcher: W) -> Iterator[bytes]:
+        paths = self.of.get(watcher)
+        return iter(()) if paths is None else paths.paths()
 
     def clear(self, path: bytes, watcher: W, modes: int) -> bool:
         """Remove the watcher's watches at `path` in these modes. Return whether there were any."""
         before = self.modes(path, watcher)
         if not before & modes:
             return False
+        held = self.of[watcher].shard(path)
         if before & ~modes:
-            self.of[watcher][path] = before & ~modes
+            held[path] = before & ~modes
         else:
-            del self.of[watcher][path]
-            self._leave(path, watcher)
+            del held[path]
+            self.pairs -= 1
+            self.leave(path, watcher)
             if len(path) > _SHORT_PATH_BYTES:
                 self.more_bytes[watcher] -= len(path)
         if before & modes & _RECURSIVE:
@@ -178,34 +231,57 @@ class _Table(Generic[W]):
         return True
 
     def drop(self, watcher: W) -> None:
-        """Remove a watcher and all of its watches. An unknown watcher is ignored."""
-        self.more_bytes.pop(watcher, None)
-        for path, modes in self.of.pop(watcher, {}).items():
-            self._leave(path, watcher)
+        """Remove a watcher, and leave its watches to `sweep` unless they are few. An unknown watcher is ignored."""
+        paths = self.of.pop(watcher, None)
+        if paths is not None:
+            self.more_bytes.pop(watcher, None)
+            self.pairs -= paths.count()
+            self.has_many = self.has_many and self.pairs >= self.crowd_min
+            self.dropped += [(watcher, held) for held in paths.shards if held]
+            self.sweep(_SWEPT_AT_ONCE)
+
+    @compiled
+    def sweep(self, count: i64) -> i64:
+        """Remove up to `count` dropped watches from the index by path, and return how many."""
+        swept: i64 = 0
+        held: dict[bytes, int]
+        while self.dropped and swept < count:
+            watcher, held = self.dropped[-1]
+            path, modes = held.popitem()
+            if not held:
+                self.dropped.pop()
+            self.leave(path, watcher)
             if modes & _RECURSIVE:
                 self._leave_recursive(path, watcher)
+            swept += 1
+        return swept
 
-    def weight_bytes(self, watcher: W) -> int:
-        """Estimate a watcher's memory. Its dict is measured, because it does not shrink when watches fire."""
-        held = self.of.get(watcher)
-        return 0 if held is None else held.__sizeof__() + _WATCH_BYTES * len(held) + self.more_bytes.get(watcher, 0)
+    @compiled
+    def weight_bytes(self, watcher: W) -> i64:
+        """Estimate a watcher's memory."""
+        paths: PathTable[int] | None = self.of.get(watcher)
+        if paths is None:
+            return 0
+        return paths.size_bytes() + _WATCH_BYTES * paths.count() + self.more_bytes.get(watcher, 0)
 
-    def pairs(self) -> int:
-        """Return the number of (path, watcher) pairs. A pair in several modes counts once."""
-        return sum(map(len, self.of.values()))
-
-    def _leave(self, path: bytes, watcher: W) -> None:
-        there = self.at[path]
+    @compiled
+    def leave(self, path: bytes, watcher: W) -> None:
+        """Remove a watcher from the index by path. A dropped one may be gone already."""
+        at: dict[bytes, W | dict[W, None]] = self.at.shard(path)
+        there = at.get(path)
         if isinstance(there, dict):
-            del there[watcher]
-            if there:
-                return
-        del self.at[path]
+            there.pop(watcher, None)
+            if not there:
+                del at[path]
+                self.crowd_at.pop(path, None)
+        elif there == watcher:
+            del at[path]
 
     def _leave_recursive(self, path: bytes, watcher: W) -> None:
-        del self.recursive_at[path][watcher]
-        if not self.recursive_at[path]:
-            del self.recursive_at[path]
+        watchers = self.recursive_at.get(path, {})
+        watchers.pop(watcher, None)
+        if not watchers:
+            self.recursive_at.pop(path, None)
 
 
 @compiled
@@ -215,9 +291,9 @@ class Watches(Generic[W]):
 
     __slots__ = ("_child", "_data")
 
-    def __init__(self) -> None:
-        self._data: _Table[W] = _Table()
-        self._child: _Table[W] = _Table()
+    def __init__(self, crowd_min: int = limits.CROWD_WATCHERS_MIN) -> None:
+        self._data: _Table[W] = _Table(crowd_min)
+        self._child: _Table[W] = _Table(crowd_min)
 
     # --- registering ------------------------------------------------------------------------------
 
@@ -244,9 +320,23 @@ class Watches(Generic[W]):
     @compiled
     def concerns(self, path: bytes, parent: bytes | None) -> bool:
         """Return whether a change may have watchers. Most have none. `parent` is given for a create or a delete."""
-        if path in self._data.at or self._data.recursive_at:
+        data: _Table[W] = self._data
+        if data.pairs and (data.recursive_at or path in data.at.shard(path)):
             return True
-        return parent is not None and (parent in self._child.at or path in self._child.at)
+        if parent is None or not self._child.pairs:
+            return False
+        return parent in self._child.at.shard(parent) or path in self._child.at.shard(path)
+
+    @compiled
+    def has_many(self) -> bool:
+        """Return whether a change of some znode's data may notify many watchers."""
+        return self._data.has_many
+
+    @compiled
+    def count_listed(self, path: bytes) -> i64:
+        """Estimate how many watchers a change of this znode's data would notify one by one."""
+        there = self._data.at.shard(path).get(path)
+        return len(there) if isinstance(there, dict) and path not in self._data.crowd_at else 0
 
     @compiled
     def created(self, path: bytes, parent: bytes) -> list[Notification[W]]:
@@ -265,29 +355,43 @@ class Watches(Generic[W]):
 
     @compiled
     def _notifications(self, event_type: EventType, path: bytes) -> list[Notification[W]]:
-        watchers = self._fire(event_type, path)
-        return [Notification(event_type, path, watchers)] if watchers else []
+        crowds: list[dict[W, None]] = []
+        watchers = self._fire(event_type, path, crowds)
+        for crowd in crowds:
+            watchers = [watcher for watcher in watchers if watcher not in crowd]
+        return [Notification(event_type, path, watchers, crowds)] if watchers or crowds else []
 
     @compiled
-    def _fire(self, event_type: EventType, path: bytes) -> list[W]:
+    def _fire(self, event_type: EventType, path: bytes, crowds: list[dict[W, None]]) -> list[W]:
         if event_type is _CHILDREN_CHANGED:
-            return self._child.fire(path)  # Recursive watches are not in this table, so they never get this event.
-        watchers = self._data.fire(path)
+            return self._child.fire(path, crowds)  # Recursive watches are not in this table, so they never get this.
+        watchers = self._data.fire(path, crowds)
         recursive_at, ancestor = self._data.recursive_at, path
         while recursive_at and ancestor != ROOT:
             ancestor = parent_of(ancestor)
-            if ancestor in recursive_at:
-                watchers = _united(watchers, recursive_at[ancestor])
-        if event_type is _DELETED and path in self._child.at:
-            watchers = _united(watchers, self._child.fire(path))
+            above: dict[W, None] | None = recursive_at.get(ancestor)
+            if above is None:
+                continue
+            if len(above) >= self._data.crowd_min:
+                crowds.append(above)
+            else:
+                watchers = _united(watchers, self._data.without_dropped(list(above)))
+        if event_type is _DELETED:
+            watchers = _united(watchers, self._child.fire(path, crowds))
         return watchers
 
     # --- removing ---------------------------------------------------------------------------------
 
-    def drop(self, watcher: W) -> None:
-        """Remove a watcher, in time proportional to its number of watches."""
+    def drop(self, watcher: W) -> bool:
+        """Remove a watcher for good, in constant time. Return True if `sweep` had nothing to do before, but has now."""
+        was_swept = not (self._data.dropped or self._child.dropped)
         self._data.drop(watcher)
         self._child.drop(watcher)
+        return was_swept and bool(self._data.dropped or self._child.dropped)
+
+    def sweep(self, count: int) -> int:
+        """Free up to `count` watches of dropped watchers. Return how many, which is 0 once none are left."""
+        return self._data.sweep(count) or self._child.sweep(count)
 
     def has(self, path: bytes, watcher: W, kind: int) -> bool:
         """Return whether `watcher` has a watch of this `WatchKind` at `path`. An unknown kind is a MarshallingError."""
@@ -309,11 +413,13 @@ class Watches(Generic[W]):
     def one_shot_watchers(self, path: bytes, kind: WatchKind) -> list[W]:
         """Return the watchers with a standard watch at exactly this path. `kind` is DATA or CHILDREN."""
         table: _Table[W] = self._data if kind == WatchKind.DATA else self._child
-        return [watcher for watcher in table.watchers(path) if table.of[watcher][path] & _STANDARD]
+        if path in table.crowd_at:
+            return []
+        return [watcher for watcher in table.watchers(path) if table.modes(path, watcher) & _STANDARD]
 
     def held(self, watcher: W) -> list[bytes]:
         """Return the paths whose data or children this watcher watches."""
-        return list({**self._data.of.get(watcher, {}), **self._child.of.get(watcher, {})})
+        return list(dict.fromkeys([*self._data.paths_of(watcher), *self._child.paths_of(watcher)]))
 
     def weight_bytes(self, watcher: W) -> int:
         """Estimate the memory that this watcher's watches take."""
@@ -328,32 +434,32 @@ class Watches(Generic[W]):
 
     @property
     def paths_watched(self) -> int:
-        """The number of paths with at least one watch."""
-        return len(self._data.at)
+        """The number of paths with at least one watch. It can be too high while dropped watches await `sweep`."""
+        return min(self._data.at.count(), self._data.pairs)
 
     @property
     def total(self) -> int:
         """The number of (path, watcher) pairs."""
-        return self._data.pairs()
+        return self._data.pairs
 
     @property
     def watch_count(self) -> int:
         """The number of (path, watcher) pairs in both tables."""
-        return self._data.pairs() + self._child.pairs()
+        return self._data.pairs + self._child.pairs
 
     def by_watcher(self) -> Iterator[tuple[W, list[bytes]]]:
         """Yield each watcher with its paths. The lists are built lazily, because they may be huge."""
-        return ((watcher, list(held)) for watcher, held in list(self._data.of.items()))
+        return ((watcher, list(paths.paths())) for watcher, paths in list(self._data.of.items()))
 
     def by_path(self) -> Iterator[tuple[bytes, list[W]]]:
         """Yield each path with its watchers, also lazily."""
-        watched = ((path, self._data.watchers(path)) for path in list(self._data.at))
+        watched = ((path, self._data.watchers(path)) for path in self._data.at.paths())
         return ((path, watchers) for path, watchers in watched if watchers)
 
 
 @compiled
-def _united(first: list[W], more: Iterable[W]) -> list[W]:
-    return list(dict.fromkeys([*first, *more])) if first else list(more)
+def _united(first: list[W], more: list[W]) -> list[W]:
+    return list(dict.fromkeys(first + more)) if first and more else first or more
 
 
 def _modes_of_kind(path: bytes, kind: int) -> tuple[int, int]:

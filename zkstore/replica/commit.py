@@ -1,7 +1,8 @@
 """Commits txns that a quorum has on disk: applies each one, sends its watch events, and then replies.
 
 Because of this order, a client receives a watch event before any reply that shows the change, including the reply to
-the write itself. ZooKeeper's clients rely on that.
+the write itself. ZooKeeper's clients rely on that. Events for crowds of watchers are held back (`fan_out`), so a
+connection catches up on those before it is sent anything else, or is closed.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from zkstore.model import apply
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import CONFIG, parent_of
 from zkstore.model.record import image_end, is_stored_only, stat_bytes_of, ttl_ms_of
+from zkstore.model.sessions import closing_session_id
 from zkstore.model.tree import Tree
 from zkstore.model.txns import (
     Change,
@@ -33,10 +35,12 @@ from zkstore.protocol.multi import TERMINATOR, encode_result
 from zkstore.protocol.opcodes import CHECKS, CONDITIONAL_WRITES, Opcode
 from zkstore.protocol.responses import event_frame
 from zkstore.protocol.segment import Segment
+from zkstore.replica.clients.costs import APPLY_NS, CROWD_EVENT_NS, EVENT_NS
 from zkstore.replica.clients.events import may_receive, withhold
 from zkstore.replica.clients.replies import reply_to_syncs, reply_to_write
 from zkstore.replica.clients.sessions import admit
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.fan_out import FanOut
 from zkstore.replica.outcomes import only_response
 from zkstore.replica.outstanding import Outstanding
 from zkstore.replica.proposal import Proposal, Requester
@@ -44,6 +48,7 @@ from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
 _CREATE: Final = int(Opcode.CREATE)
+_NO_REPLY: Final = -1  # Stands for the opcode where no client of this server waits for the response.
 _CREATED: Final = EventType.NODE_CREATED
 _DELETED: Final = EventType.NODE_DELETED
 _DATA_CHANGED: Final = EventType.NODE_DATA_CHANGED
@@ -56,13 +61,15 @@ _CHANGES: Final = (SetDataTxn, CreateTxn, DeleteTxn, SetAclTxn)
 class Committer:
     """Commits one replica's proposals in zxid order, like ZooKeeper's FinalRequestProcessor."""
 
-    __slots__ = ("_outstanding", "_replica", "_tree", "_watches")
+    __slots__ = ("_events_ns", "_fan_out", "_outstanding", "_replica", "_tree", "_watches")
 
     def __init__(self, replica: ReplicaState) -> None:
         self._replica = replica
         self._outstanding: Outstanding = replica.outstanding
         self._tree: Tree = replica.tree
         self._watches: Watches[ClientConnection] = replica.watches
+        self._fan_out: FanOut = FanOut(replica)
+        self._events_ns: i64 = 0  # The work of the current txn's events.
 
     @compiled
     def commit_all(self, segment: Segment, proposals: list[Proposal]) -> None:
@@ -78,16 +85,36 @@ class Committer:
         for proposal in proposals:
             replica.outstanding_bytes -= proposal.size
             if syncs.waiting:
-                syncs.complete_before(zxid)
-                if isinstance(proposal.connection, ClientConnection):
-                    reply_to_syncs(replica, proposal.connection)
+                self._complete_syncs(proposal, zxid)
             if is_observed:
                 self._commit_observed(proposal, zxid, publishes_each)
             else:
                 self.commit(proposal, zxid)
+            if self._events_ns:
+                self._charge_events(proposal.connection)
             zxid += 1
+        self._fan_out.flush()
         if publishes_each:
             mirrors.finish_segment()
+
+    @compiled
+    def _complete_syncs(self, proposal: Proposal, zxid: i64) -> None:
+        """Complete the syncs that precede a proposal."""
+        syncs = self._replica.syncs
+        if self._fan_out.frames and (syncs.waiting[0].is_complete or syncs.waiting[0].zxid < zxid):
+            self._fan_out.flush()
+        syncs.complete_before(zxid)
+        if isinstance(proposal.connection, ClientConnection):
+            self._fan_out.catch_up(proposal.connection)
+            reply_to_syncs(self._replica, proposal.connection)
+
+    @compiled
+    def _charge_events(self, writer: Requester | None) -> None:
+        if isinstance(writer, ClientConnection):
+            self._replica.turns.charge(writer, self._events_ns)
+        else:
+            self._replica.turns.work_ns += self._events_ns
+        self._events_ns = 0
 
     def _commit_observed(self, proposal: Proposal, zxid: int, is_published: bool) -> None:
         """Commit a proposal for mirrors or a hook that read the tree before and after each txn."""
@@ -105,10 +132,11 @@ class Committer:
         """Commit one proposal. `zxid` must follow the zxid that was committed last."""
         txn = proposal.txn
         self._tree.zxid = zxid
+        is_awaited: bool = isinstance(proposal.connection, ClientConnection)
         if type(txn) in _CHANGES:
-            body = self._change(cast("Change", txn), zxid, proposal.opcode)
+            body = self._change(cast("Change", txn), zxid, proposal.opcode if is_awaited else _NO_REPLY)
         elif type(txn) is MultiTxn:
-            body = self._multi(proposal.operations, proposal.outcomes, txn, zxid)
+            body = self._multi(proposal.operations if is_awaited else (), proposal.outcomes, txn, zxid)
         elif type(txn) is ReconfigTxn:
             body = self._reconfig(txn, zxid)
         else:
@@ -119,7 +147,7 @@ class Committer:
             elif proposal.connection is not None:
                 self._reply_with_error(proposal, proposal.connection, zxid)
             return
-        if proposal.outcomes and not proposal.operations:
+        if is_awaited and proposal.outcomes and not proposal.operations:
             body = only_response(proposal.outcomes)
         self._reply(proposal, zxid, 0, body)
 
@@ -127,6 +155,7 @@ class Committer:
     def _reply(self, proposal: Proposal, zxid: i64, code: i64, body: bytes) -> None:
         """Reply if the client is connected to this server. A learner replies to its own clients."""
         if isinstance(proposal.connection, ClientConnection):
+            self._fan_out.catch_up(proposal.connection)
             reply_to_write(self._replica, proposal.connection, proposal, zxid, code, body)
 
     @compiled
@@ -136,9 +165,15 @@ class Committer:
         if proposal.opcode == Opcode.CREATE_SESSION:
             connection.end("the leader could not open a session")
         elif code == SessionMovedError.code:
-            connection.end("its session has moved to another server")
+            self._end(connection, "its session has moved to another server, or is closing")
         else:
             self._reply(proposal, zxid, code, body)
+
+    @compiled
+    def _end(self, connection: Requester, reason: str | None) -> None:
+        if isinstance(connection, ClientConnection):
+            self._fan_out.catch_up(connection)
+        connection.end(reason)
 
     # --- changes and their events ---------------------------------------------------------------
 
@@ -146,19 +181,25 @@ class Committer:
     def _change(self, txn: Change, zxid: i64, opcode: i64) -> bytes:
         """Apply one change and fire its watches. Return the response to a request with this opcode."""
         path: bytes = txn.path
+        if opcode == _NO_REPLY:
+            self._replica.turns.work_ns += APPLY_NS  # A client's own writes were counted when they were read.
         if type(txn) is DeleteTxn:
             self._delete(path, zxid)
             return b""
         self._outstanding.retire(path, zxid)
         if type(txn) is CreateTxn:
             record = self._create(txn, path, zxid)
-            return sized(path) if opcode == _CREATE else sized(path) + stat_bytes_of(record)
-        if type(txn) is SetDataTxn:
+        elif type(txn) is SetDataTxn:
             record = apply.set_data(self._tree, zxid, txn)
             if self._watches.concerns(path, None):
                 self._notify(_DATA_CHANGED, path, None, self._tree.acl(path), zxid)
+        else:
+            record = apply.set_acl(self._tree, cast("SetAclTxn", txn))
+        if opcode == _NO_REPLY:
+            return b""
+        if type(txn) is not CreateTxn:
             return stat_bytes_of(record)
-        return stat_bytes_of(apply.set_acl(self._tree, cast("SetAclTxn", txn)))
+        return sized(path) if opcode == _CREATE else sized(path) + stat_bytes_of(record)
 
     @compiled
     def _create(self, txn: CreateTxn, path: bytes, zxid: i64) -> bytes:
@@ -205,10 +246,13 @@ class Committer:
         """Send an event to the watchers that may read its znode."""
         watchers: list[ClientConnection] = event.watchers
         frame: bytes = event_frame(event.event_type, event.path, zxid)
-        self._replica.stats.note_event(event.event_type, len(watchers), len(frame))
+        in_crowds: i64 = self._fan_out.hold(frame, event.crowds, acl) if event.crowds else 0
+        self._replica.stats.note_event(event.event_type, len(watchers) + in_crowds, len(frame))
+        self._events_ns += EVENT_NS * len(watchers) + CROWD_EVENT_NS * in_crowds
         watcher: ClientConnection
         for watcher in watchers:
             if acl is OPEN_ACL or may_receive(self._replica, watcher, acl):
+                self._fan_out.catch_up(watcher)
                 watcher.send_event(frame)
 
     def _reconfig(self, txn: ReconfigTxn, zxid: int) -> bytes:
@@ -225,7 +269,7 @@ class Committer:
         changes: tuple[Change, ...] = txn.changes
         if not operations:
             for change in changes:
-                self._change(change, zxid, _CREATE)
+                self._change(change, zxid, _NO_REPLY)
             return TERMINATOR
         results = []
         done: i64 = 0
@@ -234,7 +278,7 @@ class Committer:
             body = b""
             if opcode in CONDITIONAL_WRITES:
                 for _ in range(reader.int32()):
-                    self._change(changes[done], zxid, _CREATE)
+                    self._change(changes[done], zxid, _NO_REPLY)
                     done += 1
                 body = reader.buffer() or b""
             elif opcode not in CHECKS:  # A check changes nothing, so it is not in the txn.
@@ -253,11 +297,17 @@ class Committer:
         connection = proposal.connection
         if isinstance(connection, ClientConnection) and connection.state == ConnectionState.CONNECTING:
             admit(self._replica, connection, txn.session_id, txn.timeout_ms, txn.password)
+        elif not txn.timeout_ms:
+            # After a tombstone, a client must not go on as if it still had its ephemerals.
+            attached = self._replica.by_session.get(closing_session_id(txn.timeout_ms, txn.password) or 0)
+            if attached is not None and attached.state != ConnectionState.CLOSING:
+                self._end(attached, None)
 
     @compiled
     def _close_session(self, proposal: Proposal, txn: CloseSessionTxn, zxid: i64) -> None:
         for path in txn.paths:
             self._delete(path, zxid)
+        self._replica.turns.work_ns += APPLY_NS * len(txn.paths)
         self._tree.close_session(txn.session_id)
         self._replica.role.on_session_closed(txn.session_id)
         if proposal.connection is not None:
@@ -265,7 +315,7 @@ class Committer:
             proposal.connection.end(None)
         attached = self._replica.by_session.get(txn.session_id)
         if attached is not None:
-            attached.end(None)
+            self._end(attached, None)
 
 
 use_compiled(__name__)

@@ -67,6 +67,7 @@ class LearnerRole:
     """The role of a follower or observer that is in sync with the leader at the other end of `link`."""
 
     __slots__ = (
+        "_claimed_ticket",
         "_ensemble",
         "_forwarded",
         "_has_long_identities",
@@ -91,7 +92,7 @@ class LearnerRole:
         self._replica = replica
         self._ensemble = ensemble
         self._link = link
-        self._ticket = 0
+        self._ticket = self._claimed_ticket = 0
         self._forwarded: dict[int, Proposal] = {}
         self._unsent: list[Forward] = []
         self._unsent_bytes: i64 = 0
@@ -171,7 +172,7 @@ class LearnerRole:
         if not queue:
             return
         sent = self._sent
-        while sent and (ticket := sent[0][0]) not in self._forwarded and ticket not in self._revalidating:
+        while sent and self._has_arrived(sent[0][0]):
             self._sent_bytes -= sent.popleft()[1]
         bytes_max = min(limits.FORWARDED_BYTES_MAX, self._replica.outstanding_bytes_max)
         while queue and self._sent_bytes <= bytes_max:
@@ -179,6 +180,11 @@ class LearnerRole:
             sent.append((ticket, size))
             self._sent_bytes += size
             self._ensemble.relay(self._link, message)
+
+    @compiled
+    def _has_arrived(self, ticket: int) -> bool:
+        """Return whether the leader has read a request. It may reply to later ones first, while a session closes."""
+        return ticket <= self._claimed_ticket or (ticket not in self._forwarded and ticket not in self._revalidating)
 
     def _batch_unsent(self) -> None:
         """Batch the unsent writes into one message, or into several if long identities make it too large."""
@@ -289,6 +295,8 @@ class LearnerRole:
             else:
                 proposal.outcomes = body
             proposals[index] = proposal
+        if claims:
+            self._claimed_ticket = max(self._claimed_ticket, claims[-1][1])
         return proposals
 
     def on_message(self, message: LinkMessage) -> None:

@@ -8,6 +8,7 @@ the tree counts.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import final
 
 from zkstore.model.acl import OPEN_ACL, Acl
@@ -211,13 +212,17 @@ class Outstanding:
                 if not counts:
                     del self._new_ephemerals[session_id]
 
+    def ephemeral_candidates(self, session_id: int) -> tuple[Collection[bytes], Collection[bytes]]:
+        """Return a session's applied and its proposed ephemerals, without copying. Some may be about to be deleted."""
+        return self._tree.ephemerals.get(session_id, ()), self._new_ephemerals.get(session_id, ())
+
     @compiled
     def ephemerals(self, session_id: int) -> list[bytes]:
         """Return the ephemeral znodes that a session will own after all outstanding txns."""
         held: dict[bytes, None] = self._tree.ephemerals.get(session_id, {})
         owned = []
         for path in held | dict.fromkeys(self._new_ephemerals.get(session_id, ())):
-            # Avoid `get`: most have no change record, and a session can own tens of thousands.
+            # Avoid `get`: most have no change record, and it would build one.
             change: ChangeRecord | None = self._changes.get(path)
             if path in held if change is None else change.exists and change.owner == session_id:
                 owned.append(path)

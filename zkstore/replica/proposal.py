@@ -36,12 +36,14 @@ class Proposal:
         operations: a multi's opcodes in order, which its reply needs.
         outcomes: what its conditional operations did, if it has any (`replica.outcomes`).
         size: the size of the request's body, plus the memory of a multi's operations and of expanded ACLs.
+        events_ns: the estimated work of its watch events on the server of its client.
         failure: (error code, body) of the reply, if the request has failed.
         request: the request's body, kept only for the audit log.
     """
 
     __slots__ = (
         "connection",
+        "events_ns",
         "failure",
         "opcode",
         "operations",
@@ -63,6 +65,7 @@ class Proposal:
         self.opcode = opcode
         self.started_ms = started_ms
         self.size = size
+        self.events_ns: i64 = 0
         self.operations: tuple[int, ...] = ()
         self.outcomes = b""
         self.failure: tuple[int, bytes] | None = None

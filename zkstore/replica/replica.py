@@ -295,4 +295,7 @@ class Replica(ReplicaState):
                 self._keep_digest()
         if syncs.waiting:
             syncs.complete_due(tree.zxid)
+        if (waiting := self.after_commit) is not None:
+            self.after_commit = None
+            waiting()
         assert pending or not len(self.outstanding) or self.role.unsealed_count, "change records outlived their txns"

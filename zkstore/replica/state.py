@@ -6,7 +6,7 @@ The request path and the roles read and modify this state. They do not know the 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Protocol
 
 from zkstore import limits
@@ -31,11 +31,12 @@ from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import IdleRole, Role
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.stats import Stats
-from zkstore.replica.turns import Turns
+from zkstore.replica.turns import SLICE_NS, Turns
 from zkstore.replica.waiting import FailedLogin, HistoryRead, SyncQueue
 
 _DIGEST_EVERY_TXNS: Final = 128
 _DIGESTS_KEPT: Final = 1024
+_SWEEP_NS: Final = 400  # The work of freeing one watch of a closed connection.
 _NOTICES_MAX: Final = 20  # Bounds the messages that wait to be logged.
 
 
@@ -101,6 +102,7 @@ class ReplicaState:
         audit: receives all completed writes. The server sets it if the audit log is enabled.
         send_early: sends the output of `ready` during a commit, and does nothing else. The server sets it.
         digests: (zxid, tree digest) pairs, oldest first, taken at a segment's end about every 128 txns.
+        after_commit: is called once, after the next commit. The leader sets it when it waits for room.
         apply_hook: is called around each txn, if it is set.
         notices: messages for the server to log. The server empties the list.
         is_memory_tight: whether the server is at its memory limit. The server sets it.
@@ -111,6 +113,7 @@ class ReplicaState:
     __slots__ = (
         "_digest_due_zxid",
         "_pending",
+        "after_commit",
         "applied_crc",
         "apply_hook",
         "audit",
@@ -175,7 +178,7 @@ class ReplicaState:
         self.time_ms: i64 = time_ms
         self.frame_bytes_max: i64 = settings.frame_bytes_max
         self.turns = Turns(settings.turn_ns)
-        self.watches: Watches[ClientConnection] = Watches()
+        self.watches: Watches[ClientConnection] = Watches(settings.crowd_watchers_min)
         self.mirrors = Mirrors(self)
         self.memory = ConnectionMemory(self)
         self.stalled: dict[ClientConnection, None] = {}
@@ -195,6 +198,7 @@ class ReplicaState:
         self.is_memory_tight = self.refuses_growth = False
         self.audit: Audit | None = None
         self.send_early: Callable[[], None] | None = None
+        self.after_commit: Callable[[], None] | None = None
         self.apply_hook: ApplyHook | None = None
         self.notices: list[str] = []
         self.keeper = KeeperFeatures(settings, self.notice)
@@ -258,7 +262,8 @@ class ReplicaState:
         """Remove a connection that has ended. Its session lives on until it expires."""
         self.connections.pop(connection, None)
         self.stats.sent += connection.sent
-        self.watches.drop(connection)
+        if self.watches.drop(connection):
+            self.turns.start(self._sweep_watches())
         self.mirrors.drop(connection)
         connection.waiting.clear()
         self.turns.remove_backlog(connection, connection.backlog_ns)
@@ -269,6 +274,10 @@ class ReplicaState:
             self.notice(f"connection from {connection.peer[0]}:{connection.peer[1]} closed: {login.reason}")
         if self.by_session.get(connection.session_id) is connection:
             del self.by_session[connection.session_id]
+
+    def _sweep_watches(self) -> Iterator[int]:
+        while count := self.watches.sweep(SLICE_NS // _SWEEP_NS):
+            yield _SWEEP_NS * count
 
     def touch(self, session_id: int) -> bool:
         """Renew the session's timeout. Return False if the session is no longer alive."""

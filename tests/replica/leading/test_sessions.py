@@ -149,19 +149,6 @@ def test_ending_a_session_twice_is_harmless(client: Client) -> None:
     assert not client.world.tree.sessions
 
 
-def test_many_sessions_expire_over_several_ticks(world: World) -> None:
-    for _ in range(600):
-        world.client().disconnect()
-    world.replica.now_ms += 40_000
-    world.replica.tick()
-    first = world.replica.role.outstanding_count
-    while world.replica.tracker.next_due_ms is not None:
-        world.replica.tick()
-    world.run_disk()
-    assert 0 < first < 600
-    assert not world.tree.sessions
-
-
 def test_sessions_of_a_recovered_tree_start_with_their_whole_timeout(client: Client, make_world: type[World]) -> None:
     client.create(b"/e", flags=1)
     recovered = make_world(client.world.check_chain(), last_crc=client.world.segments[-1].crc)
@@ -179,29 +166,14 @@ def test_a_recovered_server_makes_ids_that_no_living_session_has(client: Client,
     assert recovered.client().session_id != client.session_id
 
 
-def test_what_a_session_owns_beyond_one_record_is_deleted_before_it_ends(
-    client: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(limits, "CLOSE_SESSION_BYTES_MAX", 10)
-    for number in range(6):
-        client.create(b"/e-%d" % number, flags=1)
-    before = client.world.tree.zxid
-    client.request(Opcode.CLOSE_SESSION, b"")
-    client.world.run_disk()
-    tree = client.world.tree
-    assert tree.zxid == before + 5, "four are deleted, for two fit into ten bytes; then the session ends"
-    assert client.session_id not in tree.sessions and client.session_id not in tree.ephemerals
-    assert not [path for path in tree.records if path.startswith(b"/e-")]
-
-
 @pytest.mark.parametrize("part", [10, pytest.param(1, marks=pytest.mark.thorough)])
 def test_an_expiring_session_with_very_many_long_ephemerals_makes_no_segment_that_others_refuse(
-    client: Client, monkeypatch: pytest.MonkeyPatch, part: int
+    monkeypatch: pytest.MonkeyPatch, part: int
 ) -> None:
     """With a part of 50,000 ephemerals, that part of the limits has to hold."""
-    for name in ("SEGMENT_BYTES_MAX", "CLOSE_SESSION_BYTES_MAX"):
-        monkeypatch.setattr(limits, name, getattr(limits, name) // part)
-    world = client.world
+    monkeypatch.setattr(limits, "SEGMENT_BYTES_MAX", limits.SEGMENT_BYTES_MAX // part)
+    world = World(close_session_paths_max=limits.CLOSE_SESSION_PATHS_MAX // part)
+    client = world.client()
     count = 50_000 // part
     for number in range(count):
         client.send.create(b"/" + b"%05d" % number + b"x" * 1_500, flags=1)

@@ -9,7 +9,7 @@ from typing import Final
 
 from zkstore.errors import RequestError, TruncatedRecordError
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import cut
+from zkstore.native.primitives import cut, int32_at
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import decode_ops
 from zkstore.protocol.opcodes import WRITES, Opcode
@@ -23,9 +23,18 @@ READ_NS: Final[i64] = 1_200
 """A short read, or one part of a multiRead or setWatches."""
 HANDSHAKE_NS: Final[i64] = 60_000
 """Accepting a connection, and opening its session."""
+APPLY_NS: Final[i64] = 1_500
+"""Applying one change for which no client of this server waits."""
+EVENT_NS: Final[i64] = 500
+"""Queuing an event for one watcher."""
+CROWD_EVENT_NS: Final[i64] = 25
+"""The same for a watcher in a crowd. Nearly all of it is the later copy into its socket."""
 _WRITE_NS: Final[i64] = 4_000  # A short write, or one part of a multi, from its request to its reply.
 _WRITTEN_BYTE_NS: Final[i64] = 2
 
+_OPERATION_HEAD_BYTES: Final = 9
+
+_MULTI: Final = int(Opcode.MULTI)
 _GET_DATA: Final = int(Opcode.GET_DATA)
 _MULTI_READ: Final = int(Opcode.MULTI_READ)
 _GET_EPHEMERALS: Final = int(Opcode.GET_EPHEMERALS)
@@ -52,7 +61,20 @@ _UNKNOWN_BYTES: Final[i64] = 2 * SLICE_NS  # This makes a read count as long.
 def write_ns(proposal: Proposal) -> i64:
     """Return the cost of a write that was submitted."""
     walk_ns: i64 = SLICE_NS if proposal.opcode == _REMOVE_RECURSIVE or _REMOVE_RECURSIVE in proposal.operations else 0
-    return _WRITE_NS * (len(proposal.operations) + 1) + _WRITTEN_BYTE_NS * proposal.size + walk_ns
+    return _WRITE_NS * (len(proposal.operations) + 1) + _WRITTEN_BYTE_NS * proposal.size + walk_ns + proposal.events_ns
+
+
+@compiled
+def events_ns(replica: ReplicaState, opcode: int, body: Reader) -> i64:
+    """Return the cost of the events of a write that has not been decoded yet, or of a multi's first operation.
+
+    Crowds are left out, because they add little to a commit. Their cost is charged to the writer afterwards.
+    """
+    at: i64 = body.offset + (_OPERATION_HEAD_BYTES if opcode == _MULTI else 0) + 4
+    length: i64 = int32_at(body.data, at - 4) if at <= body.end else 0
+    if not 0 < length <= body.end - at:
+        return 0
+    return EVENT_NS * replica.watches.count_listed(cut(body.data, at, at + length))
 
 
 @compiled

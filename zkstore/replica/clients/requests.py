@@ -260,7 +260,10 @@ def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode
         return
     # The xid in a txn and in a forwarded request has 32 bits. Only the reply needs all 64.
     cxid: i64 = xid if connection.xid_bytes == 4 else xid & 0x7FFFFFFF
+    # A commit cannot pause, so the backlog must include the events that it will have to send.
+    events_ns: i64 = costs.events_ns(replica, opcode, body) if replica.watches.has_many() else 0
     proposal: Proposal = replica.role.propose_request(connection, cxid, opcode, body)
+    proposal.events_ns = events_ns * max(1, len(proposal.operations))
     proposal.xid = xid
     connection.waiting.append(proposal)
     replica.turns.add_backlog(connection, costs.write_ns(proposal))

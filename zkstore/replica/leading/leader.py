@@ -20,7 +20,7 @@ else has seen, and reuse their zxids. Any other leader that loses a proposal ste
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from struct import error as StructError
 from typing import Final, TypeAlias, cast, final
@@ -83,6 +83,7 @@ from zkstore.replica.clients import sessions
 from zkstore.replica.clients.costs import READ_NS
 from zkstore.replica.clients.replies import reply_to_sync, reply_to_syncs, reply_to_write
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.leading.closing import SessionCloser
 from zkstore.replica.leading.downgrade import Downgrade
 from zkstore.replica.leading.memory_limit import MemoryLimit
 from zkstore.replica.leading.origins import Origins
@@ -93,6 +94,7 @@ from zkstore.replica.outcomes import changes_by_operation
 from zkstore.replica.proposal import OPERATION_BYTES, Proposal, RemoteRequester, Requester
 from zkstore.replica.role import UNKNOWN_TXN, Claim, OtherServers, unclaimed
 from zkstore.replica.state import ReplicaState
+from zkstore.replica.turns import SLICE_NS
 from zkstore.replica.waiting import ConnectionState, PendingSync, SyncWaiter
 
 # Enum members are slow to look up in Python 3.11, so the hot path uses module constants.
@@ -104,7 +106,7 @@ _DELETE: Final = int(Opcode.DELETE)
 # At this multiple of the outstanding limit, writes whose ACLs expand greatly are refused.
 _OVERLOAD_FACTOR: Final = 4
 _SHORT_ACL_BYTES: Final = 512  # An ACL may always expand by this much.
-_EXPIRIES_PER_TICK: Final = 500  # Bounds the work per tick, so that a mass expiry does not stall other clients.
+_ORIGIN_NS: Final = 5_000  # The work of logging one origin.
 
 Claims: TypeAlias = "dict[int, tuple[Claim, ...]]"
 _NO_CLAIMS: Final[Claims] = {}
@@ -155,6 +157,7 @@ class LeaderRole:
 
     __slots__ = (
         "_base_zxid",
+        "_closer",
         "_downgrade",
         "_ensemble",
         "_has_remote",
@@ -212,11 +215,12 @@ class LeaderRole:
         self._has_remote = False
         self._reconfig_retry_ms = 0
         self._unconfirmed: deque[tuple[int, SyncWaiter | tuple[int, Synced]]] = deque()
-        self._reaper = Reaper(replica, self._reap)
+        self._reaper = Reaper(replica, self._reap, self.start_job)
         self._memory_limit = MemoryLimit(replica, ensemble)
         replica.tracker = SessionTracker(settings.tick_ms)
         for session_id, session in tree.sessions.items():
             replica.tracker.add(session_id, session.timeout_ms, replica.now_ms)
+        self._closer = SessionCloser(replica, self)
         self._propose_members(reconfiguration.store_initial_members(self.proposed_zxid + 1, replica.time_ms))
         self._downgrade = Downgrade(replica, reconfiguration, self.propose_own)
 
@@ -247,14 +251,15 @@ class LeaderRole:
     def propose_request(self, requester: Requester, xid: i64, opcode: i64, body: Reader) -> Proposal:
         """Validate a write against the outstanding changes, assign its zxid and queue it. A failure takes a zxid too.
 
-        A local session is upgraded first if the request needs that.
+        A local session is upgraded first if the request needs that. A closeSession may get its zxid later.
         """
         replica, session_id = self.replica, requester.session_id
-        if opcode == _CLOSE_SESSION:
-            self._begin_closing(session_id)
-        elif requester.is_local and isinstance(requester, ClientConnection):
-            self._upgrade_for(requester, opcode, body)
         proposal = Proposal(UNKNOWN_TXN, requester, xid, opcode, replica.now_ms, body.end - body.offset)
+        if opcode == _CLOSE_SESSION:
+            self._closer.close(session_id, proposal)
+            return proposal
+        if requester.is_local and isinstance(requester, ClientConnection):
+            self._upgrade_for(requester, opcode, body)
         if replica.audit is not None:
             proposal.request = body.rest()
         zxid = self.proposed_zxid + 1
@@ -272,8 +277,6 @@ class LeaderRole:
     def _prepare(self, requester: Requester, proposal: Proposal, context: RequestContext, body: Reader) -> Txn:
         """Decode a write and turn it into a txn. One that may grow the tree is refused if memory is too low."""
         opcode, replica = proposal.opcode, self.replica
-        if opcode == _CLOSE_SESSION:
-            return self.prepare.close_session(context)
         if opcode == _RECONFIG:
             return self.reconfiguration.prepare(context, ReconfigRequest.decode(body), self.prepare)
         ops = request = costs = None
@@ -389,7 +392,7 @@ class LeaderRole:
         self._sealed_zxid = sealed.last_zxid
         replica.stats.note_sealed(len(proposals), len(sealed.data), replica.now_ms - proposals[0].started_ms)
         if self.origins.is_repeat_due(len(sealed.data)):
-            self._log_all_origins()
+            self.start_job(self._log_all_origins())
         self.claims = claims_of(proposals) if self._has_remote else _NO_CLAIMS
         replica.add_pending(sealed, proposals)
         return sealed
@@ -426,11 +429,13 @@ class LeaderRole:
         self.reconfiguration.pending = None
         self.opening.clear()
         self.origins = Origins()
-        self._log_all_origins()
+        for session_id, connection in replica.by_session.items():  # At once, because they must precede the next write.
+            self.log_origin(session_id, connection)
         if replica.audit is not None:
             replica.audit(lost, has_failed=True)
         for proposal in lost:
             self._abort(proposal)
+        self._closer.abort(self._abort)
         replica.syncs.complete_all()
         self._reconfig_retry_ms = replica.now_ms + _RECONFIG_RETRY_MS
 
@@ -555,7 +560,9 @@ class LeaderRole:
         elif opcode not in WRITES:
             raise PeerMessageError(f"opcode {opcode} is not a write that a learner would forward")
         elif not is_local and not self.touch(session_id) and session_id not in self.opening:
-            self._propose_error(remote, xid, opcode, SessionExpiredError.code, size)
+            # A client must not hear that its session has expired before that is so. "Moved" just disconnects it.
+            code = SessionMovedError.code if session_id in self._closer else SessionExpiredError.code
+            self._propose_error(remote, xid, opcode, code, size)
         elif not is_local and self.owners.setdefault(session_id, server_id) != server_id:
             self._propose_error(remote, xid, opcode, SessionMovedError.code, size)
         else:
@@ -643,12 +650,15 @@ class LeaderRole:
         """Revalidate a session for a client that has connected to `server_id`.
 
         The callback gets the timeout, or 0 if the session is gone or the password is wrong. It may be called later; see
-        `_PendingRevalidation`.
+        `_PendingRevalidation`. The client of a closing session is refused only once its ephemerals are gone.
         """
         look = partial(self._touch_and_set_owner, session_id, password, timeout_ms, server_id)
         granted_ms = look()
         session = self.replica.tree.sessions.get(session_id)
         is_certain = granted_ms > 0 or (session is not None and session.password != password)
+        retry = partial(self._revalidate_session, session_id, password, timeout_ms, server_id, tell)
+        if not is_certain and self._closer.postpone(session_id, retry):
+            return
         if is_certain or not self._queue_if_needed(_PendingRevalidation(look, tell)):
             tell(granted_ms)
 
@@ -665,39 +675,9 @@ class LeaderRole:
         self.owners[session_id] = server_id
         return timeout_ms
 
-    def _expire_sessions(self) -> None:
-        """Close a bounded number of sessions that have timed out."""
-        replica = self.replica
-        for session_id in replica.tracker.expired(replica.now_ms, _EXPIRIES_PER_TICK):
-            replica.stats.sessions_expired += 1
-            self.close_session(session_id)
-
     def close_session(self, session_id: int) -> None:
         """Close a session as if it had expired."""
-        replica = self.replica
-        self._begin_closing(session_id)
-        context = RequestContext(session_id, 0, replica.time_ms, self.proposed_zxid + 1, ())
-        txn = self.prepare.close_session(context)
-        size = sum(map(len, txn.paths))
-        self.propose(Proposal(txn, None, 0, Opcode.CLOSE_SESSION, replica.now_ms, size=size))
-
-    def _begin_closing(self, session_id: int) -> None:
-        """Stop tracking a session, and delete those of its ephemeral znodes that do not fit into a closeSession txn.
-
-        If the leader fails halfway, the next leader inherits the session and the remaining znodes.
-        """
-        replica = self.replica
-        replica.tracker.remove(session_id)
-        self.opening.discard(session_id)
-        owned = replica.outstanding.ephemerals(session_id)
-        left = sum(map(len, owned))
-        for path in owned:
-            if left <= limits.CLOSE_SESSION_BYTES_MAX:
-                break
-            left -= len(path)
-            context = RequestContext(session_id, 0, replica.time_ms, self.proposed_zxid + 1, ())
-            txn = self.prepare.delete_ephemeral(context, path)
-            self.propose(Proposal(txn, None, 0, Opcode.DELETE, replica.now_ms, size=len(path)))
+        self._closer.close(session_id)
 
     def on_session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
         """Start tracking the session and record its owner, unless its close has already been proposed."""
@@ -724,11 +704,25 @@ class LeaderRole:
         """Log the address and identities of a session's client."""
         self.origins.record(self.proposed_zxid + 1, session_id, connection.identities, connection.peer[1])
 
-    def _log_all_origins(self) -> None:
-        for session_id, connection in self.replica.by_session.items():
-            self.log_origin(session_id, connection)
+    def _log_all_origins(self) -> Iterator[int]:
+        by_session, count = self.replica.by_session, SLICE_NS // _ORIGIN_NS
+        session_ids = list(by_session)
+        for at in range(0, len(session_ids), count):
+            part = [session_id for session_id in session_ids[at : at + count] if session_id in by_session]
+            for session_id in part:
+                self.log_origin(session_id, by_session[session_id])
+            yield _ORIGIN_NS * len(part)
 
     # --- maintenance ------------------------------------------------------------------------------
+
+    def start_job(self, job: Iterator[int]) -> None:
+        """Run a job in slices, for as long as this role lasts."""
+
+        def while_leading() -> Iterator[int]:
+            while self.replica.role is self and (slice_ns := next(job, None)) is not None:
+                yield slice_ns
+
+        self.replica.turns.start(while_leading())
 
     def on_config_applied(self) -> None:
         """Finish the pending reconfig, so that the next one can start."""
@@ -752,7 +746,7 @@ class LeaderRole:
                 change.store_initial_members(*at) or change.adopt_configured_members(*at) or change.change_version(*at)
             )
         self._downgrade.tick()
-        self._expire_sessions()
+        self._closer.tick()
         self._reaper.tick()
 
     def _reap(self, path: bytes) -> bool:

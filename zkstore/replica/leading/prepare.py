@@ -476,8 +476,12 @@ class TxnPreparer:
             self._record_deletion_of(context.zxid, path)
         return CloseSessionTxn(CLOSE_SESSION, context.session_id, context.cxid, context.time_ms, tuple(owned))
 
-    def delete_ephemeral(self, context: RequestContext, path: bytes) -> DeleteTxn:
-        """Prepare the deletion of an ephemeral znode whose session is about to be closed."""
+    @compiled
+    def delete_ephemeral(self, context: RequestContext, path: bytes) -> DeleteTxn | None:
+        """Prepare the deletion of a closing session's ephemeral, or return None if the session no longer owns it."""
+        znode = self._outstanding.get(path)
+        if znode is None or znode.owner != context.session_id:
+            return None
         self._record_deletion_of(context.zxid, path)
         return DeleteTxn(DELETE, context.session_id, context.cxid, context.time_ms, path)
 

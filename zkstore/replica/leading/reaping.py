@@ -2,54 +2,69 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterator
-from itertools import islice
 from typing import Final
 
 from zkstore.model.record import CONTAINER_OWNER, ttl_ms_of
 from zkstore.replica.state import ReplicaState
+from zkstore.replica.turns import SLICE_NS
 
 _MINUTE_MS: Final = 60_000
-_CHECKS_PER_TICK: Final = 5_000  # Bounds the work per tick, because all clients wait during it.
+_CHECKS_PER_TICK: Final = 5_000  # Bounds the deletions in flight, behind which other writes wait.
+_CHECK_NS: Final = 5_000  # The work of checking one znode, and of proposing its deletion.
 
 
 class Reaper:
-    """Sweeps over all container and TTL znodes periodically, in batches, because there may be millions.
+    """Sweeps over all container and TTL znodes periodically, in slices, because there may be millions.
 
-    `reap` proposes to delete one znode in a txn of its own, and returns whether it did.
+    `reap` proposes to delete one znode in a txn of its own, and returns whether it did. `start_job` runs the slices.
     """
 
-    __slots__ = ("_left", "_next_sweep_ms", "_paths", "_reap", "_replica")
+    __slots__ = ("_is_running", "_left", "_next_sweep_ms", "_paths", "_reap", "_replica", "_start_job")
 
-    def __init__(self, replica: ReplicaState, reap: Callable[[bytes], bool]) -> None:
+    def __init__(
+        self, replica: ReplicaState, reap: Callable[[bytes], bool], start_job: Callable[[Iterator[int]], None]
+    ) -> None:
         self._replica = replica
         self._reap = reap
-        self._paths: Iterator[bytes] = iter(())
+        self._start_job = start_job
+        self._is_running = False
+        self._paths: deque[bytes] = deque()
         self._left = 0
         self._next_sweep_ms = replica.now_ms + replica.settings.container_check_interval_ms
 
     def tick(self) -> None:
         """Continue the sweep, and propose deletions up to the configured rate per minute."""
         replica = self._replica
-        paths = list(islice(self._paths, _CHECKS_PER_TICK))
-        if not paths:
-            if replica.now_ms < self._next_sweep_ms:
-                return
+        if not self._paths and replica.now_ms >= self._next_sweep_ms:
             interval_ms = replica.settings.container_check_interval_ms
             self._next_sweep_ms = replica.now_ms + interval_ms
             self._left = max(1, replica.settings.container_reaps_per_minute * interval_ms // _MINUTE_MS)
-            self._paths = iter(list(replica.tree.reapable))
-            paths = list(islice(self._paths, _CHECKS_PER_TICK))
-        for path in paths:
-            owner = replica.tree.reapable.get(path)
-            if owner is None or path in replica.tree.children or not _is_due(replica, path, owner):
-                continue
+            self._paths = deque(replica.tree.reapable)
+        if self._paths and not self._is_running:
+            self._is_running = True
+            self._start_job(self._check_batch())
+
+    def _check_batch(self) -> Iterator[int]:
+        left = _CHECKS_PER_TICK
+        while count := min(left, len(self._paths), SLICE_NS // _CHECK_NS):
+            left -= count
+            for path in [self._paths.popleft() for _ in range(count)]:
+                if self._left:
+                    self._check(path)
+            if not self._left:
+                self._paths.clear()
+            yield _CHECK_NS * count
+        self._is_running = False
+
+    def _check(self, path: bytes) -> None:
+        replica = self._replica
+        owner = replica.tree.reapable.get(path)
+        if owner is not None and path not in replica.tree.children and _is_due(replica, path, owner):
             if self._reap(path):
                 replica.stats.ttl_reaped += owner != CONTAINER_OWNER
             self._left -= 1
-            if not self._left:
-                self._paths = iter(())
-                return
 
 
 def _is_due(replica: ReplicaState, path: bytes, owner: int) -> bool:

@@ -1,0 +1,204 @@
+"""Sessions end in slices, whatever happens meanwhile, and never come back to life."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from tests.replica.client import Client, Reply, WatchEvent
+from tests.replica.ensemble import Ensemble
+from tests.replica.world import World
+from zkstore.model.txns import paths_of
+from zkstore.model.watches import EventType
+from zkstore.protocol import segment
+from zkstore.protocol.opcodes import AddWatchMode
+
+PATHS_MAX = 8
+IN_FLIGHT_MAX = 2 * PATHS_MAX
+COUNT = 100
+
+
+@pytest.fixture
+def world() -> World:
+    return World(turn_ns=200_000, close_session_paths_max=PATHS_MAX)
+
+
+def fill(client: Client, count: int = COUNT, padding: int = 0) -> list[bytes]:
+    paths = [b"/%x-%d" % (client.session_id, number) + b"x" * padding for number in range(count)]
+    for path in paths:
+        client.world.replica.turns.begin()
+        client.send.create(path, flags=1)
+        client.world.run_disk()
+    assert [reply.code for reply in client.replies()] == [0] * count
+    return paths
+
+
+def step(world: World) -> int:
+    """Let the jobs propose all that they may, commit that, and return the number of znodes that it has changed."""
+    while world.replica.turns.is_busy:
+        world.replica.take_turn()
+    logged = len(world.segments)
+    world.run_disk()
+    world.replica.turns.begin()
+    return sum(len(paths_of(txn)) for each in world.segments[logged:] for txn in segment.txns(each))
+
+
+def finish(world: World) -> list[int]:
+    steps = [step(world)]
+    while world.replica.turns.is_busy:
+        steps.append(step(world))
+    return steps
+
+
+def ask_to_resume(client: Client, raw_client: Callable[[], Client]) -> Client:
+    again = raw_client()
+    again.send_connect(session_id=client.session_id, password=client.password)
+    return again
+
+
+def test_ephemerals_go_in_slices_and_in_order_before_the_reply(world: World) -> None:
+    client = world.client()
+    paths = fill(client)
+    client.add_watch(b"/", AddWatchMode.PERSISTENT_RECURSIVE)
+    client.send.close()
+    assert max(finish(world)) <= IN_FLIGHT_MAX
+    *events, reply = client.take()
+    assert [event[:2] for event in events if isinstance(event, WatchEvent)] == [
+        (EventType.NODE_DELETED, path) for path in paths
+    ]
+    assert isinstance(reply, Reply) and reply.code == 0
+    assert client.is_ended and not world.tree.sessions and not world.tree.ephemerals
+    assert world.replica.turns.backlog_ns == world.replica.outstanding_bytes == 0
+    assert world.check_chain().digest == world.tree.digest
+
+
+@pytest.mark.parametrize(("count", "padding", "txns"), [(PATHS_MAX, 0, 1), (2, 5_000, 5)])
+def test_a_session_ends_in_one_txn_if_its_paths_are_few_and_short(
+    world: World, count: int, padding: int, txns: int
+) -> None:
+    client = world.client()
+    fill(client, count, padding)
+    zxid = world.tree.zxid
+    client.send.close()
+    finish(world)
+    assert world.tree.zxid == zxid + txns
+    assert not world.tree.sessions and not world.tree.ephemerals
+
+
+def test_others_delete_and_replace_the_ephemerals_meanwhile(world: World) -> None:
+    client, other = world.client(), world.client()
+    paths = fill(client)
+    client.send.create(b"/in-flight", flags=1)
+    client.send.close()
+    step(world)
+    assert other.delete(paths[-1]).code == other.delete(paths[-2]).code == other.create(paths[-2], flags=1).code == 0
+    finish(world)
+    assert world.tree.ephemerals == {other.session_id: {paths[-2]: None}}
+    assert [reply.code for reply in client.replies()] == [0, 0]
+
+
+@pytest.mark.parametrize("expires", [False, True])
+def test_many_sessions_that_end_together_take_turns(world: World, expires: bool) -> None:
+    clients = [world.client() for _ in range(40)]
+    for client in clients:
+        fill(client, PATHS_MAX)
+    if expires:
+        world.pass_time(40_000)
+    else:
+        for client in clients:
+            world.replica.turns.begin()
+            client.send.close()
+    assert max(finish(world)) <= IN_FLIGHT_MAX
+    assert not world.tree.sessions
+    assert [len(client.replies()) for client in clients] == [not expires] * len(clients)
+
+
+def test_a_small_session_need_not_wait_for_a_large_one(world: World) -> None:
+    large, small = world.client(), world.client()
+    fill(large)
+    fill(small, 2)
+    large.send.close()
+    world.replica.take_turn()
+    world.replica.turns.begin()
+    small.send.close()
+    step(world)
+    step(world)
+    assert small.is_ended and not large.is_ended
+
+
+def test_an_expired_client_is_disconnected_first_and_refused_last(world: World) -> None:
+    client = world.client()
+    fill(client)
+    world.pass_time(40_000)
+    step(world)
+    assert client.is_ended
+    again = ask_to_resume(client, world.raw_client)
+    while client.session_id in world.tree.sessions:
+        assert again.output() == b""
+        step(world)
+    assert again.connect_response().timeout_ms == 0
+
+
+def test_a_session_survives_whole_if_the_disk_is_full_before_its_tombstone(world: World) -> None:
+    client = world.client()
+    paths = fill(client)
+    client.send.close()
+    world.replica.take_turn()
+    world.lose()
+    assert client.is_ended
+    assert finish(world) == [0]
+    assert client.reconnect().get_ephemerals().children == sorted(paths)
+
+
+@pytest.mark.parametrize("steps", [1, 5])
+def test_a_session_stays_closing_if_the_disk_is_full_after_its_tombstone(world: World, steps: int) -> None:
+    client = world.client()
+    fill(client)
+    client.send.close()
+    for _ in range(steps):
+        step(world)
+    world.replica.take_turn()
+    world.lose()
+    assert client.is_ended
+    again = ask_to_resume(client, world.raw_client)
+    assert finish(world) == [0], "the leader pauses before it tries the disk again"
+    world.pass_time(3_000)
+    finish(world)
+    assert again.connect_response().timeout_ms == 0
+    assert not world.tree.sessions and not world.tree.ephemerals
+
+
+def test_a_restarted_server_finishes_what_it_has_begun(world: World) -> None:
+    client = world.client()
+    fill(client)
+    client.send.close()
+    step(world)
+    recovered = World(world.check_chain(), last_crc=world.segments[-1].crc)
+    assert 0 < len(recovered.tree.ephemerals[client.session_id]) < COUNT
+    again = ask_to_resume(client, recovered.raw_client)
+    recovered.pass_time(100)
+    recovered.run_disk()
+    assert again.connect_response().timeout_ms == 0
+    assert not recovered.tree.sessions and not recovered.tree.ephemerals
+
+
+@pytest.mark.parametrize("is_leader_lost", [False, True])
+def test_an_ensemble_finishes_a_close_at_a_follower_even_under_a_new_leader(is_leader_lost: bool) -> None:
+    ensemble = Ensemble(1, 2, 3, close_session_paths_max=1)
+    ensemble.settle()
+    follower = ensemble.followers()[0]
+    client = follower.client()
+    for number in range(COUNT):
+        client.send.create(b"/%d" % number, flags=1)
+    ensemble.settle()
+    client.replies()
+    client.send.close()
+    ensemble.turn()
+    assert 0 < len(follower.tree.ephemerals[client.session_id]) < COUNT
+    if is_leader_lost:
+        ensemble.crash(ensemble.leader().server_id)
+    ensemble.pass_time(5_000)
+    assert not follower.tree.sessions and not follower.tree.ephemerals
+    assert len(client.replies()) == (not is_leader_lost)
+    ensemble.check()

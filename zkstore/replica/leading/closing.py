@@ -1,0 +1,266 @@
+"""Ends sessions, by request or by expiry, without holding up other clients.
+
+A session normally ends in one closeSession txn, which also deletes its ephemeral znodes. One that owns too many for
+that ends in steps:
+
+    createSession   of a tombstone (`model.sessions`), which says that the session is closing
+    delete, ...     its ephemerals in order of creation, in slices
+    closeSession    of the session, and then of the tombstone; only now does its client get a reply
+
+The tombstone is replicated state, so a later leader finishes the job. Otherwise it would let the client resume a
+session that has silently lost some of its locks.
+
+Every other write waits behind the txns in flight, so their total weight is limited. Deleting an ordinary znode has a
+weight of 1. Sessions that have to wait for room take turns.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final, Protocol
+
+from zkstore.model.sessions import closing_session_id, tombstone_of
+from zkstore.model.txns import CLOSE_SESSION, CREATE_SESSION, CloseSessionTxn, CreateSessionTxn
+from zkstore.protocol.opcodes import Opcode
+from zkstore.replica.clients.sessions import new_session_id
+from zkstore.replica.leading.prepare import RequestContext, TxnPreparer
+from zkstore.replica.proposal import Proposal
+from zkstore.replica.role import UNKNOWN_TXN
+from zkstore.replica.state import ReplicaState
+
+_DELETE: Final = int(Opcode.DELETE)
+_WEIGHT_NS: Final = 3_000  # The work of proposing a weight of 1.
+_PATH_BYTES_PER_WEIGHT: Final = 1_024
+_WATCHERS_PER_WEIGHT: Final = 16
+_RETRY_MS: Final = 2_000  # The pause after the disk was full.
+
+
+class Proposer(Protocol):
+    """The part of `LeaderRole` that proposes txns."""
+
+    proposed_zxid: int
+    prepare: TxnPreparer
+    opening: set[int]
+
+    def propose(self, proposal: Proposal) -> None:
+        """Queue a proposal that was prepared for the next zxid."""
+
+    def start_job(self, job: Iterator[int]) -> None:
+        """Run a job in slices, for as long as this role lasts."""
+
+
+@dataclass(slots=True)
+class _Closing:
+    """A session whose closeSession is not proposed yet.
+
+    Attributes:
+        proposal: that closeSession, with the client that waits for it.
+        tombstone_id: the id of its tombstone, or 0 if it fits into one txn.
+        paths: the ephemerals that are still to be deleted, from its first slice on.
+        afterwards: what has to wait until the closeSession is proposed.
+    """
+
+    proposal: Proposal
+    tombstone_id: int
+    paths: deque[bytes] | None = None
+    afterwards: list[Callable[[], None]] = field(default_factory=list)
+
+
+class SessionCloser:
+    """Proposes the txns that end sessions, for one leader."""
+
+    def __init__(self, replica: ReplicaState, leader: Proposer) -> None:
+        """The tracker must already hold the tree's sessions."""
+        self._replica = replica
+        self._leader = leader
+        self._txn_weight_max = most = replica.settings.close_session_paths_max
+        self._slice_weight = 1 + most // 8
+        self._session_weight = 1 + most // 128  # A session itself costs about as much as eight znodes.
+        self._light_weight_max = most // 64  # Such a close costs no more than other requests, so it never waits.
+        self._in_flight_weight_max = 1 + most // 2
+        self._in_flight: deque[tuple[int, int]] = deque()  # Each entry is (last zxid, weight).
+        self._in_flight_weight = 0
+        self._closings: OrderedDict[int, _Closing] = OrderedDict()
+        self._is_running = False
+        # Sessions expire as of the last tick, because only a tick notices that the server itself has stood still.
+        self._tick_ms = self._retry_ms = replica.now_ms
+        self._find_tombstones()
+
+    def __contains__(self, session_id: int) -> bool:
+        return session_id in self._closings
+
+    def close(self, session_id: int, proposal: Proposal | None = None) -> None:
+        """End a session. `proposal` is its client's request, and gets its txn now or later."""
+        replica = self._replica
+        if self.postpone(session_id, partial(self.close, session_id, proposal)):
+            return
+        replica.tracker.remove(session_id)
+        self._leader.opening.discard(session_id)
+        proposal = proposal or self._unrequested()
+        weight = self._weight_of(session_id)
+        if weight > self._txn_weight_max:
+            self._queue(session_id, proposal, self._propose_tombstone(session_id, proposal.xid))
+            self._wake()
+        elif weight <= self._light_weight_max or self._has_room():
+            self._propose_close(session_id, proposal.xid, proposal)
+            # Requests for light closes are not limited, so they must not take the room of the others.
+            self._note_proposed(weight if weight > self._light_weight_max or proposal.connection is None else 0)
+            replica.turns.work_ns += _WEIGHT_NS * weight
+        else:
+            self._queue(session_id, proposal, 0)
+            self._wake()
+
+    def postpone(self, session_id: int, action: Callable[[], None]) -> bool:
+        """If a session's closeSession is still to be proposed, call `action` after that, and return True."""
+        closing = self._closings.get(session_id)
+        if closing is not None:
+            closing.afterwards.append(action)
+        return closing is not None
+
+    def tick(self) -> None:
+        """Begin to close the sessions that have timed out."""
+        self._tick_ms = self._replica.now_ms
+        self._wake()
+
+    def abort(self, fail: Callable[[Proposal], None]) -> None:
+        """Fail the waiting closes, after all proposals were lost. Those with a committed tombstone go on later."""
+        closings, self._closings = self._closings, OrderedDict()
+        self._in_flight.clear()
+        self._in_flight_weight = 0
+        self._retry_ms = self._replica.now_ms + _RETRY_MS
+        for closing in closings.values():
+            fail(closing.proposal)
+        self._find_tombstones()
+        for closing in closings.values():
+            for action in closing.afterwards:
+                action()
+
+    def _find_tombstones(self) -> None:
+        """Queue the sessions that have begun to close, and stop tracking them."""
+        replica = self._replica
+        for tombstone_id, session in replica.tree.sessions.items():
+            session_id = closing_session_id(*session)
+            if session_id is not None:
+                replica.tracker.remove(tombstone_id)
+                replica.tracker.remove(session_id)
+                self._queue(session_id, self._unrequested(), tombstone_id)
+
+    def _queue(self, session_id: int, proposal: Proposal, tombstone_id: int) -> None:
+        # This txn is never proposed. It keeps the cxid, and names the session if the proposal has to be failed.
+        proposal.txn = CloseSessionTxn(CLOSE_SESSION, session_id, proposal.xid, self._replica.time_ms, ())
+        self._closings[session_id] = _Closing(proposal, tombstone_id)
+
+    def _weight_of(self, session_id: int) -> int:
+        """Return the weight of a session's ephemerals, or any number above the limit for one txn."""
+        held, proposed = self._replica.outstanding.ephemeral_candidates(session_id)
+        count = len(held) + len(proposed)
+        if not count or count > self._txn_weight_max:
+            return count
+        return count + (sum(map(len, held)) + sum(map(len, proposed))) // _PATH_BYTES_PER_WEIGHT
+
+    # --- the job ----------------------------------------------------------------------------------
+
+    def _wake(self) -> None:
+        if not self._is_running and self._can_proceed():
+            self._is_running = True
+            self._leader.start_job(self._run())
+
+    def _run(self) -> Iterator[int]:
+        while self._can_proceed():
+            yield _WEIGHT_NS * (self._expire() if self._is_expiry_due() else self._continue_next())
+        self._is_running = False
+
+    def _can_proceed(self) -> bool:
+        """Return whether there is work and room for it. If only room is missing, try again after the next commit."""
+        replica = self._replica
+        has_work = self._is_expiry_due() or (self._closings and replica.now_ms >= self._retry_ms)
+        if not has_work:
+            return False
+        if not self._has_room():
+            replica.after_commit = self._wake
+            return False
+        return True
+
+    def _is_expiry_due(self) -> bool:
+        due_ms = self._replica.tracker.next_due_ms
+        return due_ms is not None and due_ms <= self._tick_ms
+
+    def _has_room(self) -> bool:
+        self._drop_applied()
+        return self._in_flight_weight < self._in_flight_weight_max
+
+    def _drop_applied(self) -> None:
+        in_flight, applied_zxid = self._in_flight, self._replica.tree.zxid
+        while in_flight and in_flight[0][0] <= applied_zxid:
+            self._in_flight_weight -= in_flight.popleft()[1]
+
+    def _note_proposed(self, weight: int) -> None:
+        if weight:
+            self._drop_applied()
+            self._in_flight.append((self._leader.proposed_zxid, weight))
+            self._in_flight_weight += weight
+
+    def _expire(self) -> int:
+        """Look for one expired session, close it, and return the weight of that without its ephemerals."""
+        for session_id in self._replica.tracker.expired(self._tick_ms, 1):
+            self._replica.stats.sessions_expired += 1
+            self.close(session_id)
+            self._note_proposed(self._session_weight)
+        return self._session_weight
+
+    def _continue_next(self) -> int:
+        """Give the first waiting session its turn, and return the weight of what was done."""
+        session_id, closing = self._closings.popitem(last=False)
+        weight = self._delete_some(session_id, closing) if closing.tombstone_id else self._weight_of(session_id)
+        if closing.paths:
+            self._closings[session_id] = closing
+        else:
+            self._propose_close(session_id, closing.proposal.txn.cxid, closing.proposal)
+            if closing.tombstone_id:
+                self._propose_close(closing.tombstone_id, 0, self._unrequested())
+            for action in closing.afterwards:
+                action()
+        self._note_proposed(weight)
+        return weight
+
+    # --- txns -------------------------------------------------------------------------------------
+
+    def _delete_some(self, session_id: int, closing: _Closing) -> int:
+        """Propose to delete a slice of a session's ephemerals, and return its weight."""
+        replica, leader, weight = self._replica, self._leader, 0
+        if closing.paths is None:
+            held, proposed = replica.outstanding.ephemeral_candidates(session_id)
+            closing.paths = deque(held)
+            closing.paths.extend(proposed)
+        paths, context = closing.paths, self._context(session_id, 0)
+        while paths and weight < self._slice_weight:
+            path = paths.popleft()
+            watchers = replica.watches.count_listed(path)
+            weight += 1 + len(path) // _PATH_BYTES_PER_WEIGHT + watchers // _WATCHERS_PER_WEIGHT
+            context.zxid = leader.proposed_zxid + 1
+            txn = leader.prepare.delete_ephemeral(context, path)
+            if txn is not None:
+                leader.propose(Proposal(txn, None, 0, _DELETE, replica.now_ms, len(path)))
+        return weight
+
+    def _propose_tombstone(self, session_id: int, xid: int) -> int:
+        replica = self._replica
+        tombstone_id = new_session_id(replica)
+        txn = CreateSessionTxn(CREATE_SESSION, tombstone_id, xid, replica.time_ms, *tombstone_of(session_id))
+        self._leader.propose(Proposal(txn, None, 0, Opcode.CREATE_SESSION, replica.now_ms))
+        return tombstone_id
+
+    def _propose_close(self, session_id: int, cxid: int, proposal: Proposal) -> None:
+        proposal.txn = txn = self._leader.prepare.close_session(self._context(session_id, cxid))
+        if proposal.connection is None:  # A request's size must stay as its connection has counted it.
+            proposal.size = sum(map(len, txn.paths))
+        self._leader.propose(proposal)
+
+    def _unrequested(self) -> Proposal:
+        return Proposal(UNKNOWN_TXN, None, 0, Opcode.CLOSE_SESSION, self._replica.now_ms)
+
+    def _context(self, session_id: int, xid: int) -> RequestContext:
+        return RequestContext(session_id, xid, self._replica.time_ms, self._leader.proposed_zxid + 1, ())
