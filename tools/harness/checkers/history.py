@@ -11,6 +11,7 @@ from collections import Counter, deque
 from typing import Final, NamedTuple, Protocol
 
 from zkstore.model.acl import Identity
+from zkstore.model.sessions import closing_session_id
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CloseSessionTxn, CreateSessionTxn, Txn
 from zkstore.protocol import segment as segments
@@ -348,13 +349,15 @@ class RunHistory:
     def _append(self, zxid: int, txn: Txn, now_us: int) -> None:
         self.txns.append((zxid, txn))
         self.last_zxid = zxid
-        if isinstance(txn, CloseSessionTxn):
-            session = self.sessions.get(txn.session_id)
+        # For the timing of expiry, a session that ends in slices ends with its tombstone.
+        closing_id = closing_session_id(txn.timeout_ms, txn.password) if isinstance(txn, CreateSessionTxn) else None
+        if closing_id is not None or isinstance(txn, CloseSessionTxn):
+            session = self.sessions.get(closing_id or txn.session_id)
             if session is None:
                 return  # Its client never received the session.
             heard = [heard_us for heard_us in session.heard_us if heard_us <= now_us - self.report_us]
             self.closings.append(
-                SessionClose(txn.session_id, zxid, now_us, txn.cxid, session.leader_us, max(heard, default=-1))
+                SessionClose(session.session_id, zxid, now_us, txn.cxid, session.leader_us, max(heard, default=-1))
             )
         elif isinstance(txn, CreateSessionTxn):
             self.sessions_created[zxid >> 32] += 1

@@ -19,6 +19,7 @@ from zkstore.consensus import membership as memberships
 from zkstore.model import apply
 from zkstore.model import record as records
 from zkstore.model.paths import parent_of
+from zkstore.model.sessions import closing_session_id
 from zkstore.model.txns import (
     CREATE_OVERFLOWING,
     Change,
@@ -63,6 +64,7 @@ class Replay:
         self._requests: dict[tuple[int, int], Call] = {}
         self._owned: dict[int, set[bytes]] = {}
         self._owners: dict[bytes, int] = {}
+        self._closing: set[int] = set()
         self._sequences: dict[tuple[bytes, int], int] = {}
         for channel in history.connections:
             for call in channel.calls:
@@ -98,6 +100,8 @@ class Replay:
 
     def _compare_finals(self) -> None:
         tree = self._tree
+        if self._history.finals and not all(session.timeout_ms for session in tree.sessions.values()):
+            self._verdict.violate("expiry at last", tree.zxid, "a session that began to close has never ended")
         for server_id, (zxid, digest) in self._history.finals.items():
             self._verdict.counts["final state"] += 1
             if (zxid, digest) != (tree.zxid, tree.digest):
@@ -117,6 +121,9 @@ class Replay:
             self._comparison.begun.add(txn.session_id)
             if txn.session_id in self._tree.sessions:
                 self._verdict.violate("sessions", zxid, f"session {txn.session_id:#x} begins a second time")
+            if (closing_id := closing_session_id(txn.timeout_ms, txn.password)) is not None:
+                self._verdict.seen["sessions closed in slices"] += 1
+                self._closing.add(closing_id)
             apply.apply(self._tree, zxid, txn)
             return
         call = self._origin(zxid, txn)
@@ -129,6 +136,8 @@ class Replay:
         if call is None:
             if txn.session_id == 0 and isinstance(txn, DeleteTxn):
                 self._check_reaping(zxid, txn)
+            elif isinstance(txn, DeleteTxn) and txn.session_id in self._tree.sessions:
+                self._check_slice(zxid, txn)
             for change in changes:
                 self._change(zxid, change)
         else:
@@ -165,7 +174,7 @@ class Replay:
         if not code and not isinstance(txn, CloseSessionTxn):  # Closing twice is harmless.
             verdict.counts["sessions"] += 1
             is_local = call.connection.session.began_local and txn.session_id not in self._comparison.begun
-            if txn.session_id not in self._tree.sessions and not is_local:
+            if txn.session_id in self._closing or (txn.session_id not in self._tree.sessions and not is_local):
                 verdict.violate("sessions", zxid, f"{call!r} was applied after the end of its session")
         return call
 
@@ -248,6 +257,11 @@ class Replay:
             self._verdict.violate("writes", zxid, f"{txn!r} reaps what is neither a container nor a TTL znode")
 
     # --- closing sessions -----------------------------------------------------------------------------
+
+    def _check_slice(self, zxid: int, txn: DeleteTxn) -> None:
+        self._verdict.counts["ephemerals"] += 1
+        if txn.session_id not in self._closing or self._owners.get(txn.path) != txn.session_id:
+            self._verdict.violate("ephemerals", zxid, f"{txn!r} deletes what no closing session owns")
 
     def _close(self, zxid: int, txn: CloseSessionTxn) -> None:
         self._verdict.counts["ephemerals"] += 1

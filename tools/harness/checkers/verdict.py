@@ -33,7 +33,7 @@ RULES: Final = {
     "timeliness": "the staleness of reads is bounded",
     "service at last": "some time after the last fault, writes are served (I21)",
     "answers at last": "once faults end, every client finds a server and every request gets a reply (I21)",
-    "bounds": "every queue stays within its bound",
+    "bounds": "every queue stays within its bound, and so does the work of every step",
     "final state": "at the end all servers have the same state, with every acknowledged write (I4, I15, I21)",
 }
 """Each rule by name, with the invariants that it covers (see `zkstore.consensus.invariants`)."""

@@ -250,6 +250,7 @@ class RecordingClient:
         self._password = bytes(16)
         self._timeout_us = timeout_ms * 1000
         self._xid = 0
+        self._burst: list[bytes] | None = None
         self._link: FrameLink | None = None
         self._channel: RecordedConnection | None = None
         self._pending: deque[Call] = deque()
@@ -283,6 +284,14 @@ class RecordingClient:
         self._pending.append(call)
         self._send(self._xid, opcode, b"" if record is None else record.encode())
         return call
+
+    def request_in_burst(self, requests: Sequence[tuple[int, RequestRecord | None]]) -> None:
+        """Send requests in one piece, so that the server reads them all at once."""
+        self._burst = burst = []
+        for opcode, record in requests:
+            self.request(opcode, record)
+        self._burst = None
+        self._write(b"".join(burst))
 
     def hop(self, quietly: bool) -> None:
         """Move to the next server. With `quietly`, abandon the old connection without closing it."""
@@ -365,8 +374,13 @@ class RecordingClient:
 
     def _send(self, xid: int, opcode: int, body: bytes) -> None:
         self._sent_us = self._world.now_us
-        if self._link is not None and self._link.connection is not None:
-            self._link.connection.send(_REQUEST.pack(8 + len(body), xid, opcode) + body)
+        self._write(_REQUEST.pack(8 + len(body), xid, opcode) + body)
+
+    def _write(self, data: bytes) -> None:
+        if self._burst is not None:
+            self._burst.append(data)
+        elif self._link is not None and self._link.connection is not None:
+            self._link.connection.send(data)
 
     # --- incoming frames ------------------------------------------------------------------------------
 
@@ -382,7 +396,8 @@ class RecordingClient:
             if xid == XID_NOTIFICATION:
                 self._handle_event(zxid, WatcherEvent.decode(reader))
             elif xid == XID_PING:
-                self._handle_reply(self._pings, xid, zxid, code, b"")
+                if self._pings:  # A server that delays a client also sends ping replies that nobody asked for.
+                    self._handle_reply(self._pings, xid, zxid, code, b"")
             elif xid != XID_AUTH:
                 self._handle_reply(self._pending, xid, zxid, code, frame[16:])
             elif code:

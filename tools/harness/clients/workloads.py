@@ -14,6 +14,7 @@ from typing import Any, Final
 from tools.harness.checkers.expected_replies import NODE_EXISTS
 from tools.harness.checkers.history import Call, RunHistory
 from tools.harness.clients import history_reads, reconfig
+from tools.harness.clients.bulk import bulk
 from tools.harness.clients.client import ClientState, ClientWorld, RecordingClient
 from tools.harness.clients.keeper import KEEPER_RECIPES
 from tools.harness.clients.recipes import (
@@ -21,6 +22,7 @@ from tools.harness.clients.recipes import (
     RECIPES,
     ROOTS,
     Recipe,
+    Request,
     Step,
     Wait,
     WaitForEvent,
@@ -36,7 +38,7 @@ from zkstore.protocol.opcodes import Opcode
 
 _HOP: Final = 0.02
 _HOP_QUIETLY: Final = 0.02
-_VANISH: Final = 0.01
+_GREEDY_THINK_US: Final = 500_000
 _NEW_SESSION_US_MAX: Final = 2_000_000
 _CHOICES: Final = [recipe for recipe, _ in RECIPES]
 _IDLE: Final = 15
@@ -51,6 +53,8 @@ class Actor:
 
     `think_us` is the mean pause between recipes, and `weights` are the recipes' cumulative weights.
     """
+
+    vanish_probability = 0.01
 
     def __init__(
         self,
@@ -181,7 +185,7 @@ class Actor:
         chance = self._random.random()
         if chance < _HOP + _HOP_QUIETLY:
             self.client.hop(quietly=chance < _HOP_QUIETLY)
-        elif chance < _HOP + _HOP_QUIETLY + _VANISH:
+        elif chance < _HOP + _HOP_QUIETLY + self.vanish_probability:
             self.client.stop()
             self.expired()
         else:
@@ -217,8 +221,11 @@ class Actor:
             self._advance([])
         else:
             self._due = len(step)
-            for opcode, record in step:
-                self.client.request(opcode, record)
+            self._send(step)
+
+    def _send(self, requests: Sequence[Request]) -> None:
+        for opcode, record in requests:
+            self.client.request(opcode, record)
 
 
 class RootCreator(Actor):
@@ -243,6 +250,18 @@ class Operator(Actor):
 
     def _choose(self) -> Recipe:
         return reconfig.random_reconfig(self._servers, self._random)
+
+
+class GreedyActor(Actor):
+    """An actor that only does work in bulk, and often disappears with all that it holds."""
+
+    vanish_probability = 0.15
+
+    def _choose(self) -> Recipe:
+        return bulk(self._random)
+
+    def _send(self, requests: Sequence[Request]) -> None:
+        self.client.request_in_burst(requests)
 
 
 class HistoryProber(Actor):
@@ -306,6 +325,7 @@ class Workload:
         has_operator: bool = False,
         historians: int = 0,
         keeper_users: int = 0,
+        greedy_clients: int = 0,
         is_small: bool = False,
     ) -> None:
         weights = [weight for _, weight in RECIPES]
@@ -333,36 +353,32 @@ class Workload:
             )
             for number in range(count)
         ]
-        if has_operator:
+
+        def add(kind: type[Actor], credentials: Sequence[bytes | None], think_us: int) -> None:
+            own_random, timeout_ms = Random(random.getrandbits(64)), random.choice(timeouts_ms)
+            credential = random.choice(credentials) if len(credentials) > 1 else credentials[0]
             self.actors.append(
-                Operator(
+                kind(
                     world,
                     history,
-                    Random(random.getrandbits(64)),
+                    own_random,
                     servers,
-                    timeout_ms=random.choice(timeouts_ms),
-                    credential=reconfig.CREDENTIAL,
+                    timeout_ms=timeout_ms,
+                    credential=credential,
                     think_us=think_us,
                     weights=added_up,
                     is_loyal=are_loyal,
                 )
             )
 
-        for kind in [HistoryProber] * historians + [KeeperUser] * keeper_users:
-            credentials = (*CREDENTIALS, reconfig.CREDENTIAL) if kind is HistoryProber else CREDENTIALS
-            self.actors.append(
-                kind(
-                    world,
-                    history,
-                    Random(random.getrandbits(64)),
-                    servers,
-                    timeout_ms=random.choice(timeouts_ms),
-                    credential=random.choice(credentials),
-                    think_us=think_us,
-                    weights=added_up,
-                    is_loyal=are_loyal,
-                )
-            )
+        if has_operator:
+            add(Operator, (reconfig.CREDENTIAL,), think_us)
+        for _ in range(historians):
+            add(HistoryProber, (*CREDENTIALS, reconfig.CREDENTIAL), think_us)
+        for _ in range(keeper_users):
+            add(KeeperUser, CREDENTIALS, think_us)
+        for _ in range(greedy_clients):
+            add(GreedyActor, CREDENTIALS, _GREEDY_THINK_US)
 
     def start(self) -> None:
         """Start all actors."""

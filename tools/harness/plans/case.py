@@ -40,6 +40,8 @@ class Case:
         has_operator: whether a super user's client reconfigures the ensemble from time to time.
         historians: the number of clients that only try to read history that ACLs hide from them.
         keeper_users: the number of further clients that use ClickHouse Keeper's requests.
+        greedy_clients: the number of clients that only do work in bulk. With any, the servers have small limits for
+            one step, so that they do that work in slices.
         checkpoint_ms: the checkpoint interval, or 0 for none. A checkpoint drops all but `checkpoint_kept` segments
             of the log before it, so that lagging servers need a snapshot.
         local_sessions: whether new sessions are local. With `upgrades_sessions`, they become global before they own
@@ -84,6 +86,7 @@ class Case:
     loses_servers: bool = False
     historians: int = 0
     keeper_users: int = 0
+    greedy_clients: int = 0
     go_over_ms: int = 0
     older: tuple[int, ...] = ()
     children_created: int = 0
@@ -129,6 +132,7 @@ class Case:
             f" {self.clients} clients{' and an operator' * self.has_operator}"
             f"{f' of the recipe {self.recipe}' * bool(self.recipe)}"
             f"{f' and {self.keeper_users} users of Keeper' * bool(self.keeper_users)}"
+            f"{f' and {self.greedy_clients} greedy ones' * bool(self.greedy_clients)}"
             f"{f' and {self.historians} historians' * bool(self.historians)}, {len(self.asks)} requests,"
             f"{self._describe_releases()}"
             f" calm from {self.calm_ms / 1000:.3f} s on"

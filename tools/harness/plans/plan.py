@@ -80,6 +80,8 @@ def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Cas
         has_historians = Random(f"historians of case {seed}").random() < 0.15
         has_keeper_users = Random(f"keeper users of case {seed}").random() < 0.3
         case = replace(case, historians=2 * has_historians, keeper_users=2 * has_keeper_users)
+        if Random(f"greed of case {seed}").random() < 0.15:  # One removeRecursive would exceed their small limits.
+            case = replace(case, greedy_clients=3, keeper_users=0)
         case = replace(case, local_sessions=are_local, upgrades_sessions=are_local and random.random() < 0.8)
         random = Random(f"lines of case {seed}")
         if random.random() < 0.15 and not case.is_grouped:

@@ -34,6 +34,7 @@ def typical(case: Case, random: Random) -> Case:
         think_us=20_000,
         has_operator=False,
         historians=0,
+        greedy_clients=0,
         local_sessions=False,
         upgrades_sessions=False,
         go_over_ms=0,

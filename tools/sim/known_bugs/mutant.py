@@ -114,6 +114,7 @@ def case_of(seed: int, bias: Bias | None, *, is_bare: bool) -> Case:
         upgrades_sessions=False,
         historians=0,
         keeper_users=0,
+        greedy_clients=0,
     )
     return case if bias is None else bias(case, Random(f"focus {seed}"))
 

@@ -5,9 +5,11 @@ Subclasses of the replica and the state machine report internal events to the in
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from random import Random
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from tools.harness.checkers.history import RunHistory
 from tools.harness.checkers.invariants import InvariantChecker
@@ -24,13 +26,14 @@ from zkstore.consensus.settings import DurableState, PeerSettings
 from zkstore.errors import DamageError, RequestError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import SessionRecord, Tree
-from zkstore.model.txns import ERROR, ErrorTxn
+from zkstore.model.txns import ERROR, CloseSessionTxn, DeleteTxn, ErrorTxn, paths_of
 from zkstore.protocol import segment as segments
 from zkstore.protocol.messages import LEADING, LinkMessage, Vote
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import ReconfigRequest
 from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import SUPPORTED_BY_0_1
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.leading.prepare import RequestContext
 from zkstore.replica.learning import LearnerRole
@@ -43,6 +46,7 @@ OUTSTANDING_MAX: Final = 300
 """Low enough that a run reaches the limit."""
 
 _HELD_BYTES_MAX: Final = 64 << 20
+_TURN_US: Final = 200  # The time between the turns of a busy server.
 
 
 class CheckpointContent(NamedTuple):
@@ -99,26 +103,56 @@ def tree_of(image: CheckpointImage) -> Tree:
 
 @dataclass(frozen=True, slots=True)
 class HostContext:
-    """A host's environment: the checkers that it reports to, its client network, and the initial image."""
+    """A host's environment: the checkers that it reports to, its client network, and the initial image.
+
+    Attributes:
+        step_ns_max: the most work of one step: a client's input, a turn of the queue, or a tick.
+        closed_paths_max: the most znodes that one segment may delete because their sessions end.
+    """
 
     observer: InvariantChecker
     history: RunHistory
     client_network: ClientNetwork
     history_store: SimulatedHistoryStore
     first: CheckpointImage
+    step_ns_max: int
+    closed_paths_max: int
 
 
 class ObservedReplica(Replica):
-    """A replica that reports what it proposes and applies, and the resulting digests."""
+    """A replica that reports what it proposes and applies, the resulting digests, and the work of each step."""
 
     context: HostContext
     is_booting = True
+
+    @contextmanager
+    def _bounded(self, step: str) -> Iterator[None]:
+        began_ns, context = self.turns.work_ns, self.context
+        yield
+        work_ns = self.turns.work_ns - began_ns
+        context.history.queued(self.settings.server_id, f"ns of work for {step}", work_ns, context.step_ns_max)
+
+    def receive(self, connection: ClientConnection, data: bytes) -> None:
+        """Report the work, as do the following two methods."""
+        with self._bounded("a client's input"):
+            super().receive(connection, data)
+
+    def take_turn(self) -> None:
+        with self._bounded("a turn"):
+            super().take_turn()
+
+    def tick(self) -> None:
+        with self._bounded("a tick"):
+            super().tick()
 
     def add_pending(self, segment: Segment, proposals: list[Proposal]) -> None:
         """Report a leader's proposal to the observer."""
         role = self.role
         if isinstance(role, LeaderRole):
             self.context.observer.proposed(self.settings.server_id, segment, role.new_members)
+            closed = sum(len(paths_of(each.txn)) for each in proposals if _ends_session(each))
+            what = "ephemerals that one segment deletes"
+            self.context.history.queued(self.settings.server_id, what, closed, self.context.closed_paths_max)
         super().add_pending(segment, proposals)
 
     def commit_to(self, zxid: int) -> None:
@@ -139,6 +173,11 @@ class ObservedReplica(Replica):
         super().replace(tree, crc)
         self.context.observer.installed(self.settings.server_id, tree.zxid, crc)
         self.context.history.digest(self.settings.server_id, tree.zxid, tree.digest)
+
+
+def _ends_session(proposal: Proposal) -> bool:
+    txn = proposal.txn
+    return isinstance(txn, CloseSessionTxn) or (isinstance(txn, DeleteTxn) and txn.session_id != 0 and not txn.cxid)
 
 
 class ObservedStateMachine(StateMachine):
@@ -197,6 +236,7 @@ class MemberHost:
         times_ms: tuple[int, int],
     ) -> None:
         self.server_id = settings.server_id
+        self.is_turn_scheduled = False
         self._disk = disk
         self._context = context
         observer = context.observer
@@ -251,6 +291,11 @@ class MemberHost:
 
     def set_time(self, now_ms: int, time_ms: int) -> None:
         self.member.set_clocks(now_ms, time_ms)
+        self.replica.turns.begin()
+
+    def take_turn(self) -> None:
+        self.is_turn_scheduled = False
+        self.replica.take_turn()
 
     def start(self) -> None:
         self.member.start()
@@ -367,6 +412,14 @@ class MemberHost:
 
 class ServingNode(Node):
     """A node that accepts clients: a `client_network.SimulatedListener`."""
+
+    def _step(self, event: Callable[..., None], arguments: tuple[Any, ...]) -> None:
+        """Give queued work its turn a little later, so that other events and faults come between its slices."""
+        super()._step(event, arguments)
+        host = self.host
+        if isinstance(host, MemberHost) and not host.is_turn_scheduled and host.replica.turns.is_busy:
+            host.is_turn_scheduled = True
+            self.world.scheduler.call_in(_TURN_US, self.post, self.life, host.take_turn)
 
     def client_accepted(self, life: int, socket_id: int) -> None:
         """Implements `SimulatedListener`, as do the following methods."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import Final
+from typing import Final, NamedTuple
 
 from tools.harness.checkers.check import Tolerances, check
 from tools.harness.checkers.history import RunHistory
@@ -51,6 +51,28 @@ _QUIET_TICKS: Final = 3
 _ASKED_ONE_IN: Final = 8
 
 
+class StepLimits(NamedTuple):
+    """The servers' settings for one step, and the bounds that `member_host.HostContext` checks."""
+
+    turn_ns: int
+    close_session_paths_max: int
+    crowd_watchers_min: int
+    step_ns_max: int
+    closed_paths_max: int
+
+
+# A step may exceed its turn by one request or slice, and a value of 900 kB costs most of a real turn.
+REAL_LIMITS: Final = StepLimits(
+    limits.TURN_NS,
+    limits.CLOSE_SESSION_PATHS_MAX,
+    limits.CROWD_WATCHERS_MIN,
+    step_ns_max=3 * limits.TURN_NS,
+    closed_paths_max=3 * limits.CLOSE_SESSION_PATHS_MAX,
+)
+SMALL_LIMITS: Final = StepLimits(60_000, 4, 2, step_ns_max=400_000, closed_paths_max=12)
+"""The limits beside greedy clients. One of their batches, or the end of one of their sessions, exceeds the bounds."""
+
+
 class ServingWorld(World):
     """A world of whole servers with a client workload.
 
@@ -83,6 +105,8 @@ class ServingWorld(World):
             has_operator=case.has_operator,
             historians=case.historians,
             keeper_users=case.keeper_users,
+            greedy_clients=case.greedy_clients,
+            is_small=case.greedy_clients > 0,
         )
         self.scheduler.call_in(200_000, self.workload.start)
 
@@ -114,12 +138,16 @@ class ServingWorld(World):
     def make_host(self, node: Node) -> SimulatedHost:
         """See `World`."""
         case = self.case
+        step = SMALL_LIMITS if case.greedy_clients else REAL_LIMITS
         settings = ReplicaSettings(
             server_id=node.server_id,
             tick_ms=case.tick_ms,
             session_timeout_ms_min=2 * case.tick_ms,
             session_timeout_ms_max=max(TIMEOUTS_MS),
             outstanding_max=OUTSTANDING_MAX,
+            turn_ns=step.turn_ns,
+            close_session_paths_max=step.close_session_paths_max,
+            crowd_watchers_min=step.crowd_watchers_min,
             reconfig_enabled=True,
             super_digest=digest_id(reconfig.CREDENTIAL),
             container_check_interval_ms=2_000,
@@ -132,7 +160,15 @@ class ServingWorld(World):
             settings,
             self.config_of(node),
             node.disk,
-            HostContext(self.observer, self.history, self.client_network, self._history_store, self._first),
+            HostContext(
+                self.observer,
+                self.history,
+                self.client_network,
+                self._history_store,
+                self._first,
+                step.step_ns_max,
+                step.closed_paths_max,
+            ),
             Random(f"passwords {case.seed} {node.server_id} {node.life}"),
             node.life,
             (node.clock.now_ms, node.clock.time_ms),

@@ -1,0 +1,51 @@
+"""Beside greedy clients, the servers work in slices, and the simulator notices if they do not."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from tools.harness.plans import faults as fx
+from tools.harness.plans import plan as planning
+from tools.harness.plans.case import Case
+from tools.sim import simulation
+from tools.sim.world import with_clients
+
+
+def greedy_case() -> Case:
+    planned = planning.make(1, 3)
+    return replace(
+        planned,
+        observers=(),
+        spares=(),
+        drifts_ppm=(0,) * 3,
+        is_grouped=False,
+        weights=(),
+        older=(),
+        go_over_ms=0,
+        local_sessions=False,
+        has_operator=False,
+        historians=0,
+        keeper_users=0,
+        clients=3,
+        greedy_clients=3,
+        faults=(fx.Crash(2_000, 3, 100, 500, False),),
+        calm_ms=3_000,
+    )
+
+
+def test_no_step_exceeds_its_bound() -> None:
+    world = with_clients.ServingWorld(greedy_case())
+    world.run()
+    assert not world.observer.violations
+    assert world.verdict is not None and not world.verdict.violations
+    assert world.verdict.seen["sessions closed in slices"] > 0
+
+
+@pytest.mark.parametrize(
+    ("limit", "text"), [("turn_ns", "work for a client's input"), ("close_session_paths_max", "one segment deletes")]
+)
+def test_a_server_that_does_everything_at_once_is_found(monkeypatch: pytest.MonkeyPatch, limit: str, text: str) -> None:
+    monkeypatch.setattr(with_clients, "SMALL_LIMITS", with_clients.SMALL_LIMITS._replace(**{limit: 1 << 40}))
+    assert any(text in violation.text for violation in simulation.run(greedy_case()).violations)
