@@ -113,9 +113,9 @@ DIFFERENCES: Final = {
         "All failed writes follow one rule, and a gap in zxids does no harm.",
     ),
     "order of ephemerals": KnownDifference(
-        "When a session ends, its ephemerals are deleted in the order of their creation. Apache's server uses any "
-        "order.",
-        "The order is unspecified.",
+        "When a session ends, its ephemerals are deleted in the order of their creation: up to 1,000 in one txn, "
+        "and more in several, with other clients' writes in between. Apache's server uses any order, and one txn.",
+        "The order is unspecified. One txn for a million znodes would hold up all clients for seconds.",
     ),
     "order of identities": KnownDifference(
         "The ACL scheme auth expands to the connection's identities in the order of their log-ins. Apache's server "

@@ -68,8 +68,9 @@ _PYTHON_SLOWDOWN: Final = 3  # Work is counted as the compiled build would take 
 _SWITCH_INTERVAL_S: Final = 0.0005
 
 # Nearly all long-lived objects are bytes and dicts of bytes, which the garbage collector does not track. High
-# thresholds keep it from scanning the rest too often.
-_GC_THRESHOLDS: Final = (50_000, 20, 100)
+# thresholds keep it from scanning the rest too often. The second is low, because all clients wait while it scans the
+# middle generation, which would otherwise grow to a million objects.
+_GC_THRESHOLDS: Final = (50_000, 1, 700)
 
 WordsFactory = Callable[[ServerView], Mapping[bytes, FourLetterWordHandler]]
 """Builds the four-letter word handlers for a server. They are injected, because `admin` is a higher layer."""

@@ -239,7 +239,7 @@ def test_what_a_group_holds_for_others_is_not_the_servers(
 def test_there_is_room_to_close_the_sessions_of_all_ephemerals() -> None:
     tree = Tree.new()
     assert not memory.MemoryBudget().compute(tree, 150 * MIB, 256 * MIB, 256 * MIB).is_tight
-    tree.ephemerals[1] = dict.fromkeys(b"/%d" % number for number in range(200_000))
+    tree.ephemerals[1] = dict.fromkeys(b"/%d" % number for number in range(450_000))
     assert memory.MemoryBudget().compute(tree, 150 * MIB, 256 * MIB, 256 * MIB).is_tight
 
 

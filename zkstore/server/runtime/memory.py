@@ -54,7 +54,7 @@ _SLACK_PARTS: Final = 2
 _GUARD_DIVISOR: Final = 11  # Work that can be aborted leaves 1/11 of the limit to work that cannot.
 _ZNODE_BYTES: Final = 300
 """A znode's overhead, in addition to its path and data."""
-_CLOSING_BYTES: Final = 450
+_CLOSING_BYTES: Final = 200
 """The extra memory per ephemeral znode while its session closes, which cannot be rejected."""
 _SLOT_BYTES: Final = 20
 """The size of a dict slot: 4 bytes of index, plus a 24-byte entry for two out of three slots."""
