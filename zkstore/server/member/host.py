@@ -61,8 +61,8 @@ _WAIT_FOR_QUORUM_S: Final = 0.004  # Other trio tasks are delayed this long, but
 # longer gap means that the rest is not coming.
 _LINGER_S: Final = 0.00005
 _BATCH_AGE_S_MAX: Final = 0.001  # The same while other input keeps the loop busy, so that it never waits.
-# The largest batch to wait for. While the disk writes it, the loop prepares the next one.
-_BATCH_TARGET_MAX: Final = 16
+_BATCH_TARGET_MAX: Final = 128  # The largest batch to wait for. A sync costs as much as some tens of txns.
+_PIPELINED_BATCH_MIN: Final = 16  # The smallest batch to propose while another is in flight.
 _LARGE_BATCH: Final = 64  # A segment's fixed cost is small beside the cost of this many txns.
 _IN_FLIGHT_MAX: Final = 4  # Segments in flight. The disk merges queued segments, so more would only mean smaller ones.
 
@@ -284,7 +284,7 @@ class Batching:
         in_flight = self._member.peer.in_flight_count
         if not in_flight:
             return open_count >= self._batch_target or self._is_overdue()
-        wanted = min(max(self._replica.pending_count, _BATCH_TARGET_MAX), _LARGE_BATCH)
+        wanted = min(max(self._replica.pending_count, _PIPELINED_BATCH_MIN), _LARGE_BATCH)
         return in_flight < _IN_FLIGHT_MAX and open_count >= wanted
 
     def _is_overdue(self) -> bool:
