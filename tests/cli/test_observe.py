@@ -184,7 +184,7 @@ def started(monkeypatch: pytest.MonkeyPatch) -> list[Config]:
         return 0
 
     monkeypatch.setattr(serve, "run", run)
-    monkeypatch.setattr("zkstore.server.runtime.logs.configure", lambda *_: None)
+    monkeypatch.setattr("zkstore.server.runtime.logs.configure", lambda *_, **__: None)
     return configs
 
 

@@ -232,6 +232,8 @@ class Service:
     async def _finish(self) -> None:
         """Finish all outstanding work, then prepare the clean-shutdown marker."""
         self.port.stop_accepting()
+        if self.member.peer.logged_zxid < self.replica.tree.zxid:
+            self.port.close()  # The disk is late, and may take long. The clients are better off at another server.
         while True:
             self.port.settle()  # Flush replies, so that waiting clients can continue.
             self.host.seal()
@@ -242,7 +244,7 @@ class Service:
             elif not self.replica.ready:
                 break
         self.port.close()
-        if self.host.disk.deferred:
+        if self.host.disk.deferred or self._store.log.end.zxid < self.replica.tree.zxid:
             return  # The disk is too full for the last segments. The leader resends them after the restart.
         tree = self.replica.tree
         await self.checkpoints.write_final()

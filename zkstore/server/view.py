@@ -10,9 +10,11 @@ import random
 import socket
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
+from functools import partial
 from itertools import islice
 from typing import Final, Protocol
 
+from zkstore.common.background import DiskGauge
 from zkstore.common.summary import Summary
 from zkstore.errors import AuthFailedError
 from zkstore.model import acl as acls
@@ -121,8 +123,9 @@ class ServerView:
         self._config = config
         self.member = member
         self._replica = replica = member.replica
-        self._store = store
-        self._history_gauge = HistoryGauge(store)
+        self._history = DiskGauge(HistoryGauge(store).measure, HistoryExtent(0, 0, 0, None))
+        self._sizes = DiskGauge(partial(_directory_sizes, store), DirectorySizes(0, 0))
+        self._last_snapshot = DiskGauge(partial(_last_snapshot, store), None)
         self._port = port
         self._disk = disk
         self._checkpoints = checkpoints
@@ -229,7 +232,7 @@ class ServerView:
 
     def history(self) -> HistoryExtent:
         """Return how far back the history goes, and the disk space that it uses."""
-        return self._history_gauge.measure()
+        return self._history.read()
 
     def quotas(self) -> Mapping[str, QuotaStats]:
         """See `quotas_in_use`."""
@@ -290,8 +293,7 @@ class ServerView:
 
     def last_snapshot(self) -> LastSnapshot | None:
         """Return the newest snapshot on disk, or None if there is none yet."""
-        newest = self._store.snapshots.newest()
-        return None if newest is None else LastSnapshot(newest.zxid, int(newest.path.stat().st_mtime))
+        return self._last_snapshot.read()
 
     def data_watches(self) -> Iterable[tuple[bytes, Collection[int]]]:
         """Return each path that has data watches, with the sessions that hold them."""
@@ -314,8 +316,7 @@ class ServerView:
 
     def directory_sizes(self) -> DirectorySizes:
         """Return the sizes on disk. This walks the directories."""
-        sizes = self._store.sizes()
-        return DirectorySizes(sizes.tree_bytes + sizes.snapshots_bytes, sizes.log_file_bytes)
+        return self._sizes.read()
 
     async def checkpoint_for_readers(self) -> None:
         """See `Checkpoints.write_for_readers`."""
@@ -357,6 +358,16 @@ class ServerView:
             self.role_metrics.reset()
         self._disk.sync_ms.reset()
         self._checkpoints.duration_ms.reset()
+
+
+def _last_snapshot(store: Store) -> LastSnapshot | None:
+    newest = store.snapshots.newest()
+    return None if newest is None else LastSnapshot(newest.zxid, int(newest.path.stat().st_mtime))
+
+
+def _directory_sizes(store: Store) -> DirectorySizes:
+    sizes = store.sizes()
+    return DirectorySizes(sizes.tree_bytes + sizes.snapshots_bytes, sizes.log_file_bytes)
 
 
 def _connection(client: ClientSocket, time_ms: int, handshake_timeout_ms: int) -> ConnectionStats:
