@@ -19,6 +19,7 @@ from tools.harness.clients.recipes import (
     stat_of,
     tree_path,
 )
+from zkstore.model.stat import Stat
 from zkstore.protocol.keeper import ListKind
 from zkstore.protocol.opcodes import CreateMode, Opcode
 from zkstore.protocol.records import (
@@ -105,7 +106,7 @@ def compare_stat(random: Random) -> Recipe:
     if found.code:
         return
     stat = stat_of(found)
-    stat = stat._make(field if random.random() < 0.4 else -1 for field in stat)
+    stat = Stat._make(field if random.random() < 0.4 else -1 for field in stat)
     guard = Request(Opcode.CHECK_STAT, CheckStatRequest(path, random.choice((-1, stat.version)), stat))
     other = random.choice((set_data(path, b"other"), create(path + b"/a"), delete(path + b"/a"), _write(random)))
     yield random.choice(((guard,), (other, guard), (multi(other, guard),), (multi(guard, set_data(path, b"mine")),)))

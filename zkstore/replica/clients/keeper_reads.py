@@ -73,6 +73,7 @@ def list_with_stat_and_data(replica: ReplicaState, connection: ClientConnection,
     return _list(replica, connection, ListWithDataRequest.decode(body), has_details=True)
 
 
+@compiled
 def get_children_recursive(replica: ReplicaState, connection: ClientConnection, body: Reader) -> Response:
     """Serve getChildrenRecursive: the paths below a znode, breadth first, without the subtrees that are unreadable."""
     request = SubtreeRequest.decode(body)
@@ -149,11 +150,13 @@ def _list(
     reserve_memory(connection, _COPIED_BYTES * len(children), is_lasting=False)
     replica.turns.work_ns += _LOOKUP_NS * len(children)
     paths, records = list(children), list(map(replica.tree.records.__getitem__, children))
-    encode = partial(_encode_children, replica, connection.identities, request, len(path.rstrip(b"/")) + 1)
+    encode = partial(encode_children, replica, connection.identities, request, len(path.rstrip(b"/")) + 1)
     check_size = partial(reserve_reply, replica, connection, path)
 
     def job() -> SlicedRead:
-        names, stats, values = [], [], []
+        names: list[bytes] = []
+        stats: list[bytes] = []
+        values: list[bytes] = []
         count = size = 0
         for at in range(0, len(paths), _SLICE_CHILDREN):
             sliced = records[at : at + _SLICE_CHILDREN]
@@ -179,7 +182,7 @@ def _list(
 
 
 @compiled
-def _encode_children(
+def encode_children(
     replica: ReplicaState,
     identities: tuple[Identity, ...],
     request: ListWithDataRequest,
