@@ -3,6 +3,7 @@
 The state decides what `clients.requests` does with incoming bytes:
 
     HANDSHAKE        the first four bytes are a four-letter word or the length of a ConnectRequest
+    REPORTING        the long reply to a four-letter word is being produced, and bytes are dropped
     CONNECTING       the session is being created or resumed, and bytes are buffered
     AUTHENTICATING   the server requires a login, and accepts only auth and sasl packets
     SERVING          requests are served
@@ -15,7 +16,7 @@ Replies are sent in request order. Requests that cannot be replied to yet are qu
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from struct import Struct
 from typing import Final, Protocol, final
 
@@ -351,8 +352,11 @@ class ClientConnection:
         self.latency_max_ms: i64 = 0
 
 
-FourLetterWordHandler = Callable[[ClientConnection, bytes], bytes | None]
-"""The handler of a four-letter word. It takes the bytes after the word, and returns None if it needs more."""
+FourLetterWordHandler = Callable[[ClientConnection, bytes], bytes | Iterator[bytes] | None]
+"""The handler of a four-letter word. It takes the bytes after the word, and returns None if it needs more.
+
+A long reply comes in pieces, each of which takes about one slice of work (`turns`).
+"""
 
 
 use_compiled(__name__)

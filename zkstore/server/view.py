@@ -374,7 +374,7 @@ def _connection(client: ClientSocket, time_ms: int, handshake_timeout_ms: int) -
     """Return a client's stats at `time_ms`. Until it has a session, the handshake timeout sets its expiry."""
     connection = client.connection
     host, port = connection.peer
-    is_idle = connection.state in (ConnectionState.HANDSHAKE, ConnectionState.ENDED)
+    is_idle = connection.state in (ConnectionState.HANDSHAKE, ConnectionState.REPORTING, ConnectionState.ENDED)
     return ConnectionStats(
         host=host,
         port=port,
