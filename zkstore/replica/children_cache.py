@@ -1,78 +1,262 @@
 """A cache of encoded getChildren responses for znodes with many children.
 
-Encoding thousands of names is slow, and all clients that watch a znode's children request them at about the same time.
-An entry is valid while the parent's cversion and pzxid are unchanged, because creating or deleting a child updates
-both. So code that changes the tree never has to invalidate the cache.
+A listing is kept as chunks of encoded names, which replies share by reference. After a change, only the chunks that
+have lost a name are encoded again. The commit reports each deletion. Creations need no report, because new children are
+the last ones in the tree's index.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import Final, final
 
 from zkstore import limits
+from zkstore.model.integers import pack_int32
 from zkstore.model.paths import ROOT
-from zkstore.model.record import image_end
-from zkstore.model.stat import CVERSION_FROM_END, PZXID_FROM_END
 from zkstore.model.tree import Tree
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import int32_at, int64_at, names, names_bytes
+from zkstore.native.primitives import cut, names, names_bytes
+from zkstore.replica.turns import Turns
 
 _CACHED_CHILDREN_MIN: Final = 50  # Shorter lists are so quick to encode that they are not cached.
 _SHORT_BYTES: Final = 4 << 10  # Vectors up to this size are built without a memory check.
+_CHUNKS: Final = 8  # A listing is divided into about this many chunks, within the next three limits.
+_CHUNK_NAMES_MIN: Final = 64
+_CHUNK_NAMES_MAX: Final = 2730  # This many fill a dict of 4,096 slots.
+_CHUNK_BYTES_MAX: Final = 128 << 10
+_CHANGES_AT_ONCE: Final = 10_000  # More new children are encoded in slices. More deletions drop the listing.
+_INDEX_BYTES: Final = 40  # The memory of a name in its chunk's dict.
+_IDLE_MS: Final = 60_000  # A listing that nobody has requested for this long may be dropped.
+
+_ENCODE_NS: Final = 15  # The work to encode one name, to add it to a chunk's dict, and to look it up there.
+_INDEX_NS: Final = 80
+_LOOK_UP_NS: Final = 30
 
 SizeCheck = Callable[[int], None]
-"""A callback that gets the size of a long vector before it is built, and may raise an error to prevent that."""
+"""A callback that gets the size of many names before they are encoded, and may raise an error to prevent that."""
 
-ListingKey = tuple[int, int]
-"""A parent's cversion and pzxid."""
+
+@compiled
+@final
+class _Chunk:
+    """Some consecutive children, and their encoded names."""
+
+    __slots__ = ("data", "paths")
+
+    def __init__(self, paths: dict[bytes, None], name_at: i64) -> None:
+        self.paths: dict[bytes, None] = paths
+        vector = encode(paths, name_at, None)
+        self.data: bytes = cut(vector, 4, len(vector))
+
+
+@compiled
+@final
+class _Listing:
+    """The children of one znode at an earlier time, and the deletions since. Each method returns its work in ns.
+
+    Attributes:
+        count, size: the number of names in the chunks, and the size of their vector.
+        unencoded: the paths that follow those in the chunks, last one first.
+        parts: the vector's count and chunks, or nothing if they have changed.
+        kept_bytes: the memory that the cache has counted for this listing.
+    """
+
+    __slots__ = ("chunks", "count", "deleted", "is_used", "kept_bytes", "name_at", "parts", "size", "unencoded")
+
+    def __init__(self, name_at: i64) -> None:
+        self.name_at: i64 = name_at
+        self.chunks: list[_Chunk] = []
+        self.count: i64 = 0
+        self.size: i64 = 4
+        self.deleted: set[bytes] = set()
+        self.unencoded: list[bytes] = []
+        self.parts: tuple[bytes, ...] = ()
+        self.kept_bytes: i64 = 0
+        self.is_used: bool = True
+
+    @compiled
+    def remove_deleted(self) -> i64:
+        """Remove the deleted children from the chunks. One that was created again counts as new."""
+        chunks, deleted = self.chunks, self.deleted
+        self.chunks, self.deleted = [], set()
+        work_ns: i64 = 0
+        chunk: _Chunk
+        for chunk in chunks:
+            work_ns += _LOOK_UP_NS * (1 + min(len(deleted), len(chunk.paths)))
+            gone = chunk.paths.keys() & deleted if deleted else None
+            if not gone:
+                self._append(chunk)
+                continue
+            for path in gone:
+                del chunk.paths[path]
+                deleted.remove(path)
+            rest = _Chunk(chunk.paths, self.name_at)
+            self.count -= len(gone)
+            self.size -= len(chunk.data) - len(rest.data)
+            self.parts = ()
+            work_ns += _ENCODE_NS * len(rest.paths)
+            if rest.paths:
+                self._append(rest)
+        return work_ns
+
+    @compiled
+    def encode_more(self) -> i64:
+        """Make a chunk of the first paths in `unencoded`."""
+        unencoded = self.unencoded
+        most = min(self._chunk_names_max(), 1 + _CHUNK_BYTES_MAX // (len(unencoded[-1]) - self.name_at))
+        chunk = _Chunk(dict.fromkeys(unencoded[: -most - 1 : -1]), self.name_at)
+        del unencoded[-most:]
+        self.count += len(chunk.paths)
+        self.size += len(chunk.data)
+        self.parts = ()
+        self._append(chunk)
+        return (_INDEX_NS + _ENCODE_NS) * len(chunk.paths)
+
+    @compiled
+    def _append(self, chunk: _Chunk) -> None:
+        """Add a chunk at the end, or merge it into the last one, so that small chunks do not accumulate."""
+        if self.chunks:
+            last: _Chunk = self.chunks[-1]
+            fits = len(last.paths) + len(chunk.paths) <= self._chunk_names_max()
+            if fits and len(last.data) + len(chunk.data) <= _CHUNK_BYTES_MAX:
+                last.paths.update(chunk.paths)
+                last.data = last.data + chunk.data
+                self.parts = ()
+                return
+        self.chunks.append(chunk)
+
+    @compiled
+    def _chunk_names_max(self) -> i64:
+        return min(_CHUNK_NAMES_MAX, max(_CHUNK_NAMES_MIN, (self.count + len(self.unencoded)) // _CHUNKS))
 
 
 @compiled
 @final
 class ChildrenCache:
-    """The encoded child lists of one tree. The oldest entries are evicted when the total exceeds `bytes_max`.
+    """The listings of one tree. The least recently used ones are evicted.
 
     Attributes:
-        bytes_max: the cache's capacity. The server lowers it if it has little memory.
-        kept_bytes: the total size of the entries.
+        bytes_max: the capacity, not counting the largest listing. The server lowers it if it has little memory.
+        kept_bytes: the estimated memory of all listings.
     """
 
-    __slots__ = ("_entries", "_tree", "bytes_max", "kept_bytes")
+    __slots__ = ("_largest_bytes", "_listings", "_sweep_due_ms", "_tree", "_turns", "bytes_max", "kept_bytes")
 
-    def __init__(self, tree: Tree, bytes_max: int = limits.LISTINGS_BYTES_MAX) -> None:
+    def __init__(self, tree: Tree, turns: Turns, bytes_max: int = limits.LISTINGS_BYTES_MAX) -> None:
         self._tree = tree
+        self._turns = turns
         self.bytes_max: i64 = bytes_max
-        self._entries: dict[bytes, tuple[ListingKey, bytes]] = {}
+        self._listings: dict[bytes, _Listing] = {}
         self.kept_bytes: i64 = 0
+        self._largest_bytes: i64 = 0
+        self._sweep_due_ms = 0
 
     @compiled
-    def get(self, parent: bytes, demand: SizeCheck | None = None) -> bytes:
-        """Return the encoded names of a znode's children, in order of creation. The znode must exist."""
+    def get(self, parent: bytes, demand: SizeCheck | None = None) -> tuple[bytes, ...]:
+        """Return the parts of the vector of a znode's children's names, in order of creation."""
         children: dict[bytes, None] = self._tree.children.get(parent) or {}
-        name_at = len(parent) + 1 if parent != ROOT else 1
         if len(children) < _CACHED_CHILDREN_MIN:
-            return encode(children, name_at, demand)
-        record: bytes = self._tree.records[parent]
-        end = image_end(record)
-        state: ListingKey = int32_at(record, end - CVERSION_FROM_END), int64_at(record, end - PZXID_FROM_END)
-        entry = self._entries.get(parent)
-        if entry is not None:
-            if entry[0] == state:
-                return entry[1]
-            self._evict(parent)
-        listing = encode(children, name_at, demand)
-        if len(listing) > self.bytes_max:
-            return listing
-        self._entries[parent] = (state, listing)
-        self.kept_bytes += len(listing)
-        while self.kept_bytes > self.bytes_max:
-            self._evict(next(iter(self._entries)))
-        return listing
+            return (encode(children, _name_at(parent), demand),)
+        listing: _Listing = self._listings.get(parent) or _Listing(_name_at(parent))
+        if listing.deleted or listing.count < len(children) or not listing.parts:
+            self._update(listing, children, demand)
+        self._keep(parent, listing)
+        return listing.parts
 
+    @compiled
+    def is_far_behind(self, parent: bytes) -> bool:
+        """Return whether `get` would take long, so that the caller should run `prepare` first."""
+        count = len(self._tree.children.get(parent, ()))
+        if count <= _CHANGES_AT_ONCE:
+            return False
+        listing: _Listing | None = self._listings.get(parent)
+        return listing is None or count - listing.count > _CHANGES_AT_ONCE
+
+    def prepare(self, parent: bytes, demand: SizeCheck | None = None) -> Iterator[int]:
+        """Return a job that encodes a znode's present children. The jobs of several readers share the work."""
+        listing = self._listings.get(parent) or _Listing(_name_at(parent))
+        if not listing.unencoded:
+            self._find_changes(listing, self._tree.children[parent], demand)
+        self._keep(parent, listing)
+        return self._encode_in_slices(parent, listing, listing.unencoded)
+
+    def _encode_in_slices(self, parent: bytes, listing: _Listing, unencoded: list[bytes]) -> Iterator[int]:
+        while unencoded and self._listings.get(parent) is listing:
+            yield listing.encode_more()
+
+    @compiled
+    def _update(self, listing: _Listing, children: dict[bytes, None], demand: SizeCheck | None) -> None:
+        turns: Turns = self._turns
+        while listing.unencoded:
+            turns.work_ns += listing.encode_more()
+        self._find_changes(listing, children, demand)
+        while listing.unencoded:
+            turns.work_ns += listing.encode_more()
+        if not listing.parts:
+            parts = [pack_int32(listing.count)]
+            chunk: _Chunk
+            for chunk in listing.chunks:
+                parts.append(chunk.data)
+            listing.parts = tuple(parts)
+
+    @compiled
+    def _find_changes(self, listing: _Listing, children: dict[bytes, None], demand: SizeCheck | None) -> None:
+        """Remove the deleted children, and note the new ones in `unencoded`, which must be empty."""
+        turns: Turns = self._turns
+        if listing.deleted:
+            turns.work_ns += listing.remove_deleted()
+        count = len(children) - listing.count
+        if not count:
+            return
+        turns.work_ns += 2 * _ENCODE_NS * count
+        new: list[bytes] = list(islice(reversed(children), count))
+        size: i64 = sum(map(len, new)) + (4 - listing.name_at) * count
+        if size > _SHORT_BYTES and demand is not None:
+            demand(size)
+        listing.unencoded = new
+
+    @compiled
+    def note_deleted(self, parent: bytes, path: bytes) -> None:
+        """Record that a child was deleted. After many deletions, the listing is dropped, which frees their paths."""
+        listing: _Listing | None = self._listings.get(parent)
+        if listing is not None:
+            listing.deleted.add(path)
+            if len(listing.deleted) > min(_CHANGES_AT_ONCE, (listing.count + len(listing.unencoded)) // 2):
+                self._evict(parent)
+
+    def tick(self, now_ms: int) -> None:
+        """Drop the listings that are no longer requested."""
+        if now_ms >= self._sweep_due_ms:
+            self._sweep_due_ms = now_ms + _IDLE_MS
+            for parent, listing in list(self._listings.items()):
+                if not listing.is_used:
+                    self._evict(parent)
+                listing.is_used = False
+
+    @compiled
+    def _keep(self, parent: bytes, listing: _Listing) -> None:
+        self._evict(parent)
+        self._listings[parent] = listing
+        listing.is_used = True
+        listing.kept_bytes = listing.size + _INDEX_BYTES * listing.count
+        self.kept_bytes += listing.kept_bytes
+        self._largest_bytes = max(self._largest_bytes, listing.kept_bytes)
+        while self.kept_bytes > self.bytes_max + max(self._largest_bytes, listing.kept_bytes):
+            self._evict(next(iter(self._listings)))
+
+    @compiled
     def _evict(self, parent: bytes) -> None:
-        _, listing = self._entries.pop(parent)
-        self.kept_bytes -= len(listing)
+        listing: _Listing | None = self._listings.pop(parent, None)
+        if listing is not None:
+            self.kept_bytes -= listing.kept_bytes
+            if listing.kept_bytes == self._largest_bytes:
+                self._largest_bytes = 0  # The next largest takes its place when it is requested.
+
+
+@compiled
+def _name_at(parent: bytes) -> i64:
+    return len(parent) + 1 if parent != ROOT else 1
 
 
 @compiled

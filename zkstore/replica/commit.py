@@ -218,6 +218,7 @@ class Committer:
     def _delete(self, path: bytes, zxid: i64) -> None:
         parent, acl = parent_of(path), self._tree.acl(path)
         apply.delete(self._tree, zxid, path)
+        self._replica.children_cache.note_deleted(parent, path)
         self._outstanding.retire(path, zxid)
         self._outstanding.retire(parent, zxid)
         if self._watches.concerns(path, parent):

@@ -159,6 +159,7 @@ class Replica(ReplicaState):
         pending_connections.release_overdue(self)
         authentication.reply_to_failed_logins(self)
         self.mirrors.tick()
+        self.children_cache.tick(self.now_ms)
         self._keep_queued_alive()
         if self.local_sessions and self.role.is_serving:
             sessions.expire_local(self)

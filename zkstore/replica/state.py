@@ -37,6 +37,7 @@ from zkstore.replica.waiting import FailedLogin, HistoryRead, SyncQueue
 _DIGEST_EVERY_TXNS: Final = 128
 _DIGESTS_KEPT: Final = 1024
 _SWEEP_NS: Final = 400  # The work of freeing one watch of a closed connection.
+_ACL_ENTRY_NS: Final[i64] = 100  # A long ACL costs far less once it has an index, but more until then.
 _NOTICES_MAX: Final = 20  # Bounds the messages that wait to be logged.
 
 
@@ -219,7 +220,7 @@ class ReplicaState:
         self.tree = tree
         self.learned_zxid = tree.zxid
         self.learned_crc = self.applied_crc = crc
-        self.children_cache = ChildrenCache(tree)
+        self.children_cache = ChildrenCache(tree, self.turns)
         self.outstanding = Outstanding(tree)
         self.digests: deque[tuple[int, int]] = deque(maxlen=_DIGESTS_KEPT)
         self._keep_digest()
@@ -243,7 +244,10 @@ class ReplicaState:
     def allows(self, acl: tuple[Acl, ...], permission: i64, identities: tuple[Identity, ...]) -> bool:
         """Return whether the ACL grants one of the permissions to one of the identities."""
         settings = self.settings
-        return acl is OPEN_ACL or settings.skip_acl or acls.allows(acl, permission, identities, settings.any_sasl_user)
+        if acl is OPEN_ACL or settings.skip_acl:
+            return True
+        self.turns.work_ns += _ACL_ENTRY_NS * (len(acl) + len(identities))
+        return acls.allows(acl, permission, identities, settings.any_sasl_user)
 
     def make_nonce(self) -> str:
         """Return an unguessable string of letters and digits."""

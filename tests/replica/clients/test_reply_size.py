@@ -53,6 +53,7 @@ def test_the_connection_goes_on_after_a_reply_that_was_too_large(monkeypatch: py
     for number in range(20):
         client.create(b"/%050d" % number)
     assert client.get_children2(b"/").code == MARSHALLING_ERROR
+    assert client.multi_read(world.ops.get_children(b"/")).code == MARSHALLING_ERROR, "this one cannot be split"
     assert client.get_data(b"/").code == 0
     assert sorted(client.get_children(b"/zookeeper").children) == [b"config", b"quota"]
 
@@ -64,7 +65,10 @@ def test_a_small_request_cannot_ask_for_a_large_znode_a_thousand_times(monkeypat
     client.create(b"/big", bytes(30_000))
     ask = world.ops.get_data(b"/big")
     assert client.multi_read(*[ask] * 3).code == 0
-    assert client.multi_read(*[ask] * 4).code == MARSHALLING_ERROR
+    client.send.multi_read(*[ask] * 4)
+    assert client.is_ended, "programs split a multiRead only after a lost connection"
+    assert client.replies() == []
+    assert client.reconnect().session_id == client.session_id
     (notice,) = world.replica.notices
     assert "MULTI_READ: the answer for /big has 120" in notice
 

@@ -30,16 +30,17 @@ from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import cut, int64_at, names_bytes, sized
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.keeper import ListKind
-from zkstore.protocol.multi import TERMINATOR, encode_failed_read, encode_result
+from zkstore.protocol.multi import encode_failed_read, encode_result
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import FilteredListRequest, ListWithDataRequest, SubtreeRequest
 from zkstore.replica import children_cache
 from zkstore.replica.clients import reads
 from zkstore.replica.clients.costs import READ_NS
 from zkstore.replica.clients.reads import (
+    Body,
+    MultiResults,
     Response,
     SlicedRead,
-    check_reply_size,
     readable_record,
     requested_path,
     reserve_memory,
@@ -88,30 +89,23 @@ def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader
     """Serve multiRead, in Keeper's form if the client has read the feature flags. That form sets watches."""
     if not connection.has_keeper_flags:
         return reads.multi_read(replica, connection, body)
-    parts: list[bytes] = []
-    size: i64 = 0
-    granted: i64 = 0
+    results = MultiResults(replica, connection)
     end_ns: i64 = replica.turns.work_ns + limits.MULTI_READ_NS_MAX
     while True:
         opcode, is_done, _ = body.int32(), body.boolean(), body.int32()
         if is_done:
-            parts.append(TERMINATOR)
-            return b"".join(parts)
+            return results.finish()
         if replica.turns.work_ns > end_ns:
             raise SystemFailureError
         replica.turns.work_ns += READ_NS
-        result = _read_part(replica, connection, opcode, body)
-        size += len(result)
-        check_reply_size(replica, ROOT, size)
-        if size > granted:
-            granted = size + size // 8
-            reserve_memory(connection, 2 * granted, is_lasting=False)  # Joining the parts copies them.
-        parts.append(result)
+        _read_part(replica, connection, opcode, body, results)
 
 
 @compiled
-def _read_part(replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader) -> bytes:
-    """Serve the next operation of a multiRead, and return its result."""
+def _read_part(
+    replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader, results: MultiResults
+) -> None:
+    """Serve the next operation of a multiRead, and add its result."""
     read = _PARTS.get(opcode)
     if read is None:
         raise MarshallingError
@@ -119,17 +113,21 @@ def _read_part(replica: ReplicaState, connection: ClientConnection, opcode: int,
         raise UnimplementedError
     try:
         response = read(replica, connection, body)
-        if response is None:
-            return encode_failed_read(opcode, NoNodeError.code)
-        if isinstance(response, tuple):
-            response = b"".join(response)
-        elif not isinstance(response, bytes):
+        if response is not None and not isinstance(response, (bytes, tuple)):
             response = _finish(replica, response)
     except MarshallingError:
         raise
     except RequestError as error:
-        return encode_failed_read(opcode, error.code)
-    return encode_result(opcode, response)
+        results.add(ROOT, encode_failed_read(opcode, error.code), False)
+        return
+    if response is None:
+        results.add(ROOT, encode_failed_read(opcode, NoNodeError.code), False)
+    elif isinstance(response, bytes):
+        results.add(ROOT, encode_result(opcode, response), False)
+    else:
+        results.add(ROOT, encode_result(opcode, b""), False)
+        for part in response:
+            results.add(ROOT, part, True)
 
 
 # --- lists ----------------------------------------------------------------------------------------
@@ -139,10 +137,9 @@ def _list(
     replica: ReplicaState, connection: ClientConnection, request: ListWithDataRequest, *, has_details: bool
 ) -> Response:
     """Serve a list. With `has_details`, the response ends with the vectors of Stats and of data."""
-    if request.kind == ListKind.ALL and not request.with_stat and not request.with_data:
-        plain = reads.get_children2(replica, connection, Reader(request.encode()))
-        return plain if plain is None or not has_details else (*plain, _EMPTY_VECTOR, _EMPTY_VECTOR)
     path = requested_path(request.path)
+    if request.kind == ListKind.ALL and not request.with_stat and not request.with_data:
+        return reads.listing(replica, connection, path, request.watch, (_EMPTY_VECTOR,) * 2 if has_details else ())
     record = readable_record(replica, connection, path)
     if record is None:
         return None
@@ -224,13 +221,13 @@ def encode_children(
     return len(names), b"".join(names), b"".join(stats), b"".join(values)
 
 
-def _finish(replica: ReplicaState, job: SlicedRead) -> bytes:
+def _finish(replica: ReplicaState, job: SlicedRead) -> Body:
     """Run a job to its end, and return its response."""
     try:
         while True:
             replica.turns.work_ns += next(job)
     except StopIteration as end:
-        return cast("bytes", end.value)
+        return cast("Body", end.value)
 
 
 # --- subtrees -------------------------------------------------------------------------------------

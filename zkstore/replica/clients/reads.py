@@ -10,9 +10,9 @@ the connection has no memory left is refused with SystemError.
 from __future__ import annotations
 
 import io
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, final
 
 from zkstore import limits
 from zkstore.errors import (
@@ -54,10 +54,54 @@ from zkstore.replica.keeper_features import KEEPER_ZNODES
 from zkstore.replica.state import ReplicaState
 
 _GET_DATA: Final = int(Opcode.GET_DATA)
+_SHARED_PART_BYTES: Final = 8 << 10
 
-SlicedRead = Generator[int, None, bytes]
-"""A job (`replica.turns`) that returns the response's body. `costs` must list its request as a walk."""
-Response = bytes | tuple[bytes, ...] | SlicedRead | None
+Body = bytes | tuple[bytes, ...] | None
+"""A response's body, in one piece or in parts, or None if the znode does not exist."""
+SlicedRead = Generator[int, None, Body]
+"""A job (`replica.turns`) that returns the response's body. `costs` must estimate its request as long."""
+Response = Body | SlicedRead
+
+
+@compiled
+@final
+class MultiResults:
+    """Builds the response to a multiRead. Short parts are copied, and the chunks of long listings are shared."""
+
+    __slots__ = ("_buffer", "_connection", "_copied_bytes", "_granted_bytes", "_parts", "_replica", "_size")
+
+    def __init__(self, replica: ReplicaState, connection: ClientConnection) -> None:
+        self._replica = replica
+        self._connection = connection
+        self._parts: list[bytes] = []
+        self._buffer = io.BytesIO()
+        self._size: i64 = 0
+        self._copied_bytes: i64 = 0
+        self._granted_bytes: i64 = 0
+
+    @compiled
+    def add(self, path: bytes, part: bytes, is_shared: bool) -> None:
+        """Add a part of the result for `path`. One small request can name a large znode a thousand times."""
+        self._size += len(part)
+        check_reply_size(self._replica, path, self._size)
+        if is_shared and len(part) >= _SHARED_PART_BYTES:
+            if self._buffer.tell():
+                self._parts.append(self._buffer.getvalue())
+                self._buffer = io.BytesIO()
+            self._parts.append(part)
+            return
+        self._copied_bytes += len(part)
+        if self._copied_bytes > self._granted_bytes:
+            self._granted_bytes = self._copied_bytes + self._copied_bytes // 8  # The buffer over-allocates as it grows.
+            reserve_memory(self._connection, self._granted_bytes, is_lasting=False)
+        self._buffer.write(part)
+
+    @compiled
+    def finish(self) -> tuple[bytes, ...]:
+        """Return the whole response."""
+        self._buffer.write(TERMINATOR)
+        self._parts.append(self._buffer.getvalue())
+        return tuple(self._parts)
 
 
 @compiled
@@ -91,18 +135,54 @@ def get_data(replica: ReplicaState, connection: ClientConnection, body: Reader) 
 
 
 @compiled
-def get_children(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes | None:
+def get_children(replica: ReplicaState, connection: ClientConnection, body: Reader) -> Response:
     """Serve getChildren. The names are in order of creation."""
     path, watch = requested_path(body.buffer()), body.boolean()
-    return None if readable_record(replica, connection, path) is None else _children(replica, connection, path, watch)
+    return listing(replica, connection, path, watch, None)
 
 
 @compiled
-def get_children2(replica: ReplicaState, connection: ClientConnection, body: Reader) -> tuple[bytes, bytes] | None:
+def get_children2(replica: ReplicaState, connection: ClientConnection, body: Reader) -> Response:
     """Serve getChildren2, which returns the names and the Stat."""
     path, watch = requested_path(body.buffer()), body.boolean()
+    return listing(replica, connection, path, watch, ())
+
+
+@compiled
+def listing(
+    replica: ReplicaState, connection: ClientConnection, path: bytes, watch: bool, after_stat: tuple[bytes, ...] | None
+) -> Response:
+    """Return the children's names, followed by the Stat and `after_stat` unless that is None.
+
+    Many new names are first encoded in slices. The reply then shows the tree at the end of that job.
+    """
+    if replica.children_cache.is_far_behind(path) and readable_record(replica, connection, path) is not None:
+        job = replica.children_cache.prepare(path, partial(reserve_reply, replica, connection, path))
+        return _listing_after(job, replica, connection, path, watch, after_stat)
+    return _listing_now(replica, connection, path, watch, after_stat)
+
+
+def _listing_after(
+    job: Iterator[int],
+    replica: ReplicaState,
+    connection: ClientConnection,
+    path: bytes,
+    watch: bool,
+    after_stat: tuple[bytes, ...] | None,
+) -> SlicedRead:
+    yield from job
+    return _listing_now(replica, connection, path, watch, after_stat)
+
+
+@compiled
+def _listing_now(
+    replica: ReplicaState, connection: ClientConnection, path: bytes, watch: bool, after_stat: tuple[bytes, ...] | None
+) -> tuple[bytes, ...] | None:
     record = readable_record(replica, connection, path)
-    return None if record is None else (_children(replica, connection, path, watch), stat_bytes_of(record))
+    if record is None:
+        return None
+    names = _children(replica, connection, path, watch)
+    return names if after_stat is None else names + (stat_bytes_of(record),) + after_stat  # noqa: RUF005
 
 
 def get_acl(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
@@ -152,29 +232,39 @@ def who_am_i(replica: ReplicaState, connection: ClientConnection, body: Reader) 
 
 
 @compiled
-def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
-    """Serve multiRead. Each operation succeeds or fails independently, and watch flags are ignored."""
-    results = io.BytesIO()
-    size: i64 = 0
-    granted: i64 = 0
-    for op in decode_ops(body, is_read=True):
-        replica.turns.work_ns += READ_NS
-        path = requested_path(op.request.path)
-        record: bytes | None = replica.tree.records.get(path)
-        if record is None or not _may_read(replica, connection, path):
-            results.write(encode_error(NoNodeError.code if record is None else NoAuthError.code))
-            continue
-        is_data: bool = op.opcode == _GET_DATA
-        reply = cut(record, 0, image_end(record)) if is_data else _children(replica, connection, path, False)
-        size += len(reply)
-        check_reply_size(replica, path, size)  # One small request can name a large znode a thousand times.
-        if size > granted:
-            granted = size + size // 8  # The buffer over-allocates as it grows.
-            reserve_memory(connection, granted, is_lasting=False)
-        results.write(encode_result(op.opcode, b""))
-        results.write(reply)
-    results.write(TERMINATOR)
-    return results.getvalue()
+def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader) -> tuple[bytes, ...]:
+    """Serve multiRead. Each operation succeeds or fails independently, and watch flags are ignored.
+
+    If several operations exceed the size limit, the connection is closed. Java's client closes it on an oversized reply
+    from Apache's server, so programs such as Pulsar split a multiRead after a lost connection, and not after an error.
+    """
+    ops = decode_ops(body, is_read=True)
+    results = MultiResults(replica, connection)
+    try:
+        for op in ops:
+            _add_result(replica, connection, results, op.opcode, requested_path(op.request.path))
+    except AnswerTooLargeError:
+        if len(ops) > 1:
+            connection.end("the reply to its multiRead is too large")
+        raise
+    return results.finish()
+
+
+@compiled
+def _add_result(
+    replica: ReplicaState, connection: ClientConnection, results: MultiResults, opcode: i64, path: bytes
+) -> None:
+    replica.turns.work_ns += READ_NS
+    record: bytes | None = replica.tree.records.get(path)
+    if record is None or not _may_read(replica, connection, path):
+        results.add(path, encode_error(NoNodeError.code if record is None else NoAuthError.code), False)
+        return
+    results.add(path, encode_result(opcode, b""), False)
+    if opcode == _GET_DATA:
+        results.add(path, cut(record, 0, image_end(record)), False)
+    else:
+        for part in _children(replica, connection, path, False):
+            results.add(path, part, True)
 
 
 # --- watches --------------------------------------------------------------------------------------
@@ -304,12 +394,15 @@ def _may_read(replica: ReplicaState, connection: ClientConnection, path: bytes) 
 
 
 @compiled
-def _children(replica: ReplicaState, connection: ClientConnection, parent: bytes, watch: bool) -> bytes:
-    """Return the encoded vector of a znode's children's names. A refused request sets no watch."""
+def _children(replica: ReplicaState, connection: ClientConnection, parent: bytes, watch: bool) -> tuple[bytes, ...]:
+    """Return the parts of the vector of a znode's children's names. A refused request sets no watch."""
     if watch:
         reserve_watch(connection, parent)
-    reply = replica.children_cache.get(parent, partial(reserve_reply, replica, connection, parent))
-    check_reply_size(replica, parent, len(reply))
+    reply: tuple[bytes, ...] = replica.children_cache.get(parent, partial(reserve_reply, replica, connection, parent))
+    size: i64 = 0
+    for part in reply:
+        size += len(part)
+    check_reply_size(replica, parent, size)
     if watch:
         replica.watches.watch_children(parent, connection)
     return reply

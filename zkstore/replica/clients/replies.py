@@ -7,8 +7,7 @@ instead, and is served in its turn.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from functools import partial
+from collections.abc import Iterator
 from typing import Final
 
 from zkstore.errors import (
@@ -26,7 +25,7 @@ from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients import blocking_reads, costs, events
 from zkstore.replica.clients.blocking_reads import BlockingRead
 from zkstore.replica.clients.keeper_reads import KEEPER_HANDLERS
-from zkstore.replica.clients.reads import READS, SlicedRead
+from zkstore.replica.clients.reads import READS, Response, SlicedRead
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
@@ -54,6 +53,11 @@ def serve_read(replica: ReplicaState, connection: ClientConnection, xid: i64, op
     except (RequestError, TruncatedRecordError) as error:
         _reply_with_error(replica, connection, xid, opcode, error)
         return
+    _send(replica, connection, xid, opcode, reply)
+
+
+@compiled
+def _send(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode: int, reply: Response) -> None:
     if reply is None:
         connection.reply(xid, replica.tree.zxid, _NO_NODE, b"")
     elif isinstance(reply, bytes):
@@ -61,7 +65,7 @@ def serve_read(replica: ReplicaState, connection: ClientConnection, xid: i64, op
     elif isinstance(reply, tuple):
         connection.reply_in_parts(xid, replica.tree.zxid, 0, reply)
     else:
-        _continue_in_slices(replica, connection, xid, reply)
+        _continue_in_slices(replica, connection, xid, opcode, reply)
 
 
 def _reply_without_handler(replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int) -> None:
@@ -151,24 +155,25 @@ def _defer_long_read(
     )
 
 
-def _continue_in_slices(replica: ReplicaState, connection: ClientConnection, xid: int, job: SlicedRead) -> None:
-    def serve(is_wanted: Callable[[], bool], reply: Callable[[int, bytes], None]) -> Iterator[int]:
+def _continue_in_slices(
+    replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, job: SlicedRead
+) -> None:
+    def serve(read: BlockingRead | None) -> Iterator[int]:
         try:
-            while is_wanted():
+            while read is None or read.is_wanted:
                 yield next(job)
-        except StopIteration as end:
-            reply(0, end.value)
-        except RequestError as error:
-            reply(error.code, b"")
-
-    def start(read: BlockingRead) -> None:
-        replica.turns.start(serve(lambda: read.is_wanted, read.reply), connection)
+        except (StopIteration, RequestError) as end:
+            if read is not None and read.is_wanted:
+                read.unblock()
+            if isinstance(end, StopIteration):
+                _send(replica, connection, xid, opcode, end.value)
+            else:
+                _reply_with_error(replica, connection, xid, opcode, end)
 
     if connection.waiting:  # Later requests were read already, so this one cannot block them.
-        work_ns = sum(serve(lambda: True, partial(connection.reply, xid, replica.tree.zxid)))
-        replica.turns.charge(connection, work_ns)
+        replica.turns.charge(connection, sum(serve(None)))
     else:
-        blocking_reads.enqueue(replica, connection, xid, b"", start)
+        blocking_reads.enqueue(replica, connection, xid, b"", lambda read: replica.turns.start(serve(read), connection))
 
 
 @compiled
