@@ -165,6 +165,7 @@ def test_a_recursive_delete_retries_after_concurrent_changes_but_not_for_ever(
                 return await request_all(requests)
 
             monkeypatch.setattr(deleting._session, "request_all", meddle)
+            deleting._session.features = frozenset()  # as on Apache's servers, where the delete is not atomic
             await deleting.delete("/top", recursive=True)
 
     if rounds == 3:

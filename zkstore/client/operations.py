@@ -10,14 +10,14 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from zkstore.client import arguments
-from zkstore.client.chroot import Chroot
+from zkstore.client import arguments, keeper_requests
+from zkstore.client.chroot import Chroot, child_of
 from zkstore.client.parents import make_parents
 from zkstore.client.recursive_delete import SubtreeDeletion
 from zkstore.client.reply_errors import error_for
 from zkstore.client.session import sasl_login
 from zkstore.client.session.frames import PlannedRequest, RequestSender
-from zkstore.client.transaction import Transaction, create_operation
+from zkstore.client.transaction import Transaction, create_operation, in_batches
 from zkstore.client.watch_table import EventReceiver, PathWatch, WatchTable
 from zkstore.errors import (
     ConnectionLossError,
@@ -63,6 +63,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _MAKE_PARENTS_TRIES_MAX: Final = 50
+_READS_IN_FLIGHT_MAX: Final = 100
 
 
 class Operations:
@@ -222,8 +223,9 @@ class Operations:
 
             await client.delete("/jobs", recursive=True)
 
-        A recursive delete is not atomic: children are deleted first, and after an error the rest remains. It also
-        deletes what other clients create meanwhile, and raises NotEmptyError if they keep creating znodes.
+        On zkstore, a recursive delete is atomic up to the server's limit on its size. Beyond that, and on Apache
+        ZooKeeper, children are deleted first, and after an error the rest remains. It then also deletes what other
+        clients create meanwhile, and raises NotEmptyError if they keep creating znodes.
         """
         arguments.version_of(version, path)
         if recursive:
@@ -232,6 +234,14 @@ class Operations:
             await self._request(
                 Opcode.DELETE, DeleteRequest(self._chroot.to_server(path), version).encode(), path, ignore_body
             )
+
+    async def _delete_atomically(self, path: str) -> int | None:
+        """Delete a subtree in one txn, and return its size just before. None means that nothing has changed."""
+        top = self._chroot.to_server(path)
+        count = await keeper_requests.count_descendants(self._sender, top)
+        if count is not None and await keeper_requests.remove_recursive(self._sender, top, -1) == 0:
+            return count + 1
+        return None
 
     async def set_acl(self, path: str, acl: Sequence[Acl], *, version: int = -1) -> Stat:
         """Replace a znode's ACL, if its `aversion` is `version` (-1: any).
@@ -312,6 +322,54 @@ class Operations:
         """
         response = await self._read(Opcode.GET_CHILDREN2, path, watch, PathWatch.CHILD, Children2Response.decode)
         return _names(response.children), response.stat
+
+    async def children_with_data(
+        self, path: str, *, watch: EventReceiver | None = None
+    ) -> dict[str, tuple[bytes | None, Stat]]:
+        """Return the data and Stat of each child, sorted by name. `watch` is as in `children`, and ignores their data.
+
+            for name, (data, stat) in (await client.children_with_data("/workers")).items():
+                print(name, data)
+
+        zkstore returns them in one reply, as they were at one moment. On Apache ZooKeeper, or if that reply would be
+        too large, each child is read separately, and one that is deleted meanwhile is left out. Raises NoAuthError if
+        you may not read a child.
+        """
+        return await self._read_children(path, sorted, watch)
+
+    async def _read_children(
+        self, path: str, select: Callable[[Iterable[str]], Iterable[str]], watch: EventReceiver | None = None
+    ) -> dict[str, tuple[bytes | None, Stat]]:
+        """Like `children_with_data`, for the names that `select` returns, in its order. Others need not be readable."""
+        server_path = self._chroot.to_server(path)
+        register_watch = self._watch_on_success(PathWatch.CHILD, server_path, watch)
+        if listing := await keeper_requests.list_with_data(self._sender, server_path, register_watch):
+            names = (name.decode("utf-8", "replace") for name in listing.children)
+            found = dict(zip(names, zip(listing.values, listing.stats, strict=True), strict=True))
+            return {name: found[name] for name in select(found)}
+        paths = [child_of(path, name) for name in select(await self.children(path, watch=watch))]
+        found = {}
+        for batch in in_batches(paths, len, _READS_IN_FLIGHT_MAX):
+            for child, znode in (await self._get_each(batch)).items():
+                if isinstance(znode, NoAuthError):
+                    raise znode
+                found[child.rpartition("/")[2]] = znode
+        return found
+
+    async def _get_each(self, paths: Sequence[str]) -> dict[str, tuple[bytes | None, Stat] | NoAuthError]:
+        """Like `get` for many znodes, with pipelined requests. Missing znodes are left out."""
+        bodies = (PathWatchRequest(self._chroot.to_server(path), False).encode() for path in paths)
+        replies = await self._sender.request_all([PlannedRequest(Opcode.GET_DATA, body) for body in bodies])
+        found: dict[str, tuple[bytes | None, Stat] | NoAuthError] = {}
+        for path, reply in zip(paths, replies, strict=True):
+            if reply.code == 0:
+                response = DataResponse.decode(reply.body)
+                found[path] = response.data, response.stat
+            elif isinstance(error := error_for(reply.code, path, Opcode.GET_DATA, self._chroot.prefix), NoAuthError):
+                found[path] = error
+            elif not isinstance(error, NoNodeError):
+                raise error
+        return found
 
     async def get_acl(self, path: str) -> tuple[tuple[Acl, ...], Stat]:
         """Return a znode's ACL and Stat.

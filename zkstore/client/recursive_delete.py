@@ -1,16 +1,18 @@
-"""Deletes a subtree while other clients may be creating and deleting znodes in it."""
+"""Deletes a subtree: atomically if the server can, and otherwise znode by znode, while other clients may change it."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from zkstore.client import keeper_requests
 from zkstore.client.chroot import Chroot
 from zkstore.client.reply_errors import error_for
 from zkstore.client.session.frames import PlannedRequest, RequestSender
-from zkstore.client.transaction import in_batches
+from zkstore.client.transaction import first_failure, in_batches
 from zkstore.errors import BadArgumentsError, NoAuthError, NoNodeError, NotEmptyError, ZkStoreError
 from zkstore.model.paths import ROOT, is_reserved
+from zkstore.protocol.multi import Op
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import DeleteRequest, PathWatchRequest
 from zkstore.protocol.responses import ChildrenResponse
@@ -18,6 +20,7 @@ from zkstore.protocol.responses import ChildrenResponse
 _IN_FLIGHT_MAX: Final = 500
 """The most requests in flight at once. The session's other calls have to wait behind them."""
 _ROUNDS_MAX: Final = 50
+_DELETE_BYTES: Final = 17  # the size of a delete in a multi, without its path
 
 
 class SubtreeDeletion:
@@ -33,12 +36,17 @@ class SubtreeDeletion:
 
     async def run(self, version: int) -> None:
         """Delete the subtree if its top znode has `version`. A descendant that has already gone is not an error."""
+        atomic_code = await keeper_requests.remove_recursive(self._sender, self._top, version)
+        if atomic_code == 0:
+            return
         # Try the top znode first: the server checks the permission and the version before it checks for children.
         code = (await self._sender.request(Opcode.DELETE, DeleteRequest(self._top, version).encode())).code
         if code == 0:
             return
         if code != NotEmptyError.code:
             raise self._error(code, self._top, Opcode.DELETE)
+        if atomic_code == NoAuthError.code and await self._delete_together(version):
+            return
         for _ in range(_ROUNDS_MAX):
             if await self._delete_all(reversed(await self._list_all()), version):
                 return
@@ -60,19 +68,35 @@ class SubtreeDeletion:
                     raise self._error(reply.code, path, Opcode.GET_CHILDREN)
         return paths
 
+    async def _delete_together(self, version: int) -> bool:
+        """Try a multi of deletes, and return whether it worked. Unlike removeRecursive, it names a refused znode."""
+        paths = (await self._list_all())[::-1]
+        if next(in_batches(paths, lambda path: len(path) + _DELETE_BYTES, len(paths))) != paths:
+            return False
+        ops = [Op(Opcode.DELETE, self._request_for(path, version)) for path in paths]
+        index, code = await first_failure(self._sender, ops)
+        self._check_deleted(code, paths[index])
+        return code == 0
+
     async def _delete_all(self, paths: Iterable[bytes], version: int) -> bool:
         """Delete `paths`, and return whether the top znode is gone. It stays if another client has added a znode."""
         code = 0
         for batch in _in_batches(paths):
-            bodies = [DeleteRequest(path, version if path == self._top else -1).encode() for path in batch]
-            replies = await self._sender.request_all([PlannedRequest(Opcode.DELETE, body) for body in bodies])
-            for path, reply in zip(batch, replies, strict=True):
+            requests = [PlannedRequest(Opcode.DELETE, self._request_for(path, version).encode()) for path in batch]
+            for path, reply in zip(batch, await self._sender.request_all(requests), strict=True):
                 code = reply.code
-                if code == NotEmptyError.code and path in self._unreadable:
-                    raise self._error(NoAuthError.code, path, Opcode.GET_CHILDREN)
-                if code not in (0, NoNodeError.code, NotEmptyError.code):
-                    raise self._error(code, path, Opcode.DELETE)
+                self._check_deleted(code, path)
         return code != NotEmptyError.code
+
+    def _request_for(self, path: bytes, version: int) -> DeleteRequest:
+        return DeleteRequest(path, version if path == self._top else -1)
+
+    def _check_deleted(self, code: int, path: bytes) -> None:
+        """Raise the error of a delete, unless another client's change may have caused it."""
+        if code == NotEmptyError.code and path in self._unreadable:
+            raise self._error(NoAuthError.code, path, Opcode.GET_CHILDREN)
+        if code not in (0, NoNodeError.code, NotEmptyError.code):
+            raise self._error(code, path, Opcode.DELETE)
 
     def _error(self, code: int, path: bytes, opcode: int) -> ZkStoreError:
         return error_for(code, self._chroot.to_user(path), opcode, self._chroot.prefix)

@@ -17,6 +17,7 @@ from zkstore.model.acl import OPEN_ACL, Acl
 if TYPE_CHECKING:
     from zkstore.client.chroot import Chroot
     from zkstore.client.session.session import Session
+    from zkstore.protocol.keeper import Feature
 
 
 class _PinnedSender:
@@ -29,6 +30,14 @@ class _PinnedSender:
     @property
     def host(self) -> str:
         return self._session.host
+
+    @property
+    def features(self) -> frozenset[Feature] | None:
+        return self._session.features
+
+    @features.setter
+    def features(self, features: frozenset[Feature] | None) -> None:
+        self._session.features = features
 
     async def request(self, opcode: int, body: bytes = b"", on_reply: Callable[[int], None] | None = None) -> Reply:
         return await self._session.request(opcode, body, on_reply, life=self._life)

@@ -38,6 +38,13 @@ def in_batches(writes: Iterable[T], bytes_of: Callable[[T], int], count_max: int
         yield part
 
 
+async def first_failure(sender: RequestSender, ops: Sequence[Op]) -> tuple[int, int]:
+    """Send a multi, and return the index and the error code of the operation that failed. The code is 0 if none did."""
+    reply = await sender.request(Opcode.MULTI, MultiRequest(tuple(ops)).encode())
+    codes = [reply.code] if reply.code else [result.code for result in MultiResponse.decode(reply.body).results]
+    return next(((index, code) for index, code in enumerate(codes) if code), (0, 0))
+
+
 def create_operation(
     chroot: Chroot,
     path: str,

@@ -95,6 +95,9 @@ class FakeClient:
             raise NotEmptyError(path)
         del self.data[path]
 
+    async def _delete_atomically(self, path: str) -> None:
+        """Change nothing, as on a server that lacks removeRecursive."""
+
     async def get_config(self, *, watch: Any) -> tuple[bytes | None, Stat]:
         return self.config, STAT
 

@@ -112,9 +112,5 @@ async def _request(client: Client, name: str, wanted: ForgetTarget, who: str) ->
 async def _reports(client: Client, name: str, known: dict[int, ForgetReport]) -> dict[int, ForgetReport]:
     """Fetch the reports that are not in `known` yet."""
     path = forget_requests.path_of(name).decode()
-    new_reports = {}
-    for server_id in map(int, await client.children(path)):
-        if server_id not in known:
-            data, _ = await client.get(f"{path}/{server_id}")
-            new_reports[server_id] = forget_requests.decode_report(data)
-    return new_reports
+    znodes = await client.children_with_data(path)
+    return {int(n): forget_requests.decode_report(data) for n, (data, _) in znodes.items() if int(n) not in known}

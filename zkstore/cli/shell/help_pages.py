@@ -66,7 +66,7 @@ PAGES: Final[Mapping[str, HelpPage]] = {
     "deleteall": HelpPage(
         "delete a znode and all below it",
         "deleteall /app",
-        {"-b": "znodes to delete in one transaction; 1000 by default"},
+        {"-b": "znodes to delete in one transaction; by default all if the server can, and otherwise 1000"},
     ),
     "tree": HelpPage("draw a znode and all below it", "tree /app --depth 2", {"--depth": "how many levels to draw"}),
     "locks": HelpPage("show who holds, leads and waits", "locks /app", _SEARCH),

@@ -18,16 +18,11 @@ from zkstore.client.chroot import child_of
 from zkstore.client.operations import Operations
 from zkstore.client.recipes import detection
 from zkstore.client.recipes.detection import DetectedRecipe, Participant, VisibleZnodes
-from zkstore.client.reply_errors import error_for
-from zkstore.client.session.frames import PlannedRequest
 from zkstore.client.transaction import in_batches
-from zkstore.errors import NoAuthError, NoNodeError
+from zkstore.errors import NoAuthError
 from zkstore.model.escaping import escape_line
 from zkstore.model.integers import hex_text
 from zkstore.model.stat import Stat
-from zkstore.protocol.opcodes import Opcode
-from zkstore.protocol.records import PathWatchRequest
-from zkstore.protocol.responses import DataResponse
 
 _PADDED_MAX: Final = 40
 _DEPTH_MAX: Final = 100
@@ -66,20 +61,13 @@ class _ZnodeCache:
 
     async def fetch(self) -> None:
         await self.list(sorted(self._to_list))
-        # The client has no public API for pipelining reads without an event loop.
-        sender, chroot = self._client._sender, self._client._chroot
         for some in in_batches(sorted(self._to_read), lambda path: len(path.encode()), LISTS_AT_ONCE):
-            bodies = (PathWatchRequest(chroot.to_server(path), False).encode() for path in some)
-            replies = await sender.request_all([PlannedRequest(Opcode.GET_DATA, body, None) for body in bodies])
-            for path, reply in zip(some, replies, strict=True):
-                if reply.code == 0:
-                    response = DataResponse.decode(reply.body)
-                    data = response.data and response.data[: detection.DATA_BYTES_MAX + 1]
-                    self._znodes[path] = data, response.stat
-                elif reply.code == NoAuthError.code:
+            for path, znode in (await self._client._get_each(some)).items():
+                if isinstance(znode, NoAuthError):
                     self._znodes[path] = None
-                elif reply.code != NoNodeError.code:
-                    raise error_for(reply.code, path)
+                else:
+                    data, stat = znode
+                    self._znodes[path] = data and data[: detection.DATA_BYTES_MAX + 1], stat
         self._requested |= self._to_read
         self._to_list, self._to_read = set(), set()
 

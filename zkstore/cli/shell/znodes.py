@@ -162,7 +162,10 @@ async def _deleteall(shell: Shell, line: CommandLine) -> CommandResult:
     batch = line.number("-b", DELETES_PER_TRANSACTION)
     if batch < 1:
         raise UsageError("-b takes a number greater than zero")
-    paths = await subtree(shell.client, check_path(line.word(0)))
+    top = check_path(line.word(0))
+    if "-b" not in line.values and (count := await shell.client._delete_atomically(top)):
+        return CommandResult(value=count)
+    paths = await subtree(shell.client, top)
     paths.reverse()  # Children now precede their parents.
     for some in in_batches(paths, lambda path: len(path.encode()), batch):
         transaction = shell.client.transaction()

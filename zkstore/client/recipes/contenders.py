@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from zkstore.client.chroot import child_of
 from zkstore.client.recipes.detection import ContenderName, Kind, holder_count, parse_contenders
-from zkstore.client.recipes.protected import children_or_empty, retry
-from zkstore.errors import NoNodeError, NotReadOnlyError
+from zkstore.client.recipes.protected import read_children_or_empty, retry
+from zkstore.errors import NotReadOnlyError
 
 if TYPE_CHECKING:
     from zkstore.client.operations import Operations
@@ -92,12 +92,10 @@ async def read_contenders(ops: Operations, path: str) -> list[Contender]:
             await ops.sync()
 
     await retry(catch_up)
+    znodes = await read_children_or_empty(ops, path, lambda names: [place.znode for place in parse_contenders(names)])
     found = []
-    for place in parse_contenders(await children_or_empty(ops, path)):
-        try:
-            data, stat = await retry(partial(ops.get, child_of(path, place.znode)))
-        except NoNodeError:
-            continue
+    for place in parse_contenders(znodes):
+        data, stat = znodes[place.znode]
         found.append((stat.czxid, place, data or b"", stat.ephemeral_owner))
     found.sort(key=lambda each: each[0])
     holders = holder_count([place for _, place, _, _ in found])

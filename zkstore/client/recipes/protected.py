@@ -5,7 +5,7 @@ Pass them the operations of one `SessionLease`. They raise SessionLostError when
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
@@ -96,6 +96,16 @@ async def children_or_empty(ops: Operations, path: str, watch: OneShotWatch | No
         return await retry(partial(ops.children, path, watch=watch))
     except NoNodeError:
         return []
+
+
+async def read_children_or_empty(
+    ops: Operations, path: str, select: Callable[[Iterable[str]], Iterable[str]]
+) -> dict[str, tuple[bytes | None, Stat]]:
+    """Like `children_or_empty`, but return the data and Stat of the children that `select` returns, in its order."""
+    try:
+        return await retry(partial(ops._read_children, path, select))
+    except NoNodeError:
+        return {}
 
 
 def mark_of(path: str) -> str:

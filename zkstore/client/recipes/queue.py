@@ -10,7 +10,7 @@ import logging
 import math
 import traceback
 from collections import OrderedDict
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, Self
@@ -23,7 +23,7 @@ from zkstore.client.chroot import child_of
 from zkstore.client.recipes.base import CommitMarker, WatchGroup, clean_up, delete_if_exists, seconds_of
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.lock import is_loss_error
-from zkstore.client.recipes.protected import RecipeClient, children_or_empty, in_any_session, retry
+from zkstore.client.recipes.protected import RecipeClient, in_any_session, read_children_or_empty, retry
 from zkstore.client.recipes.queue_layout import DEAD_ITEM, FreeItem, delay_name
 from zkstore.client.recipes.queue_search import ConsumerState, ItemSearch, QueueBase, now_ms
 from zkstore.client.recipes.sequence_numbers import oldest_first
@@ -283,22 +283,20 @@ class Queue(QueueBase):
         async def read(ops: Operations) -> list[DeadItem]:
             await retry(ops.sync)
             # Read these first, so that the item of each error is in the next listing.
-            errors = set(await children_or_empty(ops, folders.errors))
-            names, found = oldest_first(await children_or_empty(ops, folders.dead), DEAD_ITEM), []
-            for name in names:
-                with suppress(NoNodeError):
-                    data, stat = await retry(partial(ops.get, child_of(folders.dead, name)))
-                    error = await read_error(ops, name, stat.czxid) if name in errors else ""
-                    found.append(DeadItem(name, data or b"", error))
+            errors = await read_children_or_empty(ops, folders.errors, items_among)
+            items, found = await read_children_or_empty(ops, folders.dead, items_among), []
+            for name, (data, stat) in items.items():
+                text, error_stat = errors.get(name, (b"", stat))
+                error = (text or b"").decode(errors="replace") if error_stat.czxid == stat.czxid else ""
+                found.append(DeadItem(name, data or b"", error))
             with suppress(NoAuthError):
                 # Somebody has deleted the item, but not its error.
-                for name in oldest_first(errors - names.keys(), DEAD_ITEM):
+                for name in items_among(errors.keys() - items.keys()):
                     await delete_if_exists(ops, child_of(folders.errors, name))
             return found
 
-        async def read_error(ops: Operations, name: str, czxid: int) -> str:
-            text, stat = await retry(partial(ops.get, child_of(folders.errors, name)))
-            return (text or b"").decode(errors="replace") if stat.czxid == czxid else ""
+        def items_among(names: Iterable[str]) -> Iterable[str]:
+            return oldest_first(names, DEAD_ITEM)
 
         folders = self._queue_paths
         return await in_any_session(self._client, read)

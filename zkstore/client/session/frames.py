@@ -10,6 +10,7 @@ from zkstore.limits import CONNECT_RESPONSE_BYTES_MAX, FRAME_BYTES_MAX
 from zkstore.model.integers import unpack_int32
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
+from zkstore.protocol.keeper import Feature
 from zkstore.protocol.opcodes import XID_PING, Opcode
 from zkstore.protocol.records import ConnectRequest, ConnectResponse, RequestHeader
 
@@ -82,6 +83,9 @@ class PlannedRequest(NamedTuple):
 
 class RequestSender(Protocol):
     """The interface through which operations send requests on a session."""
+
+    features: frozenset[Feature] | None
+    """The feature flags of the current connection's server, once `keeper_requests` has read them."""
 
     @property
     def host(self) -> str:

@@ -34,6 +34,7 @@ from zkstore.errors import AuthFailedError, ClientError, ConnectionLossError, Pr
 from zkstore.limits import PASSWORD_BYTES, RECEIVE_BYTES
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
+from zkstore.protocol.keeper import Feature
 from zkstore.protocol.opcodes import XID_AUTH, XID_NOTIFICATION, XID_PING, Opcode
 from zkstore.protocol.records import AuthPacket, ConnectRequest, ReplyHeader, RequestHeader
 
@@ -87,6 +88,7 @@ class OneShotSession:
     """An established session that does not reconnect."""
 
     def __init__(self, connection: SocketConnection, server: Address, timeout_ms: int, frames: list[bytes]) -> None:
+        self.features: frozenset[Feature] | None = None
         self._connection = connection
         self._server = server
         self._heartbeat = Heartbeat.of(timeout_ms)

@@ -68,6 +68,7 @@ from zkstore.limits import PASSWORD_BYTES
 from zkstore.model.integers import hex_text
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
+from zkstore.protocol.keeper import Feature
 from zkstore.protocol.mirror import XID_MIRROR
 from zkstore.protocol.opcodes import WRITES, XID_AUTH, XID_NOTIFICATION, XID_PING, XID_SET_WATCHES, Opcode
 from zkstore.protocol.records import AuthPacket, ConnectRequest, ConnectResponse, RequestHeader, SaslPacket
@@ -112,6 +113,8 @@ _NEWER_OPCODES: Final = frozenset(
         Opcode.GET_ALL_CHILDREN_NUMBER,
         Opcode.ADD_WATCH,
         Opcode.WHO_AM_I,
+        Opcode.LIST_WITH_STAT_AND_DATA,
+        Opcode.GET_CHILDREN_RECURSIVE,
     }
 )
 """Opcodes that ZooKeeper 3.4 lacks. A server disconnects after an unknown one, so the first of each is sent alone."""
@@ -204,6 +207,7 @@ class Session:
         self.last_zxid = 0
         self.watches = watches
         self.connections = 0  # the number of connections established so far
+        self.features: frozenset[Feature] | None = None
         self.stream_receivers: dict[int, StreamReceiver] = {}  # by stream number
         self.life: SessionLifetime | None = None
         self.is_started = False
@@ -831,6 +835,7 @@ class Session:
         self.server, self.timeout_ms, self.session_id = server.address, response.timeout_ms, response.session_id
         self._last_server, self._is_moving, self._was_behind = server, False, False
         self.connections += 1
+        self.features = None
         self._password = response.password or b""
         self._seen_writable = self._seen_writable or not response.read_only
         self._untried, self._pings, self._is_ping_due = _NEWER_OPCODES, [], False

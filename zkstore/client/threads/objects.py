@@ -683,6 +683,7 @@ class BlockingClient(BlockingWrapper[Client]):
     children = blocking_method(Client.children)
     children_of = blocking_method(Client.children_of)
     children_and_stat = blocking_method(Client.children_and_stat)
+    children_with_data = blocking_method(Client.children_with_data)
     get_acl = blocking_method(Client.get_acl)
     get_config = blocking_method(Client.get_config)
     reconfigure = blocking_method(Client.reconfigure)

@@ -1,0 +1,61 @@
+"""ClickHouse Keeper's requests, which save round trips. Each function returns None if the server lacks its request.
+
+The server's feature flags are read when a connection first needs them, so connecting costs nothing more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from zkstore.client.session.frames import RequestSender
+from zkstore.client.transaction import first_failure
+from zkstore.errors import NoNodeError
+from zkstore.protocol import keeper
+from zkstore.protocol.keeper import Feature, ListKind
+from zkstore.protocol.multi import Op
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CheckVersionRequest, ListWithDataRequest, PathWatchRequest, SubtreeRequest
+from zkstore.protocol.responses import ChildrenResponse, DataResponse, ListWithDataResponse
+
+_NO_LIMIT: Final = 0xFFFFFFFF  # The server's own limit still applies.
+
+
+async def _has(sender: RequestSender, feature: Feature) -> bool:
+    if sender.features is None:
+        reply = await sender.request(Opcode.GET_DATA, PathWatchRequest(keeper.FEATURE_FLAGS, False).encode())
+        if reply.code == 0:
+            data, stat = DataResponse.decode(reply.body)
+            # A znode that a txn has created came with a copy of Keeper's tree, and says nothing about this server.
+            sender.features = keeper.decode_features(b"" if stat.czxid else data or b"")
+        elif reply.code == NoNodeError.code:
+            sender.features = frozenset()
+    return feature in (sender.features or ())
+
+
+async def remove_recursive(sender: RequestSender, path: bytes, version: int) -> int | None:
+    """Delete a subtree atomically, if its top znode exists and has `version`. Return the error code, or 0."""
+    if not await _has(sender, Feature.REMOVE_RECURSIVE):
+        return None
+    check = Op(Opcode.CHECK, CheckVersionRequest(path, version))
+    _, code = await first_failure(sender, [check, Op(Opcode.REMOVE_RECURSIVE, SubtreeRequest(path, _NO_LIMIT))])
+    return code
+
+
+async def count_descendants(sender: RequestSender, path: bytes) -> int | None:
+    """Return the number of readable znodes below `path`, or None after any error. Keeper lacks getAllChildrenNumber."""
+    if not await _has(sender, Feature.GET_CHILDREN_RECURSIVE):
+        return None
+    reply = await sender.request(Opcode.GET_CHILDREN_RECURSIVE, SubtreeRequest(path, _NO_LIMIT).encode())
+    return None if reply.code else len(ChildrenResponse.decode(reply.body).children)
+
+
+async def list_with_data(
+    sender: RequestSender, path: bytes, set_watch: Callable[[int], None] | None
+) -> ListWithDataResponse | None:
+    """Return a znode's children with their Stats and data, or None after any error."""
+    if not await _has(sender, Feature.LIST_WITH_STAT_AND_DATA):
+        return None
+    request = ListWithDataRequest(path, set_watch is not None, ListKind.ALL, with_stat=True, with_data=True)
+    reply = await sender.request(Opcode.LIST_WITH_STAT_AND_DATA, request.encode(), set_watch)
+    return None if reply.code else ListWithDataResponse.decode(reply.body)
