@@ -42,6 +42,7 @@ PARTS: Final = {
     "If you run Apache ZooKeeper": {
         "observe": "add history, undo and backups to a running ZooKeeper",
         "migrate": "move from ZooKeeper to zkstore, with or without a stop",
+        "clickhouse": "use zkstore for ClickHouse; Keeper's feature flags; move from ZooKeeper or Keeper",
         "differences": "where zkstore behaves differently",
     },
     "How it works": {
