@@ -278,11 +278,9 @@ class ClientConnection:
         return layout.pack(layout.size - 4 + body_bytes, xid, zxid, code)
 
     @compiled
-    def send_event(self, event: bytes) -> None:
-        """Queue a watch event. All watchers may share the same frame, which has an xid of 32 bits."""
-        if self.xid_bytes != 4:
-            event = _EVENT_XID_64.pack(len(event), -1) + cut(event, 4, len(event))
-        self.send_frame(event)
+    def send_event(self, events: bytes) -> None:
+        """Queue the frames of one or more watch events. All watchers may share them, so their xids have 32 bits."""
+        self.send_frame(events if self.xid_bytes == 4 else _with_long_xids(events))
         if self.out_bytes > self.unsent_bytes_max:
             self.check_unsent_limit()
 
@@ -350,6 +348,18 @@ class ClientConnection:
         self.last_latency_ms: i64 = 0
         self.latency_total_ms: i64 = 0
         self.latency_max_ms: i64 = 0
+
+
+@compiled
+def _with_long_xids(events: bytes) -> bytes:
+    parts: list[bytes] = []
+    start: i64 = 0
+    while start < len(events):
+        stop: i64 = start + 4 + int32_at(events, start)
+        parts.append(_EVENT_XID_64.pack(stop - start, -1))
+        parts.append(cut(events, start + 4, stop))
+        start = stop
+    return b"".join(parts)
 
 
 FourLetterWordHandler = Callable[[ClientConnection, bytes], bytes | Iterator[bytes] | None]

@@ -10,12 +10,13 @@ import pytest
 from tests.replica.client import Client, Reply, WatchEvent
 from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
+from zkstore import limits
 from zkstore.errors import AuthRequiredError, NodeExistsError, NoNodeError, ThrottledOpError, UnimplementedError
 from zkstore.model.watches import EventType
 from zkstore.net.clients.traffic import Traffic
 from zkstore.protocol import jute, segment
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.opcodes import XID_AUTH, XID_NOTIFICATION, XID_PING, Opcode
+from zkstore.protocol.opcodes import XID_AUTH, XID_NOTIFICATION, XID_PING, AddWatchMode, Opcode
 from zkstore.protocol.records import AuthPacket, SetDataRequest
 from zkstore.protocol.responses import WatcherEvent
 from zkstore.replica.settings import RequestLimits
@@ -110,6 +111,15 @@ def test_watchers_with_either_size_of_xid_get_the_same_event(world: World, clien
         watcher.exists(b"/a", watch=True)
     zxid = client.create(b"/a").zxid
     assert [watcher.take() for watcher in watchers] == [[WatchEvent(EventType.NODE_CREATED, b"/a", zxid)]] * 3
+
+
+def test_a_watcher_in_a_crowd_gets_every_event_of_a_segment(world: World, client: Client) -> None:
+    watchers = [LongXidClient(world).connect(), *(world.client() for _ in range(limits.CROWD_WATCHERS_MIN))]
+    for watcher in watchers:
+        watcher.add_watch(b"/", AddWatchMode.PERSISTENT_RECURSIVE)
+    client.multi(world.ops.create(b"/a"), world.ops.create(b"/longer"))
+    for watcher in watchers:
+        assert watcher.events() == [(EventType.NODE_CREATED, b"/a"), (EventType.NODE_CREATED, b"/longer")]
 
 
 def test_a_write_through_any_server_is_logged_with_the_lower_31_bits_of_its_xid() -> None:
