@@ -109,6 +109,9 @@ class World:
             self.replica.tick()
             self.port.tick()
             self.port.settle()
+            while self.replica.turns.is_busy:  # The real port wakes up for jobs, such as the expiry of sessions.
+                self.replica.take_turn()
+                self.port.settle()
 
     def call(self, *, receive_buffer: int | None = None) -> Caller:
         """Connect a client."""

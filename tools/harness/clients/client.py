@@ -287,7 +287,8 @@ class RecordingClient:
 
     def request_in_burst(self, requests: Sequence[tuple[int, RequestRecord | None]]) -> None:
         """Send requests in one piece, so that the server reads them all at once."""
-        self._burst = burst = []
+        burst: list[bytes] = []
+        self._burst = burst
         for opcode, record in requests:
             self.request(opcode, record)
         self._burst = None
