@@ -175,6 +175,12 @@ PEER_HOST_BYTES_MAX: Final = 255
 PEER_VOTE_BYTES_MAX: Final = 1 << 10
 """The largest election message, about ten times the size of a vote."""
 
+PEER_QUERY_BYTES_MAX: Final = PEER_VOTE_BYTES_MAX - 32
+"""The largest body of a query to another server. The whole message has to pass where votes do."""
+
+PEER_QUERY_REPLY_BYTES_MAX: Final = 1 << 20
+"""The largest body of its reply. A vote may have to wait behind it."""
+
 PEER_UNSENT_BYTES_MAX: Final = 128 << 20
 """The unsent bytes for one peer, not counting the longest message, at which the link is closed.
 

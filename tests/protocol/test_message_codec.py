@@ -62,6 +62,8 @@ anything = st.one_of(
     st.builds(m.Revalidated, st.just(m.REVALIDATED), counts, ints),
     st.builds(m.SyncRequest, st.just(m.SYNC_REQUEST), counts),
     st.builds(m.Synced, st.just(m.SYNCED), counts, zxids),
+    st.builds(m.Query, st.just(m.QUERY), counts, blobs),
+    st.builds(m.QueryReply, st.just(m.QUERY_REPLY), counts, texts, blobs),
 )
 
 

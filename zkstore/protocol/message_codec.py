@@ -188,6 +188,8 @@ _RECORDS: Final[dict[int, tuple[Any, tuple[_Check, ...]]]] = {
     messages.REVALIDATED: (messages.Revalidated, (_COUNT, _INT)),
     messages.SYNC_REQUEST: (messages.SyncRequest, (_COUNT,)),
     messages.SYNCED: (messages.Synced, (_COUNT, _ZXID)),
+    messages.QUERY: (messages.Query, (_COUNT, _BYTES)),
+    messages.QUERY_REPLY: (messages.QueryReply, (_COUNT, _is_text, _BYTES)),
 }
 """For each kind of message, its class and the checks for the fields after `kind`."""
 

@@ -2,7 +2,8 @@
 
 Servers communicate in two ways:
 
-    gossip   carries only `Vote`, best effort. Votes may be lost, duplicated or reordered, and the newest counts.
+    gossip   carries `Vote`, best effort. Votes may be lost, duplicated or reordered, and the newest counts. It also
+             carries `Query` and `QueryReply`, which `consensus` never sees.
     a link   connects a learner, which dials, to its leader. Messages arrive in order and without gaps until the
              link breaks, and are ignored after that.
 
@@ -36,6 +37,7 @@ from typing import Final, NamedTuple, TypeAlias
 (PING, PONG, HAND_OVER, REFUSAL) = range(16, 20)
 (FORWARD, REVALIDATE, REVALIDATED, SYNC_REQUEST, SYNCED, FORWARD_LOCAL, ENROL, FORWARDS) = range(20, 28)
 LEADER_ACK: Final = 28
+(QUERY, QUERY_REPLY) = range(29, 31)
 """The message kinds. A number never changes its meaning, so a new message gets a new number."""
 
 VERSION: Final = 6
@@ -319,6 +321,23 @@ class Synced(NamedTuple):
     zxid: int
 
 
+class Query(NamedTuple):
+    """Asks another server for a report. It is sent only to servers that advertise `takes_queries`."""
+
+    kind: int
+    ticket: int
+    body: bytes
+
+
+class QueryReply(NamedTuple):
+    """The reply to Query. `refusal` says why there is no body, or is empty."""
+
+    kind: int
+    ticket: int
+    refusal: str
+    body: bytes
+
+
 LinkMessage: TypeAlias = (
     Join
     | NewEpoch
@@ -347,4 +366,4 @@ LinkMessage: TypeAlias = (
     | SyncRequest
     | Synced
 )
-Message: TypeAlias = Vote | LinkMessage
+Message: TypeAlias = Vote | Query | QueryReply | LinkMessage

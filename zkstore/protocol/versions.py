@@ -37,12 +37,14 @@ class VersionSupport(NamedTuple):
         holds: It pins the ensemble to its current version.
         takes_leader_acks: It understands `messages.LeaderAck`.
         takes_keeper_writes: As the leader, it accepts forwarded writes of ClickHouse Keeper's kinds.
+        takes_queries: It understands `messages.Query`.
     """
 
     versions: Versions
     holds: bool = False
     takes_leader_acks: bool = False
     takes_keeper_writes: bool = False
+    takes_queries: bool = False
 
 
 FIRST: Final = 5
@@ -54,7 +56,7 @@ OVERFLOWING: Final = 6
 SUPPORTED: Final = Versions(FIRST, VERSION)
 """The versions that this release speaks."""
 
-DEFAULT_SUPPORT: Final = VersionSupport(SUPPORTED, takes_leader_acks=True, takes_keeper_writes=True)
+DEFAULT_SUPPORT: Final = VersionSupport(SUPPORTED, takes_leader_acks=True, takes_keeper_writes=True, takes_queries=True)
 """What a server of this release advertises by default."""
 
 SUPPORTED_BY_0_1: Final = Versions(FIRST, FIRST)

@@ -15,7 +15,7 @@ from zkstore.errors import ProtocolError
 from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.net.peers.dialler import Address
 from zkstore.net.peers.frames import ADDRESSES_MAX, GOSSIP, Hello, HelloReply, versions_of, with_highest_version
-from zkstore.protocol.messages import Join, Message, Vote
+from zkstore.protocol.messages import Join, Message, Query, QueryReply, Vote
 from zkstore.protocol.versions import DEFAULT_SUPPORT, FIRST, VersionSupport
 
 _LINE: Final = "line"
@@ -163,6 +163,9 @@ def check_sender(message: Message, purpose: str, server_id: int) -> None:
             raise ProtocolError("a vote on a link")
         if message.sender != server_id:
             raise ProtocolError(f"a vote in the name of server {message.sender}")
+    elif type(message) is Query or type(message) is QueryReply:
+        if purpose != GOSSIP:
+            raise ProtocolError(f"a {type(message).__name__} on a link")
     elif purpose == GOSSIP:
         raise ProtocolError(f"a {type(message).__name__} on a gossip connection")
     elif isinstance(message, Join) and message.server_id != server_id:

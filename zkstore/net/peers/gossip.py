@@ -122,6 +122,10 @@ class Gossiper:
         """Return whether a gossip connection with the server is open."""
         return server_id in self._out or server_id in self._in
 
+    def connection_to(self, server_id: int) -> PeerConnection | None:
+        """Return the connection on which to send to a server."""
+        return self._out.get(server_id) or self._in.get(server_id)
+
     async def _keep_connected(self, server_id: int, member: _Member) -> None:
         """Keep a connection to one member, and dial again whenever it ends."""
         pause = Backoff(self._chance)
@@ -148,7 +152,7 @@ class Gossiper:
 
     def send_pending(self, server_id: int) -> None:
         """Send the server's pending vote, if a connection is ready for it."""
-        connection = self._out.get(server_id) or self._in.get(server_id)
+        connection = self.connection_to(server_id)
         if connection is not None and not connection.unsent_bytes:
             vote = self._votes.pop(server_id, None)
             if vote is not None:

@@ -43,9 +43,10 @@ from zkstore.net.peers.frames import GOSSIP, LINK
 from zkstore.net.peers.gossip import Gossiper
 from zkstore.net.peers.handshake import IncomingHandshake
 from zkstore.net.peers.log import PeerLog
+from zkstore.net.peers.queries import PeerQueries
 from zkstore.net.tls.certificates import Certificates
 from zkstore.protocol import message_codec
-from zkstore.protocol.messages import LinkMessage, Vote
+from zkstore.protocol.messages import LinkMessage, Query, QueryReply, Vote
 from zkstore.protocol.versions import DEFAULT_SUPPORT, VersionSupport
 
 logger = logging.getLogger(__name__)
@@ -54,6 +55,7 @@ _SWEEP_S: Final = 0.1
 _DRAIN_S: Final = 1.0  # how long a closing connection may take to send its last messages
 _GOSSIP_TIMEOUT_DIVISOR: Final = 3  # divides the timeout for gossip: an election must not wait as long as a link may
 _EVENTS_PER_TURN: Final = 256
+_QUERIES: Final = (Query, QueryReply)
 _HANDSHAKE: Final = ConnectionStage.HANDSHAKE  # Looking up an enum member is slow.
 
 
@@ -99,6 +101,7 @@ class PeerLinks:
 
     Attributes:
         admission: decides which servers are admitted. The owner sets the ensemble id and the allowed non-members on it.
+        queries: asks the other servers for reports. The owner sets the function that answers theirs.
     """
 
     def __init__(
@@ -136,6 +139,7 @@ class PeerLinks:
             queued=self._unflushed.setdefault,
         )
         self.admission = PeerAdmission(settings.server_id, self._gossip.is_member, settings.secret, settings.ability)
+        self.queries = PeerQueries(self._gossip.connection_to, self._flush, self.admission.abilities)
 
     @property
     def listeners(self) -> list[Listener]:
@@ -378,6 +382,9 @@ class PeerLinks:
         if isinstance(message, Vote):
             connection.count_vote(trio.current_time())
             self._events.on_vote(message)
+        elif isinstance(message, _QUERIES):
+            assert self._nursery is not None, "the peer port is not running"
+            self.queries.receive(connection, message, self._nursery)
         elif connection.link is not None:
             connection.deadline_s = None
             self._events.on_message(connection.link, message)

@@ -36,6 +36,7 @@ from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
 
 if TYPE_CHECKING:
+    from zkstore.net.peers.queries import Answer, PeerQueries
     from zkstore.net.tls.certificates import Certificates
     from zkstore.server.takeover.participant import Authenticate, TakeoverParticipant
 
@@ -71,6 +72,7 @@ class Cluster:
 
     Attributes:
         peers: the current peers.
+        queries: asks the other members for reports, or None if this server is no member of a zkstore ensemble.
         takeover: this server's part in a future or past takeover, or None.
 
     Raises ConfigError if it cannot listen for other servers.
@@ -101,6 +103,8 @@ class Cluster:
         self._dispatch = dispatch
         self._on_client_move = on_client_move
         self._on_takeover = on_takeover
+        self._answer: Answer | None = None
+        self.queries: PeerQueries | None = None
         self.takeover = self._make_participant(token, is_super)
         self.peers = self._make_peers(config.ensemble)
 
@@ -110,6 +114,12 @@ class Cluster:
         host.set_peers(self.peers)
         for descriptor, ready in self.peers.sources.items():
             port.add_source(descriptor, ready)
+
+    def answer_queries(self, answer: Answer) -> None:
+        """Set the function that answers the other members' queries, also after a takeover."""
+        self._answer = answer
+        if self.queries is not None:
+            self.queries.answer = answer
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Communicate with the peers until cancelled, and switch to the new ones if a takeover happens."""
@@ -151,7 +161,7 @@ class Cluster:
             )
         from zkstore.server.cluster.ensemble_peers import EnsemblePeers
 
-        return EnsemblePeers(
+        peers = EnsemblePeers(
             self._member,
             self._store,
             self._checkpoints,
@@ -162,6 +172,9 @@ class Cluster:
             record=lambda task: self._host.record(task),
             certificates=self._certificates,
         )
+        self.queries = peers.links.queries
+        self.queries.answer = self._answer
+        return peers
 
     # --- takeover ---------------------------------------------------------------------------------
 

@@ -1,0 +1,117 @@
+"""Queries between servers, by which the web UI of one shows the load and the sessions of all.
+
+They travel on the gossip connections, so they need no leader and never delay a write. Their bodies are opaque here.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from itertools import count
+from typing import Final, TypeAlias
+
+import trio
+
+from zkstore import limits
+from zkstore.net.peers.connection import PeerConnection
+from zkstore.protocol import message_codec
+from zkstore.protocol.messages import QUERY, QUERY_REPLY, Query, QueryReply
+from zkstore.protocol.versions import VersionSupport
+
+logger = logging.getLogger(__name__)
+
+Answer: TypeAlias = Callable[[bytes], Awaitable[bytes]]
+"""Returns the body of the reply to a query."""
+
+_TIMEOUT_S: Final = 2.0
+_ANSWERING_MAX: Final = 8
+
+
+class QueryError(Exception):
+    """A server has not answered a query. The message completes the sentence "Server 2 ..."."""
+
+
+@dataclass(slots=True)
+class _Waiter:
+    server_id: int
+    is_done: trio.Event = field(default_factory=trio.Event)
+    reply: QueryReply | None = None
+
+
+class PeerQueries:
+    """Sends this server's queries, and answers those of the others.
+
+    `connection_to` returns a server's gossip connection, and `flush` sends what is queued on one.
+
+    Attributes:
+        answer: None on a server that has no web UI.
+    """
+
+    def __init__(
+        self,
+        connection_to: Callable[[int], PeerConnection | None],
+        flush: Callable[[PeerConnection], None],
+        abilities: Mapping[int, VersionSupport],
+    ) -> None:
+        self.answer: Answer | None = None
+        self._connection_to, self._flush, self._abilities = connection_to, flush, abilities
+        self._tickets = count()
+        self._waiters: dict[int, _Waiter] = {}
+        self._answering = 0
+
+    async def ask(self, server_id: int, body: bytes) -> bytes:
+        """Return a server's answer to a query of at most `PEER_QUERY_BYTES_MAX`. Raises QueryError."""
+        assert len(body) <= limits.PEER_QUERY_BYTES_MAX, "the other server would close the connection"
+        connection = self._connection_to(server_id)
+        if connection is None or connection.is_over or connection.unsent_bytes > limits.PEER_QUERY_REPLY_BYTES_MAX:
+            raise QueryError("cannot be reached")
+        if not self._abilities[server_id].takes_queries:
+            raise QueryError("runs an older release")
+        connection.reader.message_bytes_max = limits.PEER_QUERY_REPLY_BYTES_MAX + limits.PEER_VOTE_BYTES_MAX
+        ticket = next(self._tickets)
+        waiter = self._waiters[ticket] = _Waiter(server_id)
+        try:
+            self._send(connection, Query(QUERY, ticket, body))
+            with trio.move_on_after(_TIMEOUT_S):
+                await waiter.is_done.wait()
+        finally:
+            del self._waiters[ticket]
+        if waiter.reply is None:
+            raise QueryError(f"has not answered within {_TIMEOUT_S:g} s")
+        if waiter.reply.refusal:
+            raise QueryError(waiter.reply.refusal)
+        return waiter.reply.body
+
+    def receive(self, connection: PeerConnection, message: Query | QueryReply, nursery: trio.Nursery) -> None:
+        """Handle a message of a gossip connection. A query is answered in a task of `nursery`."""
+        if isinstance(message, QueryReply):
+            waiter = self._waiters.get(message.ticket)
+            if waiter is not None and waiter.server_id == connection.server_id:
+                waiter.reply = message
+                waiter.is_done.set()
+        elif connection.unsent_bytes > limits.PEER_QUERY_REPLY_BYTES_MAX:
+            return  # The other server does not read its replies.
+        elif self.answer is None or self._answering == _ANSWERING_MAX:
+            refusal = "has no HTTP port" if self.answer is None else "is busy with other queries"
+            self._send(connection, QueryReply(QUERY_REPLY, message.ticket, refusal, b""))
+        else:
+            self._answering += 1
+            nursery.start_soon(self._reply, connection, message, self.answer)
+
+    async def _reply(self, connection: PeerConnection, query: Query, answer: Answer) -> None:
+        try:
+            refusal, body = "", await answer(query.body)
+        except Exception:  # No query may stop the server.
+            logger.debug("a query of server %d has failed", connection.server_id, exc_info=True)
+            refusal, body = "has not understood the query", b""
+        finally:
+            self._answering -= 1
+        if len(body) > limits.PEER_QUERY_REPLY_BYTES_MAX:
+            refusal, body = "has too much to report", b""
+        self._send(connection, QueryReply(QUERY_REPLY, query.ticket, refusal, body))
+
+    def _send(self, connection: PeerConnection, message: Query | QueryReply) -> None:
+        if not connection.is_over:
+            connection.outbox.put(message_codec.encode(message))
+            self._flush(connection)
