@@ -8,6 +8,7 @@ from typing import Final
 
 from tools.harness.plans.case import Case
 from tools.harness.plans.faults import LEADER, DiskSlow, DiskStall, Fault
+from zkstore.limits import EPOCH_COUNTER_MAX
 
 SICK_DISK: Final = "one sick disk"
 """The name of the plan in which one disk is slow or stands still, and nothing else goes wrong."""
@@ -47,7 +48,7 @@ def typical(case: Case, random: Random) -> Case:
 
 def sick_disk(case: Case, random: Random) -> Case:
     """Return a typical case in which the leader's disk or a follower's gets slow, or stands still."""
-    case = replace(typical(case, random), think_us=60_000, calm_ms=9_000)
+    case = replace(typical(case, random), think_us=60_000, calm_ms=9_000, epoch_counter_max=EPOCH_COUNTER_MAX)
     at_ms, server = random.randrange(1_500, 2_500), random.choice((LEADER, LEADER, -1, -2))
     for_ms = random.choice((1_500, case.calm_ms, case.calm_ms))
     factor = random.choice((30, 300, 2_000)) * 1000 // case.disk_us

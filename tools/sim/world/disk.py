@@ -43,6 +43,7 @@ from zkstore.protocol.versions import FIRST
 
 _BATCH_MAX: Final = 64
 _REPORT_DELAY_US_MAX: Final = 200
+_WRITE_US_MAX: Final = 12_000_000  # A large write to a very slow disk must not outlast the fault by minutes.
 
 Sessions = tuple[tuple[int, int, bytes], ...]
 Row = tuple[bytes, bytes]
@@ -327,7 +328,7 @@ class SimulatedDisk:
         lasts_us = (
             condition.write_us + self._random.randrange(condition.jitter_us + 1) + size * condition.byte_ns // 1000
         ) * condition.factor
-        self._scheduler.call_in(lasts_us, self._end, self._write_generation)
+        self._scheduler.call_in(min(lasts_us, _WRITE_US_MAX), self._end, self._write_generation)
 
     def _record_version(self) -> None:
         """Record a pending version before any later write, like the real server's disk writer."""

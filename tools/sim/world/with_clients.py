@@ -133,7 +133,9 @@ class ServingWorld(World):
     def settings_of(self, node: Node) -> PeerSettings:
         """See `World`."""
         settings = super().settings_of(node)
-        return settings._replace(ability=node.ability) if isinstance(node, MixedNode) else settings
+        if not isinstance(node, MixedNode):
+            return settings
+        return settings._replace(ability=node.ability, runs_ahead_of_disk=node.ability.versions != OLDER.versions)
 
     def make_host(self, node: Node) -> SimulatedHost:
         """See `World`."""

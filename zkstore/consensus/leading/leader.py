@@ -477,7 +477,7 @@ class Leader:
 
     def _check_counter(self) -> None:
         core = self.core
-        is_at_rest = core.known_committed == core.end[0] == core.durable[0]
+        is_at_rest = core.committed_zxid == core.end[0]
         if self.phase == ACTIVE and self.broadcast.is_epoch_full and is_at_rest:
             core.leave(f"the zxids of epoch {self.epoch} are exhausted; a new epoch must begin")
 
