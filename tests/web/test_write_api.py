@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -315,3 +315,12 @@ async def test_programs_use_znodes_as_in_keepers_api(tmp_path: Path) -> None:
         assert (listed["child_node_names"], listed["stat"]["numChildren"]) == (["app", "zookeeper"], 2)
         assert (await browser.send("DELETE", place, {"version": "1"}, b"")).status == 204
         assert (await browser.send("GET", place, {}, b"")).status == 404
+
+
+async def test_a_long_list_of_the_storage_api_is_streamed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zkstore.web.storage_api._BUFFERED_NAMES_MAX", 1)
+    async with live_web_ui(tmp_path / "data") as live:
+        content = (await live.browser().send("GET", "/api/v1/storage/zookeeper", {"children": "true"}, b"")).content
+        assert isinstance(content, Iterator)
+        listed = json.loads(b"".join(content))
+        assert (listed["child_node_names"], listed["stat"]["numChildren"]) == (["config", "quota"], 2)

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 from tests.net.conftest import Caller, MakeWorld, World
+from tests.waiting import DEADLINE_S
 from tools.harness.raw_client import connect_request, create, get_data, request, set_data
 from zkstore import limits
 from zkstore.protocol.multi import MultiRequest, Op
@@ -663,3 +664,14 @@ def test_only_clients_that_leave_a_session_open_count_as_lost(world: World) -> N
     assert world.replica.stats.connections_lost == 0
     world.join().hang_up()
     assert world.replica.stats.connections_lost == 1
+
+
+def test_a_report_in_pieces_reaches_a_client_that_has_shut_down_its_side(world: World) -> None:
+    world.replica.words[b"wchp"] = lambda connection, following: iter([b"piece\n"] * 20)
+    caller = world.call()
+    caller.socket.sendall(b"wchp\n")
+    caller.socket.shutdown(socket.SHUT_WR)
+    world.turn()
+    caller.socket.settimeout(DEADLINE_S)
+    assert b"".join(iter(lambda: caller.socket.recv(1000), b"")) == b"piece\n" * 20
+    assert world.replica.stats.connections_lost == 0
