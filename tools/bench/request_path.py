@@ -158,7 +158,9 @@ def replay(recording: Recording) -> list[float]:
     for batch in recording.batches[: -recording.measured - WARM_UP_BATCHES]:
         server.serve(batch)
     gc.collect()
-    for batch in recording.batches[-recording.measured - WARM_UP_BATCHES :]:
+    for index, batch in enumerate(recording.batches[-recording.measured - WARM_UP_BATCHES :]):
+        if index == WARM_UP_BATCHES:  # Sample the load as a server does that has been busy for some seconds.
+            server.replica.load.adapt(server.replica.turns.work_ns / 1e9)
         server.serve(batch)
         spent_s.append(server.cpu_s)
     return spent_s[WARM_UP_BATCHES:]

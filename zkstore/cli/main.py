@@ -17,6 +17,7 @@ _BY_TASK: Final = {
     "Run servers": {
         "serve": ("zkstore.cli.serve.program", "run a server, or a whole ensemble on this machine"),
         "status": ("zkstore.cli.status.program", "show which server leads, which lag, and whether their trees agree"),
+        "top": ("zkstore.cli.top.program", "show which clients and paths cause load, and slow requests"),
         "digest": ("zkstore.cli.digest", "make the digest of a password, for superDigest or an ACL"),
         "downgrade": ("zkstore.cli.downgrade", "prepare an ensemble for going back to an older release"),
     },
@@ -59,6 +60,7 @@ _SUGGESTIONS: Final = {
     **dict.fromkeys(("stop", "restart"), "Ctrl-C, or `kill` with the server's process id"),
     **dict.fromkeys(("-v", "-version", "--v"), "--version"),
     **dict.fromkeys(("-help", "-?"), "--help"),
+    **dict.fromkeys(("slowlog", "hotkeys", "monitor"), "top"),
     **dict.fromkeys(("man", "doc", "docs"), "manual"),
     **dict.fromkeys(("ui", "web", "page", "open"), "link"),
     **dict.fromkeys(("health", "info", "ruok", "srvr", "mntr"), "status"),

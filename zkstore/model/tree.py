@@ -30,6 +30,8 @@ from zkstore.model.stat import OWNER_FROM_END, Stat
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import int64_at
 
+ACLS_HELD_MAX: Final = 16
+
 _Key = TypeVar("_Key", bytes, int)
 
 DIGEST_MASK: Final = 0xFFFFFFFFFFFFFFFF
@@ -64,6 +66,7 @@ class Tree:
     Attributes:
         records: The record of every znode, by path. The root's path is b"/".
         special: The decoded extras by path, for the few znodes that have any.
+        acls_held: The ACLs that those znodes have had since loading. It stops growing beyond `ACLS_HELD_MAX`.
         children: The full child paths of each parent, in order of creation. Childless znodes have no entry.
         ephemerals: The paths that each session owns.
         reapable: The containers and TTL znodes, with their stored owners.
@@ -81,6 +84,7 @@ class Tree:
     __slots__ = (
         "_capture",
         "_dirty",
+        "acls_held",
         "children",
         "data_bytes",
         "deferred_counts",
@@ -100,6 +104,7 @@ class Tree:
     def __init__(self) -> None:
         self.records: dict[bytes, bytes] = {}
         self.special: dict[bytes, Extras] = {}
+        self.acls_held: set[tuple[Acl, ...]] = set()
         self.children: dict[bytes, dict[bytes, None]] = {}
         self.ephemerals: dict[int, dict[bytes, None]] = {}
         self.reapable: dict[bytes, int] = {}
@@ -388,6 +393,8 @@ class Tree:
                 self.overflowed.pop(path, None)
             return
         self.special[path] = extras
+        if len(self.acls_held) <= ACLS_HELD_MAX:
+            self.acls_held.add(extras.acl)
         if extras.has_overflowed:
             self.overflowed[path] = None
         elif self.overflowed:

@@ -16,7 +16,7 @@ a *crowd*, which a notification refers to instead of listing its members.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Iterator
+from collections.abc import Collection, Hashable, Iterator
 from enum import IntEnum
 from typing import Final, Generic, NamedTuple, TypeVar, final
 
@@ -420,6 +420,11 @@ class Watches(Generic[W]):
     def held(self, watcher: W) -> list[bytes]:
         """Return the paths whose data or children this watcher watches."""
         return list(dict.fromkeys([*self._data.paths_of(watcher), *self._child.paths_of(watcher)]))
+
+    def held_by(self, watcher: W) -> list[tuple[int, Collection[bytes]]]:
+        """Return the watcher's number of watches in each table, with their paths, or with a random part of many."""
+        tables = self._data.of.get(watcher), self._child.of.get(watcher)
+        return [(paths.count(), paths.shards[0]) for paths in tables if paths is not None]
 
     def weight_bytes(self, watcher: W) -> int:
         """Estimate the memory that this watcher's watches take."""

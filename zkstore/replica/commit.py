@@ -249,11 +249,13 @@ class Committer:
         frame: bytes = event_frame(event.event_type, event.path, zxid)
         in_crowds: i64 = self._fan_out.hold(frame, event.crowds, acl) if event.crowds else 0
         self._replica.stats.note_event(event.event_type, len(watchers) + in_crowds, len(frame))
+        self._replica.load.on_event(event.path, len(watchers) + in_crowds, len(frame))
         self._events_ns += EVENT_NS * len(watchers) + CROWD_EVENT_NS * in_crowds
         watcher: ClientConnection
         for watcher in watchers:
             if acl is OPEN_ACL or may_receive(self._replica, watcher, acl):
                 self._fan_out.catch_up(watcher)
+                watcher.events += 1
                 watcher.send_event(frame)
 
     def _reconfig(self, txn: ReconfigTxn, zxid: int) -> bytes:

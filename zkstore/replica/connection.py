@@ -77,6 +77,10 @@ class ClientConnection:
         paused: whether received requests are waiting for backpressure to end.
         is_queued: whether they are waiting for the connection's turn (`turns`).
         work_ns: the work that the connection has caused. `backlog_ns` is the part that is still in flight.
+        queued_at_ms, queued_ms: when it was last queued, and for how long. The latter is 0 outside of that turn.
+        transferred_bytes, events: the bytes that its socket has received and sent, and its watch events.
+        counted, usage: its counters when `load` last read them, and their growth in that period.
+        last_request: the start of a recent request that has paused it or has much output, for the slow log.
         finish_ns: its place in the fair queue, which grows with the work that it gets there.
         state: see the module's docstring.
         end_reason: why the connection was ended, for the log, or None if that is not worth logging.
@@ -104,9 +108,11 @@ class ClientConnection:
         "_ready",
         "_was_refused",
         "backlog_ns",
+        "counted",
         "deferred_bytes",
         "end_reason",
         "established_ms",
+        "events",
         "finish_ns",
         "fixed_bytes",
         "has_keeper_flags",
@@ -118,6 +124,7 @@ class ClientConnection:
         "is_queued",
         "last_latency_ms",
         "last_opcode",
+        "last_request",
         "last_response_ms",
         "last_xid",
         "last_zxid",
@@ -128,6 +135,8 @@ class ClientConnection:
         "out_bytes",
         "paused",
         "peer",
+        "queued_at_ms",
+        "queued_ms",
         "received",
         "sasl",
         "sent",
@@ -136,7 +145,9 @@ class ClientConnection:
         "throttled",
         "throttled_bytes",
         "timeout_ms",
+        "transferred_bytes",
         "unsent_bytes_max",
+        "usage",
         "waiting",
         "wants_read_only_byte",
         "withheld",
@@ -180,6 +191,13 @@ class ClientConnection:
         self.work_ns: i64 = 0
         self.backlog_ns: i64 = 0
         self.finish_ns: i64 = 0
+        self.queued_at_ms: i64 = 0
+        self.queued_ms: i64 = 0
+        self.transferred_bytes: i64 = 0
+        self.events: i64 = 0
+        self.counted: tuple[int, int, int, int] | None = None
+        self.usage: tuple[float, ...] | None = None
+        self.last_request: bytes = b""
         self.waiting: deque[Proposal | Deferred | PendingSync | HistoryRead] = deque()
         self.deferred_bytes: i64 = 0
         self.throttled: list[bytes] = []

@@ -119,6 +119,7 @@ class FanOut:
         events, count = joined
         if count:
             connection.sent += count - 1
+            connection.events += count
             connection.send_event(events)
 
 

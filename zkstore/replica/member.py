@@ -19,6 +19,7 @@ from typing import Any, Final
 
 from zkstore.consensus import membership
 from zkstore.consensus.effects import (
+    Append,
     CloseLink,
     Committed,
     Confirmed,
@@ -222,6 +223,9 @@ class StateMachine:
 
     def on_disk_done(self, effect: DiskEffect) -> None:
         """Handle the completion of a disk effect. For an Install, call `on_installed` instead."""
+        if type(effect) is Append:
+            replica = self.replica
+            replica.load.slow.on_logged(effect.segment.last_zxid, replica.oldest_pending_zxid(), replica.now_ms)
         self.peer.on_disk_done(effect)
         self._run_effects()
 

@@ -33,6 +33,7 @@ class Proposal:
         connection: the requester that gets the reply, or None if nobody waits for one.
         xid, opcode: from the request's header.
         started_ms: when the request was read, on the replica's monotonic clock.
+        queued_ms: how long it had waited for its turn before that.
         operations: a multi's opcodes in order, which its reply needs.
         outcomes: what its conditional operations did, if it has any (`replica.outcomes`).
         size: the size of the request's body, plus the memory of a multi's operations and of expanded ACLs.
@@ -48,6 +49,7 @@ class Proposal:
         "opcode",
         "operations",
         "outcomes",
+        "queued_ms",
         "request",
         "size",
         "started_ms",
@@ -64,6 +66,7 @@ class Proposal:
         self.xid = xid
         self.opcode = opcode
         self.started_ms = started_ms
+        self.queued_ms: i64 = 0
         self.size = size
         self.events_ns: i64 = 0
         self.operations: tuple[int, ...] = ()

@@ -199,7 +199,11 @@ class Replica(ReplicaState):
 
     def _resume(self, connection: ClientConnection) -> None:
         if connection.state is ConnectionState.SERVING and not self.is_blocked(connection):
+            connection.queued_ms = self.now_ms - connection.queued_at_ms
+            if connection.queued_ms >= self.load.slow.threshold_ms:
+                self.load.slow.add_queued(connection, self.now_ms)
             self.receive(connection, b"")
+            connection.queued_ms = 0
         self.ready[connection] = None  # The network layer then checks whether to resume reading.
 
     def _keep_queued_alive(self) -> None:
@@ -259,6 +263,7 @@ class Replica(ReplicaState):
         assert not self.role.is_serving, "the tree must not be replaced while clients are served"
         self._pending.clear()
         self.pending_count = 0
+        tree.acls_held |= self.tree.acls_held  # The load of the old tree's znodes is still on record.
         self._set_tree(tree, crc)
 
     def commit_to(self, zxid: int) -> None:
@@ -274,6 +279,7 @@ class Replica(ReplicaState):
             if recent[0][0] == segment.digest_zxid and recent[0][1] != segment.digest:
                 text = f"the tree's digest is {recent[0][1]:016x}, the leader's was {segment.digest:016x}"
                 raise InvariantError("I15", segment.digest_zxid, text)
+            self.load.slow.on_progress(segment.last_zxid, self.now_ms)
             pending.popleft()
             self.pending_count -= len(proposals)
             self.applied_crc = segment.crc

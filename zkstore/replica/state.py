@@ -23,6 +23,7 @@ from zkstore.replica.children_cache import ChildrenCache
 from zkstore.replica.connection import ClientConnection, FourLetterWordHandler
 from zkstore.replica.connection_memory import ConnectionMemory
 from zkstore.replica.keeper_features import KeeperFeatures
+from zkstore.replica.load.accounting import Load
 from zkstore.replica.local_sessions import LocalSessions
 from zkstore.replica.long_requests import LongRequests
 from zkstore.replica.mirrors import Mirrors
@@ -77,6 +78,7 @@ class ReplicaState:
         stalled: the connections whose next write is waiting for that reason, in order.
         turns: counts work, and queues the connections and jobs that have much of it.
         memory: accounts for the connections' memory.
+        load: accounts for who causes load, and keeps the slow log.
         learned_zxid, learned_crc: the end of the last segment that was received or proposed.
         applied_crc: the CRC of the last segment that was applied.
         long_requests: the large requests that are still arriving.
@@ -132,6 +134,7 @@ class ReplicaState:
         "keeper",
         "learned_crc",
         "learned_zxid",
+        "load",
         "local_sessions",
         "long_requests",
         "make_password",
@@ -194,6 +197,7 @@ class ReplicaState:
         self.ready: dict[ClientConnection, None] = {}
         self.stats = Stats()
         self.long_requests = LongRequests()
+        self.load: Load = Load(self)
         self.read_history: Callable[[HistoryRead], None] | None = None
         self.words: dict[bytes, FourLetterWordHandler] = {}
         self.is_memory_tight = self.refuses_growth = False
@@ -266,6 +270,7 @@ class ReplicaState:
         """Remove a connection that has ended. Its session lives on until it expires."""
         self.connections.pop(connection, None)
         self.stats.sent += connection.sent
+        self.load.on_closed(connection)
         if self.watches.drop(connection):
             self.turns.start(self._sweep_watches())
         self.mirrors.drop(connection)
@@ -291,10 +296,16 @@ class ReplicaState:
 
     def add_pending(self, segment: Segment, proposals: list[Proposal]) -> None:
         """Queue the next segment, with its proposals, to await its commit."""
+        self.load.slow.on_progress(self.oldest_pending_zxid(), self.now_ms)
         self._pending.append((segment, proposals))
         self.pending_count += len(proposals)
         self.learned_zxid = segment.last_zxid
         self.learned_crc = segment.crc
+
+    @compiled
+    def oldest_pending_zxid(self) -> i64:
+        """Return the end of the oldest uncommitted segment, or 0 if there is none."""
+        return self._pending[0][0].last_zxid if self._pending else 0
 
     def discard_pending(self) -> list[Proposal]:
         """Discard all uncommitted segments, and return their proposals in order."""

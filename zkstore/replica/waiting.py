@@ -67,6 +67,7 @@ class PendingSync:
     xid: int
     body: bytes
     is_complete: bool = False
+    started_ms: int = 0
 
     def complete(self) -> None:
         """Called when there is nothing left to wait for."""

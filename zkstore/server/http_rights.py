@@ -4,6 +4,7 @@
     writes                  anyone may try while `/` is open; otherwise only a local or authenticated caller
     admin commands          a local caller, or one with all permissions on `/` (so anyone while `/` is open)
     sessions and history    a local caller, or a known user
+    paths in the load       a caller that could read every znode since the server started
     the whole tree          an admin, or a caller with access to every znode
 
 Anyone can make up a digest password, so having one only gives access to znodes whose ACLs name it. A known user has a
@@ -25,6 +26,7 @@ from zkstore.history.access import HistoryAccess
 from zkstore.model import acl as acls
 from zkstore.model.acl import SUPER, Acl, Identity
 from zkstore.model.paths import ROOT, is_reserved, parent_of
+from zkstore.model.tree import ACLS_HELD_MAX
 from zkstore.net.http.messages import HttpError, Request
 from zkstore.net.listeners import ClientAuth
 from zkstore.server.view import ServerView
@@ -130,6 +132,14 @@ class HttpRights:
     def is_trusted(self) -> bool:
         """Whether the web UI shows the caller sessions, users and history."""
         return self.is_local or self.is_admin or self._is_known_by([self._tree.acl(ROOT)])
+
+    @property
+    def could_read_every_znode(self) -> bool:
+        """Whether the caller may read under each ACL that a znode has had since the server started."""
+        held = self._tree.acls_held
+        if self.access.is_super or (self.is_admitted and self.access.skips_acls):
+            return True
+        return self.is_admitted and len(held) <= ACLS_HELD_MAX and self.access.has_permission(acls.READ, *held)
 
     def may_copy(self, acl: tuple[Acl, ...]) -> bool:
         """Return whether the caller may read all of a znode with this ACL, including the digests in the ACL."""

@@ -43,6 +43,7 @@ from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.history.forgetting import ForgetWorker
 from zkstore.server.history.mirror_catch_up import MirrorCatchUp
 from zkstore.server.history.service import HistoryService
+from zkstore.server.load_monitor import LoadMonitor
 from zkstore.server.member import boot
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.host import Host
@@ -136,6 +137,7 @@ class Service:
                 listener.socket.close()
             raise
         self.host = Host(self.member, store, self.checkpoints, self.cluster.peers, self._check_memory)
+        self._load_monitor = LoadMonitor(self.replica, config)
         self.port = ClientPort(
             self.replica,
             self.ports.listeners,
@@ -280,6 +282,7 @@ class Service:
         while True:
             await trio.sleep(self.host.next_tick_s(self._tick_s))
             self._read_clocks()
+            self._load_monitor.tick()
             self.member.tick()
             self.cluster.peers.tick()
             self.host.tick()

@@ -384,8 +384,21 @@ class ClientPort:
 
     def _set_interest(self, client: ClientSocket, interest: int) -> None:
         if interest != client.interest:
+            if interest & ~client.interest & _OUT:
+                client.full_since_ms, client.full_bytes = self._replica.now_ms, client.connection.out_bytes
+                client.full_logged_ms = 0
+            elif client.interest & ~interest & _OUT:
+                self._log_if_full_for_long(client)
             client.interest = interest
             self._epoll.modify(client.socket.fileno(), interest)
+
+    def _log_if_full_for_long(self, client: ClientSocket) -> None:
+        """Tell the slow log of a full socket. The client may never read, so do that whenever the wait has doubled."""
+        slow, now_ms = self._replica.load.slow, self._replica.now_ms
+        waited_ms = now_ms - client.full_since_ms
+        if waited_ms >= max(slow.threshold_ms, 2 * client.full_logged_ms):
+            client.full_logged_ms = waited_ms
+            slow.add_unsent(client.connection, max(client.full_bytes, client.connection.out_bytes), waited_ms, now_ms)
 
     def _send(self, client: ClientSocket) -> bool:
         """Send as much as the socket and the turn allow, and return whether everything was sent."""
@@ -544,6 +557,8 @@ class ClientPort:
         self._acceptor.tick(now_ms)
         deadline_ms = now_ms - self._settings.handshake_timeout_ms
         for client in list(self.clients.values()):
+            if client.interest & _OUT:
+                self._log_if_full_for_long(client)
             until_ms = client.draining_until_ms
             if until_ms is not None:
                 if now_ms >= until_ms:
@@ -604,6 +619,7 @@ def _send_some(client: ClientSocket) -> tuple[int, bool]:
     first = memoryview(frames[0])[before:]
     sent = client.socket.send(first) if len(frames) == 1 else client.socket.sendmsg([first, *frames[1:]])
     connection.out_bytes -= sent
+    connection.transferred_bytes += sent
     if before + sent >= sum(map(len, frames)):
         del out[: len(frames)]
         client.sent_bytes = 0

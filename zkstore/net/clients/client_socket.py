@@ -57,6 +57,8 @@ class ClientSocket:
         is_half_closed: the client has shut down its side, and is waiting for outstanding replies.
         postponed_input: bytes of a TLS handshake that wait for their turn.
         has_postponed_output: a long reply waits for its turn to be sent.
+        full_since_ms, full_bytes: when the socket was last found full, and how much output was waiting then.
+        full_logged_ms: how much of that time the slow log already has.
     """
 
     socket: socket.socket
@@ -72,6 +74,9 @@ class ClientSocket:
     is_half_closed: bool = False
     postponed_input: bytes | None = None
     has_postponed_output: bool = False
+    full_since_ms: int = 0
+    full_bytes: int = 0
+    full_logged_ms: int = 0
 
 
 @compiled
@@ -94,6 +99,8 @@ def receive_all(
     special, plain = [], []
     for index, data in enumerate(receive_each(sockets, limits.RECEIVE_BYTES) if sockets else []):
         client = readable[index]
+        if isinstance(data, bytes):
+            client.connection.transferred_bytes += len(data)
         if isinstance(data, bytes) and data and client.channel is None and client.draining_until_ms is None:
             plain.append((client.connection, data))
         else:
@@ -130,6 +137,7 @@ def send_all(
     for index, sent in enumerate(send_each(sockets, outputs) if sockets else []):
         client = sending[index]
         connection = client.connection
+        connection.transferred_bytes += max(sent, 0)
         connection.out_bytes = len(outputs[index]) - max(sent, 0)
         if connection.out_bytes:
             connection.out[:] = [outputs[index]]

@@ -19,7 +19,7 @@ from zkstore.replica.waiting import ConnectionState
 class BlockingRead:
     """One such read. `body` is its record, and `identities` are those that the client had when it was read."""
 
-    __slots__ = ("_start", "body", "connection", "identities", "replica", "xid")
+    __slots__ = ("_began", "_start", "_started_ms", "body", "connection", "identities", "replica", "xid")
 
     def __init__(
         self,
@@ -35,6 +35,8 @@ class BlockingRead:
         self.body = body
         self.identities: tuple[Identity, ...] = connection.identities
         self._start = start
+        self._started_ms = replica.now_ms
+        self._began = replica.now_ms, connection.work_ns
 
     @property
     def is_wanted(self) -> bool:
@@ -44,6 +46,7 @@ class BlockingRead:
 
     def begin(self) -> None:
         """Start the work. All earlier requests of the connection have been replied to."""
+        self._began = self.replica.now_ms, self.connection.work_ns
         self._start(self)
 
     def keep_alive(self) -> None:
@@ -55,6 +58,8 @@ class BlockingRead:
         """Leave the connection's queue. The caller must send the reply at once."""
         self.connection.waiting.popleft()
         self.connection.deferred_bytes -= len(self.body)
+        began_ms, work_ns = self._began
+        self.replica.load.on_long_read(self.connection, self._started_ms, began_ms, self.connection.work_ns - work_ns)
 
     def reply(self, code: int, body: bytes) -> None:
         """Send the reply, which unblocks the connection. Do nothing if the connection has ended."""

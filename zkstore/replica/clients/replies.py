@@ -102,6 +102,8 @@ def reply_to_write(
     connection.latency_total_ms += latency_ms
     connection.latency_max_ms = max(connection.latency_max_ms, latency_ms)
     replica.stats.note_update(latency_ms)
+    if latency_ms + proposal.queued_ms >= replica.load.slow.threshold_ms:
+        replica.load.slow.add_write(connection, proposal, replica.now_ms)
     connection.reply(proposal.xid, zxid, code, body)
     # Call this only if needed: it settles the tree, which would defeat `model.deferred_counts`.
     if connection.waiting and type(connection.waiting[0]) is not Proposal:
@@ -116,6 +118,8 @@ def reply_to_sync(replica: ReplicaState, connection: ClientConnection, sync: Pen
     first = connection.waiting.popleft()
     assert first is sync, f"{connection!r} expected a reply to {first}, not to {sync}"
     connection.deferred_bytes -= len(sync.body)
+    if replica.now_ms - sync.started_ms >= replica.load.slow.threshold_ms:
+        replica.load.slow.add_sync(connection, sync.body, sync.started_ms, replica.now_ms)
     serve_read(replica, connection, sync.xid, Opcode.SYNC, Reader(sync.body))
     serve_deferred(replica, connection)
 

@@ -41,6 +41,7 @@ BACKPRESSURE_INTERVAL: Final = 16
 # Check for backpressure after every request larger than this, unless it is the only one queued: pings must still be
 # read behind a single large request.
 _LARGE_BYTES: Final = 1 << 13
+_REMEMBERED_BYTES: Final = 256  # Enough of a request for its opcode and its path.
 
 # Enum members are slow to look up in Python 3.11, so the hot path uses module constants.
 _HANDSHAKE: Final = ConnectionState.HANDSHAKE
@@ -107,6 +108,8 @@ def receive(replica: ReplicaState, connection: ClientConnection, data: bytes, se
             before = connection.state
             if before is _HANDSHAKE:
                 turns.work_ns += HANDSHAKE_NS
+                connection.work_ns += HANDSHAKE_NS  # The handshake may end the connection, or have to wait.
+                began_ns += HANDSHAKE_NS
                 handshake.receive_handshake(replica, connection, data)
             elif before is _AUTHENTICATING:
                 handshake.receive_login(replica, connection, data)
@@ -153,8 +156,9 @@ def serve(replica: ReplicaState, connection: ClientConnection, data: bytes) -> N
 @compiled
 def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: bytes) -> i64:
     """Execute the complete requests in `data`, until the connection is paused. Return the bytes that they took."""
-    body, turns = Reader(data), replica.turns
+    body, turns, sampler = Reader(data), replica.turns, replica.load.requests
     offset: i64 = 0
+    last: i64 = 0
     while len(data) - offset >= 4 and connection.state is _SERVING and not connection.paused:
         length = int32_at(data, offset)
         if not connection.xid_bytes + 4 <= length <= replica.frame_bytes_max:
@@ -178,12 +182,17 @@ def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: byt
         connection.last_opcode = opcode
         if xid >= 0:
             connection.last_xid = xid
-        out_bytes = connection.out_bytes
+        began_ns, out_bytes = turns.work_ns, connection.out_bytes
         _execute(replica, connection, xid, opcode, body)
         turns.work_ns += READ_NS + max(0, connection.out_bytes - out_bytes) // 4
-        offset = stop
+        if turns.work_ns >= sampler.due:
+            request = Reader(data, offset + 8 + connection.xid_bytes, stop)
+            replica.load.sample_request(connection, opcode, request, began_ns, max(0, connection.out_bytes - out_bytes))
+        last, offset = offset, stop
         if connection.state is _SERVING and _needs_backpressure(replica, connection, length):
             connection.paused = True
+    if (connection.paused or connection.out_bytes > _LARGE_BYTES) and offset and connection.last_opcode != _PING:
+        connection.last_request = cut(data, last, min(offset, last + _REMEMBERED_BYTES))
     return offset
 
 
@@ -198,6 +207,7 @@ def waits_for_turn(replica: ReplicaState, connection: ClientConnection, opcode: 
     cost_ns = costs.request_ns(replica, connection, opcode, body)
     if turns.work_ns + cost_ns <= turns.light_end_ns and not (is_backlogged and connection.backlog_ns > LIGHT_NS):
         return False
+    connection.queued_at_ms = replica.now_ms
     turns.enqueue(connection, cost_ns, adds_backlog=adds_backlog)
     replica.ready[connection] = None  # The network layer then stops reading it.
     return True
@@ -264,7 +274,7 @@ def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode
     events_ns: i64 = costs.events_ns(replica, opcode, body) if replica.watches.has_many() else 0
     proposal: Proposal = replica.role.propose_request(connection, cxid, opcode, body)
     proposal.events_ns = events_ns * max(1, len(proposal.operations))
-    proposal.xid = xid
+    proposal.xid, proposal.queued_ms = xid, connection.queued_ms
     connection.waiting.append(proposal)
     replica.turns.add_backlog(connection, costs.write_ns(proposal))
 
@@ -284,6 +294,7 @@ def _execute_other(replica: ReplicaState, connection: ClientConnection, xid: int
     elif opcode == Opcode.SASL:
         negotiate_sasl(replica, connection, xid, body)
     elif opcode == _SYNC and (sync := replica.role.sync(connection, xid, body.rest())) is not None:
+        sync.started_ms = replica.now_ms
         connection.waiting.append(sync)
         connection.deferred_bytes += len(sync.body)
     elif opcode == HISTORY and replica.read_history is not None:

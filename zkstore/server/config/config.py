@@ -92,6 +92,8 @@ class Config:
     handshake_timeout_ms: int = setting(
         limits.HANDSHAKE_TIMEOUT_MS, "nio.sessionlessCnxnTimeout", parse.whole_number(1),
         "ms that a new connection may take to ask for a session")
+    slow_request_ms: int = setting(100, "zkstore.slowRequestMs", parse.whole_number(0),
+        "ms from which a request is in the slow log (`zkstore top --slow`); 0: no slow log")
     frame_bytes_max: int = setting(limits.FRAME_BYTES_MAX, "jute.maxbuffer", parse.frame_bytes,
         "largest request, in bytes; must be the same on all servers")
     outstanding_requests_max: int = setting(

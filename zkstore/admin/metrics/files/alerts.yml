@@ -95,7 +95,7 @@ groups:
         annotations:
           summary: "The history of {{ $labels.instance }} covers only {{ $value | humanizeDuration }}"
           description: "You can look back and undo less than a day."
-          action: "Raise zkstore.historyBytesMax, or find the busiest writers with `zkstore inspect DIR top`."
+          action: "Raise zkstore.historyBytesMax, or find the busiest writers with `zkstore top`."
 
       - alert: ZkstoreStalls
         expr: zkstore_stall_seconds{quantile="0.99"} > 0.5

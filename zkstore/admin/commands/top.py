@@ -1,0 +1,30 @@
+"""The admin command `top`, which `zkstore top` calls. It needs no leader, because load may be why there is none."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from zkstore.admin import server_info
+from zkstore.admin.commands.responses import access_denied, command_response
+from zkstore.net.http.messages import Request, Response
+from zkstore.net.http.routes import Route
+from zkstore.server import load_report
+from zkstore.server.http_rights import HttpRights
+from zkstore.server.view import ServerView
+
+NAME: Final = "top"
+
+
+def routes(view: ServerView, url: str) -> Iterator[Route]:
+    """Yield the command's route."""
+
+    async def handle(request: Request) -> Response:
+        if view.is_recovering:
+            return command_response(NAME, {}, server_info.NOT_SERVING)
+        rights = HttpRights(view, request)
+        if not rights.may_run_commands:
+            return access_denied(NAME, request, rights)
+        return command_response(NAME, await load_report.report(view, rights, request.query))
+
+    yield Route("GET", f"{url}/{NAME}", handle)

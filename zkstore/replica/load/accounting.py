@@ -1,0 +1,279 @@
+"""Accounts for one server's load by client and by path, and keeps the last seconds and each minute of the last hour.
+
+Each connection has exact counters. Every two seconds a job (`turns`) reads them, and closes the current period. A
+connection that ends is read at once. Paths are estimated from samples of the requests, the events and the watches.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from heapq import nlargest
+from itertools import islice
+from typing import Final, NamedTuple, Protocol, final
+
+from zkstore.model.tree import Tree
+from zkstore.model.watches import Watches
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.protocol.jute import Reader
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.load.patterns import Patterns, shortened
+from zkstore.replica.load.sampling import Part, Sampler, parts_of
+from zkstore.replica.load.slow_log import SlowLog, SlowRequest, describe
+from zkstore.replica.load.tables import COLUMNS, NO_USAGE, SHORT_SESSIONS, Client, Period, Target, Usage, identity_text
+from zkstore.replica.stats import Stats
+from zkstore.replica.turns import SLICE_NS, Turns
+from zkstore.replica.waiting import Deferred
+
+PERIOD_MS: Final = 2_000
+RECENT_MS: Final = 10_000
+MINUTE_MS: Final = 60_000
+MINUTES: Final = 60
+
+_CONNECTIONS_PER_MS: Final = 3  # With very many connections, periods are longer, so that reading them costs little.
+_CONNECTIONS_PER_SLICE: Final = 128
+_CONNECTION_NS: Final = SLICE_NS // _CONNECTIONS_PER_SLICE
+_ROW_NS: Final = 2_000
+_SAMPLE_DISTANCE_NS_MAX: Final = 10_000_000
+_SAMPLE_DISTANCE_EVENTS_MAX: Final = 40_000
+_WATCH_SAMPLES: Final = 100
+_SHORT_WORK_NS_MAX: Final = 5_000_000  # A short connection with more work than this gets a row of its own.
+_LEADERS_OF_MINUTE: Final = 12
+_SLOWEST_OF_MINUTE: Final = 20
+_NS_PER_MS: Final = 1e6
+
+
+class Accounted(Protocol):
+    """The part of a replica whose load is accounted for."""
+
+    now_ms: int
+    time_ms: int
+    tree: Tree
+    turns: Turns
+    stats: Stats
+    watches: Watches[ClientConnection]
+    connections: dict[ClientConnection, None]
+
+
+class Minute(NamedTuple):
+    """A minute of the wall clock, and its slowest requests."""
+
+    period: Period
+    slowest: list[SlowRequest]
+
+
+@compiled
+@final
+class Load:
+    """One server's load. Nothing is closed into periods unless the server calls `tick`.
+
+    Attributes:
+        requests: samples requests by `Turns.work_ns`. The request path calls `sample_request` when that is due.
+        recent: the periods of the last seconds, oldest first. They do not change any more.
+        minutes: those of the last hour, oldest first. The last one is still growing.
+    """
+
+    __slots__ = (
+        "_event_count", "_events", "_figures", "_is_closing", "_open", "_opened_ms", "_replica", "_short", "_slowest",
+        "_watch_credit", "minutes", "patterns", "recent", "requests", "slow",
+    )  # fmt: skip
+
+    def __init__(self, replica: Accounted) -> None:
+        self._replica = replica
+        self.requests: Sampler = Sampler(_SAMPLE_DISTANCE_NS_MAX)
+        self._events: Sampler = Sampler(_SAMPLE_DISTANCE_EVENTS_MAX)
+        self._event_count: i64 = 0
+        self._watch_credit = 0
+        self.slow: SlowLog = SlowLog()
+        self.patterns = Patterns()
+        self.recent: tuple[Period, ...] = ()
+        self.minutes: tuple[Minute, ...] = ()
+        self._open = Period(replica.time_ms)
+        self._opened_ms = replica.now_ms
+        self._short: dict[tuple[str, str], list[int]] = {}
+        self._slowest: list[SlowRequest] = []
+        self._figures = (0, 0, 0)
+        self._is_closing = False
+
+    # --- paths ------------------------------------------------------------------------------------
+
+    def sample_request(self, connection: ClientConnection, opcode: int, body: Reader, begin_ns: int, sent: int) -> None:
+        """Look at a request that has just been executed from `begin_ns` on, and has queued `sent` bytes."""
+        replica = self._replica
+        weight = self.requests.weigh(begin_ns, replica.turns.work_ns)
+        if not weight:
+            return
+        work_ms, size = (replica.turns.work_ns - begin_ns) / _NS_PER_MS, body.remaining
+        if not sent and connection.waiting and type(last := connection.waiting[-1]) is Deferred:
+            sent = last.reply_bytes
+        parts, client = parts_of(opcode, body), Client.of(connection)
+        count = sum([part.times for part in parts])
+        for part in parts:
+            share = weight * part.times / count
+            self._add(client, part, (share * work_ms, share * count, share * (size + sent), 0, 0))
+        if work_ms >= self.slow.threshold_ms and not connection.waiting:
+            self.slow.add_long_step(connection, parts[0], size, int(work_ms), replica.now_ms)
+
+    def on_long_read(self, connection: ClientConnection, started_ms: int, begun_ms: int, work_ns: int) -> None:
+        """Account for the work of `connection.last_request`, which was done after its turn. See `SlowLog.add_read`."""
+        if frame := connection.last_request:
+            self._add(Client.of(connection), describe(connection, frame)[0], (work_ns / _NS_PER_MS, 0, 0, 0, 0))
+            if (now_ms := self._replica.now_ms) - started_ms >= self.slow.threshold_ms:
+                self.slow.add_read(connection, frame, started_ms, begun_ms, now_ms)
+
+    @compiled
+    def on_event(self, path: bytes, watchers: i64, frame_bytes: i64) -> None:
+        """Count an event that is sent to `watchers` clients."""
+        self._event_count += watchers
+        if watchers and self._event_count >= self._events.due:
+            count = watchers * self._events.weigh(self._event_count - watchers, self._event_count)
+            if count:
+                self._add(None, Part("event", shortened(path)), (0, 0, count * frame_bytes, count, 0))
+
+    def adapt(self, elapsed_s: float) -> None:
+        """Adapt the sampling to the load since the last call."""
+        self.requests.adapt(elapsed_s)
+        self._events.adapt(elapsed_s)
+
+    def _add(self, client: Client | None, part: Part, usage: Usage) -> None:
+        target = Target(self.patterns.fold(part.path), part.operation, part.path)
+        if part.path:
+            self._open.paths.add(target, usage)
+        if client is not None:
+            self._open.senders.add((client, target), usage)
+
+    # --- clients ----------------------------------------------------------------------------------
+
+    @compiled
+    def on_closed(self, connection: ClientConnection) -> None:
+        """Account for a connection that has ended. Short ones can come by the thousand, so they are only added up."""
+        if connection.counted is not None or connection.work_ns > _SHORT_WORK_NS_MAX:
+            self._read(connection, 0.0)
+            return
+        key = connection.peer[0], "" if len(connection.identities) == 1 else identity_text(connection)
+        sums: list[int] | None = self._short.get(key)
+        if sums is None:
+            if len(self._short) >= _CONNECTIONS_PER_SLICE:
+                self._add_short()
+            sums = self._short[key] = [0, 0, 0, 0]
+        sums[0] += connection.work_ns
+        sums[1] += connection.received
+        sums[2] += connection.transferred_bytes
+        sums[3] += connection.events
+
+    def _add_short(self) -> None:
+        for (host, identity), (work_ns, *counts) in self._short.items():
+            self._open.clients.add(Client(host, identity, SHORT_SESSIONS), (work_ns / _NS_PER_MS, *counts, 0))
+        self._short = {}
+
+    def _read(self, connection: ClientConnection, watch_seconds: float) -> Usage:
+        """Add a connection's usage since it was last read to its row, and return it."""
+        work_ns, received, size, events = connection.counted or (0, 0, 0, 0)
+        connection.counted = connection.work_ns, connection.received, connection.transferred_bytes, connection.events
+        usage = (
+            (connection.work_ns - work_ns) / _NS_PER_MS,
+            connection.received - (received if received <= connection.received else 0),  # crst resets this counter.
+            connection.transferred_bytes - size,
+            connection.events - events,
+            watch_seconds,
+        )
+        if not any(usage):
+            return NO_USAGE
+        self._open.clients.add(Client.of(connection), usage)
+        return usage
+
+    def rates_of(self, connection: ClientConnection) -> dict[str, float]:
+        """Return a connection's usage per second in the last period. Any thread may call this."""
+        return per_second(connection.usage or NO_USAGE, self.recent[-1].duration_ms if self.recent else 0)
+
+    def _sample_watches(self, connection: ClientConnection, distance: int, seconds: float) -> tuple[int, int]:
+        """Sample one in `distance` of all connections' watches. Return this one's number of watches, and of samples."""
+        count = samples = 0
+        for held, some in self._replica.watches.held_by(connection):
+            count += held
+            wanted, self._watch_credit = divmod(self._watch_credit + held, distance)
+            for path in (paths := _spread(some, min(wanted, _WATCH_SAMPLES))):
+                usage = (0, 0, 0, 0, wanted * distance * seconds / len(paths))
+                self._add(Client.of(connection), Part("watch", shortened(path)), usage)
+            samples += len(paths)
+        return count, samples
+
+    # --- periods ----------------------------------------------------------------------------------
+
+    def tick(self, outstanding: int, cpu_s: float) -> list[SlowRequest]:
+        """Start closing the period if it is due. `cpu_s` is the time since the last call. Return new slow requests."""
+        replica, period = self._replica, self._open
+        period.cpu_s += cpu_s
+        period.outstanding = max(period.outstanding, outstanding)
+        period.connections = max(period.connections, len(replica.connections))
+        if slow := self.slow.tick(replica.now_ms, replica.time_ms):
+            self._slowest = _slowest([*self._slowest, *slow])
+        period_ms = max(PERIOD_MS, len(replica.connections) // _CONNECTIONS_PER_MS)
+        if replica.now_ms - self._opened_ms >= period_ms and not self._is_closing:
+            self._is_closing = True
+            replica.turns.start(self._close_period(), first_ns=_CONNECTION_NS)
+        return slow
+
+    def _close_period(self) -> Iterator[int]:
+        replica = self._replica
+        duration_ms, self._opened_ms = replica.now_ms - self._opened_ms, replica.now_ms
+        seconds, distance = duration_ms / 1000, 1 + replica.watches.watch_count // _WATCH_SAMPLES
+        work_ns = 0
+        for connection in list(replica.connections):
+            if connection in replica.connections:
+                watches, samples = self._sample_watches(connection, distance, seconds)
+                connection.usage = self._read(connection, watches * seconds)
+                if not connection.out and not connection.waiting:
+                    connection.last_request = b""
+                work_ns += _CONNECTION_NS * (1 + 4 * samples)
+            if work_ns >= SLICE_NS:
+                yield work_ns
+                work_ns = 0
+        self._add_short()
+        period, self._open = self._open, Period(replica.time_ms)
+        period.duration_ms, period.znodes = duration_ms, len(replica.tree.records)
+        figures = replica.stats.update_count, replica.stats.update_total_ms, self.slow.count
+        period.writes, period.write_latency_ms, period.slow_requests = (
+            max(0, now - before) for now, before in zip(figures, self._figures, strict=True)
+        )
+        self._figures = figures
+        self.adapt(seconds)
+        self.recent = (*self.recent, period)[-max(1, round(RECENT_MS / duration_ms)) :]
+        yield work_ns
+        yield from self._add_to_minute(period)
+        self._is_closing = False
+
+    def _add_to_minute(self, period: Period) -> Iterator[int]:
+        minutes = self.minutes
+        middle_ms = self._replica.time_ms - period.duration_ms // 2
+        start_ms = middle_ms - middle_ms % MINUTE_MS
+        if not minutes or minutes[-1].period.time_ms != start_ms:
+            for table in minutes[-1].period.tables if minutes else ():
+                work_ns = _ROW_NS * len(table.rows)
+                table.shrink(_LEADERS_OF_MINUTE)
+                yield work_ns
+            # The wall clock may have been set, in either direction.
+            kept = [each for each in minutes if 0 < start_ms - each.period.time_ms <= MINUTES * MINUTE_MS]
+            self.minutes = (*kept, Minute(Period(start_ms), []))
+        minute = self.minutes[-1]
+        minute.slowest[:], self._slowest = _slowest([*minute.slowest, *self._slowest]), []
+        for rows in minute.period.merge(period):
+            yield _ROW_NS * rows
+
+
+def per_second(usage: Usage, duration_ms: int) -> dict[str, float]:
+    """Return the rates of a period's usage by their names, and the mean number of watches."""
+    factor = 1000 / duration_ms if duration_ms else 0.0
+    return {name: round(value * factor, 4) for name, value in zip(COLUMNS, usage, strict=True)}
+
+
+def _spread(paths: Collection[bytes], count: int) -> list[bytes]:
+    """Return up to `count` of the paths, evenly spaced."""
+    step = max(1, len(paths) // count) if count else 0
+    return list(islice(paths, step // 2, step * count, step)) if count else []
+
+
+def _slowest(entries: list[SlowRequest]) -> list[SlowRequest]:
+    return nlargest(_SLOWEST_OF_MINUTE, entries, key=lambda entry: entry.duration_ms)
+
+
+use_compiled(__name__)

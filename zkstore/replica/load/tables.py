@@ -1,0 +1,180 @@
+"""The load of one period, in tables of bounded size.
+
+A full table keeps the rows that lead in any column. It merges the others into coarser rows, such as a session into its
+address, so no load is lost from the totals.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from dataclasses import dataclass, field
+from operator import add
+from typing import Any, Final, Generic, NamedTuple, TypeVar
+
+from zkstore.model.acl import user_name
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.load.patterns import wider
+
+K = TypeVar("K", bound=Hashable)
+
+COLUMNS: Final = ("work_ms", "requests", "bytes", "events", "watches")
+Usage = tuple[float, ...]
+"""The sums of `COLUMNS` over a period. Watches are multiplied by the seconds for which they were held."""
+NO_USAGE: Final[Usage] = (0.0,) * len(COLUMNS)
+
+SHORT_SESSIONS: Final = 0
+"""Stands for the session id in the row of an address's short connections."""
+OTHER_SESSIONS: Final = -1
+"""The same for the sessions that have no room for a row of their own."""
+
+_LEADERS: Final = 24  # The rows that are kept for each column.
+_IDENTITY_CHARACTERS_MAX: Final = 100
+
+
+class Client(NamedTuple):
+    """A session, or several sessions of one address. Without a host, it stands for all other clients."""
+
+    host: str
+    identity: str
+    session_id: int
+    port: int = 0
+
+    @classmethod
+    def of(cls, connection: ClientConnection) -> Client:
+        """Return the client at the other end of a connection."""
+        host, port = connection.peer
+        return cls(host, identity_text(connection), connection.session_id, port if connection.session_id else 0)
+
+    def at_address(self) -> Client:
+        """Return the row into which this one is merged."""
+        return Client(self.host, self.identity, OTHER_SESSIONS) if self.session_id else self
+
+
+class Target(NamedTuple):
+    """An operation on a znode. A coarser row has no `path`, and that of all other paths has no `pattern` either."""
+
+    pattern: bytes
+    operation: str
+    path: bytes = b""
+
+
+OTHER_CLIENTS: Final = Client("", "", OTHER_SESSIONS)
+OTHER_PATHS: Final = Target(b"", "")
+
+
+def identity_text(connection: ClientConnection) -> str:
+    """Return the names under which a client has logged in, without its password's hash."""
+    if len(connection.identities) == 1:
+        return ""
+    names = [f"{each.scheme}:{user_name(each)[:_IDENTITY_CHARACTERS_MAX]}" for each in connection.identities[1:4]]
+    return ", ".join([name.rstrip(":") for name in names])[:_IDENTITY_CHARACTERS_MAX]
+
+
+def plus(first: Usage, second: Usage) -> Usage:
+    """Add two usages."""
+    return tuple(map(add, first, second))
+
+
+class Table(Generic[K]):
+    """Usage by key. Each of `steps` makes a key coarser, and the last one gives the same key for all."""
+
+    __slots__ = ("_steps", "rows")
+
+    def __init__(self, *steps: Callable[[K], K]) -> None:
+        self.rows: dict[K, Usage] = {}
+        self._steps = steps
+
+    def add(self, key: K, usage: Usage) -> None:
+        """Add to a row."""
+        before = self.rows.get(key)
+        self.rows[key] = usage if before is None else plus(before, usage)
+        if before is None and len(self.rows) > 2 * len(COLUMNS) * _LEADERS:
+            self.shrink()
+
+    def merge(self, other: Table[K]) -> None:
+        """Add all rows of another table, which another thread may be changing."""
+        for key, usage in other.rows.copy().items():
+            self.add(key, usage)
+
+    def shrink(self, leaders: int = _LEADERS) -> None:
+        """Merge rows until no more are left than `leaders` for each column, and one for the rest."""
+        for coarser in self._steps:
+            if len(self.rows) <= len(COLUMNS) * leaders:
+                return
+            keys = list(self.rows)
+            kept = {at for column in zip(*self.rows.values(), strict=True) for at in _largest(column, leaders)}
+            rows: dict[K, Usage] = {}
+            for at, usage in enumerate(self.rows.values()):
+                key = keys[at] if at in kept else coarser(keys[at])
+                rows[key] = plus(rows[key], usage) if key in rows else usage
+            self.rows = rows
+
+
+def _largest(column: Sequence[float], count: int) -> list[int]:
+    return [at for at in sorted(range(len(column)), key=column.__getitem__)[-count:] if column[at]]
+
+
+def _without_path(target: Target) -> Target:
+    return Target(target.pattern, target.operation)
+
+
+def _clients() -> Table[Client]:
+    return Table(Client.at_address, lambda _: OTHER_CLIENTS)
+
+
+def _paths() -> Table[Target]:
+    return Table(_without_path, lambda target: Target(wider(target.pattern), ""), lambda _: OTHER_PATHS)
+
+
+def _senders() -> Table[tuple[Client, Target]]:
+    return Table(
+        lambda key: (key[0], _without_path(key[1])),
+        lambda key: (key[0].at_address(), key[1]),
+        lambda _: (OTHER_CLIENTS, OTHER_PATHS),
+    )
+
+
+@dataclass(slots=True, eq=False)
+class Period:
+    """One server's load during some seconds or a minute.
+
+    Attributes:
+        time_ms: its start, by the wall clock.
+        clients: counted exactly.
+        paths, senders: estimated from samples. `senders` tells which client has used which path.
+        writes, write_latency_ms: the number of writes, and the sum of their latencies.
+        outstanding, connections, znodes: the highest values that were seen.
+        cpu_s: the CPU time of the whole process.
+    """
+
+    time_ms: int
+    duration_ms: int = 0
+    clients: Table[Client] = field(default_factory=_clients)
+    paths: Table[Target] = field(default_factory=_paths)
+    senders: Table[tuple[Client, Target]] = field(default_factory=_senders)
+    writes: int = 0
+    write_latency_ms: int = 0
+    slow_requests: int = 0
+    cpu_s: float = 0.0
+    outstanding: int = 0
+    connections: int = 0
+    znodes: int = 0
+
+    @property
+    def tables(self) -> tuple[Table[Any], ...]:
+        """The three tables."""
+        return self.clients, self.paths, self.senders
+
+    def merge(self, other: Period) -> Iterator[int]:
+        """Add another period, and yield the number of rows after each table."""
+        for table, more in zip(self.tables, other.tables, strict=True):
+            table.merge(more)
+            yield len(more.rows)
+        self.duration_ms += other.duration_ms
+        self.writes += other.writes
+        self.write_latency_ms += other.write_latency_ms
+        self.slow_requests += other.slow_requests
+        self.cpu_s += other.cpu_s
+        self.outstanding = max(self.outstanding, other.outstanding)
+        self.connections = max(self.connections, other.connections)
+        self.znodes = max(self.znodes, other.znodes)

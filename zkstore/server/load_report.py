@@ -1,0 +1,206 @@
+"""A server's load and slow log as JSON, for the admin command `top` and the web UI. `manual/load.md` has the fields.
+
+A pattern stands for many znodes, and some of them are long deleted. So no ACL can decide who may see one. Instead, a
+caller sees paths only if it may read every znode that this server has held since it started.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from functools import reduce
+from typing import Any, Final, TypeVar
+
+import trio
+
+from zkstore.consensus.membership import host_and_port
+from zkstore.model.integers import hex_text
+from zkstore.net.http.messages import HttpError
+from zkstore.replica.load.accounting import MINUTE_MS, per_second
+from zkstore.replica.load.slow_log import CAUSES, SlowRequest
+from zkstore.replica.load.tables import NO_USAGE, OTHER_SESSIONS, SHORT_SESSIONS, Client, Period, Target, Usage, plus
+from zkstore.server.http_rights import HttpRights
+from zkstore.server.view import ServerView
+
+K = TypeVar("K")
+Fields = dict[str, Any]
+
+_KINDS: Final = {SHORT_SESSIONS: "short", OTHER_SESSIONS: "others"}
+_DOMINANT_SHARE: Final = 0.8  # A znode with this share of its pattern's load is named instead of the pattern.
+_TIME_DIGITS_MAX: Final = 18
+
+
+async def report(view: ServerView, rights: HttpRights, query: Mapping[str, str]) -> Fields:
+    """Return the load of the last seconds, or of the minute in `query`. Raises HttpError."""
+    minute = query.get("minute")
+    if minute is not None and not (minute.isascii() and minute.isdecimal() and len(minute) <= _TIME_DIGITS_MAX):
+        raise HttpError(400, "minute must be a time in milliseconds since 1970, such as a time_ms of `minutes`")
+    minute_ms = None if minute is None else int(minute) - int(minute) % MINUTE_MS
+    config, replica = view.config(), view.member.replica
+    has_members = config.ensemble is not None and not config.ensemble.is_apaches
+    about_server = {
+        "server_id": replica.settings.server_id,
+        "mode": view.overview().mode if view.is_serving() else "not serving",
+        "members": [
+            {"server_id": member.server_id, "host": member.addresses[0].host}
+            for member in (view.member.members.members if has_members else ())
+        ],
+        "time_ms": replica.time_ms,
+        "minute_ms": minute_ms,
+        "slow_ms": config.slow_request_ms,
+    }
+    return about_server | await trio.to_thread.run_sync(_Report(view, rights).fields, minute_ms)
+
+
+class _Report:
+    """The load as one caller may see it. It is created in the event loop, and any thread may then call `fields`."""
+
+    def __init__(self, view: ServerView, rights: HttpRights) -> None:
+        load = view.member.replica.load
+        self._recent, self._minutes, self._latest_slow = load.recent, load.minutes, list(load.slow.latest)
+        self._refold = load.patterns.refold
+        self._shows_paths = rights.could_read_every_znode
+        self._shows_identities = rights.is_trusted
+
+    def fields(self, minute_ms: int | None) -> Fields:
+        periods, slow = self._recent, self._latest_slow
+        if minute_ms is not None:
+            chosen = [minute for minute in self._minutes if minute.period.time_ms == minute_ms]
+            periods, slow = tuple(each.period for each in chosen), [one for each in chosen for one in each.slowest]
+        whole = Period(0)
+        for period in periods:
+            sum(whole.merge(period))
+        return {
+            "duration_ms": whole.duration_ms,
+            "shows_paths": self._shows_paths,
+            "total": _total(whole),
+            "clients": self._clients(whole, _ranked(whole.clients.rows)),
+            "paths": self._paths(whole) if self._shows_paths else [],
+            "slow": [self._slow(entry) for entry in sorted(slow, key=lambda entry: entry.time_ms)[::-1]],
+            "minutes": [self._minute(minute.period) for minute in self._minutes],
+        }
+
+    def _minute(self, period: Period) -> Fields:
+        named = [row for row in _ranked(period.clients.rows) if row[0].session_id != OTHER_SESSIONS]
+        return {
+            "time_ms": period.time_ms,
+            "duration_ms": period.duration_ms,
+            **_total(period),
+            "busiest": next(iter(self._clients(period, named[:1])), None),
+        }
+
+    def _clients(self, period: Period, rows: list[tuple[Client, Usage]]) -> list[Fields]:
+        listed = period.clients.rows.copy()
+        targets: defaultdict[Client, list[tuple[Target, Usage]]] = defaultdict(list)
+        for (client, target), usage in period.senders.rows.copy().items():
+            # A sample has its session's id, even if the session later turns out to have no row of its own.
+            candidates = (client, Client(client.host, client.identity, SHORT_SESSIONS))
+            targets[next(filter(listed.__contains__, candidates), client.at_address())].append((target, usage))
+        for client, usage in rows:
+            # Those may also be samples of long sessions that had no room. Then they say nothing of the short ones.
+            if client.session_id == SHORT_SESSIONS and sum(_score(each) for _, each in targets[client]) > 3 * _score(
+                usage
+            ):
+                del targets[client]
+        return [
+            {**self._client(client), **self._favourite(targets[client]), **per_second(usage, period.duration_ms)}
+            for client, usage in rows
+        ]
+
+    def _client(self, client: Client) -> Fields:
+        kind = _KINDS.get(client.session_id, "session")
+        return {
+            "kind": kind,
+            "session": hex_text(client.session_id) if kind == "session" else None,
+            "host": client.host or None,
+            "address": _address(client),
+            "identity": client.identity if self._shows_identities else "",
+        }
+
+    def _favourite(self, rows: Iterable[tuple[Target, Usage]]) -> Fields:
+        """Return the operation and the path on which most of these rows' load falls."""
+        groups = self._by_pattern(rows)
+        if not groups:
+            return {"operation": None, "path": None}
+        pattern = max(groups, key=lambda each: sum(_score(usage) for _, usage in groups[each]))
+        operations: defaultdict[str, float] = defaultdict(float)
+        paths: defaultdict[bytes, float] = defaultdict(float)
+        for target, usage in groups[pattern]:
+            operations[target.operation] += _score(usage)
+            paths[target.path] += _score(usage)
+        path = _largest(paths)
+        is_dominant = bool(path) and paths[path] >= _DOMINANT_SHARE * sum(paths.values())
+        return {"operation": _largest(operations) or None, "path": self._path(path if is_dominant else pattern)}
+
+    def _by_pattern(self, rows: Iterable[tuple[Target, Usage]]) -> dict[bytes, list[tuple[Target, Usage]]]:
+        groups: dict[bytes, list[tuple[Target, Usage]]] = {}
+        for target, usage in rows:
+            groups.setdefault(self._refold(target.pattern), []).append((target, usage))
+        return groups
+
+    def _paths(self, period: Period) -> list[Fields]:
+        senders: defaultdict[bytes, defaultdict[Client, float]] = defaultdict(lambda: defaultdict(float))
+        for (client, target), usage in period.senders.rows.items():
+            if client.host:
+                senders[self._refold(target.pattern)][client] += _score(usage)
+        groups = self._by_pattern(period.paths.rows.items())
+        return [
+            {
+                "pattern": self._path(pattern),
+                **self._favourite(groups[pattern]),
+                "client": _address(_largest(senders[pattern])) if pattern in senders else None,
+                **per_second(usage, period.duration_ms),
+            }
+            for pattern, usage in _ranked({key: _sum(usage for _, usage in rows) for key, rows in groups.items()})
+        ]
+
+    def _slow(self, entry: SlowRequest) -> Fields:
+        return {
+            "time_ms": entry.time_ms,
+            **self._client(entry.client),
+            "operation": entry.operation,
+            "path": self._path(entry.path),
+            "bytes": entry.size,
+            "duration_ms": entry.duration_ms,
+            "cause": entry.cause,
+            **{f"{cause}_ms": wait_ms for cause, wait_ms in zip(CAUSES, entry.waits_ms, strict=True)},
+        }
+
+    def _path(self, path: bytes) -> str | None:
+        return path.decode("utf-8", "replace") if path and self._shows_paths else None
+
+
+def _total(period: Period) -> Fields:
+    seconds = period.duration_ms / 1000 or 1
+    return {
+        **per_second(_sum(period.clients.rows.copy().values()), period.duration_ms),
+        "writes": round(period.writes / seconds, 2),
+        "write_latency_ms": round(period.write_latency_ms / max(1, period.writes), 2),
+        "outstanding": period.outstanding,
+        "connections": period.connections,
+        "znodes": period.znodes,
+        "cpu": round(period.cpu_s / seconds, 3),
+        "slow_requests": period.slow_requests,
+    }
+
+
+def _address(client: Client) -> str | None:
+    return host_and_port(client.host, client.port) if client.port else client.host or None
+
+
+def _sum(usages: Iterable[Usage]) -> Usage:
+    return reduce(plus, usages, NO_USAGE)
+
+
+def _score(usage: Usage) -> float:
+    """Return the work, in which events and watches only break ties."""
+    work_ms, _, _, events, watches = usage
+    return work_ms + (events + watches) * 1e-9
+
+
+def _largest(scores: Mapping[K, float]) -> K:
+    return max(scores, key=scores.__getitem__)
+
+
+def _ranked(rows: dict[K, Usage]) -> list[tuple[K, Usage]]:
+    return sorted(rows.copy().items(), key=lambda row: -_score(row[1]))
