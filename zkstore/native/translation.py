@@ -7,6 +7,7 @@ The declarations come from the ordinary annotations, and these rules follow from
 - A marked class is a C struct. Its slots get their types from their first assignment. Its unmarked methods stay Python.
 - A call of a marked function, or of a marked method on a variable of a marked class, is a C call. Annotate a loop
   variable, or an item taken from a container, to give it such a type.
+- Unmarked code that calls a private function gets its Python body, even if it is marked. So mark the caller too.
 - Marked code has no closures, lambdas or generators.
 - Marked code reads the module's globals once, at `use_compiled`. So a test cannot patch them, and runs in Python alone
   if it has to. An attribute of an imported module, such as `limits.X`, is read each time.

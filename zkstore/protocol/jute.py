@@ -108,7 +108,7 @@ class Reader:
 
     def vector(self, element: Callable[[Reader], T]) -> tuple[T, ...] | None:
         """Read a vector, calling `element` for each item. Return None for null. A count below -1 reads as empty."""
-        count = self._count()
+        count = self.count()
         return None if count == -1 else tuple([element(self) for _ in range(count)])
 
     @compiled
@@ -117,13 +117,14 @@ class Reader:
         if self.data.startswith(_OPEN_ACL_BYTES, self.offset, self.end):
             self.offset += len(_OPEN_ACL_BYTES)
             return OPEN_ACL
-        count = self._count()
+        count = self.count()
         if count == -1:
             return None
         return tuple([WireAcl(self.int32(), self.string(), self.string()) for _ in range(count)])
 
     @compiled
-    def _count(self) -> i64:
+    def count(self) -> i64:
+        """Read the number of a vector's elements, which is -1 for null."""
         count = self.int32()
         if count * _SMALLEST_ELEMENT_BYTES > self.end - self.offset:
             raise TruncatedRecordError(f"a vector of {count} elements cannot fit into {self.remaining} bytes")

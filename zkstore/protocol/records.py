@@ -427,15 +427,14 @@ class SaslPacket(NamedTuple):
 # --- watches --------------------------------------------------------------------------------------
 
 
-def _watch_paths(reader: Reader) -> tuple[bytes, ...]:
+@compiled
+def watch_paths(reader: Reader) -> tuple[bytes, ...]:
     """Read a list of paths. Raises `MarshallingError` if the list or a path is null."""
-    paths = reader.vector(Reader.buffer)
-    if paths is None:
+    count = reader.count()
+    paths = tuple([reader.buffer() for _ in range(count)])
+    if count == -1 or None in paths:
         raise MarshallingError
-    present = tuple([path for path in paths if path is not None])
-    if len(present) < len(paths):
-        raise MarshallingError
-    return present
+    return cast("tuple[bytes, ...]", paths)
 
 
 class SetWatches(NamedTuple):
@@ -448,7 +447,7 @@ class SetWatches(NamedTuple):
 
     @classmethod
     def decode(cls, reader: Reader) -> Self:
-        return cls(reader.int64(), _watch_paths(reader), _watch_paths(reader), _watch_paths(reader))
+        return cls(reader.int64(), watch_paths(reader), watch_paths(reader), watch_paths(reader))
 
     def encode(self) -> bytes:
         return jute.int64(self.relative_zxid) + b"".join(map(jute.buffers, self[1:]))
@@ -466,7 +465,7 @@ class SetWatches2(NamedTuple):
 
     @classmethod
     def decode(cls, reader: Reader) -> Self:
-        return cls(*SetWatches.decode(reader), _watch_paths(reader), _watch_paths(reader))
+        return cls(*SetWatches.decode(reader), watch_paths(reader), watch_paths(reader))
 
     def encode(self) -> bytes:
         return jute.int64(self.relative_zxid) + b"".join(map(jute.buffers, self[1:]))

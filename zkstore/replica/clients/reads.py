@@ -270,6 +270,7 @@ def _add_result(
 # --- watches --------------------------------------------------------------------------------------
 
 
+@compiled
 def set_watches(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve setWatches: restore a reconnected client's watches, and send the missed events that it may see."""
     request = SetWatches.decode(body)
@@ -278,6 +279,7 @@ def set_watches(replica: ReplicaState, connection: ClientConnection, body: Reade
     return b""
 
 
+@compiled
 def set_watches2(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve setWatches2, which also restores persistent watches. These get no missed events."""
     request = SetWatches2.decode(body)
@@ -287,7 +289,7 @@ def set_watches2(replica: ReplicaState, connection: ClientConnection, body: Read
         replica.watches.add_persistent(path, connection, recursive=False)
     for path in request.persistent_recursive:
         replica.watches.add_persistent(path, connection, recursive=True)
-    _set_watches(replica, connection, SetWatches(*request[:4]))
+    _set_watches(replica, connection, SetWatches(request.relative_zxid, request.data, request.exist, request.child))
     return b""
 
 
