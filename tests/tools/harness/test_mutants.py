@@ -94,7 +94,7 @@ def _an_impatient_leader(patch: Patch) -> None:
 
 
 def _sessions_that_never_end(patch: Patch) -> None:
-    patch.setattr(SessionTracker, "expired", lambda self, now_ms, at_most: [])
+    patch.setattr(SessionTracker, "next_due_ms", None)
 
 
 def _an_ephemeral_under_way_forgotten(patch: Patch) -> None:
