@@ -86,9 +86,8 @@ class Disk:
         self.deferred = DeferredSegments(self._writer.execute)
         self._latency = SyncLatency()
         self._queue: SimpleQueue[_QueuedTask | None] = SimpleQueue()
-        # While the loop waits for a commit, the thread wakes it this way, which costs less than the descriptor.
-        self._is_awaited = False
-        self._finished: SimpleQueue[None] = SimpleQueue()
+        self._poller = system.new_poller()
+        self._poller.register(self.descriptor, system.READABLE)
         self._commits: deque[list[TaskReport]] = deque()
         self._deferred_commits: deque[list[TaskReport]] = deque()
         # Reports to release once this many of the tasks submitted to the thread have been reported.
@@ -121,17 +120,9 @@ class Disk:
                 return self._record_latency(self._execute(tasks, self._generation))
         self._submitted += len(tasks)
         self._pending += len(tasks)
-        self._is_awaited = is_quick
         for task in tasks:
             self._queue.put(_QueuedTask(self._generation, task))
-        if not is_quick:
-            return []
-        try:  # noqa: SIM105 - `suppress` costs three calls for each commit.
-            self._finished.get(timeout=_AWAIT_S)
-        except Empty:
-            pass
-        self._is_awaited = False  # Reset this first, so that each report is either taken below or announced.
-        return self._take_commits()
+        return self.take_reports() if is_quick and self._poller.poll(_AWAIT_S, 1) else []
 
     def _defer(self, tasks: Sequence[Append]) -> list[TaskReport]:
         """Report segments before they are written, or hold the reports back until all earlier tasks are reported."""
@@ -195,6 +186,7 @@ class Disk:
             self._queue.put(None)
             self._thread.join()
         self._writer.close()
+        self._poller.close()
         self._wakeup.close()
 
     # --- the writer thread ------------------------------------------------------------------------
@@ -240,10 +232,7 @@ class Disk:
 
     def _report(self, commits: deque[list[TaskReport]], reports: list[TaskReport]) -> None:
         commits.append(reports)
-        if self._is_awaited and commits is self._commits:
-            self._finished.put(None)
-        else:
-            self._wakeup.set()
+        self._wakeup.set()
 
     def _more_appends(self, tasks: list[Task], first: _QueuedTask) -> list[_QueuedTask | None]:
         """Add the segments that are already queued to `tasks`. Return the dequeued item that did not fit, if any."""
