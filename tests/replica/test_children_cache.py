@@ -18,7 +18,7 @@ from zkstore.protocol import jute
 from zkstore.protocol.multi import Op
 from zkstore.replica.turns import SLICE_NS
 
-LARGE = 60
+LARGE = 140
 ENDS_AND_MIDDLE = (b"/large/n000", b"/large/n500", b"/large/n999")
 
 
@@ -88,9 +88,9 @@ def test_many_new_names_are_encoded_in_slices_and_the_reply_shows_the_last_momen
 def test_replies_and_multi_reads_share_their_bytes_and_count_them_once(client: Client) -> None:
     world = client.world
     client.create(b"/large")
-    for first in range(0, 100, 4):  # Each name is a chunk.
+    for first in range(0, 128, 4):  # Each name is a chunk.
         client.multi(*[World.ops.create(b"/large/%0140000d" % number) for number in range(first, first + 4)])
-    world.replica.memory.set_limit(128 << 20, 128 << 20)
+    world.replica.memory.set_limit(160 << 20, 160 << 20)
     listers = [world.client() for _ in range(20)]
     for number, lister in enumerate(listers):
         client.create(b"/large/new%d" % number)
@@ -98,9 +98,9 @@ def test_replies_and_multi_reads_share_their_bytes_and_count_them_once(client: C
             lister.send.get_children(b"/large")
         else:
             lister.send.multi_read(World.ops.get_children(b"/large"), World.ops.get_data(b"/"))
-    assert all(lister.connection.out_bytes > 14_000_000 for lister in listers)
+    assert all(lister.connection.out_bytes > 17_000_000 for lister in listers)
     parts = {id(part): len(part) for lister in listers for part in lister.connection.out}
-    assert sum(parts.values()) < 15_000_000
+    assert sum(parts.values()) < 19_000_000
 
 
 def test_a_client_sees_each_child_that_comes_or_goes(client: Client) -> None:
@@ -193,7 +193,7 @@ def test_a_listing_is_always_that_of_the_tree(
     world = make_world()
     client, listings = world.client(), world.replica.children_cache
     fill(client, b"/a", 300)
-    fill(client, b"/b", 48)
+    fill(client, b"/b", 126)
     job: Iterator[int] = iter(())
     for (verb, parent, first), count in steps:
         paths = [b"%s/n%03d" % (parent, number) for number in range(first, first + count)]

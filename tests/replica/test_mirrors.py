@@ -308,3 +308,20 @@ def test_a_change_reaches_many_mirrors_in_slices_but_its_writer_before_the_reply
     assert [follower.read() for follower in followers[:-1]] == [True, True, False, False, False]
     read_in_turns(world, followers[:-1])
     assert {follower.copy.znodes["/m"].data for follower in followers[:-1]} == {b"new"}
+
+
+def test_walks_wait_while_their_connection_has_much_unsent_output(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mirrors, "_UNSENT_BYTES_MAX", 1_000)
+    world = World(turn_ns=10**9)
+    plant(world, [TOP, *(b"/m/%d" % number for number in range(100))])
+    client = world.client()
+    for number in range(5):
+        client.request(MIRROR, MirrorRequest(Verb.OPEN, number, path=TOP).encode())
+    statuses = []
+    for _ in range(6):
+        world.replica.take_turn()
+        assert not world.replica.turns.is_busy
+        assert client.connection.out_bytes < 15_000, "that is one copy"
+        statuses += [HEAD.unpack_from(each.body)[1] for each in client.replies() if each.xid == XID_MIRROR]
+        client.receive(b"")
+    assert statuses.count(Status.CURRENT) == 5

@@ -19,7 +19,7 @@ from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import cut, names, names_bytes
 from zkstore.replica.turns import Turns
 
-_CACHED_CHILDREN_MIN: Final = 50  # Shorter lists are so quick to encode that they are not cached.
+_CACHED_CHILDREN_MIN: Final = 128  # Shorter lists are so quick to encode that they are not cached.
 _SHORT_BYTES: Final = 4 << 10  # Vectors up to this size are built without a memory check.
 _CHUNKS: Final = 8  # A listing is divided into about this many chunks, within the next three limits.
 _CHUNK_NAMES_MIN: Final = 64

@@ -40,6 +40,7 @@ _WALK_BYTES: Final = 4 << 10  # The fixed memory of a subtree walk.
 _SAVED_BYTES: Final = 200  # The overhead of a saved record, excluding the path and the record itself.
 _SKIPPED_BYTES: Final = 64  # What a znode that is not sent counts as, so that no entry takes long.
 _SHARED_CHILDREN_MIN: Final = 1000
+READERS_MAX: Final = 16  # Each reader of a list pays at least this part, which limits the walks of a large parent.
 
 _BATCH_NS: Final = 1_500  # The work of one batch of a walk, of each row in it, and of copying one child's path.
 _ROW_NS: Final = 300
@@ -234,7 +235,7 @@ class SubtreeSnapshot:
     @property
     def weight_bytes(self) -> int:
         """The estimated memory of the paths still to visit and of the saved records."""
-        listed = len(self._siblings.paths) // self._siblings.readers + len(self._parents)
+        listed = len(self._siblings.paths) // min(self._siblings.readers, READERS_MAX) + len(self._parents)
         return _WALK_BYTES + POINTER_BYTES * listed + self._saved_bytes
 
     @property

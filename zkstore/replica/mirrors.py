@@ -55,6 +55,7 @@ _ROWS_BYTES: Final = 256 << 10  # The size that an unsent subtree snapshot count
 _MARK_EVERY_MS: Final = 2000  # How often idle mirrors are advanced to the current zxid.
 _FEW_TOPS: Final = 8  # Up to this many mirrored paths, a search in a segment's bytes can rule it out.
 _ACL_CACHE_SIZE: Final = 64  # The number of ACL decisions that each stream caches.
+_UNSENT_BYTES_MAX: Final = 1 << 20  # Walks wait while their connection has more unsent output than this.
 _SENDS_AT_ONCE: Final = 256  # A segment sends to this many streams itself, and leaves the others to a job.
 _STREAM_NS: Final = 5_000  # The work to queue a piece for one stream, or to send it.
 _STEP_NS: Final = 1_500  # The work to encode one change.
@@ -167,6 +168,7 @@ class Mirrors:
         streams: the streams by mirrored path. While it is empty, commits do not call this class.
         read_gap: starts reading a stream's `gap` from the log, and later calls `on_gap_read`. The server sets it.
         Without it, a client that has missed changes receives the whole subtree again.
+        stalled: the streams whose walk waits until their connection's output is sent. See `resume`.
         key: signs tickets. The server sets it if clients can learn the log's CRCs, and then trusts only signed ones.
     """
 
@@ -174,6 +176,7 @@ class Mirrors:
         self.streams: dict[bytes, dict[MirrorStream, None]] = {}
         self.read_gap: Callable[[MirrorStream], None] | None = None
         self.key: bytes | None = None
+        self.stalled: dict[ClientConnection, dict[MirrorStream, None]] = {}
         self._replica = replica
         self._by_connection: dict[ClientConnection, dict[int, MirrorStream]] = {}
         self._mark_due_ms = self._sends_left = 0
@@ -184,6 +187,7 @@ class Mirrors:
 
     def handle_request(self, connection: ClientConnection, request: MirrorRequest) -> bool:
         """Execute a mirror request between two segments. Return False if memory is short. Raises ProtocolError."""
+        self.resume(connection)
         stream = self._by_connection.get(connection, {}).get(request.number)
         if not Verb.OPEN <= request.verb <= Verb.CLOSE:
             raise ProtocolError(f"a request for a mirror has the unknown verb {request.verb}")
@@ -198,9 +202,12 @@ class Mirrors:
         if request.verb == Verb.OPEN:
             top = request.path or ROOT
             children = self._replica.tree.children.get(top, ())
-            if not connection.try_reserve(_STREAM_BYTES + len(top) + POINTER_BYTES * len(children)):
+            list_bytes = POINTER_BYTES * len(children) // (mirror_entries.READERS_MAX if top in self._lists else 1)
+            if not connection.try_reserve(_STREAM_BYTES + len(top) + list_bytes):
                 return False
             self._open(connection, request)
+            if children:
+                self._replica.turns.work_ns += SLICE_NS // 2  # Opening must not outrun the walks.
         return True
 
     def _open(self, connection: ClientConnection, request: MirrorRequest) -> None:
@@ -239,8 +246,15 @@ class Mirrors:
 
     def drop(self, connection: ClientConnection) -> None:
         """Close the streams of a connection that has ended."""
+        self.stalled.pop(connection, None)
         for stream in list(self._by_connection.get(connection, {}).values()):
             self._close(stream)
+
+    def resume(self, connection: ClientConnection) -> None:
+        """Continue a connection's stalled walks, if enough of its output has been sent."""
+        if connection.out_bytes <= _UNSENT_BYTES_MAX:
+            for stream in self.stalled.pop(connection, ()):
+                self._pump(stream)
 
     def weight_bytes(self, connection: ClientConnection) -> int:
         """Estimate the memory of a connection's streams."""
@@ -269,7 +283,8 @@ class Mirrors:
 
     def _sweep(self) -> Iterator[int]:
         work_ns = 0
-        for feeds in list(self._by_connection.values()):
+        for connection, feeds in list(self._by_connection.items()):
+            self.resume(connection)
             for stream in list(feeds.values()):
                 if stream.zxid < self._replica.tree.zxid and not stream.queue:
                     self._mark(stream)
@@ -443,7 +458,11 @@ class Mirrors:
                 return
             item = queue[0]
             if isinstance(item, SubtreeSnapshot):
-                self._schedule(stream, stream.connection)
+                if stream.connection.out_bytes <= _UNSENT_BYTES_MAX:
+                    self._schedule(stream, stream.connection)
+                else:
+                    self.stalled.setdefault(stream.connection, {})[stream] = None
+                    stream.connection.paused = True  # The network layer then reports when the output is sent.
                 return
             stream.queued_bytes -= _queued_size(queue.popleft())
             self._replica.turns.work_ns += _STREAM_NS
@@ -477,10 +496,11 @@ class Mirrors:
         """Take one step for a stream's snapshots: save old records, or send rows. Return the work."""
         rows = next((rows for rows in stream.rows if rows.unsaved), stream.rows[0])
         began_ns, before_bytes = rows.work_ns, rows.weight_bytes
+        has_room = stream.unacked_bytes < mirror.WINDOW_BYTES and stream.connection.out_bytes <= _UNSENT_BYTES_MAX
         if rows.unsaved:
             rows.save_next()
             self._schedule(stream, stream.connection)
-        elif stream.queue[0] is rows and stream.gap is None and stream.unacked_bytes < mirror.WINDOW_BYTES:
+        elif stream.queue[0] is rows and stream.gap is None and has_room:
             if (entry := rows.next_entry()) is not None:
                 stream.send(Status.PARTIAL, Piece(msgpack.packb((entry,))))
             else:

@@ -184,6 +184,8 @@ class Replica(ReplicaState):
         This does not raise. A protocol error ends the connection, and sets its `end_reason`.
         """
         requests.receive(self, connection, data, self._serve)
+        if self.mirrors.stalled:
+            self.mirrors.resume(connection)
 
     def receive_all(self, arrivals: Iterable[tuple[ClientConnection, bytes]]) -> None:
         """Like `receive`, for several clients."""
