@@ -18,6 +18,7 @@ from tests.waiting import DEADLINE_S
 from zkstore.admin.commands.table import COMMANDS
 from zkstore.client.client import Client
 from zkstore.errors import HistoryError, InvalidAclError, NoAuthError, NoNodeError, ZkStoreError
+from zkstore.model.client_limits import LIMITS
 from zkstore.model.downgrade_request import DOWNGRADE
 from zkstore.model.forget_requests import FORGOTTEN, SUPER_ACL
 from zkstore.server.takeover import rpc
@@ -155,6 +156,16 @@ def _transfers(caller: Caller) -> Iterable[bool]:
     yield _allowed(caller.post("/commands/shed_connections", {"percentage": 0}))
 
 
+def _post_nothing(*names: str) -> Attempt:
+    """400 is for the missing target, and comes after the check of rights."""
+    paths = [f"/{prefix}/{name}" for prefix in ("commands", "api") for name in names]
+    return lambda caller: [_allowed(caller.post(path, {}), 400) for path in paths]
+
+
+def _list_and_lift(caller: Caller) -> Iterable[bool]:
+    return [*_get("/commands/limits", "/api/limits")(caller), *_post_nothing("lift")(caller)]
+
+
 def _names_in_metrics(caller: Caller, port: int = 0) -> Iterable[bool]:
     yield b'key="open"' in caller.ask("/metrics", port=port).body
 
@@ -192,6 +203,7 @@ CASES: Final = (
     ),
     Case(CLIENT, "run `zkstore forget`", _order(FORGOTTEN), ("super",), needs="our leader"),
     Case(CLIENT, "run `zkstore downgrade`", _order(DOWNGRADE), ("super",), needs="our leader"),
+    Case(CLIENT, "write below `/zookeeper/limits`", _order(LIMITS), ("super",), needs="our leader"),
     Case(
         CLIENT,
         "change the members",
@@ -204,6 +216,8 @@ CASES: Final = (
     Case(HTTP, "run commands that show stats", _commands(are_open=True), WHO),
     Case(HTTP, "run the other commands", _commands(are_open=False), _TRUSTED, _OTHERS),
     Case(HTTP, "snapshot, restore, shed", _transfers, ("admin", *_SUPER)),
+    Case(HTTP, "limit, refuse, end a session", _post_nothing("limit", "refuse", "end_session"), _SUPER),
+    Case(HTTP, "list and lift limits", _list_and_lift, _SUPER),
     Case(HTTP, "see znodes' names in `/metrics`", _names_in_metrics, ("local", "owner")),
     Case(HTTP, "read an open znode", _read("/open"), WHO),
     Case(HTTP, "write an open znode", _write("/open"), ("guest", "user", *_TRUSTED), ("stranger",)),

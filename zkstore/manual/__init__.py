@@ -35,6 +35,7 @@ PARTS: Final = {
         "backup": "make a backup, also on a schedule; restore the state of an hour ago; export and import",
         "monitoring": "check status and probes, set up Prometheus, understand a warning, alert or alarm",
         "load": "find the cause of load: busy clients and paths, and slow requests, with `zkstore top`",
+        "limits": "slow a client down, refuse its address, or end its session",
         "troubleshooting": "when something fails: error messages, their causes, what to do",
         "metrics": "every metric for Prometheus",
         "commands": "every admin command over HTTP, and every four-letter word",

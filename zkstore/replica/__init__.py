@@ -7,6 +7,7 @@ and connections to close.
 Read the modules in this order:
 
     connection    one client's identities, queued requests and output
+    limiter       an operator's rate limits and refusals
     state         the state that all parts share
     clients/      parses requests, and replies to them
     outstanding   the tree as it will be once all proposals are applied

@@ -76,6 +76,7 @@ class ClientConnection:
         fixed_bytes: the memory that the connection takes while idle.
         paused: whether received requests are waiting for backpressure to end.
         is_queued: whether they are waiting for the connection's turn (`turns`).
+        is_delayed: whether they are waiting because of a rate limit (`limiter`).
         work_ns: the work that the connection has caused. `backlog_ns` is the part that is still in flight.
         queued_at_ms, queued_ms: when it was last queued, and for how long. The latter is 0 outside of that turn.
         transferred_bytes, events: the bytes that its socket has received and sent, and its watch events.
@@ -119,6 +120,7 @@ class ClientConnection:
         "identities",
         "identities_bytes",
         "inbox",
+        "is_delayed",
         "is_local",
         "is_preauthenticated",
         "is_queued",
@@ -188,6 +190,7 @@ class ClientConnection:
         self.has_keeper_flags: bool = False
         self.paused: bool = False
         self.is_queued: bool = False
+        self.is_delayed: bool = False
         self.work_ns: i64 = 0
         self.backlog_ns: i64 = 0
         self.finish_ns: i64 = 0

@@ -210,7 +210,7 @@ class Replica(ReplicaState):
 
     def _keep_queued_alive(self) -> None:
         """Keep alive the clients that the server itself delays, because their pings wait too."""
-        for connection in self.turns.waiting():
+        for connection in (*self.turns.waiting(), *self.limiter.waiting()):
             is_due = self.now_ms - connection.last_response_ms > connection.timeout_ms // _PINGS_PER_TIMEOUT
             if is_due and connection.state is ConnectionState.SERVING and connection.paused and not connection.out:
                 blocking_reads.keep_alive(self, connection)

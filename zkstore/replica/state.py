@@ -23,6 +23,7 @@ from zkstore.replica.children_cache import ChildrenCache
 from zkstore.replica.connection import ClientConnection, FourLetterWordHandler
 from zkstore.replica.connection_memory import ConnectionMemory
 from zkstore.replica.keeper_features import KeeperFeatures
+from zkstore.replica.limiter import Limiter
 from zkstore.replica.load.accounting import Load
 from zkstore.replica.local_sessions import LocalSessions
 from zkstore.replica.long_requests import LongRequests
@@ -77,6 +78,7 @@ class ReplicaState:
         outstanding_bytes_max: above this, clients have to wait. The server lowers it if it has little memory.
         stalled: the connections whose next write is waiting for that reason, in order.
         turns: counts work, and queues the connections and jobs that have much of it.
+        limiter: applies an operator's rate limits and refusals.
         memory: accounts for the connections' memory.
         load: accounts for who causes load, and keeps the slow log.
         learned_zxid, learned_crc: the end of the last segment that was received or proposed.
@@ -134,6 +136,7 @@ class ReplicaState:
         "keeper",
         "learned_crc",
         "learned_zxid",
+        "limiter",
         "load",
         "local_sessions",
         "long_requests",
@@ -196,6 +199,7 @@ class ReplicaState:
         self.connections: dict[ClientConnection, None] = {}
         self.ready: dict[ClientConnection, None] = {}
         self.stats = Stats()
+        self.limiter = Limiter(self.stats)
         self.long_requests = LongRequests()
         self.load: Load = Load(self)
         self.read_history: Callable[[HistoryRead], None] | None = None
@@ -278,6 +282,8 @@ class ReplicaState:
         self.turns.remove_backlog(connection, connection.backlog_ns)
         self.just_connected.pop(connection, None)
         self.stalled.pop(connection, None)
+        if self.limiter.is_active:
+            self.limiter.drop(connection)
         self.pending_connections.pop(connection, None)
         if (login := self.failed_logins.pop(connection, None)) is not None:  # Leaving early must not hide the attempt.
             self.notice(f"connection from {connection.peer[0]}:{connection.peer[1]} closed: {login.reason}")

@@ -47,6 +47,7 @@ class Stats:
         token_deficits: the tokens missing from the connection throttle at each session request.
         non_mtls_local, non_mtls_remote: session requests without a client certificate, from this machine and from
         others.
+        requests_delayed, connections_refused: what an operator's limits have done (`limiter`).
         connections_lost: connections whose clients left without closing their session.
         connection_requests, connections_resumed: session requests, and those among them for an existing session.
         old_servers: Apache servers that are still running although this ensemble has taken over from them.
@@ -61,6 +62,7 @@ class Stats:
         "commits",
         "connection_requests",
         "connections_lost",
+        "connections_refused",
         "connections_rejected",
         "connections_resumed",
         "digests_compared",
@@ -84,6 +86,7 @@ class Stats:
         "quorum_ms",
         "quotas_exceeded",
         "received",
+        "requests_delayed",
         "requests_dropped",
         "requests_queued",
         "requests_throttled",
@@ -113,6 +116,7 @@ class Stats:
         self.connection_requests = self.connections_resumed = 0
         self.sessions_expired = self.sessions_revalidated = 0
         self.requests_queued = self.requests_throttled = self.requests_dropped = 0
+        self.requests_delayed = self.connections_refused = 0
         self.auth_failures = self.large_requests = 0
         self.non_mtls_local = self.non_mtls_remote = 0
         self.throttle_wait_ms = Summary()

@@ -43,6 +43,7 @@ from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.history.forgetting import ForgetWorker
 from zkstore.server.history.mirror_catch_up import MirrorCatchUp
 from zkstore.server.history.service import HistoryService
+from zkstore.server.limiting.worker import LimitWorker
 from zkstore.server.load_monitor import LoadMonitor
 from zkstore.server.member import boot
 from zkstore.server.member.checkpoints import Checkpoints
@@ -160,6 +161,7 @@ class Service:
         if config.history_enabled:
             self.replica.mirrors.key = secrets.token_bytes(16)
         self.forget_worker = ForgetWorker(self.replica, store, self.checkpoints, is_standalone=config.ensemble is None)
+        self._limit_worker = LimitWorker(self.replica, self._dispatch_and_seal)
         self._mirror_catch_up = MirrorCatchUp(self.replica, config.data_dir, config.data_log_dir, self.port.settle)
         self.forget_worker.readers += [self._mirror_catch_up.invalidate, self.history.invalidate]
         plain, secure = self.ports.plain, self.ports.secure
@@ -212,6 +214,7 @@ class Service:
                 nursery.start_soon(self._tick)
                 nursery.start_soon(self.checkpoints.run)
                 nursery.start_soon(self.forget_worker.run)
+                nursery.start_soon(self._limit_worker.run)
                 nursery.start_soon(self._mirror_catch_up.run)
                 nursery.start_soon(self.history.run)
                 nursery.start_soon(self.view.warnings.run)
@@ -261,6 +264,12 @@ class Service:
         event()
         self.port.settle()
 
+    def _dispatch_and_seal(self, event: Callable[[], None]) -> None:
+        """Like `_dispatch`, for an event that executes clients' writes."""
+        self._dispatch(event)
+        self.host.seal()
+        self.port.settle()
+
     def _move_clients(self, before: Member, now: Member) -> None:
         """Move the client ports after a reconfig has changed this server's line."""
         self.ports, self._bound = move_ports(
@@ -284,6 +293,7 @@ class Service:
             self._read_clocks()
             self._load_monitor.tick()
             self.member.tick()
+            self._limit_worker.enforcer.tick()
             self.cluster.peers.tick()
             self.host.tick()
             self._check_memory()

@@ -12,7 +12,7 @@ from zkstore.replica.replica import Replica
 from zkstore.server.history.forgetting import ForgetWorker
 from zkstore.server.runtime import descriptors, memory
 from zkstore.server.view import ServerView
-from zkstore.web import assets
+from zkstore.web import assets, limits_api
 from zkstore.web.app import LiveServer, WebApp
 from zkstore.web.read_api import ReadApi
 from zkstore.web.storage_api import StorageApi
@@ -58,7 +58,8 @@ def for_server(server: WebUiHost) -> WebUi:
     app = WebApp(f"port {number}", trees, WebUsers(f"zkstore-{number}", settings), live)
     read_api = ReadApi(app)
     first = assets.routes(read_api.preloaded_responses)
-    return WebUi(app, [*first, *read_api.routes(), *WriteApi(app).routes(), *StorageApi(app).routes()], sessions)
+    changing = [*WriteApi(app).routes(), *StorageApi(app).routes(), *limits_api.routes(app, server.view)]
+    return WebUi(app, [*first, *read_api.routes(), *changing], sessions)
 
 
 def for_files(place: Path, log_directory: Path | None) -> WebUi:

@@ -128,7 +128,8 @@ def test_every_command_that_apache_has_is_there() -> None:
     names = re.findall(r'<a href="/commands/(\w+)">\1</a>\n<br/>', listing)
     more = {"monitor", "environment", "system_properties", "snapshot", "restore", "shed_connections"}
     resets = "connection_stat_reset", "stat_reset", "observer_connection_stat_reset"
-    assert set(names) == {*RECORDED, *more, *resets, "warnings"}
+    limiting = "end_session", "lift", "limit", "limits", "refuse"
+    assert set(names) == {*RECORDED, *more, *resets, *limiting, "warnings"}
     assert ask(Server(), "/").content == listing.encode()
 
 

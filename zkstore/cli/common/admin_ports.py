@@ -31,6 +31,11 @@ _PORT_MAX: Final = 65_535
 class AdminError(ZkStoreError):
     """An admin command has failed. The message is one line, and does not name the server."""
 
+    def __init__(self, text: str, status: int | None = None) -> None:
+        """`status` is the HTTP status that came with the command's own error."""
+        super().__init__(text)
+        self.status = status
+
 
 class AdminPort(NamedTuple):
     """A server's HTTP port. `token` is set if the server runs on this machine, and is known to hold the port."""
@@ -61,7 +66,7 @@ def port_of(server: RunningServer) -> AdminPort | None:
     return AdminPort(address, server.token, link.scheme == "https") if is_its_own else None
 
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
+def add_arguments(parser: argparse.ArgumentParser, timeout_ms: int = 3_000) -> None:
     """Add the options that `AdminClient` reads. The command itself adds the servers' names."""
     parser.add_argument(
         "--admin-port",
@@ -73,8 +78,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--timeout-ms",
         metavar="MS",
         type=parsing.positive,
-        default=3_000,
-        help="how long to wait for each server (default: 3000)",
+        default=timeout_ms,
+        help="how long to wait for each server (default: %(default)s)",
     )
     credentials.add_argument(parser)
     tls_flags.add_arguments(parser)
@@ -172,14 +177,16 @@ def _parse_url(name: str) -> AdminPort:
 
 def _fields(status: int, content: bytes) -> dict[str, Any]:
     if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
-        raise AdminError("not allowed; log in with --auth-file, or run this on its machine")
+        raise AdminError("not allowed; log in as super with --auth-file, or run this on its machine")
     try:
         fields = json.loads(content)
     except (ValueError, RecursionError):
         fields = None
+    error = str(fields.get("error") or "") if isinstance(fields, dict) else ""
+    if status == HTTPStatus.METHOD_NOT_ALLOWED or error.startswith("Unknown command"):
+        raise AdminError("it lacks this command: an older release, or Apache's server")
     if not isinstance(fields, dict):
         raise AdminError(f"HTTP {status}: {content[:200].decode('utf-8', 'replace').strip()}")
-    if error := fields.get("error"):
-        is_unknown = str(error).startswith("Unknown command")
-        raise AdminError("it lacks this command: an older release, or Apache's server" if is_unknown else str(error))
+    if error:
+        raise AdminError(error, status)
     return fields

@@ -45,6 +45,7 @@ from zkstore.net.clients.client_socket import ClientSocket, PortSettings, receiv
 from zkstore.net.clients.client_tls import ClientTls
 from zkstore.net.clients.traffic import Traffic
 from zkstore.net.listeners import Encryption, Listener
+from zkstore.net.local_sockets import is_loopback
 from zkstore.net.log_throttle import LogThrottle
 from zkstore.net.tls.channel import TLS_FIRST_BYTE
 from zkstore.replica.clients.authentication import add_identities, authenticate_certificate
@@ -439,10 +440,7 @@ class ClientPort:
         for accepted, address, encryption in self._acceptor.accept(descriptor, self._replica.now_ms):
             host, port = address[0].partition("%")[0], address[1]
             fixed_bytes = limits.CONNECTION_BYTES if encryption is _PLAIN else limits.TLS_CONNECTION_BYTES
-            refusal = self._admission.refusal(host, self._replica.now_ms)
-            refusal = refusal or self._replica.memory.refusal_reason(fixed_bytes)
-            if refusal is not None:
-                self._replica.stats.connections_rejected += 1
+            if (refusal := self._refusal(host, fixed_bytes)) is not None:
                 if self._refusal_log.should_log(refusal, self._replica.now_ms):
                     logger.warning("connection from %s:%d refused: %s", host, port, refusal)
                 with contextlib.suppress(OSError):
@@ -450,6 +448,15 @@ class ClientPort:
                 accepted.close()
                 continue
             self._open(accepted, host, port, encryption, fixed_bytes)
+
+    def _refusal(self, host: str, fixed_bytes: int) -> str | None:
+        replica = self._replica
+        # Over loopback, only sessions are refused, because probes and `zkstore status` send four-letter words there.
+        if replica.limiter.has_refusals and not is_loopback(host) and (refusal := replica.limiter.refusal(host)):
+            return refusal
+        refusal = self._admission.refusal(host, replica.now_ms) or replica.memory.refusal_reason(fixed_bytes)
+        replica.stats.connections_rejected += refusal is not None
+        return refusal
 
     def adopt(self, connected: socket.socket, peer: tuple[str, int], identities: Iterable[Identity]) -> None:
         """Serve an in-process client on behalf of a caller at `peer`.
@@ -636,7 +643,7 @@ def _send_some(client: ClientSocket) -> tuple[int, bool]:
 def _has_pending_replies(connection: ClientConnection) -> bool:
     """Return whether the client is still owed any replies."""
     has_requests = connection.waiting or connection.state in (ConnectionState.CONNECTING, ConnectionState.REPORTING)
-    return bool(connection.out or (has_requests and connection.state is not _ENDED))
+    return bool(connection.out or connection.is_delayed or (has_requests and connection.state is not _ENDED))
 
 
 def _discard_input(client: socket.socket) -> None:

@@ -81,7 +81,7 @@ class RequestThrottle:
             stop = at + 4 + length
             if stop > len(data) or not connection.xid_bytes + 4 <= length <= replica.frame_bytes_max:
                 break
-            if requests.waits_for_turn(replica, connection, opcode, Reader(data, at + 8 + connection.xid_bytes, stop)):
+            if requests.has_to_wait(replica, connection, opcode, Reader(data, at + 8 + connection.xid_bytes, stop)):
                 connection.inbox = data[at:]
                 return
             if opcode == Opcode.PING or self.is_open or (opcode in LOGIN_OPCODES and not connection.throttled):

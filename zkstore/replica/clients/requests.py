@@ -5,6 +5,7 @@ that write (`replies`). A write goes to the server's role as soon as it is read.
 because a client that gets no ping replies assumes that the server is dead.
 
 A connection that has more work than its share of the turn is paused, and waits in the queue of `replica.turns`.
+One that exceeds a rate limit waits in `replica.limiter`.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from zkstore.protocol.history import HISTORY
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.mirror import MIRROR, MirrorRequest
 from zkstore.protocol.opcodes import WRITES, XID_PING, Opcode
-from zkstore.replica.clients import blocking_reads, costs, eager_acl_check, handshake
+from zkstore.replica.clients import blocking_reads, costs, delayed_pings, eager_acl_check, handshake
 from zkstore.replica.clients.authentication import authenticate, negotiate_sasl
 from zkstore.replica.clients.blocking_reads import BlockingRead
 from zkstore.replica.clients.costs import HANDSHAKE_NS, READ_NS
@@ -67,6 +68,7 @@ def is_blocked(replica: ReplicaState, connection: ClientConnection) -> bool:
     return (
         connection.out_bytes > SOFT_UNSENT_BYTES
         or connection.is_queued
+        or (connection.is_delayed and len(connection.inbox) >= limits.RECEIVE_BYTES)
         or connection in replica.stalled
         or (connection.state is _ENDED and connection in replica.ready)
         or connection.deferred_bytes > limits.DEFERRED_BYTES_MAX
@@ -89,6 +91,7 @@ def receive_all(replica: ReplicaState, arrivals: Iterable[tuple[ClientConnection
 @compiled
 def receive(replica: ReplicaState, connection: ClientConnection, data: bytes, serve: Serve) -> None:
     """Dispatch a client's bytes according to the connection's state. See `Replica.receive`."""
+    has_arrived: bool = len(data) > 0
     if connection.inbox:
         if connection.long_request is not None:
             replica.role.touch(connection.session_id)
@@ -120,10 +123,12 @@ def receive(replica: ReplicaState, connection: ClientConnection, data: bytes, se
                 return
             replica.just_connected.pop(connection, None)
             data, connection.inbox = connection.inbox, b""
-        if connection.is_queued:
+        if connection.is_queued or connection.is_delayed:
             connection.inbox = data
         else:
             serve(replica, connection, data)
+        if connection.is_delayed and has_arrived:
+            delayed_pings.reply_to_pings(replica, connection)
     except ProtocolError as error:
         connection.end(str(error))
     connection.work_ns += turns.work_ns - began_ns
@@ -175,7 +180,8 @@ def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: byt
             break
         body.offset, body.end = offset + 8 + connection.xid_bytes, stop
         is_contended = turns.work_ns >= turns.end_ns or turns.backlog_ns > turns.backlog_ns_max
-        if is_contended and replica.settings.requests is None and waits_for_turn(replica, connection, opcode, body):
+        may_wait = is_contended or replica.limiter.is_active
+        if may_wait and replica.settings.requests is None and has_to_wait(replica, connection, opcode, body):
             break
         replica.stats.note_request(opcode)
         connection.received += 1
@@ -197,7 +203,15 @@ def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: byt
 
 
 @compiled
-def waits_for_turn(replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader) -> bool:
+def has_to_wait(replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader) -> bool:
+    """Decide whether a request has to wait for its turn or for a rate limit. If not, it must be executed now."""
+    if _waits_for_turn(replica, connection, opcode, body):
+        return True
+    return replica.limiter.is_active and replica.limiter.delays(connection, opcode, body, replica.now_ms)
+
+
+@compiled
+def _waits_for_turn(replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader) -> bool:
     """Decide whether a request has to wait for the connection's turn, and queue the connection if so."""
     turns = replica.turns
     adds_backlog = opcode in WRITES or (opcode != _PING and len(connection.waiting) > 0)

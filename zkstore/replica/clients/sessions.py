@@ -39,6 +39,9 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
     """
     settings = replica.settings
     replica.stats.note_connect(connection, is_resumed=request.session_id != 0, deficit=settings.throttle.deficit)
+    if replica.limiter.has_refusals and (refusal := replica.limiter.refusal_of(connection)) is not None:
+        connection.end(refusal)
+        return
     if not settings.throttle.take(replica.now_ms, is_renewed=request.session_id != 0, is_local=settings.local_sessions):
         connection.end("too many connections at once (connection_throttle_tokens)")
         return

@@ -33,6 +33,7 @@ from zkstore.errors import (
 from zkstore.model import acl as acls
 from zkstore.model import paths, quotas
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
+from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.model.paths import CONFIG, PROTECTED
 from zkstore.model.record import CONTAINER_OWNER, IMAGE_OVERHEAD, TTL_MS_MAX, image_end, ttl_owner
 from zkstore.model.stat import COUNTER_MAX, Stat, next_version
@@ -534,9 +535,10 @@ class TxnPreparer:
 
     @compiled
     def _check_acl(self, permission: i64, acl: tuple[Acl, ...], context: RequestContext, path: bytes) -> None:
-        if not (
-            acl is OPEN_ACL or self._skip_acl or acls.allows(acl, permission, context.identities, self._any_sasl_user)
-        ):
+        # Servers obey super's znodes below /zookeeper, so not even skipACL opens those.
+        if acl is OPEN_ACL or (self._skip_acl and not (acl == SUPER_ACL and paths.is_reserved(path))):
+            return
+        if not acls.allows(acl, permission, context.identities, self._any_sasl_user):
             raise NoAuthError(path)
 
 

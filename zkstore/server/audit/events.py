@@ -64,6 +64,8 @@ class AuditEvent(NamedTuple):
     znode_type: str | None = None
     acl: str | None = None
     result: str = "success"
+    user: str | None = None  # replaces the names of `identities`
+    target: str | None = None  # of an operator's command
 
 
 class FinishedWrite(NamedTuple):

@@ -81,6 +81,10 @@ class AuditLog:
         if found:
             self._put(found)
 
+    def record(self, event: AuditEvent) -> None:
+        """Queue the line for an operator's command."""
+        self._put(event)
+
     def _put(self, what: list[FinishedWrite] | AuditEvent) -> None:
         time_s = time.time()
         try:
@@ -154,7 +158,8 @@ def line(event: AuditEvent, time_s: float, own_name: str) -> str:
     otherwise one request could rotate all other lines out of the files.
     """
     fields = [] if event.session_id is None else [f"session={hex_text(event.session_id)}"]
-    fields.append(f"user={_users(event.identities) if event.identities else own_name}")
+    user = _users(event.identities) if event.identities else own_name
+    fields.append(f"user={user if event.user is None else _field(event.user)}")
     if event.address is not None:
         fields.append(f"ip={event.address}")
     fields.append(f"operation={event.operation}")
@@ -164,6 +169,8 @@ def line(event: AuditEvent, time_s: float, own_name: str) -> str:
         fields.append(f"znode_type={event.znode_type}")
     if event.acl is not None:
         fields.append(f"acl={_field(event.acl)}")
+    if event.target is not None:
+        fields.append(f"target={_field(event.target)}")
     fields.append(f"result={event.result}")
     level = "ERROR" if event.result == "failure" else "INFO"
     return f"{_second(int(time_s))},{int(time_s * 1000) % 1000:03} {level} {_SOURCE}: {chr(9).join(fields)}"

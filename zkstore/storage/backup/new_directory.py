@@ -16,6 +16,7 @@ from zkstore import limits
 from zkstore.common.checksum import crc32
 from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.model import record as records_
+from zkstore.model.client_limits import LIMITS
 from zkstore.model.paths import CONFIG
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
 from zkstore.model.zxid import epoch_of
@@ -35,6 +36,7 @@ _MOVE_ORDER: Final = ("snapshots", "log", "tree", "clean")
 to start. Once the tree is there, the data is complete.
 """
 
+_LIMIT_PREFIX: Final = LIMITS + b"/"
 _BATCH_ZNODES: Final = 20_000
 
 _EPOCHS_AHEAD: Final = 1_000
@@ -82,7 +84,7 @@ def create_data_directory(
 
     `znodes` are (path, record), preferably in path order. `expected` is their approximate number, for progress reports.
     The data of /zookeeper/config is cleared, because it lists the members of the old ensemble. The first leader of a
-    new ensemble writes its own.
+    new ensemble writes its own. Limits on clients are emptied too, so that no file can bring one along.
 
     `gives_up_later` means that the old history may have had later zxids, which clients may have seen. The new servers
     then start in a higher epoch than all of those, so that no zxid is reused and such clients can reconnect.
@@ -126,9 +128,9 @@ def _epochs_after(zxid: int, epochs: Epochs, gives_up_later: bool, root: Path) -
     return Epochs(accepted, current)
 
 
-def _without_members(znode: tuple[bytes, bytes]) -> tuple[bytes, bytes]:
+def _without_settings(znode: tuple[bytes, bytes]) -> tuple[bytes, bytes]:
     path, record = znode
-    if path != CONFIG or not records_.data_of(record):
+    if (path != CONFIG and not path.startswith(_LIMIT_PREFIX)) or not records_.data_of(record):
         return znode
     stat = records_.stat_of(record)._replace(data_length=0)
     return path, records_.make(b"", stat, owner=stat.ephemeral_owner) + record[records_.image_end(record) :]
@@ -151,7 +153,7 @@ def _build(
         incoming = store.begin_incoming()
         digest = sum(session_digest(number, session) for number, session in sessions.items())
         count, batch = 0, []
-        for znode in map(_without_members, znodes):
+        for znode in map(_without_settings, znodes):
             batch.append(znode)
             digest += crc32(znode[1], crc32(znode[0]))
             if len(batch) == _BATCH_ZNODES:

@@ -103,13 +103,24 @@ def _parse_ago(text: str, now_ms: int) -> datetime | None:
     match = _AGO.fullmatch(text)
     if match is None:
         return None
+    return datetime.fromtimestamp(now_ms / 1000, UTC) - timedelta(seconds=_seconds_of(match[1]))
+
+
+def duration_s_of(text: str) -> float:
+    """Parse a duration such as `90s`, `1h30m` or `2 days`. Raises ValueError."""
+    if len(text) > _CHARACTERS_MAX or (match := _AGO.fullmatch(f"{text.strip().lower()} ago")) is None:
+        raise ValueError(f"{text!r} is no duration")
+    return _seconds_of(match[1])
+
+
+def _seconds_of(parts: str) -> float:
     seconds = 0.0
-    for number, unit in _PART.findall(match[1]):
+    for number, unit in _PART.findall(parts):
         known = _UNITS_S.get(unit) or _UNITS_S.get(unit.removesuffix("s"))
         if known is None:
             raise ValueError(f"unit {unit!r}")
         seconds += float(number) * known
-    return datetime.fromtimestamp(now_ms / 1000, UTC) - timedelta(seconds=seconds)
+    return seconds
 
 
 def _parse_clock(text: str, now_ms: int) -> datetime | None:

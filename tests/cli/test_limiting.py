@@ -1,0 +1,132 @@
+"""`zkstore limit`, `refuse`, `end`, `limits` and `lift` with real servers."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.waiting import wait_until
+from zkstore.cli.common import admin_ports, local_servers
+from zkstore.cli.main import main
+from zkstore.client import connect_blocking
+from zkstore.errors import ClientError
+from zkstore.model.acl import digest_id
+from zkstore.model.client_limits import LIMITS
+from zkstore.testing.servers import Ensemble, Server
+
+Capture = pytest.CaptureFixture[str]
+
+
+@pytest.fixture
+def server(tmp_path: Path) -> Iterator[Server]:
+    settings = {"super_digest": digest_id(b"super:secret"), "audit_enabled": True, "audit_file": "audit.log"}
+    with Server(tmp_path / "data", admin_port=0, **settings) as running:
+        yield running
+
+
+def run(capsys: Capture, server: Server, *words: str) -> Any:
+    capsys.readouterr()
+    assert main([*words, "--server", server.address, "--json"]) == 0, capsys.readouterr().err
+    return json.loads(capsys.readouterr().out)
+
+
+def targets(capsys: Capture, server: Server) -> list[tuple[str, float | None]]:
+    return [(limit["target"], limit["rate"]) for limit in run(capsys, server, "limits")["limits"]]
+
+
+def url_of(server: Server) -> str:
+    port = admin_ports.port_of(next(each for each in local_servers.running() if each.data_dir == server.data_dir))
+    assert port is not None
+    return f"http://{port.address}"
+
+
+def test_a_limit_delays_is_replaced_outlives_a_restart_and_is_audited(server: Server, capsys: Capture) -> None:
+    run(capsys, server, "limit", "/hot", "1")
+    run(capsys, server, "limit", "/hot/", "50")
+    server.restart()
+    with connect_blocking(server.address) as client:
+        wait_until(lambda: client.exists("/hot") or server.run(lambda service: service.replica.stats.requests_delayed))
+    [limit] = run(capsys, server, "limits")["limits"]
+    assert (limit["rate"], limit["who"], limit["until_ms"], limit["count"]) == (50, "owner at 127.0.0.1", None, 1)
+    login = ("--server", url_of(server), "--auth")
+    assert main(["lift", "/hot", *login, "digest:super:wrong"]) == 1
+    assert main(["lift", "/hot", *login, "digest:super:secret"]) == 0
+    assert main(["lift", "/hot", *login, "digest:super:secret"]) == 1
+    assert "has no limit" in capsys.readouterr().err
+    server.stop()
+    audit = (server.data_dir / "audit.log").read_text().replace("\t", " ")
+    assert "user=owner ip=127.0.0.1 operation=limitRate target=subtree /hot to 50 requests a second result=s" in audit
+    assert "user=digest:super ip=127.0.0.1 operation=liftLimit result=failure" in audit
+    assert "user=digest:super ip=127.0.0.1 operation=liftLimit target=subtree /hot result=success" in audit
+
+
+def test_an_operator_who_refuses_everybody_has_a_way_back(server: Server, capsys: Capture) -> None:
+    run(capsys, server, "limit", "/", "0.001")
+    limit = run(capsys, server, "refuse", "0.0.0.0/0")["limit"]
+    assert limit["until_ms"] - limit["since_ms"] == 3_600_000
+    with pytest.raises(ClientError), connect_blocking(server.address, connect_timeout_ms=200):
+        pass
+    assert main(["status", server.address]) == 0
+    run(capsys, server, "lift", "0.0.0.0/0")
+    with connect_blocking(server.address) as client:
+        assert client.exists("/")
+
+
+@pytest.mark.parametrize("is_ephemeral", [False, True])
+def test_a_stranger_who_has_made_the_parent_prevents_nothing(
+    server: Server, capsys: Capture, is_ephemeral: bool
+) -> None:
+    with connect_blocking(server.address) as stranger:
+        stranger.create(LIMITS.decode(), ephemeral=is_ephemeral)
+        if not is_ephemeral:
+            stranger.create(f"{LIMITS.decode()}/x", b'{"action": "refuse", "target": "127.0.0.1"}')
+        run(capsys, server, "limit", "/hot", "5")
+        assert targets(capsys, server) == [("/hot", 5)]
+
+
+def test_a_restored_directory_starts_without_limits(server: Server, capsys: Capture, tmp_path: Path) -> None:
+    run(capsys, server, "refuse", "127.0.0.1", "--for", "forever")
+    server.stop()
+    assert main(["restore", str(server.data_dir), str(tmp_path / "new")]) == 0
+    with Server(tmp_path / "new") as restored, connect_blocking(restored.address):
+        wait_until(lambda: restored.run(lambda service: not service.replica.tree.children.get(LIMITS)))
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        (["limit", "/a", "0"], "the rate is"),
+        (["limit", "/a", "5", "--for", "5"], "no duration"),
+        (["refuse", "/a"], "only an address"),
+        (["end", "bob"], "is no target"),
+    ],
+)
+def test_bad_input_is_wrong_usage(server: Server, capsys: Capture, words: list[str], said: str) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        main([*words, "--server", server.address])
+    assert said in capsys.readouterr().err
+
+
+@pytest.mark.heavy
+def test_any_server_acts_for_the_whole_ensemble(capsys: Capture, caplog: pytest.LogCaptureFixture) -> None:
+    with Ensemble(admin_port=0, local_sessions=True, local_sessions_upgrading=True) as ensemble:
+        asked, other = ensemble.followers()
+        for ephemerals in (0, 1):  # The first session is local.
+            with connect_blocking(other.address) as client:
+                if ephemerals:
+                    client.create("/lock", ephemeral=True)
+                    wait_until(lambda: asked.run(lambda service: b"/lock" in service.replica.tree.records))
+                session = hex(client.session_id)
+                assert run(capsys, asked, "end", session) == {"session": session, "ephemerals": ephemerals}
+                assert not asked.run(lambda service: b"/lock" in service.replica.tree.records)
+                wait_until(lambda: f"session {session} has expired" in caplog.text)  # noqa: B023
+        run(capsys, asked, "refuse", "127.0.0.0/8")
+        wait_until(lambda: all(targets(capsys, server) for server in ensemble.servers.values()))
+        ensemble.leader().stop()
+        ensemble.leader()
+        ensemble.wait_until_serving()
+        assert len(run(capsys, other, "lift", "127.0.0.0/8")["lifted"]) == 1

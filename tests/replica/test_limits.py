@@ -1,0 +1,246 @@
+"""An operator's limits on one replica: rates, refusals, ended sessions, and who can make a limit."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import count
+from typing import Any
+
+import pytest
+
+from tests.replica.client import Client, Ops
+from tests.replica.test_turns import Frames
+from tests.replica.world import World
+from zkstore.errors import InvalidAclError, NoAuthError
+from zkstore.model import client_limits
+from zkstore.model.acl import OPEN_ACL, SUPER
+from zkstore.model.client_limits import LIMITS, Action
+from zkstore.model.forget_requests import SUPER_ACL
+from zkstore.protocol.opcodes import XID_PING, CreateMode, Opcode
+from zkstore.protocol.records import CreateRequest, DeleteRequest, SetDataRequest
+from zkstore.replica import server_writes
+from zkstore.replica.clients.authentication import add_identities
+from zkstore.replica.limit_enforcer import LimitEnforcer
+from zkstore.replica.settings import RequestLimits
+
+STEP_MS = 5
+
+
+class LimitedWorld(World):
+    """A world with an enforcer, whose timers run as in a server."""
+
+    def __init__(self, **settings: Any) -> None:
+        super().__init__(**settings)
+        self.enforcer = LimitEnforcer(self.replica)
+        self._names: Iterator[int] = count()
+
+    def as_super(self, opcode: int, body: bytes) -> None:
+        server_writes.write(self.replica, opcode, body)
+        self.run_disk()
+        self.enforcer.tick()
+        self.run_disk()
+
+    def store(self, data: bytes) -> bytes:
+        path = LIMITS + b"/%d" % next(self._names)
+        self.as_super(Opcode.CREATE, CreateRequest(LIMITS, b"", SUPER_ACL, 0).encode())
+        self.as_super(Opcode.CREATE, CreateRequest(path, data, SUPER_ACL, 0).encode())
+        return path
+
+    def impose(self, target: object, rate: float | None = None, action: Action = Action.LIMIT, **more: int) -> bytes:
+        return self.store(encoded(target, rate, action, **more))
+
+    def run(self, by_ms: int, *clients: Client, step_ms: int = STEP_MS) -> list[list[int]]:
+        """Let time pass, and return the xids of each client's replies."""
+        xids: list[list[int]] = [[] for _ in clients]
+        for _ in range(by_ms // step_ms):
+            self.pass_time(step_ms)
+            self.enforcer.tick()
+            self.enforcer.release()
+            self.run_disk()
+            for client, got in zip(clients, xids, strict=True):
+                got += [reply.xid for reply in client.replies()]
+        return xids
+
+
+def encoded(target: object, rate: float | None, action: Action = Action.LIMIT, **more: int) -> bytes:
+    return client_limits.encode(client_limits.parse(action, {"target": target, "rate": rate, **more}, "me"))
+
+
+def flood(client: Client, requests: int, path: bytes = b"/") -> None:
+    frames = Frames()
+    client.receive(b"".join(frames.exists(path) for _ in range(requests)))
+
+
+@pytest.fixture
+def world() -> LimitedWorld:
+    return LimitedWorld()
+
+
+@pytest.mark.parametrize("target", ["session", "10.0.0.7", "10.0.0.0/29", "digest:bob", "/hot"])
+def test_a_rate_slows_its_target_evenly_and_nobody_else(world: LimitedWorld, target: str) -> None:
+    heavy, bystander = world.client("::ffff:10.0.0.7"), world.client("10.0.0.8")
+    world.impose(heavy.session_id if target == "session" else target, 200)
+    heavy.exists(b"/")
+    heavy.add_auth("digest", b"bob:secret")
+    flood(heavy, 1_000, b"/hot/deep/er")
+    assert 19 <= len(heavy.replies()) <= 21
+    flood(bystander, 1_000, b"/hotter")
+    assert len(bystander.replies()) == 1_000
+    assert [len(world.run(STEP_MS, heavy)[0]) for _ in range(100)] == [1] * 100
+    assert world.replica.limiter.is_delaying(heavy.connection, world.replica.now_ms)
+    assert not world.replica.limiter.is_delaying(bystander.connection, world.replica.now_ms)
+    assert world.replica.stats.requests_delayed == 101
+
+
+@pytest.mark.parametrize("throttle", [None, RequestLimits(2, 0, False)])
+def test_delayed_reads_and_writes_keep_their_order(throttle: RequestLimits | None) -> None:
+    world, frames = LimitedWorld(requests=throttle), Frames()
+    client = world.client()
+    world.impose("/a", 100)
+    client.receive(b"".join(frames.create(b"/a") + frames.set_data(b"/") + frames.exists(b"/a") for _ in range(50)))
+    early, late = world.run(500, client)[0], world.run(500, client)[0]
+    assert 85 <= len(early) <= 95
+    assert early + late == list(range(1, 151))
+
+
+@pytest.mark.parametrize("rate", [100, 4_000])
+def test_clients_under_one_limit_share_it_equally(world: LimitedWorld, rate: int) -> None:
+    clients = [world.client() for _ in range(4)]
+    world.impose("/", rate)
+    for client in clients:
+        flood(client, 2_000)
+        client.output()
+    assert [len(xids) for xids in world.run(1_000, *clients)] == [pytest.approx(rate / 4, rel=0.05)] * 4
+
+
+def test_each_part_of_a_multi_counts_for_its_own_subtree(world: LimitedWorld) -> None:
+    client = world.client()
+    world.impose("/a", 100)
+    parts = [Ops.get_data(b"/a")] * 200 + [Ops.get_data(b"/b")] * 500
+    client.send.multi_read(*parts)
+    client.send.multi(*[Ops.check(b"/a")] * 100)
+    client.send.exists(b"/a")
+    assert [world.run(by_ms, client)[0] for by_ms in (1_890, 20, 980, 20)] == [[1], [2], [], [3]]
+
+
+def test_a_client_that_waits_for_its_own_limit_holds_up_nobody_in_a_shared_one(world: LimitedWorld) -> None:
+    slow, other = world.client("10.0.0.7"), world.client()
+    world.impose("10.0.0.7", 1)
+    world.impose("/", 200)
+    flood(slow, 100)
+    flood(other, 1_000)
+    assert [len(xids) for xids in world.run(1_000, slow, other)] == [2, pytest.approx(220, abs=3)]
+
+
+def test_a_client_keeps_its_session_however_long_it_waits_and_pings_and_closes_pass(world: LimitedWorld) -> None:
+    client = world.client()
+    world.impose("/", 0.005)
+    flood(client, 2)
+    assert [reply.xid for reply in client.replies()] == [1]
+    looks_like_a_ping = bytes.fromhex("00000008fffffffe0000000b")
+    client.request(Opcode.SET_DATA, SetDataRequest(b"/", looks_like_a_ping, -1).encode(), xid=3)
+    client.request(Opcode.PING, b"", xid=XID_PING)
+    assert [reply.xid for reply in client.replies()] == [XID_PING]
+    client.request(Opcode.CLOSE_SESSION, b"", xid=4)
+    assert set(world.run(199_000, client, step_ms=1_000)[0]) == {XID_PING}
+    assert [xid for xid in world.run(201_000, client, step_ms=1_000)[0] if xid != XID_PING] == [2, 3, 4]
+    assert looks_like_a_ping in world.tree.records[b"/"]
+
+
+def test_a_delayed_client_is_read_only_up_to_a_bound_and_leaves_nothing_behind(world: LimitedWorld) -> None:
+    client = world.client()
+    world.impose("/", 1)
+    flood(client, 100)
+    assert not client.is_blocked
+    flood(client, 10_000)
+    assert client.is_blocked
+    client.disconnect()
+    assert world.replica.limiter.waiting() == []
+
+
+@pytest.mark.parametrize("is_lifted", [True, False])
+def test_waiting_requests_go_on_once_a_limit_is_lifted_or_has_expired(world: LimitedWorld, is_lifted: bool) -> None:
+    client = world.client()
+    path = world.impose("/", 0.01, duration_s=1)
+    flood(client, 100)
+    assert world.run(900, client) == [[1]]
+    if is_lifted:
+        world.as_super(Opcode.DELETE, DeleteRequest(path, -1).encode())
+    assert len(world.run(STEP_MS if is_lifted else 100, client)[0]) == 99
+    assert path not in world.tree.records
+    assert not world.replica.limiter.is_active
+
+
+def test_a_limit_of_a_session_ends_with_it_and_the_last_limit_leaves_no_znode_behind(world: LimitedWorld) -> None:
+    client = world.client()
+    path = world.impose(client.session_id, 1)
+    client.close()
+    world.run(STEP_MS)
+    assert path not in world.tree.records
+    world.run(6_000, step_ms=1_000)
+    assert LIMITS not in world.tree.records
+
+
+def test_a_refusal_closes_connections_and_admits_only_super_at_the_http_port(world: LimitedWorld) -> None:
+    inside, outside = world.client("10.0.0.7"), world.client("10.0.1.7")
+    world.impose("10.0.0.0/24", action=Action.REFUSE, duration_s=1)
+    world.impose("/", 0.01)
+    assert inside.is_ended and not outside.is_ended
+    again, operator = world.raw_client("10.0.0.9"), world.raw_client("10.0.0.9")
+    again.send_connect()
+    assert "an operator has refused 10.0.0.0/24" in (again.connection.end_reason or "")
+    assert world.replica.stats.connections_refused == 2
+    operator.connection.is_preauthenticated = True
+    add_identities(world.replica, operator.connection, [SUPER])
+    flood(operator.connect(), 100)
+    assert len(operator.replies()) == 100
+    world.run(1_000)
+    assert not world.client("10.0.0.7").is_ended
+
+
+@pytest.mark.parametrize("is_connected", [True, False])
+@pytest.mark.parametrize("is_local", [True, False])
+def test_a_session_is_ended_on_request(is_local: bool, is_connected: bool) -> None:
+    world = LimitedWorld(local_sessions=is_local)
+    client, other = world.client(), world.client()
+    client.create(b"/lock", flags=CreateMode.EPHEMERAL)
+    assert (b"/lock" in world.tree.records) is not is_local
+    if not is_connected:
+        client.disconnect()
+    path = world.impose(client.session_id, action=Action.END)
+    assert client.is_ended and not other.is_ended
+    assert not {path, b"/lock"} & world.tree.records.keys()
+    assert client.reconnect().timeout_ms == 0
+
+
+@pytest.mark.parametrize("skip_acl", [False, True])
+def test_a_stranger_can_neither_make_nor_change_nor_lift_a_limit(skip_acl: bool) -> None:
+    world, data = LimitedWorld(skip_acl=skip_acl), encoded("127.0.0.1", None, Action.REFUSE)
+    stranger = world.client()
+    assert [stranger.create(path, data).code for path in (LIMITS, LIMITS + b"/x")] == [0, 0]
+    assert stranger.set_acl(LIMITS + b"/x", SUPER_ACL).code == InvalidAclError.code
+    world.run(STEP_MS)
+    assert not world.replica.limiter.buckets
+    assert [stranger.delete(path).code for path in (LIMITS + b"/x", LIMITS)] == [0, 0]
+    path = world.impose("/a", 1)
+    tries = stranger.create(LIMITS + b"/y", data), stranger.set_data(path, data), stranger.delete(path)
+    assert {reply.code for reply in (*tries, stranger.set_acl(LIMITS, OPEN_ACL))} == {NoAuthError.code}
+
+
+@pytest.mark.parametrize(
+    ("data", "said"),
+    [
+        (b"[" * 100_000, "no JSON object"),
+        (b'{"action": ["dance"]}', "no action"),
+        (b'{"action": "limit", "target": "/", "rate": 0}', "the rate is"),
+        (encoded("/", 1), "changed after its creation"),
+    ],
+    ids=range(4),
+)
+def test_a_malformed_or_changed_limit_is_ignored_with_one_warning(world: LimitedWorld, data: bytes, said: str) -> None:
+    path = world.store(data)
+    if "changed" in said:
+        world.as_super(Opcode.SET_DATA, SetDataRequest(path, data, -1).encode())
+    world.impose("/good", 1)
+    assert [target.text for _, target in world.replica.limiter.buckets] == ["/good"]
+    assert sum(said in notice and "is ignored" in notice for notice in world.replica.notices) == 1

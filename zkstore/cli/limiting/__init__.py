@@ -1,0 +1,1 @@
+"""`zkstore limit`, `refuse`, `end`, `limits` and `lift`: slow or stop a client. `common` has what they share."""

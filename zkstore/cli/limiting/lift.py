@@ -1,0 +1,26 @@
+"""`zkstore lift`: removes a target's rate limit and its refusal."""
+
+from __future__ import annotations
+
+from zkstore.cli.limiting import common
+
+
+def main(arguments: list[str]) -> int:
+    parser = common.new_parser(
+        "lift",
+        "Remove a rate limit or a refusal, on all servers.",
+        "Requests that have been waiting go on at once.\n",
+        "/app/hot",
+        "10.0.0.7 --only refuse",
+    )
+    parser.add_argument("target", metavar="TARGET", help="as `zkstore limits` lists it")
+    parser.add_argument("--only", choices=("limit", "refuse"), help="which one, if an address has both")
+    options = parser.parse(arguments)
+    return common.change(parser, options, "lift", {"target": options.target, "action": options.only}, _describe)
+
+
+def _describe(fields: common.Fields) -> str:
+    nouns = {"limit": "limit", "refuse": "refusal"}
+    return "\n".join(
+        f"lifted the {nouns[each['action']]} of {each['kind']} {each['target']}" for each in fields["lifted"]
+    )

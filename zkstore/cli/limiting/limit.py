@@ -1,0 +1,45 @@
+"""`zkstore limit`: limits the rate of a session, an address, an identity or a subtree."""
+
+from __future__ import annotations
+
+import argparse
+from typing import Final
+
+from zkstore.cli.limiting import common
+
+_NOTES: Final = """\
+Requests above the rate wait. None fails, and the client keeps its session. Each part of a multi counts as a request.
+The rate holds on each server, for all of the target's clients there together. It replaces the target's earlier rate.
+"""
+
+
+def main(arguments: list[str]) -> int:
+    parser = common.new_parser(
+        "limit",
+        "Slow down a session, an address, an identity or a subtree, on all servers.",
+        _NOTES,
+        "0x100003a2b4c0007 100",
+        "10.0.0.0/24 500 --for 10m",
+        "digest:bob 50",
+        "/app/hot 1000 --server zk1:2181 --auth-file super.auth",
+    )
+    parser.add_argument("target", metavar="TARGET", help="a session id, ADDRESS[/BITS], SCHEME:USER, or a path")
+    parser.add_argument("rate", metavar="RATE", type=_rate, help="requests a second, on each server")
+    common.add_duration(parser, "forever")
+    options = parser.parse(arguments)
+    body = {"target": options.target, "rate": options.rate, "duration_s": options.duration_s}
+    return common.change(parser, options, "limit", body, _describe)
+
+
+def _rate(text: str) -> float:
+    try:
+        rate = float(text.removesuffix("/s"))
+    except ValueError:
+        raise argparse.ArgumentTypeError(f"{text!r} is no number of requests a second") from None
+    return int(rate) if rate.is_integer() else rate
+
+
+def _describe(fields: common.Fields) -> str:
+    limit = fields["limit"]
+    until = common.until_text(limit)
+    return f"limited {limit['kind']} {limit['target']} to {limit['rate']} requests a second on each server, {until}"

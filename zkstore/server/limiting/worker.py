@@ -1,0 +1,42 @@
+"""Runs the `LimitEnforcer`. The server's own tick is too coarse for it: delayed clients would be served in bursts."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from typing import Final
+
+import trio
+
+from zkstore.common.clock import monotonic_ms
+from zkstore.replica.limit_enforcer import LimitEnforcer
+from zkstore.replica.replica import Replica
+
+_SLEEP_MS_MIN: Final = 5  # Waking up costs more than a request does.
+
+
+class LimitWorker:
+    """`dispatch` runs an event of the replica, and then sends its replies and its writes on their way."""
+
+    def __init__(self, replica: Replica, dispatch: Callable[[Callable[[], None]], None]) -> None:
+        self.enforcer = LimitEnforcer(replica)
+        self._limiter = replica.limiter
+        self._dispatch = dispatch
+        self._alarm: trio.CancelScope | None = None
+        self._limiter.on_delay = self._set_alarm
+        self.enforcer.tick()  # before the first client is accepted
+
+    async def run(self) -> None:
+        """Release delayed connections when they are due, until cancelled."""
+        while True:
+            with trio.CancelScope() as self._alarm:
+                self._set_alarm()
+                await trio.sleep_forever()
+            self._alarm = None
+            self._dispatch(self.enforcer.release)
+
+    def _set_alarm(self) -> None:
+        if self._alarm is not None:
+            due_ms = self._limiter.next_due_ms
+            sleep_ms = math.inf if due_ms is None else max(due_ms - monotonic_ms(), _SLEEP_MS_MIN)
+            self._alarm.deadline = min(self._alarm.deadline, trio.current_time() + sleep_ms / 1000)
