@@ -95,7 +95,8 @@ def test_counters_go_by_the_names_of_old_and_of_new_releases(world: World) -> No
     for metric in (metric for section in SECTIONS.values() for metric in section if metric.kind == COUNTER):
         name = metric.name.removesuffix("_total")
         what_follows = "{" if metric.label else " "
-        assert f"\n# TYPE {name} counter\n{name}{what_follows}" in exposed
+        has_alias = f"\n# TYPE {name} counter\n{name}{what_follows}" in exposed
+        assert has_alias is not name.startswith("zkstore_"), name  # No old dashboard knows zkstore's own counters.
         assert f"\n# TYPE {name}_total counter\n{name}_total{what_follows}" in exposed
 
 

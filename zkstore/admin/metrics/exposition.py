@@ -1,7 +1,7 @@
 """Renders metrics in Prometheus' text format 0.0.4.
 
 The Prometheus library appends `_total` to each counter's name, as ZooKeeper does from 3.10 on. ZooKeeper 3.6 to 3.9 and
-their dashboards use the plain name. So each counter is exported under both names.
+their dashboards use the plain name. So each of ZooKeeper's counters is exported under both names.
 """
 
 from __future__ import annotations
@@ -53,10 +53,14 @@ def text(readings: Sequence[Reading], process: ProcessMetrics) -> bytes:
 
 
 def _text_with_counter_aliases(readings: Sequence[Reading]) -> bytes:
-    """Render the readings, with each counter under both of its names."""
-    counters = _text(_family(reading) for reading in readings if reading.metric.kind == COUNTER)
-    gauges_and_summaries = _text(_family(reading) for reading in readings if reading.metric.kind != COUNTER)
-    return gauges_and_summaries + _TOTAL.sub(rb"\1\2", counters) + counters
+    """Render the readings, with each of ZooKeeper's counters under both of its names."""
+    counters = _text(_family(reading) for reading in readings if _has_alias(reading))
+    others = _text(_family(reading) for reading in readings if not _has_alias(reading))
+    return others + _TOTAL.sub(rb"\1\2", counters) + counters
+
+
+def _has_alias(reading: Reading) -> bool:
+    return reading.metric.kind == COUNTER and not reading.metric.name.startswith("zkstore_")
 
 
 @cache
