@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 from typing import Final
 
 from zkstore.cli.limiting import common
@@ -24,18 +23,18 @@ def main(arguments: list[str]) -> int:
         "/app/hot 1000 --server zk1:2181 --auth-file super.auth",
     )
     parser.add_argument("target", metavar="TARGET", help="a session id, ADDRESS[/BITS], SCHEME:USER, or a path")
-    parser.add_argument("rate", metavar="RATE", type=_rate, help="requests a second, on each server")
+    parser.add_argument("rate", metavar="RATE", help="requests a second, on each server")
     common.add_duration(parser, "forever")
     options = parser.parse(arguments)
-    body = {"target": options.target, "rate": options.rate, "duration_s": options.duration_s}
+    body = {"target": options.target, "rate": _rate(options.rate), "duration_s": options.duration_s}
     return common.change(parser, options, "limit", body, _describe)
 
 
-def _rate(text: str) -> float:
+def _rate(text: str) -> float | str:
     try:
         rate = float(text.removesuffix("/s"))
     except ValueError:
-        raise argparse.ArgumentTypeError(f"{text!r} is no number of requests a second") from None
+        return text  # The server says what is wrong with it.
     return int(rate) if rate.is_integer() else rate
 
 
