@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from tests.net.conftest import Caller, World
-from tools.harness.raw_client import create, get_data, set_data
+from tests.replica.client import Ops
+from tools.harness.raw_client import create, get_data, request, set_data
 from zkstore.net.clients import traffic
+from zkstore.protocol.multi import MultiRequest
+from zkstore.protocol.opcodes import Opcode
 
 
 def ask(world: World, caller: Caller, request: bytes) -> None:
@@ -27,6 +30,12 @@ def test_reads_and_writes_are_counted_by_the_first_part_of_their_path(world: Wor
     assert seen.reads_ms.count == world.replica.stats.reads == 1
     assert seen.received_bytes > 0
     assert seen.last_reply_bytes == 20 + 4 + 10 + 68
+
+
+def test_the_operations_of_a_multi_are_counted_by_their_own_paths(world: World) -> None:
+    body = MultiRequest((Ops.create(b"/a"), Ops.create(b"/a/1"), Ops.create(b"/b"))).encode()
+    ask(world, world.join(), request(1, Opcode.MULTI, body))
+    assert {name: each.count for name, each in world.port.traffic.written_bytes.items()} == {"a": 2, "b": 1}
 
 
 def test_four_letter_words_do_not_count_as_replies_to_clients(world: World) -> None:

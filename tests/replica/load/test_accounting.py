@@ -5,13 +5,19 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from tests.replica.client import Client, Ops
 from tests.replica.load.test_patterns import name
 from tests.replica.test_turns import TURN_NS, Frames
 from tests.replica.world import World
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.multi import MultiRequest
+from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.load import accounting
 from zkstore.replica.load.accounting import MINUTE_MS, MINUTES, PERIOD_MS
+from zkstore.replica.load.sampling import parts_of
 from zkstore.replica.load.tables import COLUMNS, SHORT_SESSIONS, Period
 from zkstore.replica.turns import SLICE_NS
 
@@ -57,6 +63,14 @@ def test_a_long_multi_is_estimated_from_its_first_operations(world: World) -> No
     client.multi(Ops.check(b"/"), *(Ops.create(b"/n%04d" % number) for number in range(1000)))
     counts = by_pattern(close_period(world), "requests")
     assert (counts[b"/"], counts[b"/n*"]) == (1, pytest.approx(1000, rel=0.02))
+
+
+@given(st.sampled_from([*Opcode, 12345]), st.binary(max_size=60), st.integers(0, 200))
+def test_any_bytes_can_be_sampled(opcode: int, junk: bytes, cut_at: int) -> None:
+    multi = MultiRequest((Ops.create(b"/a", b"data"), Ops.check(b"/b")) * 3).encode()
+    for body in (junk, multi[:cut_at] + junk):
+        parts = parts_of(opcode, Reader(body))
+        assert parts and all(part.path[:1] in (b"", b"/") and part.times >= 1 for part in parts)
 
 
 def test_a_periodic_flood_is_estimated_from_few_samples(world: World) -> None:

@@ -80,14 +80,14 @@ class LiveView:
         self._is_wanted = threading.Event()
         self._screen = Screen()
         self._shows_help = False
+        self._error: Exception | None = None
         self._drawn: object = None
 
     def run(self) -> None:
         """Return when the user quits."""
-        thread = threading.Thread(target=self._collect, daemon=True)
-        thread.start()
+        threading.Thread(target=self._collect, daemon=True).start()
         with _whole_terminal() as keyboard:
-            while thread.is_alive():
+            while self._error is None:
                 self._draw()
                 if select.select([keyboard], [], [], _POLL_S)[0]:
                     keys = _KEY.findall(os.read(keyboard, 1024).decode(errors="replace"))
@@ -95,6 +95,7 @@ class LiveView:
                         return
                     for key in keys:
                         self._press(_ARROWS.get(key[-1], "-") if len(key) > 1 else key)
+            raise self._error
 
     def _press(self, key: str) -> None:
         self._shows_help = key in "?h" and not self._shows_help
@@ -107,7 +108,10 @@ class LiveView:
         while True:
             self._is_wanted.wait(_REFRESH_S)
             self._is_wanted.clear()
-            self._load = self._collector.collect(self._choices.minute_ms)
+            try:
+                self._load = self._collector.collect(self._choices.minute_ms)
+            except Exception as error:  # noqa: BLE001 - A traceback from here would vanish with the screen.
+                self._error = error
 
     def _draw(self) -> None:
         width, height = shutil.get_terminal_size()

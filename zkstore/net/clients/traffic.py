@@ -13,14 +13,16 @@ from typing import Final
 
 from zkstore.common.summary import Summary
 from zkstore.model.record import image_end
+from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import WRITES, Opcode
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.load.sampling import MULTIS, parts_of
 from zkstore.replica.state import ReplicaState
 
 _SAMPLE_INTERVAL_S: Final = 0.05
 # By the size of the xid, which is skipped: a frame's length, its opcode, and the length of its path.
 _HEADS: Final = {4: Struct(">i4xii"), 8: Struct(">i8xii")}
-_WITHOUT_PATH: Final = frozenset({Opcode.MULTI, Opcode.MULTI_READ, Opcode.RECONFIG, Opcode.CLOSE_SESSION, Opcode.PING})
+_WITHOUT_PATH: Final = frozenset({Opcode.RECONFIG, Opcode.CLOSE_SESSION, Opcode.PING})
 _NAMESPACES_MAX: Final = 100
 _NAME_BYTES_MAX: Final = 1_000
 _FRAMES_MAX: Final = 4  # the most frames of one client that a sample inspects
@@ -122,15 +124,23 @@ class Traffic:
     def _count_path(self, data: bytes, start: int, times: int) -> None:
         length, opcode, path_length = self._head.unpack_from(data, start)
         start += self._head.size
-        path = data[start : start + path_length]
-        if opcode in _WITHOUT_PATH or len(path) != path_length or path[:1] != b"/":
+        if opcode in MULTIS:
+            parts = parts_of(opcode, Reader(data, start - 4, min(len(data), start - self._head.size + 4 + length)))
+            count = sum(part.times for part in parts)
+            for part in parts:
+                self._count(opcode, part.path.removesuffix(b"*"), round(length / count), round(times * part.times))
+        elif opcode not in _WITHOUT_PATH and len(path := data[start : start + path_length]) == path_length:
+            self._count(opcode, path, length, times)
+
+    def _count(self, opcode: int, path: bytes, length: int, times: int) -> None:
+        if path[:1] != b"/":
             return
         name = path[1:].partition(b"/")[0][:_NAME_BYTES_MAX].decode("utf-8", "replace")
         if opcode in WRITES:
             by_name, size = self.written_bytes, length
         else:
             record = self._replica.tree.records.get(path)
-            by_name, size = self.read_bytes, path_length + (image_end(record) if record is not None else 0)
+            by_name, size = self.read_bytes, len(path) + (image_end(record) if record is not None else 0)
         if name not in by_name and len(by_name) >= _NAMESPACES_MAX:
             name = OTHERS
         by_name.setdefault(name, Summary()).add(size, times)
