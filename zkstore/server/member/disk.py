@@ -144,7 +144,8 @@ class Disk:
         return taken
 
     def _take_commits(self) -> list[TaskReport]:
-        taken, commits = [], self._commits
+        taken: list[TaskReport] = []
+        commits = self._commits
         while commits and len(taken) < _REPORTS_AT_ONCE:
             reports = commits.popleft()
             if len(reports) > _REPORTS_AT_ONCE:  # The last slice records the commit's duration.
