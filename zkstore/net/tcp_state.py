@@ -5,8 +5,11 @@ from __future__ import annotations
 import socket
 from collections.abc import Iterable
 from contextlib import suppress
+from typing import Final
 
 from zkstore.common import system
+
+_RETRANSMISSION_PAUSE_MS: Final = 1_000
 
 
 def is_open(sock: socket.socket) -> bool:
@@ -22,6 +25,11 @@ def silence_ms(sock: socket.socket) -> int:
 def unacknowledged_bytes(sock: socket.socket) -> int:
     """Return how many sent bytes are unacknowledged. The number keeps changing while the peer reads."""
     return system.unacknowledged_bytes(sock)
+
+
+def fail_unless_acknowledged(sock: socket.socket, timeout_ms: int) -> None:
+    """Let the socket fail once sent bytes stay unacknowledged for so long. The default is about fifteen minutes."""
+    system.limit_retransmission(sock, pause_ms=_RETRANSMISSION_PAUSE_MS, timeout_ms=timeout_ms)
 
 
 def probe(socks: Iterable[socket.socket]) -> None:

@@ -12,6 +12,7 @@ import trio
 import trio.testing
 
 from tests.net.conftest import World
+from tests.waiting import wait_until
 from tools.harness.raw_client import connect_request, create, get_data, set_data
 from zkstore.net.clients.client_socket import PortSettings
 
@@ -85,6 +86,18 @@ def test_requests_that_wait_for_their_turn_are_executed_although_the_client_has_
     client.shutdown(socket.SHUT_WR)
     world.turn()
     assert world.replica.tree.stat(b"/").version == 2_000
+
+
+@pytest.mark.skipif(not hasattr(socket, "TCP_USER_TIMEOUT"), reason="needs Linux")
+def test_a_delayed_client_must_acknowledge_within_its_session_timeout(world: World) -> None:
+    caller = world.join()
+    (client,) = world.port.clients.values()
+    world.holds_disk = True
+    caller.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
+    caller.say(set_data(1, b"/", b"") * 3_000)
+    wait_until(lambda: world.turn() or client.connection.is_queued)
+    world.pass_time(1_000)
+    assert client.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == 20_000
 
 
 @pytest.mark.trio

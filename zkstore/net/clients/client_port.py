@@ -575,6 +575,9 @@ class ClientPort:
             elif client.connection.state == ConnectionState.HANDSHAKE and client.accepted_ms <= deadline_ms:
                 self.traffic.silent += 1
                 self._drop(client, f"no ConnectRequest within {self._settings.handshake_timeout_ms} ms of connecting")
+            elif client.connection.paused and not client.connection.out:
+                # The replica keeps a delayed client's session alive, which must end if its machine has vanished.
+                tcp_state.fail_unless_acknowledged(client.socket, client.connection.timeout_ms)
 
     def _drop_if_stalled(self, client: ClientSocket) -> None:
         """Drop an ended connection whose client has stopped reading its last replies."""
