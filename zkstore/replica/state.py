@@ -54,6 +54,7 @@ class ApplyHook(Protocol):
     """A hook that is called before and after each txn is applied.
 
     Attributes:
+        sends_on: says whether a returning client should try another server. The server sets it to rebalance.
         digests: (zxid, digest) pairs by another implementation's algorithm, which replace `ReplicaState.digests`.
     """
 
@@ -157,6 +158,7 @@ class ReplicaState:
         "reserve_bytes",
         "role",
         "send_early",
+        "sends_on",
         "settings",
         "stalled",
         "stats",
@@ -206,6 +208,7 @@ class ReplicaState:
         self.words: dict[bytes, FourLetterWordHandler] = {}
         self.is_memory_tight = self.refuses_growth = False
         self.audit: Audit | None = None
+        self.sends_on: Callable[[ConnectRequest], bool] | None = None
         self.send_early: Callable[[], None] | None = None
         self.after_commit: Callable[[], None] | None = None
         self.apply_hook: ApplyHook | None = None

@@ -35,6 +35,7 @@ from zkstore.server.health.warnings import Warnings
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.peers import MODES
 from zkstore.server.member.role_metrics import RoleMetrics
+from zkstore.server.rebalancing import Rebalancing
 from zkstore.server.stats import (
     TRACE_MASK,
     ConnectionStats,
@@ -130,6 +131,7 @@ class ServerView:
         self._disk = disk
         self._checkpoints = checkpoints
         self.role_metrics = role_metrics
+        self.rebalancing = Rebalancing(replica)
         self.started_ms = replica.now_ms
         self.trace_mask = TRACE_MASK
         self.is_recovering = False
@@ -321,6 +323,10 @@ class ServerView:
     async def checkpoint_for_readers(self) -> None:
         """See `Checkpoints.write_for_readers`."""
         await self._checkpoints.write_for_readers()
+
+    def settle(self) -> None:
+        """Carry out what a command has asked of the member or of connections. See `ClientPort.settle`."""
+        self._port.settle()
 
     def shed_connections(self, percentage: int) -> int:
         """Close a random `percentage` of the connections that have a session, and return how many were closed.

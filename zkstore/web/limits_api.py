@@ -7,7 +7,8 @@ from functools import partial
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
-from zkstore.server.limiting.commands import BODY_BYTES_MAX, COMMANDS, Command, CommandError
+from zkstore.server.limiting.commands import COMMANDS
+from zkstore.server.operator_commands import BODY_BYTES_MAX, Command, CommandError
 from zkstore.server.view import ServerView
 from zkstore.web.app import WebApp, json_handler
 

@@ -54,6 +54,9 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
             " it must look for another server"
         )
         return
+    if replica.sends_on is not None and replica.sends_on(request):
+        connection.end("this server has its share of the clients (zkstore rebalance)")
+        return
     timeout_ms = negotiate(request.timeout_ms, settings.session_timeout_ms_min, settings.session_timeout_ms_max)
     if request.session_id == 0:
         if settings.local_sessions and replica.role.is_serving:

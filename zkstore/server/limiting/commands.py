@@ -5,11 +5,10 @@ A command only writes znodes (`model.client_limits`), so it may be sent to any s
 
 from __future__ import annotations
 
-import logging
 import secrets
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
-from typing import Any, Final, NamedTuple
+from typing import Final
 
 import trio
 
@@ -17,34 +16,20 @@ from zkstore.client.client import Client, connect
 from zkstore.client.session.connection import dial_in_process
 from zkstore.errors import (
     InvalidAclError,
-    NoAuthError,
     NoChildrenForEphemeralsError,
     NodeExistsError,
     NoNodeError,
-    ZkStoreError,
 )
-from zkstore.model import acl as acls
 from zkstore.model import client_limits
 from zkstore.model.client_limits import LIMITS, Action, ClientLimit, Kind
-from zkstore.model.escaping import quoted, shorten
+from zkstore.model.escaping import quoted
 from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.model.integers import parse_long
-from zkstore.net.http import json_text
-from zkstore.net.http.messages import Request
-from zkstore.server.audit.events import AuditEvent
-from zkstore.server.audit.log import AuditLog
-from zkstore.server.http_rights import HttpRights
-from zkstore.server.view import ServerView
+from zkstore.server.operator_commands import TIMEOUT_S, Call, Command, CommandError, Fields
 
-logger = logging.getLogger(__name__)
-
-Fields = dict[str, Any]
-
-BODY_BYTES_MAX: Final = 16 << 10
 REFUSAL_S: Final = 3_600
 """How long a refusal lasts, unless the caller says otherwise."""
 _LIMITS_MAX: Final = 1_000
-_TIMEOUT_S: Final = 20
 _CONFIRMATION_S: Final = 3  # How long other servers get to say that a local session is theirs.
 _POLL_S: Final = 0.02
 _ATTEMPTS_MAX: Final = 3
@@ -52,24 +37,13 @@ _PARENT: Final = LIMITS.decode()
 _SERVER: Final = "limits:1"  # A placeholder address: the socket is already connected.
 
 
-class CommandError(ZkStoreError):
-    """A command has failed, with this HTTP status."""
+class _Call(Call):
+    """One call of a command on limits."""
 
-    def __init__(self, status: int, text: str) -> None:
-        super().__init__(text)
-        self.status = status
-
-
-class _Call:
-    """One call of a command. `subject` describes it for the audit log, as far as it has been understood."""
-
-    def __init__(self, view: ServerView, request: Request, rights: HttpRights) -> None:
-        self._view, self._request, self._rights = view, request, rights
-        self._replica = view.member.replica
-        names = [f"{each.scheme}:{name}" for each in rights.authenticated if (name := acls.user_name(each))]
-        self.user = shorten(",".join(names)) or ("owner" if rights.access.is_super else "anonymous")
-        self.who = f"{self.user} at {request.address}"
-        self.subject: str | None = None
+    def explain(self, error: Exception) -> str:
+        if isinstance(error, InvalidAclError):
+            return "the leader keeps no limits: it is Apache ZooKeeper, or release 0.1.0"
+        return super().explain(error)
 
     # --- the commands -----------------------------------------------------------------------------
 
@@ -104,7 +78,7 @@ class _Call:
 
     async def end_session(self, given: Fields) -> Fields:
         """End a session, and wait until its ephemerals are gone."""
-        fields = {"target": given.get("session"), "duration_s": _TIMEOUT_S}
+        fields = {"target": given.get("session"), "duration_s": TIMEOUT_S}
         if fields["target"] is None:
             raise ValueError("session is missing; give its id, such as 0x100003a2b4c0007")
         order = client_limits.parse(Action.END, fields, self.who)
@@ -222,74 +196,10 @@ async def _until(is_done: Callable[[], bool]) -> None:
         await trio.sleep(_POLL_S)
 
 
-class Command(NamedTuple):
-    """One command.
-
-    Attributes:
-        fields: those that its JSON body may have. Without any, it changes nothing and is a GET.
-        operation: its name in the audit log.
-    """
-
-    name: str
-    perform: Callable[[_Call, Fields], Awaitable[Fields]]
-    fields: tuple[str, ...] = ()
-    operation: str = ""
-
-    @property
-    def method(self) -> str:
-        """Its HTTP method."""
-        return "POST" if self.fields else "GET"
-
-    async def run(self, view: ServerView, request: Request, rights: HttpRights) -> Mapping[str, object]:
-        """Return the fields of the response. Raises NoAuthError, CommandError and HttpError."""
-        call, result = _Call(view, request, rights), "failure"
-        try:
-            if not rights.access.is_super:
-                raise NoAuthError
-            if not self.fields:
-                return await self.perform(call, {})
-            await rights.check_host_name()
-            response = await self._change(call, view, await request.read())
-            result = "success"
-            logger.warning("%s: %s, by %s", self.name, call.subject, call.who)
-            return response
-        finally:
-            if self.operation and isinstance(audit := view.member.replica.audit, AuditLog):
-                event = AuditEvent(self.operation, address=request.address, result=result)
-                audit.record(event._replace(user=call.user, target=call.subject))
-
-    async def _change(self, call: _Call, view: ServerView, body: bytes) -> Fields:
-        try:
-            given = self._parse(body)
-            if not view.is_serving():
-                raise CommandError(503, "this server has no leader, so it cannot change anything")
-            with trio.fail_after(_TIMEOUT_S):
-                return await self.perform(call, given)
-        except CommandError:
-            raise
-        except ValueError as error:
-            raise CommandError(400, str(error)) from None
-        except InvalidAclError:
-            raise CommandError(503, "the leader keeps no limits: it is Apache ZooKeeper, or release 0.1.0") from None
-        except (ZkStoreError, OSError, trio.TooSlowError) as error:
-            why = str(error) or f"no result within {_TIMEOUT_S} s"
-            raise CommandError(503, f"this may not have taken effect ({why}); try again") from None
-
-    def _parse(self, body: bytes) -> Fields:
-        given = None
-        with suppress(ValueError):
-            given = json_text.parsed(body)
-        if not isinstance(given, dict):
-            raise ValueError(f"the body has to be a JSON object with the fields {', '.join(self.fields)}")
-        if unknown := [name for name in given if name not in self.fields]:
-            raise ValueError(f"there is no field {quoted(unknown[0])}; the fields are {', '.join(self.fields)}")
-        return given
-
-
 COMMANDS: Final = (
-    Command("end_session", _Call.end_session, ("session",), "endSession"),
-    Command("lift", _Call.lift, ("target", "action"), "liftLimit"),
-    Command("limit", _Call.limit, ("target", "rate", "duration_s"), "limitRate"),
-    Command("limits", _Call.limits),
-    Command("refuse", _Call.refuse, ("target", "duration_s"), "refuseAddress"),
+    Command("end_session", _Call, _Call.end_session, ("session",), "endSession"),
+    Command("lift", _Call, _Call.lift, ("target", "action"), "liftLimit"),
+    Command("limit", _Call, _Call.limit, ("target", "rate", "duration_s"), "limitRate"),
+    Command("limits", _Call, _Call.limits),
+    Command("refuse", _Call, _Call.refuse, ("target", "duration_s"), "refuseAddress"),
 )

@@ -1,0 +1,167 @@
+"""`zkstore rebalance`: evens out the clients' connections over an ensemble's servers. See `server.rebalancing`."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass
+from typing import Any, Final
+
+from zkstore.cli.common import admin_ports, members, terminal
+from zkstore.cli.common.admin_ports import AdminClient, AdminError, AdminPort
+from zkstore.cli.common.parsing import Parser
+from zkstore.errors import ConfigError
+
+_EPILOG: Final = f"""\
+Servers with more than their share close the surplus, idle connections first. Those clients reconnect with their
+sessions, and the servers that have enough send them on. A client stays if it has a local session, or knows no address
+of a server that has room. With addresses, only those servers count; observers count only if you name them, or if they
+run on this machine.
+
+{members.HELP}
+Exit code 0: the counts differ by one at most, or would with --dry-run; 1: they do not; 2: wrong usage.
+
+examples:
+  zkstore rebalance --dry-run
+  zkstore rebalance zk1:2181,zk2:2181,zk3:2181 --auth-file super.auth
+"""
+_ROUND_MAX: Final = 500  # Connections that one server closes at once. More would be a burst of handshakes and watches.
+_SPARE_ROUNDS: Final = 4  # For clients that did not go where there was room.
+_RECONNECT_S: Final = 6.0  # Java's client pauses for up to a second before each server that it tries.
+_POLL_S: Final = 0.05
+_HEADINGS: Final = ("SERVER", "ID", "BEFORE", "CLOSED", "AFTER")
+
+
+@dataclass(slots=True)
+class Row:
+    """One server's numbers of connected sessions. `movable` are those that it could close now."""
+
+    address: str
+    server_id: int
+    before: int = 0
+    closed: int = 0
+    after: int = 0
+    movable: int = 0
+
+
+def main(arguments: list[str]) -> int:
+    options = _parser().parse(arguments)
+    try:
+        client = AdminClient(options)
+        found = members.find(client, options.servers, with_voters=not options.servers)
+        rows, findings = _survey(client, found)
+        if len(rows) < 2:
+            raise AdminError("; ".join(["this needs two servers or more", *findings]))
+        if options.dry_run:
+            _plan(list(rows.values()))
+        else:
+            _rebalance(client, rows)
+    except (AdminError, ConfigError) as error:
+        terminal.print_error(f"zkstore rebalance: {error}")
+        return 2 if isinstance(error, ConfigError) else 1
+    servers = list(rows.values())
+    if not _is_even([row.after for row in servers]):
+        findings.append("the counts stay uneven: clients have local sessions, know too few addresses, or come and go")
+    if options.json:
+        fields = [{name: value for name, value in asdict(row).items() if name != "movable"} for row in servers]
+        report = {"servers": fields, "dry_run": options.dry_run, "findings": findings}
+        terminal.print_text(json.dumps(report, indent=2), is_json=True)
+    else:
+        terminal.print_text(_as_text(servers, findings, is_dry_run=options.dry_run))
+    return 1 if findings else 0
+
+
+def _survey(client: AdminClient, found: Sequence[members.Member]) -> tuple[dict[AdminPort, Row], list[str]]:
+    """Return a row for each server that takes part, and a line for each other one."""
+    rows, findings = {}, []
+    for member in found:
+        try:
+            if member.port is None or member.server_id is None or member.trouble:
+                raise AdminError(member.trouble)
+            row = Row(member.name, member.server_id)
+            _update(row, client.run(member.port, "share"))
+            row.before, rows[member.port] = row.after, row
+        except AdminError as error:
+            findings.append(f"{member} is left out: {error}")
+    return rows, findings
+
+
+def _update(row: Row, fields: Mapping[str, Any]) -> None:
+    row.after, row.movable = fields["connections"], fields["movable"]
+    row.closed += fields.get("closed", 0)
+
+
+def shares(counts: Sequence[int], movable: Sequence[int]) -> list[int]:
+    """Return the most even counts that can be reached, with the fewest moves."""
+    result = [count - free for count, free in zip(counts, movable, strict=True)]
+    for _ in range(sum(movable)):
+        # Among the servers with the fewest, one that has the client already comes first.
+        result[min(range(len(result)), key=lambda at: (result[at], result[at] >= counts[at]))] += 1
+    return result
+
+
+def _shares_of(rows: Sequence[Row]) -> list[int]:
+    return shares([row.after for row in rows], [row.movable for row in rows])
+
+
+def _is_even(counts: Sequence[int]) -> bool:
+    return max(counts) - min(counts) <= 1
+
+
+def _plan(rows: Sequence[Row]) -> None:
+    for row, share in zip(rows, _shares_of(rows), strict=True):
+        row.closed, row.after = max(0, row.before - share), share
+
+
+def _rebalance(client: AdminClient, by_port: Mapping[AdminPort, Row]) -> None:
+    """Move clients in rounds, until they are spread evenly or a round brings that no nearer. Raises AdminError."""
+    rows = list(by_port.values())
+    surplus = _surplus(rows)
+    for _ in range(surplus // _ROUND_MAX + _SPARE_ROUNDS):
+        if not surplus:
+            return
+        total, wanted = sum(row.after for row in rows), dict(zip(by_port, _shares_of(rows), strict=True))
+        for port, share in wanted.items():  # All servers must know their shares before the first client moves.
+            client.run(port, "rebalance", {"share": share})
+        for port, row in by_port.items():
+            if row.after > wanted[port]:
+                _update(row, client.run(port, "rebalance", {"share": wanted[port], "close_max": _ROUND_MAX}))
+        until_s = time.monotonic() + _RECONNECT_S
+        while sum(row.after for row in rows) < total and time.monotonic() < until_s:
+            time.sleep(_POLL_S)
+            for port, row in by_port.items():
+                _update(row, client.run(port, "share"))
+        if sum(max(0, row.after - wanted[port]) for port, row in by_port.items()) >= surplus:
+            return
+        surplus = _surplus(rows)
+
+
+def _surplus(rows: Sequence[Row]) -> int:
+    return sum(max(0, row.after - share) for row, share in zip(rows, _shares_of(rows), strict=True))
+
+
+def _as_text(rows: Sequence[Row], findings: Sequence[str], *, is_dry_run: bool) -> str:
+    width = max(len(_HEADINGS[0]), *(len(row.address) for row in rows))
+    cells = [_HEADINGS, *((row.address, row.server_id, row.before, row.closed, row.after) for row in rows)]
+    lines = [f"{name:<{width}}" + "".join(f"{number:>8}" for number in numbers) for name, *numbers in cells]
+    closed = sum(row.closed for row in rows)
+    verb = "would reconnect; nothing was changed" if is_dry_run else "were made to reconnect"
+    summary = f"{closed} of {sum(row.before for row in rows)} clients {verb}"
+    return "\n".join([*lines, "", summary if closed or findings else "the clients are spread evenly", *findings])
+
+
+def _parser() -> Parser:
+    parser = Parser(
+        "rebalance", "Even out the clients over an ensemble's servers, moving as few as possible.", epilog=_EPILOG
+    )
+    parser.add_argument(
+        "servers",
+        nargs="*",
+        metavar="HOST:PORT,...",
+        help="the servers' client addresses (default: the ensemble of this machine's servers)",
+    )
+    parser.add_argument("--dry-run", action="store_true", help="only show how many clients would move")
+    parser.add_json()
+    admin_ports.add_arguments(parser)
+    return parser

@@ -1,0 +1,82 @@
+"""One server's part in `zkstore rebalance`: it closes some connections, and keeps their clients from coming back.
+
+A client that loses its connection tries the other servers in an order of its own, and would as likely end up at one
+that has enough. So for some seconds, a server that has its share closes the connection of a returning client, which
+then tries the next server. It does so only once for each session, because a client may know no other server.
+"""
+
+from __future__ import annotations
+
+import heapq
+from typing import Final
+
+from zkstore.protocol.records import ConnectRequest
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.state import ReplicaState
+
+SHARE_MS: Final = 10_000
+"""How long a share applies."""
+
+
+class Rebalancing:
+    """Keeps a replica's number of connected sessions at its share."""
+
+    def __init__(self, replica: ReplicaState) -> None:
+        self._replica = replica
+        self._share = self._until_ms = self._inner_count = 0
+        self._closed: set[int] = set()
+        self._sent_on: set[int] = set()
+
+    def count(self) -> int:
+        """Return the number of connected sessions, without those that the server's own HTTP port has opened."""
+        return sum(not connection.is_preauthenticated for connection in self._replica.by_session.values())
+
+    def movable(self) -> list[ClientConnection]:
+        """Return the connections whose clients could move. Local sessions cannot, nor can those that came back."""
+        closed = self._closed if self._replica.now_ms < self._until_ms else set()
+        connections = self._replica.by_session.values()
+        return [
+            each for each in connections if not (each.is_local or each.is_preauthenticated or each.session_id in closed)
+        ]
+
+    def set_share(self, share: int) -> None:
+        """For `SHARE_MS`, send returning clients on to another server while this one has `share` of them."""
+        replica = self._replica
+        if replica.now_ms >= self._until_ms:
+            self._closed.clear()
+            self._sent_on.clear()
+        self._share, self._until_ms = share, replica.now_ms + SHARE_MS
+        self._inner_count = len(replica.by_session) - self.count()
+        replica.sends_on = self._sends_on
+
+    def close_surplus(self, count_max: int) -> int:
+        """Close up to `count_max` connections beyond the share, and return how many.
+
+        Idle clients go first, because an outstanding request would fail. Then come those without ephemerals, because
+        the holder of a lock has to doubt it while it has no connection.
+        """
+        replica, ephemerals = self._replica, self._replica.tree.ephemerals
+        count = min(count_max, self.count() - self._share)
+        chosen = heapq.nsmallest(
+            count, self.movable(), lambda each: (bool(each.waiting), each.session_id in ephemerals)
+        )
+        for connection in chosen:
+            self._closed.add(connection.session_id)
+            replica.role.touch(connection.session_id)
+            connection.end(None)
+        return len(chosen)
+
+    def _sends_on(self, request: ConnectRequest) -> bool:
+        replica, session_id = self._replica, request.session_id
+        if replica.now_ms >= self._until_ms:
+            replica.sends_on = None
+            return False
+        session = replica.tree.sessions.get(session_id)
+        if session is None or session.password != request.password or session_id in self._sent_on:
+            return False
+        count = len(replica.by_session) + len(replica.pending_connections) - self._inner_count
+        if count < self._share or session_id in replica.by_session:
+            return False
+        self._sent_on.add(session_id)
+        replica.role.touch(session_id)  # The client is alive, and its detour must not cost it the session.
+        return True
