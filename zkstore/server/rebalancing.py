@@ -2,7 +2,7 @@
 
 A client that loses its connection tries the other servers in an order of its own, and would as likely end up at one
 that has enough. So for some seconds, a server that has its share closes the connection of a returning client, which
-then tries the next server. It does so only once for each session, because a client may know no other server.
+then tries the next server. It does so only briefly for each session, because a client may know no other server.
 """
 
 from __future__ import annotations
@@ -17,6 +17,9 @@ from zkstore.replica.state import ReplicaState
 SHARE_MS: Final = 10_000
 """How long a share applies."""
 
+_SEND_ON_MS: Final = 500
+"""How long one client is sent on. kazoo shuffles its addresses between attempts, and may try a server twice."""
+
 
 class Rebalancing:
     """Keeps a replica's number of connected sessions at its share."""
@@ -25,7 +28,7 @@ class Rebalancing:
         self._replica = replica
         self._share = self._until_ms = self._inner_count = 0
         self._closed: set[int] = set()
-        self._sent_on: set[int] = set()
+        self._sent_on_ms: dict[int, int] = {}  # when each session was first sent on
 
     def count(self) -> int:
         """Return the number of connected sessions, without those that the server's own HTTP port has opened."""
@@ -44,7 +47,7 @@ class Rebalancing:
         replica = self._replica
         if replica.now_ms >= self._until_ms:
             self._closed.clear()
-            self._sent_on.clear()
+            self._sent_on_ms.clear()
         self._share, self._until_ms = share, replica.now_ms + SHARE_MS
         self._inner_count = len(replica.by_session) - self.count()
         replica.sends_on = self._sends_on
@@ -72,11 +75,12 @@ class Rebalancing:
             replica.sends_on = None
             return False
         session = replica.tree.sessions.get(session_id)
-        if session is None or session.password != request.password or session_id in self._sent_on:
+        if session is None or session.password != request.password:
             return False
         count = len(replica.by_session) + len(replica.pending_connections) - self._inner_count
         if count < self._share or session_id in replica.by_session:
             return False
-        self._sent_on.add(session_id)
+        if replica.now_ms - self._sent_on_ms.setdefault(session_id, replica.now_ms) > _SEND_ON_MS:
+            return False
         replica.role.touch(session_id)  # The client is alive, and its detour must not cost it the session.
         return True
