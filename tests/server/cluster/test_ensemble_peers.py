@@ -138,7 +138,7 @@ async def test_a_server_whose_disk_is_full_stands_aside_until_there_is_space(
     async with running(configs) as services:
         full = leader_of(services) if of_leader else followers_of(services)[0]
         other = next(service for service in followers_of(services) if service is not full)
-        store = full.view._store
+        store = full._store
         append = store.append
         set_epochs = store.log.set_epochs
         async with client_of(leader_of(services)) as client:
