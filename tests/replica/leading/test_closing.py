@@ -13,6 +13,7 @@ from zkstore.model.txns import paths_of
 from zkstore.model.watches import EventType
 from zkstore.protocol import segment
 from zkstore.protocol.opcodes import AddWatchMode
+from zkstore.protocol.versions import DEFAULT_SUPPORT
 
 PATHS_MAX = 8
 IN_FLIGHT_MAX = 2 * PATHS_MAX
@@ -185,7 +186,7 @@ def test_a_restarted_server_finishes_what_it_has_begun(world: World) -> None:
 
 @pytest.mark.parametrize("is_leader_lost", [False, True])
 def test_an_ensemble_finishes_a_close_at_a_follower_even_under_a_new_leader(is_leader_lost: bool) -> None:
-    ensemble = Ensemble(1, 2, 3, close_session_paths_max=1)
+    ensemble = Ensemble(1, 2, 3, abilities=dict.fromkeys((1, 2, 3), DEFAULT_SUPPORT), close_session_paths_max=1)
     ensemble.settle()
     follower = ensemble.followers()[0]
     client = follower.client()
@@ -202,3 +203,12 @@ def test_an_ensemble_finishes_a_close_at_a_follower_even_under_a_new_leader(is_l
     assert not follower.tree.sessions and not follower.tree.ephemerals
     assert len(client.replies()) == (not is_leader_lost)
     ensemble.check()
+
+
+def test_a_session_ends_in_one_txn_while_a_member_knows_no_tombstones(world: World) -> None:
+    world.replica.keeper.old_servers = lambda: {2}
+    client = world.client()
+    fill(client)
+    client.send.close()
+    assert finish(world) == [COUNT]
+    assert client.is_ended and not world.tree.sessions

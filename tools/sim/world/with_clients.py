@@ -141,6 +141,8 @@ class ServingWorld(World):
         """See `World`."""
         case = self.case
         step = SMALL_LIMITS if case.greedy_clients else REAL_LIMITS
+        if isinstance(node, MixedNode):  # Beside an older release, even a large session ends in one txn.
+            step = step._replace(step_ns_max=REAL_LIMITS.step_ns_max, closed_paths_max=REAL_LIMITS.closed_paths_max)
         settings = ReplicaSettings(
             server_id=node.server_id,
             tick_ms=case.tick_ms,

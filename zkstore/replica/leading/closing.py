@@ -8,7 +8,8 @@ that ends in steps:
     closeSession    of the session, and then of the tombstone; only now does its client get a reply
 
 The tombstone is replicated state, so a later leader finishes the job. Otherwise it would let the client resume a
-session that has silently lost some of its locks.
+session that has silently lost some of its locks. A leader of an older release would do just that, so a session ends in
+one txn while the ensemble has such a member.
 
 Every other write waits behind the txns in flight, so their total weight is limited. Deleting an ordinary znode has a
 weight of 1. Sessions that have to wait for room take turns.
@@ -101,7 +102,7 @@ class SessionCloser:
         self._leader.opening.discard(session_id)
         proposal = proposal or self._unrequested()
         weight = self._weight_of(session_id)
-        if weight > self._txn_weight_max:
+        if weight > self._txn_weight_max and not replica.keeper.old_servers():  # They know no tombstones either.
             self._queue(session_id, proposal, self._propose_tombstone(session_id, proposal.xid))
             self._wake()
         elif weight <= self._light_weight_max or self._has_room():
