@@ -11,8 +11,10 @@ from hypothesis import strategies as st
 
 from tests.replica.client import Client, Ops, Reply, Verbs
 from tests.replica.world import World
+from zkstore import limits
 from zkstore.model.acl import CREATE, OPEN_ACL, Acl
 from zkstore.protocol.opcodes import XID_PING, Opcode
+from zkstore.protocol.records import ListWithDataRequest, PathRequest
 from zkstore.replica.clients import descendants
 from zkstore.replica.settings import RequestLimits
 from zkstore.replica.turns import SLICE_NS, Turns
@@ -219,3 +221,53 @@ def test_a_request_throttle_takes_turns_too() -> None:
     heavy, frames = world.client(), Frames()
     assert turn(world, (heavy, b"".join(frames.get_data(b"/") for _ in range(2_000)))) < 3 * TURN_NS
     assert [reply.xid for reply in finish(world, heavy)[0]] == list(range(1, 2_001))
+
+
+def test_a_large_write_gets_its_turn_although_light_writers_keep_the_backlog_long(world: World) -> None:
+    *light, heavy = [world.client() for _ in range(91)]
+    writes = Frames().set_data(b"/", b"x") * 8
+    for number in range(12):
+        turn(world, *((client, writes) for client in light[number % 3 :: 3]), has_disk=False)
+        world.seal()
+        if number == 2:
+            turn(world, (heavy, Frames().set_data(b"/", bytes(100_000))), has_disk=False)
+            assert heavy.connection.is_queued
+        if number >= 2:
+            world.finish()
+            assert world.replica.turns.backlog_ns > world.replica.turns.backlog_ns_max
+    assert [reply.code for reply in heavy.replies()] == [0]
+
+
+def test_a_client_whose_long_read_waits_behind_a_slow_write_keeps_its_session(world: World) -> None:
+    client, frames = world.client(), Frames()
+    turn(world, (client, frames.create(b"/a") + frames.get_all_children_number(b"/a")), has_disk=False)
+    assert client.is_blocked  # So its pings are not read.
+    for _ in range(8):
+        world.pass_time(client.timeout_ms // 3)
+        assert [reply.xid for reply in client.replies()] == [XID_PING]
+    assert [reply.xid for reply in finish(world, client)[0]] == [1, 2]
+    assert client.session_id in world.tree.sessions and not world.replica.turns.waiting()
+
+
+@pytest.mark.parametrize(
+    ("opcode", "body"),
+    [
+        (Opcode.GET_ALL_CHILDREN_NUMBER, PathRequest(b"/t").encode()),
+        (Opcode.LIST_WITH_STAT_AND_DATA, ListWithDataRequest(b"/t", False, 0, False, True).encode()),
+    ],
+    ids=["count", "list"],
+)
+def test_the_copies_that_sliced_reads_work_on_count_towards_the_memory_limit(
+    world: World, opcode: int, body: bytes
+) -> None:
+    parents = [b"/t/%d" % number for number in range(5_000)]
+    plant(world, [b"/t", *parents, *(parent + b"/x" for parent in parents)])
+    clients = [world.client() for _ in range(40)]
+    world.replica.memory.set_limit(limits.CONNECTIONS_PARTS_MIN * (2 << 20), room_bytes=1 << 30)
+    for client in clients:
+        world.replica.turns.begin()
+        world.replica.turns.end_ns += 1 << 40
+        client.receive(_HEAD.pack(8 + len(body), 1, opcode) + body)
+    assert 0 < sum(client.is_blocked for client in clients) < 30
+    finish(world)
+    assert {client.connection.deferred_bytes for client in clients} == {0}

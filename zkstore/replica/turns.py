@@ -8,7 +8,7 @@ One thread serves everybody, in turns. A turn has two parts, and each ends after
                  that would finish its next step first, if all ran at equal speed, goes first.
 
 Writes also cost work later, when they commit, and every other write waits behind them. So heavy connections wait while
-this backlog is long.
+this backlog is long. If light connections alone keep it long, the heavy ones get a slice each time it has turned over.
 
 Work is counted, not timed, which keeps the simulator deterministic. Its unit is a nanosecond of the compiled build, as
 `clients.costs` estimates it.
@@ -63,8 +63,8 @@ class Turns:
     """
 
     __slots__ = (
-        "_count", "_entering", "_queue", "_turn_ns", "_virtual_ns", "_writers", "backlog_ns", "backlog_ns_max",
-        "end_ns", "light_end_ns", "resume", "work_ns",
+        "_ahead_ns", "_blocked", "_count", "_entering", "_queue", "_turn_ns", "_virtual_ns", "_writers", "backlog_ns",
+        "backlog_ns_max", "end_ns", "light_end_ns", "resume", "work_ns",
     )  # fmt: skip
 
     def __init__(self, turn_ns: int | None) -> None:
@@ -81,12 +81,18 @@ class Turns:
         self._entering: list[tuple[_Queue, int, ClientConnection | _Job]] = []
         self._queue: _Queue = []
         self._writers: _Queue = []  # These also wait for a shorter backlog.
+        self._ahead_ns: i64 = 0  # What is left of the backlog that the first writer began to wait behind.
+        self._blocked: dict[ClientConnection, None] = {}
 
     @property
     @compiled
     def is_busy(self) -> bool:
         """Whether `advance` has something to do, so that the server must not sleep."""
-        return bool(self._entering or self._queue or (self._writers and self.backlog_ns <= self.backlog_ns_max))
+        return bool(self._entering or self._queue or (self._writers and self._admits_writer()))
+
+    @compiled
+    def _admits_writer(self) -> bool:
+        return self.backlog_ns <= self.backlog_ns_max or self._ahead_ns <= 0
 
     def start(self, job: Iterator[int], owner: ClientConnection | None = None, first_ns: int = SLICE_NS) -> None:
         """Run a job in slices, of which the first takes about `first_ns`. Its work counts as that of `owner`."""
@@ -99,7 +105,13 @@ class Turns:
     def enqueue(self, connection: ClientConnection, next_ns: int, *, adds_backlog: bool) -> None:
         """Let a connection wait for its turn. Its next request takes about `next_ns`."""
         connection.is_queued = connection.paused = True
+        if adds_backlog and not self._writers:
+            self._ahead_ns = self.backlog_ns
         self._entering.append((self._writers if adds_backlog else self._queue, next_ns, connection))
+
+    def note_blocked(self, connection: ClientConnection) -> None:
+        """Count a paused connection as waiting, because its job can start only after its earlier requests."""
+        self._blocked[connection] = None
 
     @compiled
     def add_backlog(self, connection: ClientConnection, work_ns: i64) -> None:
@@ -113,6 +125,7 @@ class Turns:
     def remove_backlog(self, connection: ClientConnection, work_ns: i64) -> None:
         """Stop counting requests that are done."""
         self.backlog_ns -= work_ns
+        self._ahead_ns -= work_ns
         connection.backlog_ns -= work_ns
 
     def charge(self, connection: ClientConnection, work_ns: int) -> None:
@@ -126,7 +139,8 @@ class Turns:
         """Return the connections that wait for their turn, or for a job."""
         entries = [entry for _, _, entry in (*self._entering, *self._queue, *self._writers)]
         owners = [entry.owner if isinstance(entry, _Job) else entry for entry in entries]
-        return [owner for owner in owners if owner is not None]
+        self._blocked = {each: None for each in self._blocked if each.paused and len(each.waiting) > 1}
+        return [owner for owner in (*owners, *self._blocked) if owner is not None]
 
     @compiled
     def begin(self) -> None:
@@ -140,7 +154,10 @@ class Turns:
             sharing = len(self._queue) + len(self._writers)
             entry, began_ns = heappop(queue)[2], self.work_ns
             self.end_ns = min(end_ns, began_ns + SLICE_NS)
-            self._run(entry)
+            if queue is self._writers:
+                self._run_writer(entry)
+            else:
+                self._run(entry)
             self.work_ns = max(self.work_ns, began_ns + LIGHT_NS // 10)  # Switching is not free either.
             entry.finish_ns += self.work_ns - began_ns
             self._virtual_ns += (self.work_ns - began_ns) // sharing
@@ -154,9 +171,16 @@ class Turns:
             heappush(queue, (entry.finish_ns + next_ns, self._count, entry))
         self._entering.clear()
         queue, writers = self._queue, self._writers
-        if writers and self.backlog_ns <= self.backlog_ns_max and (not queue or writers[0] < queue[0]):
+        if writers and self._admits_writer() and (not queue or writers[0] < queue[0]):
             return writers
         return queue or None
+
+    def _run_writer(self, entry: ClientConnection | _Job) -> None:
+        usual_ns = self.backlog_ns_max
+        if self.backlog_ns > usual_ns:
+            self.backlog_ns_max = self.backlog_ns + SLICE_NS
+        self._run(entry)
+        self.backlog_ns_max, self._ahead_ns = usual_ns, self.backlog_ns
 
     def _run(self, entry: ClientConnection | _Job) -> None:
         if not isinstance(entry, _Job):

@@ -7,13 +7,16 @@ meantime.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Generator
+from typing import TypeVar, cast
 
 from zkstore.model.acl import Identity
 from zkstore.protocol.opcodes import XID_PING
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
+
+T = TypeVar("T")
 
 
 class BlockingRead:
@@ -78,6 +81,35 @@ def enqueue(
     connection.paused = True
     if len(connection.waiting) == 1:
         request.begin()
+    else:
+        replica.turns.note_blocked(connection)
+
+
+def counting_memory(
+    connection: ClientConnection, job: Generator[int, None, T], held_bytes: Callable[[], int]
+) -> Generator[int, None, T]:
+    """Wrap a read's job, so that what it holds between its slices counts as the connection's memory."""
+    counted = 0
+
+    def count(size: int) -> None:
+        nonlocal counted
+        if connection.state is not ConnectionState.ENDED:
+            connection.deferred_bytes += size - counted
+            counted = size
+
+    def run() -> Generator[int, None, T]:
+        try:
+            while True:
+                slice_ns = next(job)
+                count(held_bytes())
+                yield slice_ns
+        except StopIteration as end:
+            return cast("T", end.value)
+        finally:
+            count(0)
+
+    count(held_bytes())
+    return run()
 
 
 def is_in_flight(connection: ClientConnection) -> bool:

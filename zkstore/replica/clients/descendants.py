@@ -17,6 +17,7 @@ from zkstore.model.integers import pack_int32
 from zkstore.model.paths import ROOT, parent_of
 from zkstore.model.record import Extras
 from zkstore.model.tree import Tree
+from zkstore.replica.clients.blocking_reads import counting_memory
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.turns import SLICE_NS
@@ -45,7 +46,8 @@ def count(replica: ReplicaState, connection: ClientConnection, path: bytes) -> b
     replica.turns.work_ns += copy_ns
     parents = list(tree.children)
     sizes = list(map(len, tree.children.values()))
-    return _count_copy(path, parents, sizes, list(map(tree.special.get, parents)), may_read)
+    job = _count_copy(path, parents, sizes, list(map(tree.special.get, parents)), may_read)
+    return counting_memory(connection, job, lambda: size)
 
 
 def _is_plainly_open(tree: Tree, may_read: _MayRead) -> bool:

@@ -35,6 +35,7 @@ from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import FilteredListRequest, ListWithDataRequest, SubtreeRequest
 from zkstore.replica import children_cache
 from zkstore.replica.clients import reads
+from zkstore.replica.clients.blocking_reads import counting_memory
 from zkstore.replica.clients.costs import READ_NS
 from zkstore.replica.clients.reads import (
     Body,
@@ -149,12 +150,14 @@ def _list(
     paths, records = list(children), list(map(replica.tree.records.__getitem__, children))
     encode = partial(encode_children, replica, connection.identities, request, len(path.rstrip(b"/")) + 1)
     check_size = partial(reserve_reply, replica, connection, path)
+    size = 0
 
     def job() -> SlicedRead:
+        nonlocal size
         names: list[bytes] = []
         stats: list[bytes] = []
         values: list[bytes] = []
-        count = size = 0
+        count = 0
         for at in range(0, len(paths), _SLICE_CHILDREN):
             sliced = records[at : at + _SLICE_CHILDREN]
             found = encode(paths[at : at + _SLICE_CHILDREN], sliced, size, check_size)
@@ -170,7 +173,7 @@ def _list(
         return b"".join(parts)
 
     if not request.watch and len(paths) > _SLICE_CHILDREN:
-        return job()
+        return counting_memory(connection, job(), lambda: _COPIED_BYTES * len(paths) + size)
     response = _finish(replica, job())
     if request.watch:
         reserve_watch(connection, path)
