@@ -116,3 +116,20 @@ async def test_a_job_that_another_task_starts_wakes_the_port(port: tuple[World, 
         world.port.settle()
         await done.wait()
         nursery.cancel_scope.cancel()
+
+
+def test_a_queued_request_is_executed_although_the_end_of_file_has_come_with_it(port: tuple[World, Join]) -> None:
+    world, join = port
+    heavy, leaving = join(), join()
+    world.holds_disk = True
+    heavy.sendall(set_data(1, b"/", b"") * 4_000)
+    world.turn()
+    leaving.sendall(create(1, b"/large", bytes(50_000)))
+    world.turn()
+    client = list(world.port.clients.values())[-1]
+    assert client.connection.is_queued
+    world.port._handle_eof(client)  # TLS delivers its close_notify together with the last requests.
+    world.holds_disk = False
+    world.finish_disk()
+    world.turn()
+    assert b"/large" in world.replica.tree.records

@@ -646,7 +646,11 @@ def _send_some(client: ClientSocket) -> tuple[int, bool]:
 def _has_pending_replies(connection: ClientConnection) -> bool:
     """Return whether the client is still owed any replies."""
     has_requests = connection.waiting or connection.state in (ConnectionState.CONNECTING, ConnectionState.REPORTING)
-    return bool(connection.out or connection.is_delayed or (has_requests and connection.state is not _ENDED))
+    return bool(
+        connection.out
+        or connection.is_delayed
+        or ((has_requests or connection.is_queued) and connection.state is not _ENDED)
+    )
 
 
 def _discard_input(client: socket.socket) -> None:
