@@ -157,12 +157,15 @@ class Service:
         self.cluster.attach(self.host, self.port)
         if not failpoints.are_armed():  # Failpoints rely on replies being sent after the commit.
             self.replica.send_early = self.port.send_early
-        self.history = HistoryService(self.replica, config, self.port.settle)
+        await_log = self.checkpoints.await_log_for_reader
+        self.history = HistoryService(self.replica, config, self.port.settle, await_log)
         if config.history_enabled:
             self.replica.mirrors.key = secrets.token_bytes(16)
         self.forget_worker = ForgetWorker(self.replica, store, self.checkpoints, is_standalone=config.ensemble is None)
         self._limit_worker = LimitWorker(self.replica, self._dispatch_and_seal)
-        self._mirror_catch_up = MirrorCatchUp(self.replica, config.data_dir, config.data_log_dir, self.port.settle)
+        self._mirror_catch_up = MirrorCatchUp(
+            self.replica, config.data_dir, config.data_log_dir, self.port.settle, await_log
+        )
         self.forget_worker.readers += [self._mirror_catch_up.invalidate, self.history.invalidate]
         plain, secure = self.ports.plain, self.ports.secure
         self._bound = replace(config, client_port=plain and plain[1], secure_client_port=secure and secure[1])

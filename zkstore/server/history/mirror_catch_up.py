@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -29,11 +29,17 @@ _AFTER_REFUSAL_S: Final = 0.01
 
 
 class MirrorCatchUp:
-    """Serves one replica's mirrors from its data directory. `settle` flushes the output that has become ready."""
+    """Serves one replica's mirrors from its data directory. For `settle` and `await_log`, see `HistoryService`."""
 
     def __init__(
-        self, replica: Replica, data_dir: Path, log_directory: Path | None, settle: Callable[[], object]
+        self,
+        replica: Replica,
+        data_dir: Path,
+        log_directory: Path | None,
+        settle: Callable[[], object],
+        await_log: Callable[[int], Awaitable[None]],
     ) -> None:
+        self._await_log = await_log
         self._replica = replica
         self._directories = data_dir, log_directory
         self._settle = settle
@@ -55,8 +61,9 @@ class MirrorCatchUp:
                 feed = await self._receiver.receive()
             if self._is_stale or waiting.cancelled_caught:
                 self._close()
-            if not waiting.cancelled_caught and feed.is_open and feed.gap is not None:
-                piece = await trio.to_thread.run_sync(self._piece, feed.gap, abandon_on_cancel=True)
+            if not waiting.cancelled_caught and feed.is_open and (gap := feed.gap) is not None:
+                await self._await_log(gap.end_zxid)
+                piece = await trio.to_thread.run_sync(self._piece, gap, abandon_on_cancel=True)
                 self._replica.mirrors.on_gap_read(feed, piece)
                 self._settle()
                 if piece is None:

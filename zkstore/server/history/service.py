@@ -6,7 +6,7 @@ The thread serves one request at a time. Meanwhile the loop keeps running, and s
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Final
 
@@ -29,9 +29,19 @@ _KEEPALIVE_INTERVAL_S: Final = 1.0
 
 
 class HistoryService:
-    """Serves one replica's history requests from its data directory. `settle` flushes the replies that are ready."""
+    """Serves one replica's history requests from its data directory.
 
-    def __init__(self, replica: Replica, config: Config, settle: Callable[[], object]) -> None:
+    `settle` flushes the replies that are ready. `await_log` waits until the log has reached an applied zxid.
+    """
+
+    def __init__(
+        self,
+        replica: Replica,
+        config: Config,
+        settle: Callable[[], object],
+        await_log: Callable[[int], Awaitable[None]],
+    ) -> None:
+        self._await_log = await_log
         self._config = config
         self._replica = replica
         self._settle = settle
@@ -88,6 +98,7 @@ class HistoryService:
     async def _serve(self, lookup: HistoryRead, query: HistoryQuery) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._send_keepalives, lookup)
+            await self._await_log(query.end_zxid)
             code, body = await trio.to_thread.run_sync(self._reader.execute, query, abandon_on_cancel=True)
             nursery.cancel_scope.cancel()
         lookup.reply(code, body)

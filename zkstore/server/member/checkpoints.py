@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -47,6 +48,7 @@ _PURGE_STEPS: Final = 4
 _NONE_WRITTEN: Final = "skipped a checkpoint; the log still has every txn"
 _LOG_POLL_S: Final = 0.005
 _LOG_TIMEOUT_S: Final = 10.0
+_READER_TIMEOUT_S: Final = 30.0
 _SHUTDOWN_DEADLINE_S: Final = 1.0
 """The time allowed for the final checkpoint at shutdown. The next start can replay about as much in the same time."""
 
@@ -145,6 +147,11 @@ class Checkpoints:
         if self._store.checkpoint.batch_bytes_max is not None and self._tree.zxid > self._done_zxid:
             await self.write()
 
+    async def await_log_for_reader(self, zxid: int) -> None:
+        """Give a slow disk time to log the applied txns up to `zxid`. The reader itself reports if they are missing."""
+        with suppress(DiskFullError):
+            await self._await_log(zxid, _READER_TIMEOUT_S)
+
     def expect(self, tree: Tree | None) -> None:
         """See `Store.expect_incoming`."""
         self._store.expect_incoming(tree)
@@ -242,12 +249,12 @@ class Checkpoints:
             await in_thread(memory.release_free_memory)
         return True
 
-    async def _await_log(self, zxid: int) -> None:
+    async def _await_log(self, zxid: int, timeout_s: float = _LOG_TIMEOUT_S) -> None:
         """Wait until the log reaches `zxid`. Raises DiskFullError if that takes too long.
 
         A checkpoint must not be ahead of the log, which lags behind the tree on an observer or a slow disk.
         """
-        with trio.move_on_after(_LOG_TIMEOUT_S):
+        with trio.move_on_after(timeout_s):
             while self._store.log.end.zxid < zxid:
                 await trio.sleep(_LOG_POLL_S)
             return
