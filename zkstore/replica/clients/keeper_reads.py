@@ -275,15 +275,21 @@ def _first_readable(
     return found
 
 
-_PARTS: Final[dict[int, _Handler]] = {
-    **{each: reads.READS[each] for each in (Opcode.EXISTS, Opcode.GET_DATA, Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2)},
-    Opcode.FILTERED_LIST: filtered_list,
-    Opcode.LIST_WITH_STAT_AND_DATA: list_with_stat_and_data,
-    Opcode.GET_CHILDREN_RECURSIVE: get_children_recursive,
-}
+_PARTS: Final[dict[int, _Handler]] = {}
 """The reads that Keeper's multiRead may contain. Each handler reads exactly its own record."""
 
 use_compiled(__name__)
 
+_PARTS.update(
+    {
+        **{
+            each: reads.READS[each]
+            for each in (Opcode.EXISTS, Opcode.GET_DATA, Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2)
+        },
+        Opcode.FILTERED_LIST: filtered_list,
+        Opcode.LIST_WITH_STAT_AND_DATA: list_with_stat_and_data,
+        Opcode.GET_CHILDREN_RECURSIVE: get_children_recursive,
+    }
+)
 KEEPER_HANDLERS: Final[dict[int, _Handler]] = {**_PARTS, Opcode.MULTI_READ: multi_read}
 """The handlers for the opcodes that `reads.READS` lacks."""
