@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, until
 from tests.web.in_process import OWNER, ApiCaller, live_web_ui
 from zkstore.admin.four_letter_words import word_handlers
 from zkstore.client import OPEN_ACL, Acl, Watch
@@ -431,3 +431,17 @@ async def test_txns_with_many_changes_come_a_few_at_a_time(tmp_path: Path, monke
             listed.append([txn["changes"][0][1] for txn in found["txns"]])
             before = found["before"]
         assert (listed, found["is_all"]) == ([["/a2", "/a1"], ["/a0"]], True)
+
+
+async def test_a_stranger_gets_no_load_and_no_closed_name_in_the_overview(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path / "data") as live:
+        await live.client.add_auth("digest", b"bob:secret")
+        await live.client.create("/large", b"x" * 1_000_000, acl=[Acl(31, "auth", "")])
+        await live.client.set_acl("/", [Acl(31, "auth", ""), Acl(1, "world", "anyone")])
+        owner, stranger = live.browser(), live.browser("192.0.2.7")
+        await owner.order("login", **OWNER)
+        await until(lambda: live.view.warnings.current(None))
+        found = await owner.ask("overview")
+        assert found["warnings"][0]["path"] == "/large" and found["load"]["servers"][0]["mode"] == "standalone"
+        found = await stranger.ask("overview")
+        assert found["load"] is None and found["warnings"][0]["path"] is None and "/large" not in str(found)

@@ -185,7 +185,9 @@ def test_an_export_that_the_server_refuses_is_no_download_but_says_why(page: Pag
     expect(page.locator(".note.wrong")).to_have_count(2)
 
 
-@pytest.mark.parametrize("view", ["changes.ChangesView", "sessions.SessionsView", "servers.ServersView"])
+@pytest.mark.parametrize(
+    "view", ["overview.OverviewView", "changes.ChangesView", "sessions.SessionsView", "servers.ServersView"]
+)
 def test_a_view_that_is_closed_to_a_user_keeps_saying_so(page: Page, view: str) -> None:
     module, _, name = view.partition(".")
     script = f"""async () => {{{assets.script(module)}
@@ -516,11 +518,11 @@ def test_another_view_takes_no_tab_of_a_znode_along(page: Page) -> None:
 def test_what_a_session_owns_is_shown_as_it_is_now(page: Page) -> None:
     script = f"""async () => {{{assets.script("sessions")}
       const session = {{ session: "0x1", names: [], latency_ms: 1, ephemerals: ["/a"], ephemerals_count: 1 }};
-      window.fetch = async () => new Response(JSON.stringify({{ sessions: [session], total: 1 }}));
+      window.fetch = async () => new Response(JSON.stringify({{ sessions: [], selected: session, troubles: [] }}));
       location.hash = "#/sessions?at=0x1";
       const view = new $sessions.SessionsView();
       await view.show({{ tab: "" }});
-      return view.element.querySelector("a").getAttribute("href");
+      return view.element.querySelector("a.line").getAttribute("href");
     }}"""
     assert page.evaluate(script) == "#/tree/a"
 
@@ -578,7 +580,7 @@ def test_a_long_user_name_stays_in_its_card_on_a_phone(page: Page) -> None:
     dress(page, width=360)
     script = f"""async () => {{{assets.script("sessions")}
       const session = {{ session: "0x1", names: ["x509:" + "N".repeat(90)], latency_ms: 1 }};
-      window.fetch = async () => new Response(JSON.stringify({{ sessions: [session], total: 1 }}));
+      window.fetch = async () => new Response(JSON.stringify({{ sessions: [], selected: session, troubles: [] }}));
       const view = new $sessions.SessionsView();
       document.body.replaceChildren(view.element);
       await view.show({{ tab: "" }});
@@ -613,9 +615,9 @@ def test_a_tree_that_is_only_in_the_log_is_not_said_to_take_no_disk(page: Page) 
 def test_the_graphs_of_an_idle_server_are_read_aloud_as_0(page: Page) -> None:
     script = f"""() => {{{assets.script("servers")}
       const view = new $servers.ServersView();
-      view.samples = [{{ requests: 0, latency: 0, outstanding: 0, connections: 0 }}];
-      view.draw();
-      const said = [...view.graphs.querySelectorAll("svg")].map((graph) => graph.getAttribute("aria-label"));
+      const total = {{ time_ms: 0, requests: 0, write_latency_ms: 0, outstanding: 0, connections: 0 }};
+      view.draw({{ figures: {{}}, members: [] }}, {{ time_ms: 0, total, minutes: [total] }});
+      const said = [...view.element.querySelectorAll("svg")].map((graph) => graph.getAttribute("aria-label"));
       return said.map((text) => text.split("at most ")[1]);
     }}"""
     assert page.evaluate(script) == ["0", "0.0 ms", "0", "0"]
@@ -624,7 +626,7 @@ def test_the_graphs_of_an_idle_server_are_read_aloud_as_0(page: Page) -> None:
 def test_the_table_of_servers_keeps_its_scroll_position(page: Page) -> None:
     dress(page, width=360)
     script = f"""async () => {{{assets.script("servers")}
-      const member = {{ id: "1", role: "leader", lag: 0, is_in_step: true, line: "server.1=host-of-itself:2888:3888" }};
+      const member = {{ id: "1", role: "leader", lag: 0, is_in_step: true, peer_address: "host-of-itself:2888" }};
       window.fetch = async () => new Response(JSON.stringify({{ figures: {{}}, members: [member] }}));
       const view = new $servers.ServersView();
       document.body.replaceChildren(view.element);
@@ -634,6 +636,37 @@ def test_the_table_of_servers_keeps_its_scroll_position(page: Page) -> None:
       return document.querySelector(".scrolled").scrollLeft;
     }}"""
     assert page.evaluate(script) == 100
+
+
+def test_a_flood_that_has_stopped_is_pointed_out_and_its_minute_can_be_shown(page: Page) -> None:
+    script = f"""async () => {{{assets.script("overview")}
+      const usage = (requests) => ({{ requests, work_ms: requests / 100, bytes: 0, watches: 0 }});
+      const client = (port, requests, path) =>
+        ({{ session: `0x${{port}}`, address: `a:${{port}}`, operation: "getData", path, ...usage(requests) }});
+      const others = Array.from({{ length: 99 }}, (_, number) => client(number + 2, 200, "/calm"));
+      const flood = client(1, 5000, "/<b>hot</b>");
+      const minutes = [flood, others[0]].map((busiest, at) =>
+        ({{ time_ms: 60_000 + at * 600_000, busiest, ...usage(at ? 19_800 : 24_800) }}));
+      window.fetch = async (url) => {{
+        const isPast = url.includes("minute=60000");
+        const load = {{
+          time_ms: 670_000, minute_ms: isPast ? 60_000 : null, minutes, servers: [], paths: [], slow: [],
+          total: {{ ...minutes[isPast ? 0 : 1], writes: 0 }}, clients: isPast ? [flood, ...others] : others,
+        }};
+        return new Response(JSON.stringify({{ load, warnings: [], txns: [], data_bytes: 0, disk_bytes: 0 }}));
+      }};
+      $about.about.is_live = true;
+      const view = new $overview.OverviewView();
+      const notices = () => [...view.element.querySelectorAll(".notice p")].map((each) => each.textContent);
+      await view.show({{ tab: "" }});
+      const now = notices();
+      location.hash = view.element.querySelector(".notice .button").getAttribute("href");
+      await view.show($router.here());
+      return [now, notices()];
+    }}"""
+    [now], [then] = page.evaluate(script)
+    assert now.startswith("At ") and now.endswith(then)
+    assert then == "a:1 caused 20% of the load5,000 requests/s · mostly getData /<b>hot</b>"
 
 
 def dress(page: Page, *, width: int) -> None:

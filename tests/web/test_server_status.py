@@ -27,3 +27,4 @@ def test_no_address_of_an_observed_server_is_made_up() -> None:
     found = _members(ensemble, is_apaches=True)
 
     assert [member["line"] for member in found] == ["zk1:2888", "zk2:2889", ""]
+    assert [member["peer_address"] + member["client_address"] for member in found] == ["zk1:2888", "zk2:2889", ""]

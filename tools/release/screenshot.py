@@ -15,34 +15,57 @@ from pathlib import Path
 import trio
 from playwright.sync_api import sync_playwright
 
-from zkstore.client import Client, connect
+from zkstore.client import connect
 from zkstore.server.access import owner_token
 from zkstore.testing.servers.server import Server
 
 PICTURE = Path(__file__).parents[2] / "data/samples/page.png"
-POOLS = (20, 20, 40, 60)
 HTTP_PORT = 18080
+CONFIG = "/shop/config/database"
+FLAGS = ["--disable-background-networking", "--disable-lcd-text"]  # Grey edges of letters compress better.
+WORKERS = 12
+WARM_UP_S = 11
 
 
-async def fill(hosts: str) -> None:
-    """Create a small service's znodes, and change its configuration a few times."""
-    async with connect(hosts) as client:
-        for path in ("/shop", "/shop/config", "/shop/workers", "/shop/orders", "/shop/leader"):
+async def _play(hosts: str, program: str, link: str, file: Path) -> None:
+    """Run a small shop, one of whose clients polls its configuration in a loop, and take the screenshot meanwhile."""
+    async with connect(hosts) as client, trio.open_nursery() as nursery:
+        await client.create(CONFIG, json.dumps({"host": "db1.shop.example", "port": 5432}).encode(), makepath=True)
+        for path in ("/shop/workers", "/shop/orders"):
             await client.create(path)
-        for number in range(8):
-            await client.create("/shop/workers/worker-", f"10.0.0.{number + 11}:8080".encode(), sequential=True)
+        for number in range(WORKERS):
+            nursery.start_soon(_work, hosts, number)
+        nursery.start_soon(_poll, hosts)
+        await trio.sleep(WARM_UP_S)
+        await trio.to_thread.run_sync(_shoot, program, link, file)
+        nursery.cancel_scope.cancel()
+
+
+async def _work(hosts: str, number: int) -> None:
+    async with connect(hosts, auth=[("digest", b"checkout:made-up")]) as client:
+        await client.create("/shop/workers/worker-", f"10.0.0.{number}:8080".encode(), ephemeral=True, sequential=True)
+        while True:
+            await client.children("/shop/workers")
             await client.create("/shop/orders/order-", b"{}", sequential=True)
-        await client.create("/shop/config/features", b"checkout: true\nsearch:\n  engine: v2\n")
-        await client.create("/shop/config/limits", b'{"orders_per_minute": 600}')
-        await _change(client, "/shop/config/database")
+            await trio.sleep(0.5 + number / 10)
 
 
-async def _change(client: Client, path: str) -> None:
-    for number, pool in enumerate(POOLS):
-        value = {"host": "db1.shop.example", "port": 5432, "pool": {"min": 4, "max": pool}, "ssl": number > 0}
-        data = json.dumps(value, indent=2).encode()
-        await (client.set(path, data) if number else client.create(path, data))
-        await trio.sleep(0.4)
+async def _poll(hosts: str) -> None:
+    async with connect(hosts, auth=[("digest", b"reports:made-up")]) as client:
+        while True:
+            await client.get(CONFIG)
+            await trio.sleep(0.001)
+
+
+def _shoot(program: str, link: str, file: Path) -> None:
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=program, args=FLAGS)
+        page = browser.new_page(viewport={"width": 1200, "height": 654}, color_scheme="light")
+        page.goto(link)
+        page.locator(".standout").wait_for()
+        page.get_by_text("standalone", exact=True).wait_for()
+        page.screenshot(path=file)
+        browser.close()
 
 
 def _server(directory: str) -> Server:
@@ -54,20 +77,13 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("file", type=Path, nargs="?", default=PICTURE)
     options = parser.parse_args()
-    chromium = shutil.which("chromium")
+    chromium = shutil.which("chromium") or shutil.which("chromium-headless-shell")
     if chromium is None:
         print("chromium is not installed; install Debian's package", file=sys.stderr)
         return 1
     with tempfile.TemporaryDirectory() as directory, _server(directory) as server:
-        trio.run(fill, server.address)
-        with sync_playwright() as playwright:
-            browser = playwright.chromium.launch(executable_path=chromium, args=["--disable-background-networking"])
-            page = browser.new_page(viewport={"width": 1200, "height": 640}, color_scheme="light")
-            page.goto(owner_token.read(server.data_dir / owner_token.LINK_FILE))
-            page.goto(f"http://127.0.0.1:{HTTP_PORT}/#/tree/shop/config/database?tab=history")
-            page.locator(".diff-line.new").first.wait_for()
-            page.wait_for_timeout(500)
-            page.screenshot(path=options.file)
-            browser.close()
+        trio.run(
+            _play, server.address, chromium, owner_token.read(server.data_dir / owner_token.LINK_FILE), options.file
+        )
     print(f"{options.file}: {options.file.stat().st_size:,} bytes")
     return 0

@@ -40,6 +40,7 @@ from zkstore.server.http_rights import HttpRights
 from zkstore.server.view import ServerView
 from zkstore.web import parameters
 from zkstore.web.change_stream import ChangeStream
+from zkstore.web.ensemble_reports import EnsembleReports
 from zkstore.web.reading import UserView
 from zkstore.web.users import WebUser, WebUsers
 from zkstore.web.writing import ConflictError, UserSessions
@@ -93,6 +94,7 @@ class LiveServer(NamedTuple):
     view: ServerView
     replica: Replica
     sessions: UserSessions
+    reports: EnsembleReports
     history_enabled: bool = False
 
 

@@ -35,6 +35,9 @@ _EXPORT: Final = re.compile(r"^export (?=(?:async )?(?:const|class|function\*?) 
 _JSDOC: Final = re.compile(r"^ */\*\*(?:[^*]|\*(?!/))*\*/\n|/\*\*.*?\*/ ?", re.DOTALL | re.MULTILINE)
 """Matches JSDoc comments, which are a sizeable part of the script and of no use to a browser."""
 
+_IDLE_TEXT: Final = re.compile(r"^ *(?://.*|/\*.*\*/)?\n|^ +", re.MULTILINE)
+"""Matches indentation, empty lines and lines of comment. No string in the modules spans lines."""
+
 _GZIP: Final = 31
 """zlib's `wbits` for gzip with the largest window."""
 
@@ -78,7 +81,8 @@ def routes(preloaded_responses: PreloadedResponses | None = None) -> list[Route]
 def _page(request: Request, responses: Mapping[str, bytes]) -> Response:
     """Render `index.html` with these responses embedded."""
     style, nonce = _read("critical.css"), secrets.token_urlsafe(16)
-    light = json.loads(responses.get("/api/about", b"{}")).get("light")
+    about = json.loads(responses.get("/api/about", b"{}"))
+    light = about.get("light")
     children = next((response for address, response in responses.items() if address.startswith(_CHILDREN)), None)
     parts = {
         "light": f' data-light="{light}"' if light in _THEMES else "",
@@ -87,6 +91,7 @@ def _page(request: Request, responses: Mapping[str, bytes]) -> Response:
         "answers": _as_data(responses),
         "script": f"/web/page.js?{_version()}",
         "begin": _read("loader.js"),
+        "home": "#/overview" if about.get("is_live") else "#/tree",
         "nonce": nonce,
     }
     content = re.sub(r"\{(\w+)\}", lambda found: parts[found[1]], _read("index.html")).encode(errors="replace")
@@ -114,8 +119,8 @@ def _gzip(content: bytes) -> bytes:
 @cache
 def _code() -> tuple[bytes, bytes]:
     """Return the bundle of all modules and their CSS, both uncompressed and gzipped."""
-    style = json.dumps("".join(map(_read, _STYLES)))
-    code = (_read("prelude.js").replace('"{style}"', style) + script("main")).encode()
+    style = json.dumps(_IDLE_TEXT.sub("", "".join(map(_read, _STYLES))))
+    code = (_read("prelude.js").replace('"{style}"', style) + _IDLE_TEXT.sub("", script("main"))).encode()
     return code, _gzip(code)
 
 

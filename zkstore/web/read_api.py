@@ -18,15 +18,16 @@ from zkstore.model import zxid as zxids
 from zkstore.net.http import events, json_text, memory, owner_link
 from zkstore.net.http.messages import HttpError, Request, Response, Send
 from zkstore.net.http.routes import Route
-from zkstore.server import load_report
 from zkstore.storage.backup import jsonlines
 from zkstore.web import (
     deleted_znodes,
     history,
+    overview,
     parameters,
     reading,
     recipes,
     server_status,
+    session_table,
     undo_review,
     values,
     writing,
@@ -68,7 +69,8 @@ class ReadApi:
             "export": self._export,
         }
         if self._app.live is not None:
-            handlers |= {"server": self._server, "sessions": self._sessions, "top": self._top, "live": self._live}
+            handlers |= {"overview": self._overview, "server": self._server}
+            handlers |= {"sessions": self._sessions, "live": self._live}
         return [
             Route("GET", f"/api/{name}", json_handler(work), is_stream=name == "live")
             for name, work in handlers.items()
@@ -219,6 +221,14 @@ class ReadApi:
 
     # --- the server -------------------------------------------------------------------------------
 
+    async def _overview(self, request: Request) -> Any:
+        live = self._app.live
+        assert live is not None
+        self._app.reader(request)
+        return await overview.overview(
+            live.view, live.reports, self._app.rights(request), request.query.get("minute", "")
+        )
+
     async def _server(self, request: Request) -> Any:
         assert self._app.live is not None
         self._require_trusted(request)
@@ -228,13 +238,7 @@ class ReadApi:
         live = self._app.live
         assert live is not None
         self._require_trusted(request)
-        sees = self._app.rights(request).path_filter()
-        return await self._app.read(lambda: server_status.sessions(live.view, live.replica, sees), is_past=False)
-
-    async def _top(self, request: Request) -> Any:
-        assert self._app.live is not None
-        self._require_trusted(request)
-        return await load_report.report(self._app.live.view, self._app.rights(request), request.query)
+        return await session_table.table(live.view, live.reports, self._app.rights(request), request)
 
     def _require_trusted(self, request: Request) -> None:
         if not self._app.reader(request).sees_sessions:

@@ -1,23 +1,16 @@
-"""The status of the server, its ensemble and its sessions, as JSON for the web UI."""
+"""The status of the server and its ensemble, as JSON for the web UI."""
 
 from __future__ import annotations
 
-from itertools import islice
-from typing import Any, Final
+from typing import Any
 
-from zkstore.common.slicing import sorted_in_steps
-from zkstore.consensus.membership import Member, host_and_port
+from zkstore.consensus.membership import WILDCARDS, Member, host_and_port
 from zkstore.model import zxid as zxids
 from zkstore.model.integers import hex_text
 from zkstore.replica.replica import Replica
-from zkstore.server.http_rights import PathFilter
 from zkstore.server.metrics.reading import for_web_ui
 from zkstore.server.stats import EnsembleStats
 from zkstore.server.view import ServerView
-from zkstore.web import values
-
-_SESSIONS_MAX: Final = 500
-_PATHS_MAX: Final = 50
 
 
 def heartbeat(view: ServerView, replica: Replica) -> dict[str, Any]:
@@ -69,6 +62,8 @@ def _members(ensemble: EnsembleStats, *, is_apaches: bool = False) -> list[dict[
             {
                 "id": str(number),
                 "line": ("" if is_this else _quorum_addresses(member)) if is_apaches else member.spec,
+                "peer_address": "" if is_apaches and is_this else _quorum_addresses(member),
+                "client_address": "" if is_apaches else _client_addresses(member),
                 "is_this": is_this,
                 "role": "leader" if is_leader else "observer" if not member.is_voter else "follower",
                 "lag": None if learner is None else ensemble.lag_of(learner),
@@ -83,6 +78,15 @@ def _quorum_addresses(member: Member) -> str:
     return "|".join(host_and_port(address.host, address.peer_port) for address in member.addresses)
 
 
+def _client_addresses(member: Member) -> str:
+    """Return where clients reach a member. If it listens on all interfaces, that is at the host that its peers dial."""
+    return ", ".join(
+        host_and_port(member.addresses[0].host if address.host in WILDCARDS else address.host, address.port) + note
+        for address, note in ((member.client, ""), (member.secure_client, " (TLS)"))
+        if address is not None
+    )
+
+
 def watched_by(replica: Replica, path: bytes) -> dict[str, Any] | None:
     """Return how many sessions on this server watch a znode, and one of them. Return None if there are none."""
     watchers = replica.watches.watchers(path)
@@ -92,39 +96,3 @@ def watched_by(replica: Replica, path: bytes) -> dict[str, Any] | None:
 def addresses(replica: Replica) -> dict[int, str]:
     """Return the client address of each session on this server. Any thread may call this."""
     return {each.session_id: "{}:{}".format(*each.peer) for each in list(replica.by_session.values())}
-
-
-def sessions(view: ServerView, replica: Replica, sees: PathFilter) -> dict[str, Any]:
-    """Return the live sessions, with their addresses, identities, ephemeral znodes and watches.
-
-    Only the paths that pass the filter `sees` are listed and counted. Any thread may call this.
-    """
-    if not view.is_serving():
-        return {"sessions": [], "total": 0}
-    here = {each.session.session_id: each for each in view.connections() if each.session is not None}
-    owned = view.ephemerals()
-    timeouts = dict(view.session_timeouts())
-    connections = {each.session_id: each for each in list(replica.connections)}
-    numbers = sorted_in_steps({*timeouts, *here}, key=lambda number: (number not in here, -len(owned.get(number, ()))))
-    found = []
-    for number in numbers[:_SESSIONS_MAX]:
-        details, connection = here.get(number), connections.get(number)
-        stats = None if details is None else details.session
-        paths = sees(list(owned.get(number, ())))
-        watched = [] if connection is None else sees(replica.watches.held(connection))
-        proved = () if connection is None else connection.identities[1:]
-        found.append(
-            {
-                "session": hex_text(number),
-                "timeout_ms": timeouts.get(number),
-                "address": None if details is None else f"{details.host}:{details.port}",
-                "names": [values.identity_text(each) for each in proved],
-                "since_ms": None if stats is None else stats.established_ms,
-                "latency_ms": None if stats is None else stats.latency_avg_ms,
-                "ephemerals": [values.text(path) for path in islice(paths, _PATHS_MAX)],
-                "ephemerals_count": len(paths),
-                "watches": [values.text(path) for path in islice(watched, _PATHS_MAX)],
-                "watches_count": len(watched),
-            }
-        )
-    return {"sessions": found, "total": len(numbers)}

@@ -8,10 +8,10 @@ import time
 import pytest
 
 from zkstore.cli.top import layout
-from zkstore.cli.top.collecting import USAGE, Row, merged
 from zkstore.cli.top.layout import GROUPS, VIEWS, Choices
 from zkstore.cli.top.live import press
 from zkstore.cli.top.program import parse_minute
+from zkstore.server.load_merging import USAGE, Row, merged
 
 NOW_MS = 1_700_000_040_000
 EARLIER_MS = NOW_MS - 600_000
@@ -28,7 +28,7 @@ def client(port: int, work_ms: float, path: str = "/a", **others: object) -> Row
 
 def report(*clients: Row, earlier: Row | None = None) -> Row:
     figures = {"writes": 0, "write_latency_ms": 0, "connections": len(clients), "cpu": 0.5, "slow_requests": 0}
-    total = {**usage(sum(each["work_ms"] for each in clients)), **figures}
+    total = {**usage(sum(each["work_ms"] for each in clients)), **figures, "outstanding": 0}
     waits = {"duration_ms": 300, "cause": "disk", "turn_ms": 0, "disk_ms": 300, "quorum_ms": 0, "socket_ms": 0}
     return {
         "server_id": 1,

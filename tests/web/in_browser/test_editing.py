@@ -17,7 +17,7 @@ DATABASE = {"host": "db1.example", "pool": {"max": 20}, "id": 123456789012345678
 
 
 def test_a_value_is_found_read_and_edited(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
-    page = open_page(browser, server.address)
+    page = open_page(browser, f"{server.address}#/tree")
     expect(page.get_by_text("standalone")).to_be_visible()  # The first rows are there before the page's script is.
     page.get_by_role("treeitem", name="app").dblclick()
     page.get_by_role("treeitem", name="database").click()

@@ -173,7 +173,7 @@ def test_one_znode_differs_and_two_differ(browser: Browser, server: WebUiServer,
 def test_what_is_open_stays_open_over_a_time_when_it_was_not_there(
     browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
-    page = open_page(browser, server.address)
+    page = open_page(browser, f"{server.address}#/tree")
     expect(page.get_by_text("standalone")).to_be_visible()  # The first rows are there before the page's script is.
     page.get_by_role("treeitem", name="app").dblclick()
     expect(page.get_by_role("treeitem", name="database")).to_be_visible()

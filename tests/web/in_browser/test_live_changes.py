@@ -26,9 +26,10 @@ def test_sessions_changes_and_what_is_deleted_come_by_themselves(
 ) -> None:
     client.create("/news")
     page = open_page(browser, f"{server.address}#/sessions")
-    expect(page.locator("article.card").first).to_be_visible()
+    expect(page.get_by_role("row", name=f"{client.client_id[0]:#x}")).to_be_visible()
     other = KazooClient(server.hosts)
     other.start()
+    page.get_by_role("row", name=f"{other.client_id[0]:#x}").get_by_role("link").click()
     other.create("/news/mine", ephemeral=True)
     expect(page.get_by_role("link", name="/news/mine")).to_be_visible()
     other.stop()
@@ -54,7 +55,7 @@ def test_sessions_changes_and_what_is_deleted_come_by_themselves(
 def test_a_znode_whose_children_change_keeps_its_place(
     browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
-    page = open_page(browser, server.address)
+    page = open_page(browser, f"{server.address}#/tree")
     expect(page.get_by_role("treeitem", name="app")).to_be_visible()
     expect(page.get_by_text("standalone")).to_be_visible()
     marks = record(page, '.tree-row.marked.children[title="/app"]')
@@ -160,7 +161,7 @@ def test_a_change_behind_a_dialog_is_announced_once_and_shown_after_it(
 def test_what_was_asked_while_the_server_was_away_is_shown_when_it_is_back(
     browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
-    page = open_page(browser, server.address)
+    page = open_page(browser, f"{server.address}#/tree")
     expect(page.get_by_role("button", name="super", exact=True)).to_be_visible()
     expect(page.get_by_text("standalone")).to_be_visible()
     server.kill()
@@ -184,7 +185,7 @@ def test_any_number_of_tabs_can_be_open(browser: Browser, server: WebUiServer, c
     client.set("/app/database", b"changed meanwhile")
     for _ in range(6):
         page = first.context.new_page()
-        page.goto(server.address, timeout=DEADLINE_MS)
+        page.goto(f"{server.address}#/tree", timeout=DEADLINE_MS)
         expect(page.get_by_text("standalone")).to_be_visible()
         page.evaluate(HIDE, True)
     first.evaluate(HIDE, False)
@@ -207,7 +208,7 @@ def test_more_windows_are_seen_at_once_than_a_browser_has_connections(
 def test_a_page_goes_on_while_its_ensemble_changes_its_leader(browser: Browser, tmp_path: Path) -> None:
     with Ensemble(3, tmp_path / "three", admin_port=0) as ensemble:
         page = open_page(browser, (ensemble.followers()[0].data_dir / "owner-link").read_text().strip())
-        page.get_by_role("link", name="Servers").click()
+        page.get_by_role("link", name="Servers", exact=True).click()
         expect(page.get_by_role("row")).to_have_count(4)
         leader = page.get_by_role("row", name="leader").get_by_role("rowheader").inner_text()
         expect(page.get_by_text(f"Only the leader, server {leader}, knows the lag of the others")).to_be_visible()
@@ -226,8 +227,8 @@ def test_a_lock_shows_who_holds_it_as_that_changes(browser: Browser, server: Web
     expect(page.get_by_role("heading", name="lock")).to_be_visible()
     first = client.create("/lock/a__lock__", b"first", ephemeral=True, sequence=True)
     client.create("/lock/b__lock__", b"<b>next</b>", ephemeral=True, sequence=True)
-    expect(page.locator(".use tbody tr")).to_contain_text(["holdsfirst", "waits<b>next</b>"])
+    expect(page.locator(".use tbody tr")).to_contain_text(["holds or leadsfirst", "waits<b>next</b>"])
     page.get_by_role("link", name="Locks").click()
     expect(page.locator(".use").get_by_role("link", name="/lock")).to_be_visible()
     client.delete(first)
-    expect(page.locator(".use tbody tr")).to_contain_text(["holds<b>next</b>"])
+    expect(page.locator(".use tbody tr")).to_contain_text(["holds or leads<b>next</b>"])

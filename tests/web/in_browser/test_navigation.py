@@ -26,7 +26,7 @@ def test_the_root_is_shown_as_it_is_after_a_start_elsewhere(
 def test_a_screen_reader_hears_where_the_keys_lead_in_the_tree(
     browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:
-    page = open_page(browser, server.address)
+    page = open_page(browser, f"{server.address}#/tree")
     expect(page.get_by_role("treeitem", name="app")).to_be_visible()
     page.get_by_role("tree").press("ArrowDown")
     active = page.get_by_role("tree").get_attribute("aria-activedescendant")
@@ -52,7 +52,7 @@ def test_going_back_closes_a_dialog_unless_it_holds_typed_text(
 
 
 def test_the_keyboard_does_it_all(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
-    page = open_page(browser, server.address)
+    page = open_page(browser, f"{server.address}#/tree")
     expect(page.get_by_role("treeitem", name="app")).to_be_visible()
     page.get_by_role("tree").focus()
     page.keyboard.press("ArrowDown")
@@ -77,7 +77,7 @@ def test_the_keyboard_does_it_all(browser: Browser, server: WebUiServer, client:
 
 
 def test_a_phone_shows_the_tree_or_the_znode(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
-    page = open_page(browser, server.address, width=360)
+    page = open_page(browser, f"{server.address}#/tree", width=360)
     page.get_by_role("treeitem", name="app").click()
     expect(page.get_by_role("heading", name="app")).to_be_visible()
     expect(page.get_by_role("tree")).to_be_hidden()
@@ -95,7 +95,7 @@ def test_a_phone_shows_the_tree_or_the_znode(browser: Browser, server: WebUiServ
 def test_the_first_view_takes_one_response(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
     page = browser.new_page()
     page.route("**/api/**", lambda route: route.abort())
-    page.goto(server.address)
+    page.goto(f"{server.address}#/tree")
     expect(page.get_by_role("treeitem", name="app")).to_be_visible()
     expect(page.get_by_role("heading", name="/", exact=True)).to_be_visible()
 
@@ -108,7 +108,7 @@ def test_the_tree_is_there_before_the_script_and_moves_no_more(
         for blocked in ("**/web/page.js*", "**/nothing"):
             page = browser.new_page(viewport={"width": width, "height": 800})
             page.route(blocked, lambda route: route.abort())
-            page.goto(server.address)
+            page.goto(f"{server.address}#/tree")
             if places:
                 expect(page.get_by_role("treeitem", name="app")).to_be_visible()
             places.append(page.locator(".tree-row .name", has_text="app").bounding_box())
@@ -120,7 +120,7 @@ def test_a_click_before_the_script_is_there_counts(browser: Browser, server: Web
     page = browser.new_context().new_page()
     held: list[Route] = []
     page.route("**/web/page.js*", held.append)
-    page.goto(server.address, wait_until="commit")
+    page.goto(f"{server.address}#/tree", wait_until="commit")
     page.locator(".tree-row", has_text="app").dblclick()
     expect(page.get_by_role("treeitem")).to_have_count(0)
     held[0].continue_()
@@ -129,7 +129,7 @@ def test_a_click_before_the_script_is_there_counts(browser: Browser, server: Web
 
 
 def test_the_choice_of_dark_is_remembered(browser: Browser, server: WebUiServer) -> None:
-    page = open_page(browser, server.address)
+    page = open_page(browser, f"{server.address}#/tree")
     for light in ("dark", "light"):
         page.get_by_role("button", name="Light or dark").click()
         page.reload()

@@ -65,7 +65,7 @@ def test_text_of_users_stays_text(browser: Browser, server: WebUiServer, client:
     names = ["<img src=x onerror=alert(1)>", '"onload=alert(1)', "Größe 日本語"]
     for name in names:
         client.create(f"/{name}", b"<script>alert(1)</script>")
-    page = open_page(browser, server.address)
+    page = open_page(browser, f"{server.address}#/tree")
     for name in names:
         page.get_by_role("treeitem", name=name, exact=True).click()
         expect(page.get_by_role("heading", name=name, exact=True)).to_be_visible()
@@ -157,6 +157,7 @@ def test_a_user_is_told_of_the_link_which_makes_the_owner_super_until_a_logout(
     page.context.add_cookies([{"name": "prefs", "value": '{"a":1}', "url": server.address}])
     page.goto((server.data_dir / "owner-link").read_text().strip())
     expect(page).to_have_url(server.address)
+    page.get_by_role("link", name="Tree").click()
     expect(page.get_by_role("slider")).to_be_visible()
     expect(page.locator("#limits")).to_be_hidden()
     page.get_by_role("button", name="super", exact=True).click()

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from zkstore.cli.top.collecting import Row, grouped
 from zkstore.model.escaping import escape_line
+from zkstore.server.load_merging import Row, grouped
 
 SORTS: Final = {"time": "work_ms", "requests": "requests", "bytes": "bytes", "events": "events", "watches": "watches"}
 GROUPS: Final = ("session", "address", "identity")

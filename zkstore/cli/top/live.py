@@ -17,8 +17,9 @@ from typing import Final
 
 from zkstore.cli.common.screen import Screen
 from zkstore.cli.top import layout
-from zkstore.cli.top.collecting import Collector, Row
+from zkstore.cli.top.collecting import Collector
 from zkstore.cli.top.layout import GROUPS, SORTS, VIEWS, Choices, Line
+from zkstore.server.load_merging import Row
 
 KEYS: Final = """\
   1 2 3 4 5    overview, clients, paths, slow log, each minute of the last hour

@@ -4,7 +4,7 @@ import { serverNow } from "./clock.js";
 import { counted, exactTime, passed, size, time } from "./display.js";
 import { button, fill, h } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
-import { here, link } from "./router.js";
+import { go, link } from "./router.js";
 import { TxnFeed } from "./txn_feed.js";
 import { who } from "./versions.js";
 import { doing, undo } from "./writes.js";
@@ -28,25 +28,42 @@ export class ChangesView {
   constructor() {
     this.element = h("section", { class: "pane wide", "aria-label": "Changes" });
     this.news = new TxnFeed(1000);
+    this.filter = h("input", {
+      type: "search",
+      class: "filter",
+      placeholder: "Filter; or a path and Enter",
+      title: "Text filters the listed changes. A path and Enter searches the whole history of that subtree.",
+      "aria-label": "Filter the changes",
+      oninput: () => this.sift(),
+      onkeydown: (/** @type {KeyboardEvent} */ { key }) => key === "Enter" && this.filter.value.startsWith("/") && go({ path: this.filter.value.trim() }),
+    });
+  }
+
+  /** Hide the rows that lack the filter's text. */
+  sift() {
+    const wanted = this.filter.value.trim().toLowerCase();
+    for (const row of this.element.querySelectorAll(".event")) row.hidden = !row.textContent.toLowerCase().includes(wanted);
   }
 
   /** Prepend the new txns to the list. @param {{zxid?: string}} facts */
   hear(facts) {
-    return this.news.hear(facts, async (found, { list }) => {
-      if (!found.is_all) return this.show(here()); // too many for one response
+    return this.news.hear(facts, async (found, { list, path }) => {
+      if (!found.is_all) return this.txns(list, path, ""); // too many for one response
       if (found.txns.length) list.querySelector(":scope > p")?.remove();
       list.prepend(...found.txns.map(txnShown));
+      this.sift();
     });
   }
 
   /** @param {import("./router.js").Place} place */
   async show(place) {
     this.news.known = null;
+    this.filter.value = "";
     const list = h("div", { class: "feed" }, h("p", { class: "quiet" }, "Reading the history …"));
     fill(
       this.element,
       crumbs(place.path),
-      h("div", { class: "title" }, h("h1", {}, place.at ? "What changed since then" : "Changes"), this.undoHour(place)),
+      h("div", { class: "title" }, h("h1", {}, place.at ? "What changed since then" : "Changes"), this.undoHour(place), this.filter),
       list,
     );
     await fillOrExplain(list, "the changes", () => (place.at ? this.between(list, place) : this.txns(list, place.path, "")));
@@ -57,14 +74,15 @@ export class ChangesView {
     if (!about.may_write) return null;
     const text = place.at ? "Undo all of this" : "Undo the last hour";
     const since = () => place.at || `@${serverNow() - 3600_000}`; // computed on click, as the view may be old
-    return button({ icon: "undo", text, onclick: doing(() => undo(`${text} below ${place.path}`, { what: "since", path: place.path, at: since() })) });
+    return button({ icon: "undo", text, kind: place.at ? "" : "plain", onclick: doing(() => undo(`${text} below ${place.path}`, { what: "since", path: place.path, at: since() })) });
   }
 
   /** @param {HTMLElement} list @param {string} path @param {string} before */
   async txns(list, path, before) {
     const found = await apiGet("txns", { path, before });
-    list.querySelectorAll(":scope > .further, :scope > p").forEach((each) => each.remove());
+    list.querySelectorAll(before ? ":scope > .further, :scope > p" : ":scope > *").forEach((each) => each.remove());
     list.append(...found.txns.map(txnShown));
+    this.sift();
     if (!before && list.isConnected) this.news.known = { list, path, zxid: found.until };
     if (!list.childElementCount && found.is_all) list.append(h("p", { class: "quiet box" }, "The history has no changes here that you may see."));
     if (!found.is_all) list.append(button({ text: "Show older changes", kind: "further", onclick: doing(() => this.txns(list, path, found.before)) }));
@@ -95,11 +113,11 @@ function changeShown([what, path]) {
 }
 
 /** @param {any} txn */
-function txnShown(txn) {
+export function txnShown(txn) {
   const more = txn.count - txn.changes.length;
   return h(
     "article",
-    { class: "event" },
+    { class: "event txn" },
     h("time", { title: exactTime(txn.time_ms) }, time(txn.time_ms), h("small", {}, passed(txn.time_ms))),
     h(
       "div",
@@ -114,8 +132,8 @@ function txnShown(txn) {
             more > 0 ? h("div", { class: "quiet" }, `and ${counted(more, "other")}`) : null,
           )
         : null,
-      who(txn),
     ),
+    who(txn),
     h("a", { class: "zxid", href: link({ view: "tree", at: txn.zxid }), title: "See the tree then" }, txn.zxid),
     about.may_write ? button({ icon: "undo", label: "Undo this", onclick: doing(() => undo(`Undo ${txn.zxid}`, { what: "txn", at: txn.zxid })) }) : null,
   );

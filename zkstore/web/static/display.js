@@ -29,6 +29,12 @@ export function number(value) {
   return String(value).replace(/\B(?=(\d{3})+$)/g, ",");
 }
 
+/** Format a rate, with a decimal only if it is small. @param {number} value */
+export const rate = (value) => (value < 10 ? String(Number(value.toFixed(1))) : number(Math.round(value)));
+
+/** Format a time of day without its seconds. @param {number} ms */
+export const minute = (ms) => clock(new Date(ms)).slice(0, 5);
+
 /** @param {number | null | undefined} ms since 1970 */
 export function ago(ms) {
   if (!ms) return "";

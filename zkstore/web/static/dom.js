@@ -41,6 +41,15 @@ function setAll(element, props) {
   }
 }
 
+/**
+ * @param {(string | Element)[]} heads an element is taken as the cell itself
+ * @param {(Child | Child[])[][]} rows the content of each cell @param {string} [kind]
+ */
+export function table(heads, rows, kind) {
+  const head = h("tr", {}, heads.map((each) => (each instanceof Element ? each : h("th", {}, each))));
+  return h("div", { class: "scrolled" }, h("table", { class: kind }, h("thead", {}, head), h("tbody", {}, rows.map((row) => h("tr", {}, row.map((cell) => h("td", {}, cell)))))));
+}
+
 const SVG = "http://www.w3.org/2000/svg";
 
 /** @param {string} tag @param {Record<string, any>} props @param {...Element} children @returns {SVGElement} */
@@ -53,7 +62,10 @@ export function svg(tag, props = {}, ...children) {
 
 /** SVG paths in a 20 by 20 view box. */
 const ICONS = {
-  tree: "M5 4v9a2 2 0 0 0 2 2h4M5 9h6M14 9h1M14 15h1",
+  overview: "M4 16v-5M8 16V4M12 16V8M16 16v-3",
+  tree: "M8 3h4v4H8zM3 13h4v4H3zM13 13h4v4h-4zM10 7v3M5 13v-3h10v3",
+  container: "M3 5h5l2 2h7v8H3z",
+  logo: "M5 4v9a2 2 0 0 0 2 2h4M5 9h6M14 9h1M14 15h1",
   changes: "M4 6h12M4 10h8M4 14h10",
   gone: "M5 6h10M8 6V4h4v2M6.5 6l.6 10h5.800l.6-10",
   sessions: "M10 10a3 3 0 1 0 0-6 3 3 0 0 0 0 6zM4 16c.6-3 3-4.5 6-4.500s5.4 1.5 6 4.5",

@@ -1,6 +1,9 @@
 // Load the main script after the first paint. The timer covers background tabs, which are not painted.
 const begin = /** @type {HTMLElement} */ (document.getElementById("begin"));
 
+// The server does not see the fragment, so it has rendered the tree's first rows for every view.
+if (!(location.hash || document.getElementById("main")?.dataset.home)?.startsWith("#/tree")) document.querySelector("#main > *")?.remove();
+
 function load() {
   const { src } = begin.dataset;
   if (!src) return;

@@ -7,8 +7,9 @@ import { join, nameOf, parentOf, renewTimes } from "./display.js";
 import { button, fill, h, icon } from "./dom.js";
 import { showLimits } from "./fallbacks.js";
 import { Live } from "./live.js";
+import { OverviewView } from "./overview.js";
 import { RecipesView } from "./recipes.js";
-import { go, here, link, ROOT_TAB } from "./router.js";
+import { go, here, home, link, ROOT_TAB } from "./router.js";
 import { Search } from "./search.js";
 import { ServersView } from "./servers.js";
 import { SessionsView } from "./sessions.js";
@@ -18,6 +19,7 @@ import { create, doing, edit, isEcho, remove } from "./writes.js";
 import { crumbs, ZnodePane } from "./znode.js";
 
 const VIEWS = /** @type {const} */ ([
+  ["overview", "Overview", true],
   ["tree", "Tree", false],
   ["changes", "Changes", false],
   ["gone", "Deleted", false],
@@ -34,7 +36,7 @@ const KEYS = [
   ["Delete", "Delete the znode"],
   ["h", "Show the znode's history"],
   ["u", "Go up to the parent"],
-  ["1 to 6", "Switch the view"],
+  ["0 to 6", "Switch the view"],
   ["Escape", "Close a dialog, or go back to now"],
   ["?", "Show this list"],
 ];
@@ -49,7 +51,7 @@ let isBehind = false;
 const limits = { isOffline: false, lostLogIn: "" };
 const timeline = new Timeline(() => shown);
 const search = new Search();
-const views = { changes: new ChangesView(), gone: new DeletedView(), sessions: new SessionsView(), servers: new ServersView(), recipes: new RecipesView(crumbs) };
+const views = { overview: new OverviewView(), changes: new ChangesView(), gone: new DeletedView(), sessions: new SessionsView(), servers: new ServersView(), recipes: new RecipesView(crumbs) };
 const state = h("span", { class: "state", role: "status" });
 const main = /** @type {HTMLElement} */ (document.getElementById("main"));
 const treeView = h("div", { class: "split" }, h("aside", { "aria-label": "Tree" }, tree.element), pane.element);
@@ -69,7 +71,7 @@ function top() {
   const { view } = here();
   fill(
     /** @type {HTMLElement} */ (document.getElementById("top")),
-    h("a", { class: "brand", href: link({ view: "tree", path: "/", at: "", tab: "" }), title: about.name }, icon("tree"), h("span", {}, "zkstore")),
+    h("a", { class: "brand", href: link({ view: home(), path: "/", at: "", tab: "" }), title: about.name }, icon("logo"), h("span", {}, "zkstore")),
     h("nav", { "aria-label": "Views" }, VIEWS.filter(([, , needsServer]) => about.is_live || !needsServer).map(([name, text]) =>
       h("a", { href: link({ view: name, at: name === "gone" ? "" : here().at }), "aria-current": name === view ? "page" : null, title: text }, icon(name), h("span", {}, text)))),
     search.element,
@@ -84,6 +86,7 @@ async function show() {
   top();
   showLimits(limits);
   timeline.draw();
+  timeline.element.hidden = !place.at && VIEWS.some(([name, , needsServer]) => needsServer && name === place.view); // they do not show history
   document.title = `${place.view === "tree" ? place.path : VIEWS.find(([name]) => name === place.view)?.[1]} – zkstore ${about.name}`;
   main.classList.toggle("has-znode", place.path !== "/" || Boolean(place.tab));
   if (place.view === "tree") {
@@ -91,7 +94,7 @@ async function show() {
     await Promise.all([pane.show(place), tree.show(place.path, place.at)]);
   } else {
     const view = views[/** @type {keyof typeof views} */ (place.view)];
-    fill(main, view.element);
+    if (main.firstElementChild !== view.element) fill(main, view.element);
     await view.show(place);
   }
   watch();
@@ -137,12 +140,13 @@ async function refreshAfterReconnect(wasAway) {
 
 /** @param {any} facts */
 function learnFacts(facts) {
+  views.overview.hear();
   views.changes.hear(facts);
   views.gone.hear(facts);
   views.sessions.hear();
   views.recipes.found.hear(facts);
   pane.hear(facts);
-  views.servers.hear(facts);
+  views.servers.hear();
   fill(state, h("span", { class: `dot ${facts.zxid ? "good" : "bad"}` }), h("span", {}, facts.mode));
   state.title = `${about.name}, zkstore ${about.release}, ${facts.zxid ?? ""}`;
 }
@@ -178,9 +182,9 @@ function press(event) {
     Delete: () => may("delete") && znode && remove(znode),
     h: () => go({ view: "tree", tab: "history" }),
     u: () => go({ path: parentOf(place.path) }),
-    Escape: () => place.at && go({ at: "" }),
+    Escape: () => (place.view === "overview" ? go({ tab: "" }) : place.at && go({ at: "" })),
   });
-  VIEWS.filter(([, , needsServer]) => about.is_live || !needsServer).forEach(([name], index) => (acts[index + 1] = () => go({ view: name })));
+  VIEWS.filter(([, , needsServer]) => about.is_live || !needsServer).forEach(([name], index) => (acts[about.is_live ? index : index + 1] = () => go({ view: name })));
   const key = acts[event.key] ? event.key : latin(event);
   if (!acts[key]) return;
   event.preventDefault();

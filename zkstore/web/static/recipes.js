@@ -1,6 +1,6 @@
 import { about } from "./about.js";
 import { apiGet } from "./api.js";
-import { exactTime, number, passed } from "./display.js";
+import { counted, exactTime, number, passed } from "./display.js";
 import { button, fill, h } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
 import { link } from "./router.js";
@@ -75,12 +75,28 @@ export class RecipesView {
   constructor(crumbs) {
     this.crumbs = crumbs;
     this.element = h("section", { class: "pane wide", "aria-label": "Locks and services" });
+    this.filter = h("input", { type: "search", class: "filter", placeholder: "Filter by path, name or address", "aria-label": "Filter the locks and services", oninput: () => fill(this.found.element, this.listed()) });
+    this.answer = { uses: /** @type {any[]} */ ([]), is_cut: false };
     /** @type {Recipes} */
-    this.found = new Recipes(h("div", { class: "uses" }), "recipes", ({ uses, is_cut }) => [
-      ...uses.map((/** @type {any} */ use) => card(use, this.found.query.at, true, false)),
-      !uses.length && h("p", { class: "quiet box" }, "No lock, election or service is in use here."),
+    this.found = new Recipes(h("div", { class: "uses" }), "recipes", (answer) => ((this.answer = answer), this.listed()));
+  }
+
+  /** Return the locks and then the services that pass the filter, each under a summary. */
+  listed() {
+    const { uses, is_cut } = this.answer;
+    const wanted = this.filter.value.trim().toLowerCase();
+    const shown = uses.filter((use) => [use.path, use.recipe, ...use.rows.flatMap((/** @type {any} */ each) => [each.name, each.address, each.session])].join(" ").toLowerCase().includes(wanted));
+    const group = (/** @type {boolean} */ isService, /** @type {string[]} */ [one, many], /** @type {string} */ member) => {
+      const some = shown.filter((use) => (use.recipe === "service") === isService);
+      const summary = `${counted(some.length, one, many)}, with ${counted(some.reduce((sum, use) => sum + use.total, 0), member)}`;
+      return some.length ? [h("p", { class: "group" }, summary), ...some.map((use) => card(use, this.found.query.at, true, false))] : [];
+    };
+    return [
+      ...group(false, ["lock or election", "locks and elections"], "contender"),
+      ...group(true, ["service", "services"], "instance"),
+      !shown.length && h("p", { class: "quiet box" }, uses.length ? "Nothing matches." : "No lock, election or service is in use here."),
       is_cut && h("p", { class: "quiet box" }, "The search stops after 200 results or 200,000 znodes. Choose a znode in the tree to search below it."),
-    ]);
+    ];
   }
 
   /** @param {import("./router.js").Place} place */
@@ -88,7 +104,7 @@ export class RecipesView {
     const { found } = this;
     found.turnTo(path, at);
     found.said = "";
-    fill(this.element, this.crumbs(path), h("div", { class: "title" }, h("h1", {}, "Locks, leaders and services"), path !== "/" && h("a", { href: link({ path: "/" }) }, "Search the whole tree")), found.element);
+    fill(this.element, this.crumbs(path), h("div", { class: "title" }, h("h1", {}, "Locks, leaders and services"), path !== "/" && h("a", { href: link({ path: "/" }) }, "Search the whole tree"), this.filter), found.element);
     await fillOrExplain(found.element, "locks and services", () => found.learn());
   }
 }
@@ -96,26 +112,28 @@ export class RecipesView {
 /** @param {any} use @param {string} at @param {boolean} hasPath @param {false | (() => void)} more */
 function card(use, at, hasPath, more) {
   const isService = use.recipe === "service";
+  // The znodes of such a lock look the same as those of an election.
+  const said = (/** @type {string} */ text) => (use.recipe === "lock or election" ? text.replace("holds", "holds or leads") : text);
   const left = use.total - use.rows.length;
   const heads = ["State", isService ? "Address" : "Name", "Session", "Since", isService ? "Details" : "Fence"];
   return h(
     "article",
-    { class: "use", "aria-label": use.path },
-    h("h2", {}, hasPath && h("a", { href: link({ view: "tree", path: use.path }) }, use.path), h("span", {}, use.recipe), h("small", {}, [use.summary, `${use.style} style`].filter(Boolean).join(" · "))),
+    { class: isService ? "use service" : "use", "aria-label": use.path },
+    h("h2", {}, hasPath && h("a", { href: link({ view: "tree", path: use.path }) }, use.path), h("span", {}, use.recipe), h("small", {}, [said(use.summary), `${use.style} style`].filter(Boolean).join(" · "))),
     use.has_gaps && h("p", { class: "quiet" }, "Some have gone since, and only super users see those.", isService ? "" : " So this cannot show who was first."),
-    h("table", {}, h("thead", {}, h("tr", {}, heads.map((head) => h("th", {}, head)))), h("tbody", {}, use.rows.map((/** @type {any} */ each) => row(each, at, isService)))),
+    h("table", {}, h("thead", {}, h("tr", {}, heads.map((head) => h("th", {}, head)))), h("tbody", {}, use.rows.map((/** @type {any} */ each) => row(each, at, isService, said(each.state))))),
     left > 0 && h("p", { class: "quiet" }, `and ${number(left)} more `, more && button({ text: "Show more", onclick: more })),
   );
 }
 
-/** @param {any} each @param {string} at @param {boolean} isService */
-function row(each, at, isService) {
+/** @param {any} each @param {string} at @param {boolean} isService @param {string} state */
+function row(each, at, isService, state) {
   const isGood = ["holds", "leads", "alive"].includes(each.state);
   const session = about.is_live && !at && each.address ? h("a", { href: link({ view: "sessions", path: "/", tab: each.session }) }, each.session) : each.session || "none";
   return h(
     "tr",
     {},
-    h("td", {}, h("span", { class: isGood ? "tag created" : "tag" }, each.state || "unknown", each.mode && ` (${each.mode})`)),
+    h("td", {}, h("span", { class: isGood ? "tag created" : "tag" }, state || "unknown", each.mode && ` (${each.mode})`)),
     h("td", {}, h("a", { href: link({ view: "tree", path: each.path }), title: each.path }, each.is_closed ? "(closed to you)" : each.name || "(no name)")),
     each.is_closed ? h("td", { colspan: 3 }) : [
       h("td", {}, h("span", { class: "zxid" }, session), each.address && h("small", {}, `from ${each.address}`)),

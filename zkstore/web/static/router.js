@@ -1,23 +1,27 @@
 /** The router. All navigation state is in the URL's fragment, so every znode and point in time has a link. */
+import { about } from "./about.js";
 
 /**
  * @typedef {object} Place
- * @property {string} view tree, changes, gone, sessions, servers or recipes
+ * @property {string} view overview, tree, changes, gone, sessions, servers or recipes
  * @property {string} path the znode's path
  * @property {string} at "" for now, otherwise a zxid, or `@` followed by ms since 1970
- * @property {string} tab the open tab of the znode
+ * @property {string} tab the open tab of the znode; in other views, the chosen session or minute
  */
 
 /** The root's first tab. On a narrow screen, which fits either the tree or a znode, the root without a tab shows the tree. */
 export const ROOT_TAB = "value";
 
-const VIEWS = ["tree", "changes", "gone", "sessions", "servers", "recipes"];
+const VIEWS = ["overview", "tree", "changes", "gone", "sessions", "servers", "recipes"];
+
+/** Return the view that the page opens on. Files have no load to show. */
+export const home = () => (about.is_live ? "overview" : "tree");
 
 /** @returns {Place} */
 export function here() {
   const [path, query = ""] = location.hash.slice(1).split("?");
   const parts = path.split("/").slice(1);
-  const view = VIEWS.includes(parts[0]) ? parts[0] : "tree";
+  const view = VIEWS.includes(parts[0]) && (about.is_live || parts[0] !== "overview") ? parts[0] : home();
   const given = new URLSearchParams(query);
   let znode = "/";
   try {
@@ -25,7 +29,7 @@ export function here() {
   } catch {
     // A link that was truncated within an escape sequence leads to the root.
   }
-  return { view, path: znode, at: given.get("at") ?? "", tab: given.get("tab") ?? "" };
+  return { view, path: znode, at: (view !== "overview" && given.get("at")) || "", tab: given.get("tab") ?? "" };
 }
 
 /** @param {Partial<Place>} change what differs from the current place; a new znode or view resets the tab @returns {string} */
@@ -35,7 +39,7 @@ export function link(change) {
   if (change.tab === undefined && (place.path !== now.path || place.view !== now.view)) place.tab = "";
   const path = place.path.split("/").map(encodeURIComponent).join("/");
   const query = new URLSearchParams();
-  if (place.at) query.set("at", place.at);
+  if (place.at && place.view !== "overview") query.set("at", place.at);
   if (place.tab) query.set("tab", place.tab);
   const text = query.toString();
   return `#/${place.view}${path === "/" ? "" : path}${text && `?${text}`}`;

@@ -1,79 +1,114 @@
 import { apiGet } from "./api.js";
-import { counted, duration, passed } from "./display.js";
-import { fill, h } from "./dom.js";
+import { meter } from "./charts.js";
+import { counted, duration, number, passed, rate, size } from "./display.js";
+import { button, fill, h, table } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
+import { askLimits, clientActions, limitsShown } from "./limits.js";
+import { refill, Refresher } from "./refresh.js";
 import { link } from "./router.js";
 
-const REFRESH_MS = 3000;
+const ROWS = 100;
 
-/** The list of sessions, with their ephemeral znodes and watches. */
+/** The columns, by the names under which the server sorts them. */
+const COLUMNS = { address: "Client", user: "User", server: "Server", work_ms: "Time", requests: "Requests/s", bytes: "Bytes/s", events: "Events/s", watches: "Watches", ephemerals: "Owns", since: "Connected" };
+const ASCENDING = ["address", "user", "server"];
+
+/** The table of all servers' sessions. The server sorts and filters it, and sends one page. */
 export class SessionsView {
   constructor() {
     this.element = h("section", { class: "pane wide", "aria-label": "Sessions" });
-    this.tab = "";
-    this.askedAt = 0;
-    /** The displayed cards, keyed by their content. @type {Map<string, HTMLElement>} */
-    this.cards = new Map();
+    this.query = { session: "", filter: "", sort: "work_ms", order: "descending", first: 0, count: ROWS };
+    this.above = h("div", { class: "part" });
+    this.list = h("div", { class: "part" });
+    this.count = h("span", { class: "quiet" });
+    this.typing = 0;
+    const oninput = (/** @type {any} */ { target }) => {
+      clearTimeout(this.typing);
+      this.typing = window.setTimeout(() => this.change({ filter: target.value, first: 0 }), 200);
+    };
+    const filter = h("input", { type: "search", class: "filter", placeholder: "Filter by address, session or user", "aria-label": "Filter the sessions", oninput });
+    this.parts = [h("div", { class: "title" }, h("h1", {}, "Sessions"), this.count, filter), this.above, this.list];
+    const ask = () => Promise.all([apiGet("sessions", this.query), askLimits()]);
+    this.refresher = new Refresher(this.element, ask, ([found, limits]) => this.draw(found, limits));
   }
 
-  /** Refresh the list every few seconds while it is shown. */
   hear() {
-    if (this.element.isConnected && performance.now() - this.askedAt > REFRESH_MS) this.learn().catch(() => {});
+    this.refresher.hear();
   }
 
-  /** @param {import("./router.js").Place} place its `tab` names the session to scroll to */
+  /** @param {import("./router.js").Place} place its `tab` names the session whose details are shown */
   async show({ tab }) {
-    this.tab = tab;
-    this.cards.clear();
-    await fillOrExplain(this.element, "the sessions", async () => {
-      await this.learn();
-      this.element.querySelector(".selected")?.scrollIntoView({ block: "center" });
-    });
+    await this.change({ session: tab });
+    if (tab) this.element.scrollTop = 0;
   }
 
-  /** Fetch and render the sessions. Unchanged cards are reused, so that they stay expanded. */
-  async learn() {
-    this.askedAt = performance.now();
-    const { tab } = this;
-    const { sessions, total } = await apiGet("sessions");
-    if (tab !== this.tab) return; // the user has navigated away
-    const known = this.cards;
-    this.cards = new Map(sessions.map((/** @type {any} */ session) => {
-      const said = JSON.stringify({ ...session, latency_ms: null });
-      return [said, known.get(said) ?? card(session, session.session === tab)];
-    }));
-    if (known.size && known.size === this.cards.size && [...known.keys()].every((said) => this.cards.has(said))) return;
-    const most = total > sessions.length ? `, ${sessions.length} of them shown` : "";
-    fill(
-      this.element,
-      h("div", { class: "title" }, h("h1", {}, "Sessions"), h("span", { class: "quiet" }, counted(total, "session") + most)),
-      tab && !sessions.some((/** @type {any} */ session) => session.session === tab) ? h("p", { class: "quiet box" }, `Session ${tab} has ended.`) : null,
-      sessions.length ? h("div", { class: "cards" }, [...this.cards.values()]) : h("p", { class: "quiet box" }, "No client has a session."),
+  /** @param {Partial<SessionsView["query"]>} change */
+  async change(change) {
+    Object.assign(this.query, change);
+    await fillOrExplain(this.element, "the sessions", () => this.refresher.learn());
+  }
+
+  /** @param {any} found @param {any[]} limits */
+  draw({ sessions, selected, total, matching, first, work_ms, troubles }, limits) {
+    const { session, sort, order, filter } = this.query;
+    if (!this.element.contains(this.list)) fill(this.element, this.parts);
+    fill(this.count, filter ? `${number(matching)} of ${number(total)}` : counted(total, "session"));
+    refill(
+      this.above,
+      troubles.map((/** @type {string} */ trouble) => h("p", { class: "alarm" }, `${trouble}, so its clients lack their details.`)),
+      selected ? card(selected) : session && h("p", { class: "quiet box" }, `Session ${session} has ended.`),
+      limitsShown(limits),
+    );
+    const heads = Object.entries(COLUMNS).map(([name, text]) => {
+      const isAscending = name === sort ? order !== "ascending" : ASCENDING.includes(name);
+      const onclick = () => this.change({ sort: name, order: isAscending ? "ascending" : "descending", first: 0 });
+      return h("th", { "aria-sort": name === sort ? order : null }, button({ text, kind: "plain", onclick }));
+    });
+    const turn = (/** @type {string} */ text, /** @type {number} */ to) => button({ text, disabled: to < 0 || to >= matching, onclick: () => this.change({ first: to }) });
+    refill(
+      this.list,
+      sessions.length
+        ? table([...heads, ""], sessions.map((/** @type {any} */ each) => cells(each, work_ms)), "figures sessions")
+        : h("p", { class: "quiet box" }, total ? "No session matches." : "No client has a session."),
+      matching > ROWS && h("div", { class: "actions further period" }, turn("Previous", first - ROWS), `${number(first + 1)} to ${number(first + sessions.length)}`, turn("Next", first + ROWS)),
     );
   }
 }
 
-/** @param {any} session @param {boolean} isSelected */
-function card(session, isSelected) {
+/** @param {any} session */
+const actions = ({ session, host, names }) => clientActions({ session, host, identity: names[0] });
+
+/** @param {any} each @param {number} workMs the work of all sessions */
+function cells(each, workMs) {
+  const { load } = each;
+  const name = h("a", { href: link({ tab: each.session, at: "" }) }, each.address ?? "no known connection");
+  return [
+    [name, " ", each.is_delayed && h("span", { class: "tag deleted" }, "limited"), h("small", { class: "zxid" }, each.session)],
+    each.names.join(", "),
+    each.server,
+    ...(load ? [meter(load.work_ms, workMs), rate(load.requests), size(Math.round(load.bytes)), rate(load.events), number(Math.round(load.watches))] : Array(5).fill("")),
+    number(each.ephemerals_count),
+    passed(each.since_ms),
+    actions(each),
+  ];
+}
+
+/** @param {any} session */
+function card(session) {
+  const where = session.address ? `from ${session.address} to server ${session.server}, ` : "no known connection";
   return h(
     "article",
-    { class: `card ${isSelected ? "selected" : ""}`, "aria-label": session.session },
-    h("h2", {}, session.session),
-    h("p", {}, [session.names.join(", "), session.address ? `from ${session.address}, ` : "connected to another server, or disconnected"].filter(Boolean).join(" "), session.address ? passed(session.since_ms) : null),
-    h("p", { class: "quiet" }, [session.timeout_ms ? `expires after ${duration(session.timeout_ms)} of silence` : "local to this server", session.latency_ms === null ? "" : `${session.latency_ms.toFixed(1)} ms on average`].filter(Boolean).join(" · ")),
-    paths("owns", session.ephemerals, session.ephemerals_count),
-    paths("watches", session.watches, session.watches_count),
+    { class: "card selected", "aria-label": session.session },
+    h("div", { class: "title" }, h("h2", {}, session.session), h("a", { href: link({ tab: "" }) }, "Close"), actions(session)),
+    h("p", {}, [...session.names, where].join(", "), passed(session.since_ms)),
+    h("p", { class: "quiet" }, session.timeout_ms ? `expires after ${duration(session.timeout_ms)} of silence` : "local to its server", session.latency_ms !== null && ` · replies take ${session.latency_ms.toFixed(1)} ms on average`),
+    h("div", { class: "halves" }, paths("owns", session.ephemerals, session.ephemerals_count), paths("watches", session.watches, session.watches_count)),
   );
 }
 
 /** @param {string} does @param {string[]} shown @param {number} count */
 function paths(does, shown, count) {
   if (!count) return null;
-  return h(
-    "details",
-    { open: count <= 5 },
-    h("summary", {}, `${does} ${counted(count, "znode")}`),
-    shown.map((path) => h("a", { class: "line", href: link({ view: "tree", path, at: "" }) }, path)),
-    count > shown.length ? h("span", { class: "quiet" }, `and ${count - shown.length} more`) : null,
-  );
+  const links = shown.map((path) => h("a", { class: "line", href: link({ view: "tree", path, at: "" }) }, path));
+  return h("div", {}, `${does} ${counted(count, "znode")}`, h("div", { class: "scrolled paths" }, links, count > shown.length && h("span", { class: "quiet" }, `and ${number(count - shown.length)} more`)));
 }

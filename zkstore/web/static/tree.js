@@ -259,7 +259,7 @@ export class Tree {
         ? h("span", { class: `turn opens ${isOpen ? "is-open" : ""}`, onclick: turn })
         : h("span", { class: "turn" }),
       h("span", { class: "name" }, name),
-      row.kind && row.kind !== "persistent" ? h("span", { class: `kind ${row.kind}`, title: row.kind }) : null,
+      row.kind && row.kind !== "persistent" ? h("span", { class: `kind ${row.kind}`, title: row.kind }, row.kind === "container" && icon("container")) : null,
       row.is_restricted ? icon("lock") : null,
       row.num_children && path !== "/"
         ? h("span", { class: "count", title: counted(row.num_children, "child", "children") }, short(row.num_children))

@@ -16,6 +16,8 @@ import { copy, create, doing, edit, editAcl, importFile, remove, RIGHTS, undo } 
 /** @typedef {import("./router.js").Place} Place */
 
 const FEW_CHILDREN = 1000;
+const COLOURED_MAX = 50_000;
+const JSON_TOKEN = /("(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*|true|false|null)/;
 const TABS = { "": "Value", children: "Children", access: "Access", history: "History" };
 
 /** The pane that shows one znode: its value, children, ACL and history. */
@@ -258,7 +260,8 @@ async function value(body, znode, at, figures, chosen) {
     shown.classList.toggle("hex", format === "hex");
     for (const each of formats.children) each.setAttribute("aria-pressed", String(each.textContent === format));
     try {
-      fill(shown, await show(data, format));
+      const text = await show(data, format);
+      fill(shown, format === "json" && text.length < COLOURED_MAX ? coloured(text) : text);
       shown.classList.remove("wrong");
     } catch (error) {
       fill(shown, /** @type {Error} */ (error).message);
@@ -268,7 +271,7 @@ async function value(body, znode, at, figures, chosen) {
   fill(formats, FORMATS.map((format) => h("button", { type: "button", onclick: () => choose((chosen.format = format)) }, format)));
   fill(
     body,
-    formats,
+    znode.size > 0 && formats,
     znode.size > 0 ? shown : h("p", { class: "quiet box" }, znode.size < 0 ? "This znode has no data (null)." : "The data is empty."),
     znode.is_whole ? null : h("p", {}, "Only the beginning is shown. ", fileLink("Save all of it", "data", { path: znode.path, at }, nameOf(znode.path))),
     figures,
@@ -276,16 +279,22 @@ async function value(body, znode, at, figures, chosen) {
   await choose(chosen.format || recognised);
 }
 
+/** Mark the keys, strings and other values of a JSON text. @param {string} text */
+function coloured(text) {
+  return text.split(JSON_TOKEN).map((piece, index, pieces) =>
+    index % 2 ? h("span", { class: piece[0] !== '"' ? "json-value" : pieces[index + 1][0] === ":" ? "json-key" : "json-string" }, piece) : piece);
+}
+
 /** @param {Znode} znode @returns {HTMLElement} */
 function facts(znode) {
   const stat = znode.stat;
   return h("dl", { class: "facts" }, [
     fact("Size", size(znode.size)),
-    fact("Changed", stat.changed_ms ? passed(stat.changed_ms) : "never", time(stat.changed_ms), moment(stat.mzxid)),
-    fact("Created", stat.created_ms ? passed(stat.created_ms) : "with the tree", time(stat.created_ms), moment(stat.czxid)),
+    fact("Changed", stat.changed_ms ? passed(stat.changed_ms) : "never", time(stat.changed_ms), moment("mzxid", stat.mzxid)),
+    fact("Created", stat.created_ms ? passed(stat.created_ms) : "with the tree", time(stat.created_ms), moment("czxid", stat.czxid)),
     fact("Version", number(stat.version), stat.acl_version > 0 ? `ACL version ${number(stat.acl_version)}` : ""),
     // These versions are not always change counts: for the root and /zookeeper they start below zero.
-    fact("Children", number(stat.num_children), stat.children_version > 0 ? `cversion ${number(stat.children_version)}` : "", moment(stat.pzxid)),
+    fact("Children", number(stat.num_children), stat.children_version > 0 ? `cversion ${number(stat.children_version)}` : "", moment("pzxid", stat.pzxid)),
     znode.watched_by ? fact("Watched by", "", h("a", { href: link({ view: "sessions", path: "/", at: "", tab: znode.watched_by.first }) }, counted(znode.watched_by.count, "session"))) : [],
   ].flat());
 }
@@ -295,10 +304,9 @@ function fact(name, text, ...more) {
   return [h("dt", {}, name), h("dd", {}, text, more.map((each) => (each instanceof Element ? each : each && h("small", {}, each))))];
 }
 
-/** Render a zxid as a link to the tree at that zxid. @param {string} zxid */
-function moment(zxid) {
-  if (!about.sees_past) return h("span", { class: "zxid quiet" }, zxid);
-  return h("a", { class: "zxid", href: link({ at: zxid }), title: "See the tree as of this zxid" }, zxid);
+/** Render a Stat's zxid as a link to the tree at that zxid. @param {string} name @param {string} zxid */
+function moment(name, zxid) {
+  return h("small", {}, `${name} `, about.sees_past ? h("a", { href: link({ at: zxid }), title: "See the tree as of this zxid" }, zxid) : zxid);
 }
 
 /** @param {HTMLElement} body @param {Place} place @returns {() => Promise<void>} a function that reloads the list */

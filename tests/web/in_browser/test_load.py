@@ -1,0 +1,70 @@
+"""An operator finds a busy client on the page of another server, and acts on it."""
+
+from __future__ import annotations
+
+import threading
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, expect
+
+from tests.waiting import wait_until
+from tests.web.browsers import open_page
+from zkstore.client import connect_blocking
+from zkstore.model.acl import ALL, Acl
+from zkstore.testing.servers.ensemble import Ensemble
+
+pytestmark = pytest.mark.heavy
+
+HOT = "/closed/<b>hot"
+
+
+def test_a_client_of_another_server_is_found_limited_and_ended(browser: Browser, tmp_path: Path) -> None:
+    with Ensemble(3, tmp_path / "three", admin_port=0) as ensemble:
+        here, there = ensemble.followers()
+        link = (here.data_dir / "owner-link").read_text().strip()
+        page = open_page(browser, link)
+        expect(page.get_by_role("heading", name="Overview")).to_be_visible()
+        clients = page.get_by_role("region", name="Busiest clients")
+        with connect_blocking(there.address, auth=[("digest", b"bob:secret")]) as client:
+            for path in ("/closed", HOT):
+                client.create(path, acl=[Acl(ALL, "auth", "")])
+            client.create("/worker", ephemeral=True)
+            session, is_found = f"{client.session_id:#x}", threading.Event()
+
+            def read() -> None:
+                while not is_found.wait(0.005):
+                    client.get(HOT)
+
+            reader = threading.Thread(target=read)
+            reader.start()
+            try:
+                expect(clients.get_by_role("row", name=f"getData {HOT}")).to_contain_text("digest:bob")
+                stranger = open_page(browser, page.url, is_owner=False)
+                expect(stranger.get_by_role("region", name="Busiest clients").get_by_role("link")).not_to_have_count(0)
+                expect(stranger.get_by_text("ACLs hide paths from you")).to_be_visible()
+                assert not any(secret in stranger.content() for secret in ("hot", "bob"))
+                stranger.close()
+            finally:
+                is_found.set()
+                reader.join()
+
+            page.get_by_role("link", name="Sessions", exact=True).click()
+            page.get_by_role("searchbox", name="Filter").fill("bob")
+            expect(page.locator(".sessions tbody tr")).to_contain_text([session])
+            page.get_by_title(f"Limit the rate of {session}").click()
+            page.get_by_label("Requests per second").fill("7")
+            page.get_by_role("dialog").get_by_role("button", name="Limit").click()
+            limits = page.get_by_role("region", name="Limits")
+            expect(limits.get_by_role("row", name=session)).to_contain_text("7 requests/s")
+            limits.get_by_role("button", name="Lift").click()
+            page.get_by_role("dialog").get_by_role("button", name="Lift").click()
+            expect(limits).to_have_count(0)
+            page.get_by_title(f"End session {session}").click()
+            page.get_by_role("dialog").get_by_role("button", name="End the session").click()
+            with connect_blocking(here.address) as other:
+                wait_until(lambda: other.exists("/worker") is None)
+
+        there.crash()
+        page.get_by_role("link", name="Overview").click()
+        expect(page.get_by_text("2 of 3 servers")).to_be_visible()

@@ -1,0 +1,81 @@
+"""Merges the servers' reports of load (`load_report`) into one of the ensemble, for `zkstore top` and the web UI."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from typing import Any, Final
+
+Row = dict[str, Any]
+
+USAGE: Final = ("work_ms", "requests", "bytes", "events", "watches")
+"""The figures of a client or a path, which add up across servers."""
+
+_SUMS: Final = (*USAGE, "writes", "slow_requests", "outstanding", "connections")
+_OF_SERVER: Final = ("server_id", "mode", "duration_ms", "shows_paths", "slow_ms")
+
+
+def merged(reports: Mapping[str, Row], minute_ms: int | None) -> Row:
+    """Merge the servers' reports, which are keyed by their names."""
+    answered = {name: report for name, report in reports.items() if "trouble" not in report}
+
+    def rows(field: str) -> list[Row]:
+        return [{**row, "server": name} for name, report in answered.items() for row in report.get(field) or ()]
+
+    minutes: dict[int, list[Row]] = {}
+    for minute in rows("minutes"):
+        minutes.setdefault(minute["time_ms"], []).append(minute)
+    warnings: dict[str, list[str]] = {}
+    for warning in rows("warnings"):
+        warnings.setdefault(warning["message"], []).append(warning["server"])
+    paths = grouped(rows("paths"), lambda row: row["pattern"])
+    for path in paths:
+        del path["server"]
+    return {
+        "time_ms": max((report["time_ms"] for report in answered.values()), default=None),
+        "minute_ms": minute_ms,
+        "servers": [_server(name, report) for name, report in reports.items()],
+        "total": _total([report["total"] for report in answered.values()]),
+        "clients": sorted(rows("clients"), key=_work, reverse=True),
+        "paths": paths,
+        "slow": sorted(rows("slow"), key=lambda row: row["time_ms"], reverse=True),
+        "minutes": [
+            {"time_ms": time_ms, **_total(minutes[time_ms]), "busiest": _busiest(minutes[time_ms])}
+            for time_ms in sorted(minutes)
+        ],
+        "warnings": [{"message": message, "servers": names} for message, names in warnings.items()],
+    }
+
+
+def grouped(rows: Iterable[Row], key: Callable[[Row], Hashable]) -> list[Row]:
+    """Add up the rows that have the same key, busiest first. Their other fields are those of the busiest one."""
+    groups: dict[Hashable, Row] = {}
+    for row in sorted(rows, key=_work, reverse=True):
+        group = groups.setdefault(key(row), {**row, **dict.fromkeys(USAGE, 0)})
+        for name in USAGE:
+            group[name] = round(group[name] + row[name], 4)
+        # One znode stands for its pattern only if no server has seen much load on others.
+        if "pattern" in row and row["path"] != group["path"] and 5 * row["work_ms"] >= group["work_ms"]:
+            group["path"] = row["pattern"]
+    return sorted(groups.values(), key=_work, reverse=True)
+
+
+def _total(of_servers: Sequence[Row]) -> Row:
+    sums = {name: round(sum(row[name] for row in of_servers), 4) for name in _SUMS}
+    writing_ms = sum(row["writes"] * row["write_latency_ms"] for row in of_servers)
+    return sums | {"write_latency_ms": round(writing_ms / (sums["writes"] or 1), 2)}
+
+
+def _busiest(of_servers: Sequence[Row]) -> Row | None:
+    clients = ({**row["busiest"], "server": row["server"]} for row in of_servers if row["busiest"])
+    return max(clients, key=_work, default=None)
+
+
+def _server(name: str, report: Row) -> Row:
+    if "trouble" in report:
+        return {"name": name, "trouble": report["trouble"]}
+    return {"name": name, "trouble": None, **{field: report[field] for field in _OF_SERVER}, **report["total"]}
+
+
+def _work(row: Row) -> float:
+    work_ms: float = row["work_ms"]
+    return work_ms

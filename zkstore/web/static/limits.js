@@ -1,0 +1,80 @@
+/** What super and the owner can do about a client: limit its rate, refuse its address, or end its session. */
+import { about } from "./about.js";
+import { apiGet, apiPost } from "./api.js";
+import { choice, dialog, field, note } from "./dialog.js";
+import { counted, number, passed } from "./display.js";
+import { button, h, table } from "./dom.js";
+import { rerender } from "./router.js";
+
+/** @typedef {{session: string | null, host?: string | null, identity?: string, path?: string | null}} Client */
+
+const DURATIONS = { 600: "10 minutes", 3600: "1 hour", 86400: "1 day", "": "until it is lifted" };
+
+/** Return the buttons for a client, or null if the user may not use them. @param {Client} client */
+export function clientActions(client) {
+  const { session, host } = client;
+  return about.is_super ? h(
+    "div",
+    { class: "actions" },
+    button({ text: "Limit", title: `Limit the rate of ${session ?? host}`, onclick: () => limit(client) }),
+    host && button({ text: "Refuse", title: `Refuse the address of ${session ?? host}`, onclick: () => refuse(host) }),
+    session && button({ text: "End", title: `End session ${session}`, onclick: () => end(session, host) }),
+  ) : null;
+}
+
+/** Ask for confirmation, and then send a command. @param {string} title @param {string} does @param {Element[]} body @param {() => Promise<string>} send */
+function confirm(title, does, body, send) {
+  const act = async () => {
+    note(await send());
+    rerender();
+  };
+  dialog({ title, does, body, act, isDangerous: true, isDraft: false });
+}
+
+/** @param {Client} client */
+function limit({ session, host, identity, path }) {
+  const targets = [[session, "the session"], [host, "all clients at"], [identity, "all clients of"], [path?.includes("*") ? "" : path, "all requests at and below"]].filter(([target]) => target);
+  const target = choice(Object.fromEntries(targets.map(([each, text]) => [each, `${text} ${each}`])), targets[0][0] ?? "", "target");
+  const rate = h("input", { type: "number", min: 1, value: 100, required: true });
+  const lasts = choice(DURATIONS, "3600", "duration");
+  const body = [field("Limit", target), field("Requests per second", rate, "On each server. Further requests wait; none fails."), field("For", lasts)];
+  confirm("Limit a rate", "Limit", body, async () => {
+    await apiPost("limit", { target: target.value, rate: Number(rate.value), duration_s: Number(lasts.value) || null });
+    return `${target.value} is limited to ${counted(Number(rate.value), "request")} a second`;
+  });
+}
+
+/** @param {string} host */
+function refuse(host) {
+  const lasts = choice(DURATIONS, "3600", "duration");
+  const body = [h("p", {}, "All servers close the connections of every client at this address, and refuse new ones. Their sessions then expire."), field("For", lasts)];
+  confirm(`Refuse ${host}?`, "Refuse", body, async () => {
+    await apiPost("refuse", { target: host, duration_s: Number(lasts.value) || null });
+    return `${host} is refused`;
+  });
+}
+
+/** @param {string} session @param {string | null} [host] */
+function end(session, host) {
+  const body = [h("p", {}, `Its client${host ? ` at ${host}` : ""} loses its ephemerals, locks and watches. Most clients then open a new session.`)];
+  confirm(`End session ${session}?`, "End the session", body, async () => {
+    const { ephemerals } = await apiPost("end_session", { session });
+    return `Session ${session} has ended, with ${counted(ephemerals, "ephemeral")}`;
+  });
+}
+
+/** Fetch the limits in force, or none if the user may not see them. @returns {Promise<any[]>} */
+export const askLimits = async () => (about.is_super ? (await apiGet("limits").catch(() => ({ limits: [] }))).limits : []);
+
+/** @param {any[]} limits */
+export function limitsShown(limits) {
+  const row = (/** @type {any} */ { target, action, kind, rate, until_ms, who, since_ms }) => {
+    const does = action === "refuse" ? "refused" : `${number(rate)} requests/s`;
+    const lift = () => confirm(`Lift the limit of ${target}?`, "Lift", [h("p", {}, `Now: ${does}.`)], async () => {
+      await apiPost("lift", { target, action });
+      return `The limit of ${target} is lifted`;
+    });
+    return [[target, h("small", {}, `${kind}, by ${who}, `, passed(since_ms))], does, until_ms ? passed(until_ms) : "never", button({ text: "Lift", title: `Lift: ${target}, ${does}`, onclick: lift })];
+  };
+  return limits.length ? h("section", { class: "part", "aria-label": "Limits" }, h("h2", {}, "Limits"), table(["Target", "Limit", "Ends", ""], limits.map(row))) : null;
+}

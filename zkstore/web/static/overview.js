@@ -1,0 +1,199 @@
+import { about } from "./about.js";
+import { apiGet } from "./api.js";
+import { txnShown } from "./changes.js";
+import { hourChart, meter, percent } from "./charts.js";
+import { ago, counted, duration, minute, number, rate, size, time } from "./display.js";
+import { button, fill, h, table } from "./dom.js";
+import { closed, fillOrExplain } from "./fallbacks.js";
+import { askLimits, clientActions, limitsShown } from "./limits.js";
+import { refill, Refresher } from "./refresh.js";
+import { link } from "./router.js";
+
+const ROWS = 5;
+const MORE_ROWS = 50;
+/** Reading the log of a busy server is expensive, and this view may stay open all day. */
+const HISTORY_BACKOFF = 30;
+const CAUSES = /** @type {Record<string, string>} */ ({
+  turn: "its turn, behind other work",
+  disk: "the server's disk",
+  quorum: "the other servers",
+  socket: "the client, which does not read",
+});
+
+/** The first view: the ensemble's health, size and load, now or in a minute of the last hour. */
+export class OverviewView {
+  constructor() {
+    this.element = h("section", { class: "pane wide", "aria-label": "Overview" });
+    this.minute = "";
+    this.rows = ROWS;
+    const ask = () => Promise.all([apiGet("overview", { minute: this.minute }), askLimits()]);
+    this.refresher = new Refresher(this.element, ask, ([found, limits]) => this.draw(found, limits));
+    this.txns = h("div", { class: "feed" }, h("p", { class: "quiet" }, "Reading the history …"));
+    this.news = new Refresher(this.txns, () => apiGet("txns", { path: "/", count: ROWS }), ({ txns }) =>
+      refill(this.txns, txns.length ? txns.map(txnShown) : h("p", { class: "quiet box" }, "Nothing has changed yet.")), HISTORY_BACKOFF);
+  }
+
+  hear() {
+    this.refresher.hear();
+    this.news.hear();
+  }
+
+  /** @param {import("./router.js").Place} place its `tab` names the minute, in ms since 1970 */
+  async show({ tab }) {
+    this.minute = /^\d+$/.test(tab) ? tab : "";
+    if (!this.element.childElementCount) fill(this.element, h("div", { class: "title" }, h("h1", {}, "Overview")));
+    if (about.sees_past) fillOrExplain(this.txns, "the changes", () => this.news.learn());
+    await fillOrExplain(this.element, "the overview", () => this.refresher.learn());
+  }
+
+  /** @param {any} found @param {any[]} limits */
+  draw(found, limits) {
+    const { load } = found;
+    const changes = about.sees_past && part("Latest changes", h("a", { href: link({ view: "changes", path: "/" }) }, "All changes"), this.txns);
+    this.element.classList.toggle("is-past", Boolean(load?.minute_ms));
+    refill(
+      this.element,
+      h("div", { class: "title" }, h("h1", {}, "Overview"), load && period(load)),
+      tiles(found),
+      warnings(found),
+      load ? [standout(load), peak(load), chart(load), limitsShown(limits), ...this.tables(load)] : closed("the load"),
+      changes,
+    );
+  }
+
+  /** @param {any} load */
+  tables(load) {
+    const toggle = () => {
+      this.rows = this.rows === ROWS ? MORE_ROWS : ROWS;
+      this.refresher.learn().catch(() => {});
+    };
+    const more = (/** @type {any[]} */ rows) => rows.length > ROWS && button({ text: this.rows === ROWS ? "Show more" : "Show less", kind: "plain", onclick: toggle });
+    const listed = (/** @type {string[]} */ heads, /** @type {any[]} */ rows, /** @type {(row: any) => any[]} */ cells, /** @type {string} */ none) =>
+      rows.length ? table(heads, rows.slice(0, this.rows).map(cells), "figures") : h("p", { class: "quiet box" }, none);
+    const usage = (/** @type {any} */ row) => [meter(row.work_ms, load.total.work_ms), rate(row.requests), size(Math.round(row.bytes))];
+    const heads = ["Time", "Requests/s", "Bytes/s"];
+    const clients = ranked(load);
+    const answered = load.servers.filter((/** @type {any} */ each) => !each.trouble);
+    const isHidden = answered.some((/** @type {any} */ each) => !each.shows_paths);
+    const hidden = "ACLs hide paths from you. Log in as super to see them.";
+    const slowMs = Math.max(...answered.map((/** @type {any} */ each) => each.slow_ms));
+    const clientCells = (/** @type {any} */ row) => [[clientName(row), details(request(row), row.identity, serverOf(row, load))], ...usage(row)];
+    const pathCells = (/** @type {any} */ row) => [[pathName(row.path), details(row.operation, row.client && `mostly by ${row.client}`)], ...usage(row)];
+    const slowCells = (/** @type {any} */ row) => [
+      [...request(row), details(time(row.time_ms), clientName(row), row.identity, serverOf(row, load), size(row.bytes))],
+      row.duration_ms < 10_000 ? `${number(row.duration_ms)} ms` : duration(row.duration_ms),
+      h("span", { title: Object.keys(CAUSES).map((cause) => `${cause} ${row[`${cause}_ms`]} ms`).join(", ") }, row.cause, h("small", {}, CAUSES[row.cause])),
+    ];
+    return [
+      h(
+        "div",
+        { class: "halves" },
+        part("Busiest clients", more(clients), listed(["Client", ...heads], clients, clientCells, "No client has sent a request.")),
+        part("Busiest paths", more(load.paths), listed(["Path", ...heads], load.paths, pathCells, isHidden ? hidden : "No path was asked for."), isHidden && load.paths.length > 0 && h("small", {}, hidden)),
+      ),
+      part("Slow requests", more(load.slow), listed(["Request", "Took", "Waited for"], load.slow, slowCells, slowMs ? `No request took ${slowMs} ms or longer.` : "The slow log is off (zkstore.slowRequestMs).")),
+    ];
+  }
+}
+
+/** @param {string} name @param {any} beside @param {...any} content */
+function part(name, beside, ...content) {
+  return h("section", { class: "part", "aria-label": name }, h("div", { class: "title" }, h("h2", {}, name), beside), ...content);
+}
+
+/** Say which time is shown, with links to the minutes around it. @param {any} load */
+function period({ minutes, minute_ms }) {
+  const times = minutes.map((/** @type {any} */ each) => each.time_ms);
+  const earlier = times.findLast((/** @type {number} */ each) => !minute_ms || each < minute_ms);
+  const later = minute_ms && times.find((/** @type {number} */ each) => each > minute_ms);
+  const step = (/** @type {string} */ text, /** @type {number | string} */ to) => h("a", { class: "button", href: link({ tab: String(to) }) }, text);
+  const said = minute_ms ? h("strong", {}, `The minute from ${minute(minute_ms)}${times.includes(minute_ms) ? "" : " is not recorded"}`) : h("span", { class: "quiet" }, "The last 10 seconds");
+  return h("div", { class: "actions period" }, said, earlier && step("Earlier", earlier), later && step("Later", later), minute_ms && step("Back to now", ""));
+}
+
+/** @param {any} found */
+function tiles({ mode, zxid, znodes, connections, data_bytes, disk_bytes, backup_ms, load, warnings }) {
+  const tile = (/** @type {string} */ name, /** @type {string} */ view, /** @type {any} */ value, /** @type {any[]} */ ...more) =>
+    h("a", { class: "card tile", href: link({ view, path: "/" }) }, h("small", {}, name), h("strong", {}, value), details(...more));
+  const servers = load?.servers ?? [];
+  const down = servers.filter((/** @type {any} */ each) => each.trouble || each.mode === "not serving");
+  const health = !zxid ? (mode === "read-only" ? "Read-only" : "No leader") : down.length ? `${servers.length - down.length} of ${servers.length} servers` : warnings.length ? counted(warnings.length, "warning") : "Serving";
+  const leader = servers.find((/** @type {any} */ each) => each.mode === "leader");
+  const dot = h("span", { class: `dot ${health === "Serving" ? "good" : "bad"}` });
+  return h(
+    "div",
+    { class: "cards graphs" },
+    tile("Health", "servers", [dot, health], leader && servers.length > 1 ? `${servers.length} servers · leader: ${leader.name}` : `mode: ${mode}`, load && (backup_ms ? `backup ${ago(backup_ms)}` : "no backup")),
+    tile("Size", "tree", zxid ? counted(znodes, "znode") : "–", load && `${size(data_bytes)} of data`, load && `${size(disk_bytes)} on disk`),
+    load && tile("Load", "servers", `${rate(load.total.requests)} requests/s`, `${rate(load.total.writes)} writes/s`, `${number(load.total.slow_requests)} slow`),
+    tile("Clients", "sessions", counted(load ? load.total.connections : (connections ?? 0), "connection"), load ? counted(Math.round(load.total.watches), "watch", "watches") : "to this server"),
+  );
+}
+
+/** @param {any} found */
+function warnings({ warnings, load }) {
+  const servers = load?.servers ?? [];
+  const lines = [
+    ...servers.filter((/** @type {any} */ each) => each.trouble).map((/** @type {any} */ each) => [`Server ${each.name} ${each.trouble}, so its load is missing here.`]),
+    ...servers.filter((/** @type {any} */ each) => each.mode === "not serving").map((/** @type {any} */ each) => [`Server ${each.name} serves no clients: it has no leader, or is catching up.`]),
+    ...warnings.map((/** @type {any} */ { message, path, server }) => [server ? `Server ${server}: ` : "Warning: ", message, " ", path && h("a", { href: link({ view: "tree", path }) }, "Show it")]),
+  ];
+  return lines.length ? h("div", { class: "alarm scrolled warnings" }, lines.map((line) => h("p", {}, line))) : null;
+}
+
+/** Return the clients by their load. A sum of many light sessions must not hide the heaviest one. @param {any} load @returns {any[]} */
+const ranked = (load) => load.clients.toSorted((/** @type {any} */ one, /** @type {any} */ other) => Number(one.kind === "others") - Number(other.kind === "others"));
+
+/** On an idle server, even a client with a large share is not worth a notice. @param {any} client */
+const isBusy = (client) => client.kind !== "others" && (client.requests >= 100 || client.work_ms >= 10);
+
+/** Name the busiest client, if at most two others come near it. @param {any} load */
+function standout(load) {
+  const [first, , , fourth] = ranked(load).filter((each) => each.kind !== "others");
+  if (!first || !isBusy(first) || first.work_ms < 0.05 * load.total.work_ms || first.work_ms < 3 * (fourth?.work_ms ?? 0)) return null;
+  const share = ` ${load.minute_ms ? "caused" : "causes"} ${percent(first.work_ms, load.total.work_ms)} of the load`;
+  return h("div", { class: "notice standout" }, h("p", {}, h("strong", {}, clientName(first), share), described(first, load)), clientActions(first));
+}
+
+/** Point to the minute with the busiest client of the hour, if that was far busier than any is in the time shown. @param {any} load */
+function peak(load) {
+  const [top] = load.minutes.filter((/** @type {any} */ each) => each.busiest && isBusy(each.busiest)).sort((/** @type {any} */ one, /** @type {any} */ other) => other.busiest.work_ms - one.busiest.work_ms);
+  const [first] = ranked(load);
+  if (!top || top.time_ms === load.minute_ms || top.busiest.work_ms < 2 * (first?.work_ms ?? 0)) return null;
+  const share = ` caused ${percent(top.busiest.work_ms, top.work_ms)} of the load`;
+  const said = h("p", {}, h("strong", {}, `At ${minute(top.time_ms)}, `, clientName(top.busiest), share), described(top.busiest, load));
+  return h("div", { class: "notice peak" }, said, h("a", { class: "button", href: link({ tab: String(top.time_ms) }) }, "Show that minute"));
+}
+
+/** @param {any} client @param {any} load */
+const described = (client, load) => h("span", {}, dotted(`${rate(client.requests)} requests/s`, client.operation && ["mostly ", ...request(client)], client.identity, serverOf(client, load)));
+
+/** @param {any} load */
+function chart(load) {
+  const how = { value: (/** @type {any} */ row) => row.requests, said: rate, part: (/** @type {any} */ row) => row.busiest?.requests ?? 0, href: (/** @type {any} */ row) => link({ tab: String(row.time_ms) }) };
+  return h("div", { class: "hour" }, hourChart("Requests per second", load, how, h("small", {}, h("span", { class: "dot" }), " busiest client · choose a minute")));
+}
+
+/** @param {any} row */
+function clientName({ kind, session, host, address }) {
+  if (session) return h("a", { href: link({ view: "sessions", path: "/", tab: session }), title: `Session ${session}` }, address);
+  return host ? `${host} (${kind === "short" ? "short" : "other"} sessions)` : "all other clients";
+}
+
+/** A pattern stands for many znodes, so it is no link. @param {string | null} path */
+function pathName(path) {
+  if (!path) return "all other paths";
+  return path.includes("*") ? path : h("a", { href: link({ view: "tree", path }) }, path);
+}
+
+/** @param {any} row */
+const request = ({ operation, path }) => (path ? [operation, " ", pathName(path)] : [operation]);
+
+/** @param {any} row @param {any} load */
+const serverOf = (row, load) => load.servers.length > 1 && `on server ${row.server}`;
+
+/** @param {...any} parts empty ones are omitted */
+const dotted = (...parts) => parts.filter((each) => [each].flat().some(Boolean)).flatMap((each, index) => [index ? " · " : "", each].flat());
+
+/** @param {...any} parts */
+const details = (...parts) => h("small", {}, dotted(...parts));
