@@ -156,9 +156,9 @@ def _transfers(caller: Caller) -> Iterable[bool]:
     yield _allowed(caller.post("/commands/shed_connections", {"percentage": 0}))
 
 
-def _post_nothing(*names: str) -> Attempt:
+def _post_nothing(*names: str, prefixes: Iterable[str] = ("commands", "api")) -> Attempt:
     """400 is for the missing target, and comes after the check of rights."""
-    paths = [f"/{prefix}/{name}" for prefix in ("commands", "api") for name in names]
+    paths = [f"/{prefix}/{name}" for prefix in prefixes for name in names]
     return lambda caller: [_allowed(caller.post(path, {}), 400) for path in paths]
 
 
@@ -217,6 +217,7 @@ CASES: Final = (
     Case(HTTP, "run the other commands", _commands(are_open=False), _TRUSTED, _OTHERS),
     Case(HTTP, "snapshot, restore, shed", _transfers, ("admin", *_SUPER)),
     Case(HTTP, "limit, refuse, end a session", _post_nothing("limit", "refuse", "end_session"), _SUPER),
+    Case(HTTP, "move the leader, rebalance", _post_nothing("hand_over", "rebalance", prefixes=("commands",)), _SUPER),
     Case(HTTP, "list and lift limits", _list_and_lift, _SUPER),
     Case(HTTP, "see znodes' names in `/metrics`", _names_in_metrics, ("local", "owner")),
     Case(HTTP, "read an open znode", _read("/open"), WHO),
