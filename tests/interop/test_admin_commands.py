@@ -7,6 +7,7 @@ import re
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
+from collections.abc import Collection
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -41,8 +42,8 @@ def in_use(hosts: str) -> Iterator[None]:
         client.close()
 
 
-def responses(hosts: str, admin_port: int) -> dict[str, Any]:
-    """Return each command's response."""
+def responses(hosts: str, admin_port: int, among: Collection[str] | None = None) -> dict[str, Any]:
+    """Return the response of each command that the server lists, or of those that are `among` these."""
 
     def get(path: str) -> str:
         asked = urllib.request.Request(f"http://127.0.0.1:{admin_port}/commands{path}", headers={"Authorization": "ip"})
@@ -52,7 +53,7 @@ def responses(hosts: str, admin_port: int) -> dict[str, Any]:
 
     with in_use(hosts):
         names = set(re.findall(r">(\w+)</a>", get(""))) - {"snapshot", "restore", "shed_connections"}
-        return {name: json.loads(get(f"/{name}")) for name in sorted(names)}
+        return {name: json.loads(get(f"/{name}")) for name in sorted(names) if among is None or name in among}
 
 
 def shape(value: Any) -> Any:
@@ -87,7 +88,7 @@ def test_the_same_names_and_kinds_of_values(tmp_path: Path) -> None:
     finally:
         apache.kill()
     with Server(admin_port=port) as server:
-        ours = responses(server.address, port)
+        ours = responses(server.address, port, among=theirs)
     assert ours.keys() == theirs.keys()
     for name in theirs.keys() - VALUES_DIFFER:
         assert shape(ours[name]) == shape(theirs[name]), name

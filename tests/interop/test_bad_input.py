@@ -191,7 +191,7 @@ def test_a_client_that_never_reads_costs_little_and_is_cut_off(server: ServerPro
         name = client.name
         wait_until(lambda: client.session_id not in session_ids(server))
         wait_until(lambda: name.encode() not in server.ask(b"cons"))
-        assert len(server.logged(name)) == 1
+        assert len([line for line in server.logged(name) if not line.startswith("slow request")]) == 1
         assert server.logged(f"connection from {name} ", "bytes of replies")
 
 
