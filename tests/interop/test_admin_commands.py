@@ -5,9 +5,8 @@ from __future__ import annotations
 import json
 import re
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from collections.abc import Collection
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

@@ -129,7 +129,8 @@ def test_every_command_that_apache_has_is_there() -> None:
     more = {"monitor", "environment", "system_properties", "snapshot", "restore", "shed_connections"}
     resets = "connection_stat_reset", "stat_reset", "observer_connection_stat_reset"
     limiting = "end_session", "lift", "limit", "limits", "refuse"
-    assert set(names) == {*RECORDED, *more, *resets, *limiting, "top", "warnings"}
+    moving = "hand_over", "rebalance", "share"
+    assert set(names) == {*RECORDED, *more, *resets, *limiting, *moving, "top", "warnings"}
     assert ask(Server(), "/").content == listing.encode()
 
 
