@@ -177,13 +177,12 @@ def run_crashes(start_server: StartServer, rounds: int, seed: int) -> None:
     assert sum(writer.acknowledged for writer in writers) > rounds * 20, "hardly anything was written"
     with RawClient(server.port) as client:
         client.handshake()
-        last = writers[-2]  # its session was not closed: it expires
-        ephemerals = (
-            last.expect(last.acknowledged, with_ephemerals=True).names
-            - last.expect(last.acknowledged, with_ephemerals=False).names
-        )
-        wait_until(lambda: not ephemerals & client.children(last.path))
-        for writer in writers:
+        for writer in writers:  # The sessions that were not closed expire, one after another.
+            ephemerals = (
+                writer.expect(writer.acknowledged, with_ephemerals=True).names
+                - writer.expect(writer.acknowledged, with_ephemerals=False).names
+            )
+            wait_until(lambda names=ephemerals, path=writer.path: not names & client.children(path))
             writer.check(writer.find(client), with_ephemerals=False)
     assert server.stop() == 0
     server.start()
