@@ -100,7 +100,7 @@ def _peer_state(
         sync_limit=ensemble.sync_limit,
         local_members=wanted,
         reconfig_enabled=config.reconfig_enabled,
-        ability=versions.DEFAULT_SUPPORT._replace(holds=ensemble.holds_version),
+        ability=versions.DEFAULT_SUPPORT._replace(versions=versions.SUPPORTED, holds=ensemble.holds_version),
         runs_ahead_of_disk=not ensemble.is_apaches,  # There, see `disk.DeferredSegments`.
     )
     state = DurableState(
