@@ -272,7 +272,14 @@ def test_replies_may_arrive_in_pieces(stage: Stage) -> None:
     assert stage.client.pending_count == 0
 
 
-@pytest.mark.parametrize("xid", [2, 7, XID_PING])
+def test_a_ping_reply_that_keeps_a_delayed_client_alive_is_no_violation(stage: Stage) -> None:
+    server = stage.welcome()
+    stage.client.request(Opcode.SYNC, PathRequest(b"/"))
+    server.answer(XID_PING, 4)
+    assert stage.history.violations == []
+
+
+@pytest.mark.parametrize("xid", [2, 7])
 def test_a_reply_out_of_order_is_a_violation(stage: Stage, xid: int) -> None:
     server = stage.welcome()
     for _ in range(2):
