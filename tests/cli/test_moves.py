@@ -16,6 +16,7 @@ from zkstore.cli.common import admin_ports, local_servers
 from zkstore.cli.main import main
 from zkstore.client import connect_blocking
 from zkstore.model.acl import digest_id
+from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Ensemble, Server
 
 pytestmark = pytest.mark.heavy
@@ -29,7 +30,14 @@ def ensemble(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Ensemb
     monkeypatch.setattr("zkstore.server.rebalancing.SHARE_MS", 600_000)
     settings = {"super_digest": digest_id(b"super:secret"), "audit_enabled": True, "audit_file": "audit.log"}
     with Ensemble(3, tmp_path, tick_ms=2_000, admin_port=0, **settings) as running:
+        wait_until_all_answer(running)
         yield running
+
+
+def wait_until_all_answer(ensemble: Ensemble) -> None:
+    """A server loads its HTTP handlers, and so takes orders, a moment after it has begun to serve."""
+    for server in ensemble.servers.values():
+        wait_until(lambda: main(["rebalance", "--dry-run", server.address]) == 0)  # noqa: B023
 
 
 def run(capsys: Capture, ensemble: Ensemble, *words: str, code: int = 0) -> Any:
@@ -51,7 +59,7 @@ def test_leadership_moves_by_id_and_by_address_and_sessions_stay(ensemble: Ensem
     with connect_blocking(ensemble.address) as client:
         client.create("/alive", ephemeral=True)
         for server, name in ((first, str(id_of(ensemble, first))), (second, second.address)):
-            wait_until(lambda: main(["lead", name, ensemble.address]) == 0)  # noqa: B023 - it may still be joining.
+            wait_until(lambda: main(["lead", name, former.address]) == 0)  # noqa: B023 - it may still be joining.
             assert ensemble.leader() is server
             ensemble.wait_until_serving()
         assert run(capsys, ensemble, "lead", second.address)["former_leader_id"] == id_of(ensemble, second)
@@ -79,6 +87,54 @@ def test_lead_says_why_it_refuses(ensemble: Ensemble, capsys: Capture) -> None:
     assert ensemble.leader() is leader
 
 
+def test_lead_refuses_a_server_that_lags(ensemble: Ensemble, capsys: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
+    leader, (asked, wanted) = ensemble.leader(), ensemble.followers()
+    monkeypatch.setattr("zkstore.server.moves.OFFER_MS", 0)  # Any latency is too long now.
+
+    def refusal() -> str:
+        assert main(["lead", wanted.address, asked.address]) == 1
+        return capsys.readouterr().err
+
+    wait_until(lambda: f"server {id_of(ensemble, wanted)} lags" in refusal())  # At first, it may be catching up.
+    assert ensemble.leader() is leader
+
+
+def test_an_observer_passes_orders_on_but_cannot_lead(tmp_path: Path, capsys: Capture) -> None:
+    ports = iter(free_ports(6))
+    kinds = {1: "participant", 2: "participant", 3: "observer"}
+    lines = [f"server.{n}=127.0.0.1:{next(ports)}:{next(ports)}:{kind}" for n, kind in kinds.items()]
+    servers = [Server(tmp_path / str(n), server_id=n, lines=lines, tick_ms=2_000, admin_port=0) for n in kinds]
+
+    def refusal() -> str:
+        assert main(["lead", "3", servers[2].address]) == 1
+        return capsys.readouterr().err
+
+    with ExitStack() as stack:
+        for server in servers:
+            stack.callback(server.close)
+            server.start(is_waiting=False)
+        wait_until(lambda: "server 3 is an observer, and cannot lead" in refusal())
+
+
+def test_a_follower_passes_the_order_on_and_audits_it(ensemble: Ensemble, capsys: Capture) -> None:
+    asked, wanted = ensemble.followers()
+    wait_until(lambda: main(["lead", str(id_of(ensemble, wanted)), asked.address]) == 0)  # It may still be joining.
+    assert ensemble.leader() is wanted
+    asked.stop()
+    assert "operation=handOver" in (asked.data_dir / "audit.log").read_text()
+
+
+def test_one_member_shows_the_load_of_all_and_names_one_that_is_down(ensemble: Ensemble, capsys: Capture) -> None:
+    def troubles() -> list[str | None]:
+        capsys.readouterr()
+        assert main(["top", ensemble[1].address, "--json", "--timeout-ms", "60000"]) == 0
+        return [each["trouble"] for each in json.loads(capsys.readouterr().out)["servers"]]
+
+    wait_until(lambda: troubles() == [None, None, None])
+    ensemble[3].stop()
+    wait_until(lambda: troubles() == [None, None, "cannot be reached"])
+
+
 def test_rebalance_moves_no_more_clients_than_it_must(ensemble: Ensemble, capsys: Capture) -> None:
     ensemble[3].stop()
     with ExitStack() as stack:
@@ -86,6 +142,7 @@ def test_rebalance_moves_no_more_clients_than_it_must(ensemble: Ensemble, capsys
         for number, client in enumerate(clients):
             client.create(f"/{number}", ephemeral=True)
         ensemble.start()
+        wait_until_all_answer(ensemble)
         before = counts(ensemble)
         needed = sum(max(0, count - 4) for count in before)
         planned = run(capsys, ensemble, "rebalance", "--dry-run")["servers"]
@@ -94,6 +151,7 @@ def test_rebalance_moves_no_more_clients_than_it_must(ensemble: Ensemble, capsys
         assert counts(ensemble) == [4, 4, 4] and sum(row["closed"] for row in planned) == needed
         assert all(client.exists(f"/{number}") for number, client in enumerate(clients))
         assert not any(row["closed"] for row in run(capsys, ensemble, "rebalance")["servers"])
+        assert all(each.run(lambda it: it.view.rebalancing._share) == 12 for each in ensemble.servers.values())
 
 
 def test_clients_that_know_one_server_come_back_and_are_not_closed_again(ensemble: Ensemble, capsys: Capture) -> None:

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from zkstore.cli.common import admin_ports, members, terminal
 from zkstore.cli.common.admin_ports import AdminClient, AdminError
-from zkstore.cli.common.members import Member
+from zkstore.cli.common.members import Ensemble
 from zkstore.cli.common.parsing import Parser
 from zkstore.errors import ConfigError
 
@@ -24,17 +24,16 @@ Exit code 0: that server leads; 1: it does not; 2: wrong usage.
 
 examples:
   zkstore lead 2
-  zkstore lead zk2:2181 --auth-file super.auth
+  zkstore lead zk2:2181
 """
 _TIMEOUT_MS: Final = 10_000
-_POLL_S: Final = 0.02
 
 
 def main(arguments: list[str]) -> int:
     options = _parser().parse(arguments)
     try:
         client = AdminClient(options)
-        outcome = _move(client, options.server, options.servers, options.timeout_ms / 1000)
+        outcome = _move(client, options.server, options.servers)
     except (AdminError, ConfigError) as error:
         terminal.print_error(f"zkstore lead: {error}")
         return 2 if isinstance(error, ConfigError) else 1
@@ -42,43 +41,31 @@ def main(arguments: list[str]) -> int:
     return 0 if outcome["leader_id"] == outcome["server_id"] else 1
 
 
-def _move(client: AdminClient, wanted: str, names: Sequence[str], timeout_s: float) -> dict[str, Any]:
-    """Ask the leader to hand over, and wait for the next one. Raises AdminError and ConfigError."""
-    if wanted.isdecimal():
-        server_id, found = int(wanted), members.find(client, names, with_voters=True)
-    else:
-        if "," in wanted:
-            raise ConfigError("name one server to lead, and then the others")
-        others = [each for name in names for each in name.split(",") if each != wanted]
-        found = members.find(client, [wanted, *others], with_voters=True)
-        if found[0].server_id is None or found[0].trouble:
-            raise AdminError(f"{found[0]}: {found[0].trouble}")
-        server_id = found[0].server_id
-    former_id = _leader_id(client, found)
-    if former_id is None:
-        raise AdminError("the ensemble has no leader; `zkstore status` says more")
-    outcome = {"server_id": server_id, "former_leader_id": former_id, "leader_id": former_id, "took_ms": 0}
-    if former_id == server_id:
-        return outcome
-    leader = next((member for member in found if member.server_id == former_id), None)
-    if leader is None or leader.port is None:
-        why = "is not among these servers" if leader is None else f"cannot be asked: {leader.name}: {leader.trouble}"
-        raise AdminError(f"the leader, server {former_id}, {why}. Run this on the leader's machine")
+def _move(client: AdminClient, wanted: str, names: Sequence[str]) -> dict[str, Any]:
+    """Have the leader hand over, and wait for the next one. Raises AdminError and ConfigError."""
+    ensemble, server_id = _find(client, wanted, names)
     began_s = time.monotonic()
-    client.run(leader.port, "hand_over", {"server_id": server_id})
-    while (leader_id := _leader_id(client, found, former_id)) is None and time.monotonic() < began_s + timeout_s:
-        time.sleep(_POLL_S)
-    return {**outcome, "leader_id": leader_id, "took_ms": round((time.monotonic() - began_s) * 1000)}
+    fields = ensemble.run("hand_over", {"server_id": server_id})
+    took_ms = 0 if fields["former_leader_id"] == server_id else round((time.monotonic() - began_s) * 1000)
+    leaders = {name: fields[name] for name in ("former_leader_id", "leader_id")}
+    return {"server_id": server_id, **leaders, "took_ms": took_ms}
 
 
-def _leader_id(client: AdminClient, found: Sequence[Member], former_id: int | None = None) -> int | None:
-    """Return the first leader that a server names. One that still names the former leader has not heard the news."""
-    for member in found:
-        with suppress(AdminError):
-            leader_id: int | None = None if member.port is None else client.run(member.port, "leader")["leader_id"]
-            if leader_id is not None and (leader_id != former_id or member.server_id == former_id):
-                return leader_id
-    return None
+def _find(client: AdminClient, wanted: str, names: Sequence[str]) -> tuple[Ensemble, int]:
+    """Return the ensemble, and the id of the server that is to lead it."""
+    if wanted.isdecimal():
+        return Ensemble(client, members.ports_of_one(client, names)), int(wanted)
+    if "," in wanted or not wanted:
+        raise ConfigError("name one server to lead, and then the others")
+    port = client.find([wanted])[wanted]
+    if not names and "://" not in wanted and not isinstance(port, str) and not port.token:
+        with suppress(AdminError):  # If it is in this machine's ensemble, its own HTTP port need not be open.
+            ensemble = Ensemble(client, members.ports_of_one(client, ()))
+            if (member := ensemble.at_address(wanted)) is not None:
+                return ensemble, member.server_id
+    others = [each for name in names for each in name.split(",") if each != wanted]
+    ensemble = Ensemble(client, members.ports_of_one(client, [*others, wanted]))
+    return ensemble, ensemble.named(wanted, port).server_id
 
 
 def _as_text(outcome: dict[str, Any]) -> str:

@@ -5,19 +5,21 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass
-from typing import Any, Final
+from typing import Final
 
 from zkstore.cli.common import admin_ports, members, terminal
 from zkstore.cli.common.admin_ports import AdminClient, AdminError, AdminPort
+from zkstore.cli.common.members import Ensemble
 from zkstore.cli.common.parsing import Parser
 from zkstore.errors import ConfigError
 
 _EPILOG: Final = f"""\
 Servers with more than their share close the surplus, idle connections first. Those clients reconnect with their
 sessions, and the servers that have enough send them on. A client stays if it has a local session, or knows no address
-of a server that has room. With addresses, only those servers count; observers count only if you name them, or if they
-run on this machine.
+of a server that has room. The voters count. With two addresses or more, exactly those servers count, which may be
+observers.
 
 {members.HELP}
 Exit code 0: the counts differ by one at most, or would with --dry-run; 1: they do not; 2: wrong usage.
@@ -29,6 +31,7 @@ examples:
 _ROUND_MAX: Final = 500  # Connections that one server closes at once. More would be a burst of handshakes and watches.
 _SPARE_ROUNDS: Final = 4  # For clients that did not go where there was room.
 _RECONNECT_S: Final = 6.0  # Java's client pauses for up to a second before each server that it tries.
+_TIMEOUT_MS: Final = 5_000  # The server itself waits two seconds for a silent member.
 _POLL_S: Final = 0.05
 _HEADINGS: Final = ("SERVER", "ID", "BEFORE", "CLOSED", "AFTER")
 
@@ -49,47 +52,59 @@ def main(arguments: list[str]) -> int:
     options = _parser().parse(arguments)
     try:
         client = AdminClient(options)
-        found = members.find(client, options.servers, with_voters=not options.servers)
-        rows, findings = _survey(client, found)
+        ports = members.ports_of_one(client, options.servers)
+        ensemble = Ensemble(client, ports)
+        rows, findings = _survey(ensemble, ports if options.servers else {})
         if len(rows) < 2:
             raise AdminError("; ".join(["this needs two servers or more", *findings]))
         if options.dry_run:
-            _plan(list(rows.values()))
-        else:
-            _rebalance(client, rows)
+            _plan(rows)
+        elif _surplus(rows):
+            try:
+                _rebalance(ensemble, rows)
+            finally:
+                _lift_shares(ensemble, rows)
     except (AdminError, ConfigError) as error:
         terminal.print_error(f"zkstore rebalance: {error}")
         return 2 if isinstance(error, ConfigError) else 1
-    servers = list(rows.values())
-    if not _is_even([row.after for row in servers]):
+    if not _is_even([row.after for row in rows]):
         findings.append("the counts stay uneven: clients have local sessions, know too few addresses, or come and go")
     if options.json:
-        fields = [{name: value for name, value in asdict(row).items() if name != "movable"} for row in servers]
+        fields = [{name: value for name, value in asdict(row).items() if name != "movable"} for row in rows]
         report = {"servers": fields, "dry_run": options.dry_run, "findings": findings}
         terminal.print_text(json.dumps(report, indent=2), is_json=True)
     else:
-        terminal.print_text(_as_text(servers, findings, is_dry_run=options.dry_run))
+        terminal.print_text(_as_text(rows, findings, is_dry_run=options.dry_run))
     return 1 if findings else 0
 
 
-def _survey(client: AdminClient, found: Sequence[members.Member]) -> tuple[dict[AdminPort, Row], list[str]]:
+def _survey(ensemble: Ensemble, named: Mapping[str, AdminPort | str]) -> tuple[list[Row], list[str]]:
     """Return a row for each server that takes part, and a line for each other one."""
-    rows, findings = {}, []
-    for member in found:
-        try:
-            if member.port is None or member.server_id is None or member.trouble:
-                raise AdminError(member.trouble)
-            row = Row(member.name, member.server_id)
-            _update(row, client.run(member.port, "share"))
-            row.before, rows[member.port] = row.after, row
-        except AdminError as error:
-            findings.append(f"{member} is left out: {error}")
+    chosen, findings = set(), []
+    if len(named) < 2:
+        chosen = {member for member in ensemble.members.values() if member.is_voter}
+    else:
+        for name, port in named.items():
+            try:
+                chosen.add(ensemble.named(name, port))
+            except AdminError as error:
+                findings.append(f"left out: {error}")
+    rows = []
+    for each in sorted(chosen, key=lambda member: member.server_id):
+        if each.trouble:
+            findings.append(f"left out: server {each.server_id} {each.trouble}")
+        else:
+            rows.append(Row(each.name, each.server_id, each.connections, 0, each.connections, each.movable))
     return rows, findings
 
 
-def _update(row: Row, fields: Mapping[str, Any]) -> None:
-    row.after, row.movable = fields["connections"], fields["movable"]
-    row.closed += fields.get("closed", 0)
+def _recount(ensemble: Ensemble, rows: Sequence[Row]) -> None:
+    found = ensemble.survey()
+    for row in rows:
+        member = found.get(row.server_id)
+        if member is None or member.trouble:
+            raise AdminError(f"server {row.server_id} {'has left' if member is None else member.trouble}")
+        row.after, row.movable = member.connections, member.movable
 
 
 def shares(counts: Sequence[int], movable: Sequence[int]) -> list[int]:
@@ -114,27 +129,37 @@ def _plan(rows: Sequence[Row]) -> None:
         row.closed, row.after = max(0, row.before - share), share
 
 
-def _rebalance(client: AdminClient, by_port: Mapping[AdminPort, Row]) -> None:
+def _rebalance(ensemble: Ensemble, rows: Sequence[Row]) -> None:
     """Move clients in rounds, until they are spread evenly or a round brings that no nearer. Raises AdminError."""
-    rows = list(by_port.values())
     surplus = _surplus(rows)
     for _ in range(surplus // _ROUND_MAX + _SPARE_ROUNDS):
         if not surplus:
             return
-        total, wanted = sum(row.after for row in rows), dict(zip(by_port, _shares_of(rows), strict=True))
-        for port, share in wanted.items():  # All servers must know their shares before the first client moves.
-            client.run(port, "rebalance", {"share": share})
-        for port, row in by_port.items():
-            if row.after > wanted[port]:
-                _update(row, client.run(port, "rebalance", {"share": wanted[port], "close_max": _ROUND_MAX}))
+        total, wanted = sum(row.after for row in rows), list(zip(rows, _shares_of(rows), strict=True))
+        for row, share in wanted:  # All servers must know their shares before the first client moves.
+            ensemble.run("rebalance", {"server_id": row.server_id, "share": share})
+        for row, share in wanted:
+            if row.after > share:
+                fields = ensemble.run(
+                    "rebalance", {"server_id": row.server_id, "share": share, "close_max": _ROUND_MAX}
+                )
+                row.after, row.movable = fields["connections"], fields["movable"]
+                row.closed += fields["closed"]
         until_s = time.monotonic() + _RECONNECT_S
         while sum(row.after for row in rows) < total and time.monotonic() < until_s:
             time.sleep(_POLL_S)
-            for port, row in by_port.items():
-                _update(row, client.run(port, "share"))
-        if sum(max(0, row.after - wanted[port]) for port, row in by_port.items()) >= surplus:
+            _recount(ensemble, rows)
+        if sum(max(0, row.after - share) for row, share in wanted) >= surplus:
             return
         surplus = _surplus(rows)
+
+
+def _lift_shares(ensemble: Ensemble, rows: Sequence[Row]) -> None:
+    """Let each server take all clients again. Or else those of a server that fails now would find no room."""
+    share = sum(row.before for row in rows)
+    for row in rows:
+        with suppress(AdminError):  # A share also ends by itself.
+            ensemble.run("rebalance", {"server_id": row.server_id, "share": share})
 
 
 def _surplus(rows: Sequence[Row]) -> int:
@@ -163,5 +188,5 @@ def _parser() -> Parser:
     )
     parser.add_argument("--dry-run", action="store_true", help="only show how many clients would move")
     parser.add_json()
-    admin_ports.add_arguments(parser)
+    admin_ports.add_arguments(parser, _TIMEOUT_MS)
     return parser

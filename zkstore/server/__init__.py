@@ -11,6 +11,7 @@ Start with `service`, then read `member.host`, which takes a write to the disk a
     access/            authentication of clients, peers and the owner; `http_rights` authorises HTTP callers
     history/, audit/   history requests and erasure; the audit log
     view, stats        what a server reports about itself; `metrics/` turns that into metrics
+    ensemble_reports   asks the other servers for their reports, and passes an operator's orders on
     runtime/           the operating system: memory and descriptor limits, logging, systemd
     crash_dump         saves the evidence when a bug or a broken invariant stops the server
 """

@@ -25,38 +25,43 @@ from zkstore.server.view import ServerView
 K = TypeVar("K")
 Fields = dict[str, Any]
 
+REPORT: Final = "load"
+
 _KINDS: Final = {SHORT_SESSIONS: "short", OTHER_SESSIONS: "others"}
 _DOMINANT_SHARE: Final = 0.8  # A znode with this share of its pattern's load is named instead of the pattern.
 _TIME_DIGITS_MAX: Final = 18
 
 
 async def report(view: ServerView, rights: HttpRights, query: Mapping[str, str]) -> Fields:
-    """Return the load of the last seconds, or of the minute in `query`. Raises HttpError."""
+    """Return the load of the last seconds, or of the minute in `query`, and the warnings. Raises HttpError."""
     minute = query.get("minute")
     if minute is not None and not (minute.isascii() and minute.isdecimal() and len(minute) <= _TIME_DIGITS_MAX):
         raise HttpError(400, "minute must be a time in milliseconds since 1970, such as a time_ms of `minutes`")
     minute_ms = None if minute is None else int(minute) - int(minute) % MINUTE_MS
     config, replica = view.config(), view.member.replica
-    has_members = config.ensemble is not None and not config.ensemble.is_apaches
     about_server = {
         "server_id": replica.settings.server_id,
         "mode": view.overview().mode if view.is_serving() else "not serving",
-        "members": [
-            {"server_id": member.server_id, "host": member.addresses[0].host}
-            for member in (view.member.members.members if has_members else ())
-        ],
+        "client_port": config.client_port or config.secure_client_port,
         "time_ms": replica.time_ms,
         "minute_ms": minute_ms,
         "slow_ms": config.slow_request_ms,
+        "warnings": warnings(view, rights),
     }
     return about_server | await trio.to_thread.run_sync(_Report(view, rights).fields, minute_ms)
+
+
+def warnings(view: ServerView, rights: HttpRights) -> list[Fields]:
+    """Return the server's warnings, as far as the caller may see them."""
+    return [each._asdict() for each in view.warnings.current(rights.access.identities if rights.is_admitted else None)]
 
 
 class _Report:
     """The load as one caller may see it. It is created in the event loop, and any thread may then call `fields`."""
 
     def __init__(self, view: ServerView, rights: HttpRights) -> None:
-        load = view.member.replica.load
+        self._replica = view.member.replica
+        load = self._replica.load
         self._recent, self._minutes, self._latest_slow = load.recent, load.minutes, list(load.slow.latest)
         self._refold = load.patterns.refold
         self._shows_paths = rights.could_read_every_znode
@@ -70,15 +75,23 @@ class _Report:
         whole = Period(0)
         for period in periods:
             sum(whole.merge(period))
+        rows = _ranked(whole.clients.rows)
         return {
             "duration_ms": whole.duration_ms,
             "shows_paths": self._shows_paths,
             "total": _total(whole),
-            "clients": self._clients(whole, _ranked(whole.clients.rows)),
+            "clients": [
+                row | {"is_delayed": minute_ms is None and self._is_delayed(client)}
+                for row, (client, _) in zip(self._clients(whole, rows), rows, strict=True)
+            ],
             "paths": self._paths(whole) if self._shows_paths else [],
             "slow": [self._slow(entry) for entry in sorted(slow, key=lambda entry: entry.time_ms)[::-1]],
             "minutes": [self._minute(minute.period) for minute in self._minutes],
         }
+
+    def _is_delayed(self, client: Client) -> bool:
+        connection = self._replica.by_session.get(client.session_id)
+        return connection is not None and self._replica.limiter.is_delaying(connection, self._replica.now_ms)
 
     def _minute(self, period: Period) -> Fields:
         named = [row for row in _ranked(period.clients.rows) if row[0].session_id != OTHER_SESSIONS]

@@ -1,17 +1,28 @@
-"""The HTTP commands behind `zkstore lead` and `zkstore rebalance`. Each acts on the server that gets it."""
+"""The HTTP commands behind `zkstore lead` and `zkstore rebalance`.
+
+Any member takes them. It checks the caller's rights, audits the call, and passes an order on to the server concerned.
+"""
 
 from __future__ import annotations
 
+import logging
+from collections.abc import Mapping
 from typing import Final
 
 import trio
 
 from zkstore.consensus.leading.handover import OFFER_MS
 from zkstore.consensus.peer import Peer
-from zkstore.protocol.messages import LEADING, LOOKING
+from zkstore.errors import NoAuthError
+from zkstore.protocol.messages import LEADING
+from zkstore.server.ensemble_reports import Reporter
+from zkstore.server.http_rights import HttpRights
 from zkstore.server.operator_commands import Call, Command, CommandError, Fields
+from zkstore.server.view import ServerView
 
-_ELECTION_S: Final = 2.0
+logger = logging.getLogger(__name__)
+
+_ELECTION_S: Final = 6.0
 _POLL_S: Final = 0.005
 
 
@@ -19,40 +30,90 @@ class _Call(Call):
     """One call of a command that moves the leadership, or clients."""
 
     async def hand_over(self, given: Fields) -> Fields:
-        """Hand the leadership to a follower, and return the next leader's id, or None if the election takes long."""
+        """Have the leader hand over, and return the next leader's id, or None if the election takes long."""
         peer, server_id = self._view.member.peer, _number(given, "server_id")
         self.subject = f"leadership to server {server_id}"
-        if peer.role == LEADING and server_id == peer.settings.server_id and not peer.settings.is_standalone:
-            return {"leader_id": server_id}
-        if reason := _obstacle(peer, server_id):
-            raise CommandError(409, reason)
-        epoch = peer.epoch
-        self._view.member.offer_leadership(server_id)
-        self._view.settle()
-        while peer.is_handing_over:
-            await trio.sleep(_POLL_S)
-        if peer.role == LEADING and peer.epoch == epoch:
-            raise CommandError(409, f"server {server_id} did not catch up within {OFFER_MS} ms; the leader stays")
+        former_id, epoch = peer.leader_id, peer.epoch
+        if peer.settings.is_standalone:
+            raise CommandError(409, "this server runs standalone")
+        if former_id is None:
+            raise CommandError(503, "the ensemble has no leader")
+        if server_id == former_id:
+            return {"former_leader_id": former_id, "leader_id": former_id}
+        await self._order(former_id, "hand_over", server_id=server_id)
         with trio.move_on_after(_ELECTION_S):
-            while peer.role == LOOKING:
+            while peer.epoch == epoch or not self._view.is_serving() or self._view.is_read_only():
                 await trio.sleep(_POLL_S)
-        return {"leader_id": None if peer.role == LOOKING else peer.leader_id}
+            return {"former_leader_id": former_id, "leader_id": peer.leader_id}
+        return {"former_leader_id": former_id, "leader_id": None}
 
     async def share(self, _: Fields) -> Fields:
-        """Count the connected sessions, and those of them that could move."""
-        if not self._view.is_serving():
-            raise CommandError(503, "it has no leader")
-        rebalancing = self._view.rebalancing
-        return {"connections": rebalancing.count(), "movable": len(rebalancing.movable())}
+        """Count each member's connected sessions, and those of them that could move."""
+        return {"servers": await self._view.reports.listed("share", self._rights, {})}
 
     async def rebalance(self, given: Fields) -> Fields:
-        """Set this server's share of the clients, and close up to `close_max` connections beyond it."""
-        share, close_max = _number(given, "share"), _number({"close_max": 0, **given}, "close_max")
-        self._view.rebalancing.set_share(share)
-        closed = self._view.rebalancing.close_surplus(close_max)
-        self._view.settle()
-        self.subject = f"a share of {share} clients, {closed} connections closed"
-        return {**await self.share(given), "closed": closed}
+        """Set a server's share of the clients, and close up to `close_max` connections beyond it."""
+        given = {"close_max": 0, "server_id": self._view.member.peer.settings.server_id, **given}
+        share, close_max, server_id = (_number(given, name) for name in ("share", "close_max", "server_id"))
+        self.subject = f"a share of {share} clients for server {server_id}"
+        result = await self._order(server_id, "rebalance", share=share, close_max=close_max)
+        self.subject += f", {result['closed']} connections closed"
+        return result
+
+    async def _order(self, to: int, name: str, **numbers: int) -> Fields:
+        result = await self._view.reports.ask(to, name, self._rights, {key: str(numbers[key]) for key in numbers})
+        if "trouble" in result:
+            raise CommandError(503, f"server {to} {result['trouble']}")
+        if "refusal" in result:
+            raise CommandError(409, result["refusal"])
+        return result
+
+
+# --- the orders, at the server that carries them out ----------------------------------------------
+
+
+async def _hand_over(view: ServerView, rights: HttpRights, order: Mapping[str, str]) -> Fields:
+    _check(rights)
+    peer, server_id = view.member.peer, int(order["server_id"])
+    if reason := _obstacle(peer, server_id):
+        return {"refusal": reason}
+    logger.info("handing the leadership to server %d, as an operator has asked", server_id)
+    epoch = peer.epoch
+    view.member.offer_leadership(server_id)
+    view.settle()
+    while peer.is_handing_over:
+        await trio.sleep(_POLL_S)
+    if peer.role == LEADING and peer.epoch == epoch:
+        return {"refusal": f"server {server_id} did not catch up within {OFFER_MS} ms; the leader stays"}
+    return {}
+
+
+async def _share(view: ServerView, rights: HttpRights, _: Mapping[str, str]) -> Fields:
+    _check(rights)
+    return _counts(view)
+
+
+async def _rebalance(view: ServerView, rights: HttpRights, order: Mapping[str, str]) -> Fields:
+    _check(rights)
+    if "trouble" in (counts := _counts(view)):
+        return counts
+    view.rebalancing.set_share(int(order["share"]))
+    closed = view.rebalancing.close_surplus(int(order["close_max"]))
+    view.settle()
+    return {**_counts(view), "closed": closed}
+
+
+def _check(rights: HttpRights) -> None:
+    if not rights.access.is_super:
+        raise NoAuthError
+
+
+def _counts(view: ServerView) -> Fields:
+    config, rebalancing = view.config(), view.rebalancing
+    port = {"client_port": config.client_port or config.secure_client_port}
+    if not view.is_serving() or view.is_read_only():
+        return {**port, "trouble": "has no leader"}
+    return {**port, "connections": rebalancing.count(), "movable": len(rebalancing.movable())}
 
 
 def _number(given: Fields, name: str) -> int:
@@ -64,10 +125,8 @@ def _number(given: Fields, name: str) -> int:
 
 def _obstacle(peer: Peer, server_id: int) -> str:
     """Return why this server cannot hand over to that one now, or ""."""
-    if peer.settings.is_standalone:
-        return "this server runs standalone"
     if peer.role != LEADING:
-        return f"this server does not lead; ask server {peer.leader_id}"
+        return f"server {peer.settings.server_id} leads no longer; try again"
     if peer.is_handing_over:
         return "a handover is under way already"
     if server_id not in peer.config.by_id:
@@ -88,8 +147,10 @@ def _obstacle(peer: Peer, server_id: int) -> str:
     return ""
 
 
+ORDERS: Final[Mapping[str, Reporter]] = {"hand_over": _hand_over, "rebalance": _rebalance, "share": _share}
+
 COMMANDS: Final = (
     Command("hand_over", _Call, _Call.hand_over, ("server_id",), "handOver"),
-    Command("rebalance", _Call, _Call.rebalance, ("share", "close_max"), "rebalance"),
+    Command("rebalance", _Call, _Call.rebalance, ("share", "close_max", "server_id"), "rebalance"),
     Command("share", _Call, _Call.share),
 )

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from functools import partial
 from itertools import islice
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from zkstore.common.background import DiskGauge
 from zkstore.common.summary import Summary
@@ -95,6 +95,16 @@ class DiskStats(Protocol):
     sync_ms: Summary
 
 
+class Reports(Protocol):
+    """What commands use of `EnsembleReports`, which is itself built on the view. `rights` are `HttpRights`."""
+
+    async def listed(self, name: str, rights: Any, parameters: Mapping[str, str]) -> list[dict[str, Any]]:
+        """Return each member's report."""
+
+    async def ask(self, server_id: int, name: str, rights: Any, parameters: Mapping[str, str]) -> dict[str, Any]:
+        """Return one member's report."""
+
+
 class ServerView:
     """One running server, as seen by the code that reports its stats.
 
@@ -109,7 +119,10 @@ class ServerView:
         transfers: HTTP snapshots and restores that were rejected or failed, by metric name.
         restore_ms: how long each successful restore took.
         warnings: what will fail later, unless the operator acts.
+        reports: reaches the other servers. It is set when the HTTP port's routes are built, which alone use it.
     """
+
+    reports: Reports
 
     def __init__(
         self,

@@ -8,7 +8,6 @@
                 server_status    the server and its ensemble
                 overview         health, size and load
                 session_table    the sessions, with their rates
-                ensemble_reports asks the other servers for their part of these two
                 change_stream    live change notifications
     write_api   writing          writes through an in-process client, with the user's rights
     (POST)

@@ -36,11 +36,11 @@ from zkstore.net.http import json_text
 from zkstore.net.http.messages import Handler, Request, Response
 from zkstore.net.locality import HOW_TO_PROVE
 from zkstore.replica.replica import Replica
+from zkstore.server.ensemble_reports import EnsembleReports
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.view import ServerView
 from zkstore.web import parameters
 from zkstore.web.change_stream import ChangeStream
-from zkstore.web.ensemble_reports import EnsembleReports
 from zkstore.web.reading import UserView
 from zkstore.web.users import WebUser, WebUsers
 from zkstore.web.writing import ConflictError, UserSessions

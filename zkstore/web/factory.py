@@ -9,13 +9,14 @@ from zkstore.history.trees import TreeHistory
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.http.routes import Route
 from zkstore.replica.replica import Replica
+from zkstore.server import load_report, moves
 from zkstore.server.cluster.cluster import Cluster
+from zkstore.server.ensemble_reports import EnsembleReports, Reporter
 from zkstore.server.history.forgetting import ForgetWorker
 from zkstore.server.runtime import descriptors, memory
 from zkstore.server.view import ServerView
-from zkstore.web import assets, limits_api, overview, session_table
+from zkstore.web import assets, limits_api, session_table
 from zkstore.web.app import LiveServer, WebApp
-from zkstore.web.ensemble_reports import EnsembleReports, Reporter
 from zkstore.web.read_api import ReadApi
 from zkstore.web.storage_api import StorageApi
 from zkstore.web.users import WebUsers
@@ -56,8 +57,11 @@ def for_server(server: WebUiHost) -> WebUi:
     trees = TreeHistory(config.data_dir, config.data_log_dir, lambda: replica.tree, memory.guard)
     server.forget_worker.readers.append(trees.invalidate)
     sessions = UserSessions(server.port.adopt, descriptors.http_bounds().sessions)
-    reporters: dict[str, Reporter] = {overview.REPORT: overview.report, session_table.REPORT: session_table.report}
-    reports = EnsembleReports(server.view, server.cluster, reporters)
+    reporters: dict[str, Reporter] = {
+        load_report.REPORT: load_report.report,
+        session_table.REPORT: session_table.report,
+    }
+    reports = server.view.reports = EnsembleReports(server.view, server.cluster, {**reporters, **moves.ORDERS})
     live = LiveServer(server.view, replica, sessions, reports, history_enabled=config.history_enabled)
     number = config.client_port or config.secure_client_port
     app = WebApp(f"port {number}", trees, WebUsers(f"zkstore-{number}", settings), live)

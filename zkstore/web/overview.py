@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Final
-
 import trio
 
 from zkstore.server import load_merging, load_report
+from zkstore.server.ensemble_reports import EnsembleReports, Fields
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.view import ServerView
 from zkstore.web import server_status
-from zkstore.web.ensemble_reports import EnsembleReports, Fields
-
-REPORT: Final = "load"
 
 
 async def overview(view: ServerView, reports: EnsembleReports, rights: HttpRights, minute: str) -> Fields:
@@ -24,8 +19,8 @@ async def overview(view: ServerView, reports: EnsembleReports, rights: HttpRight
     replica = view.member.replica
     found = server_status.heartbeat(view, replica)
     if not (rights.is_trusted or rights.may_run_commands):
-        return found | {"warnings": _warnings(view, rights), "load": None}
-    by_server = await reports.gather(REPORT, rights, {"minute": minute} if minute else {})
+        return found | {"warnings": load_report.warnings(view, rights), "load": None}
+    by_server = await reports.gather(load_report.REPORT, rights, {"minute": minute} if minute else {})
     own = next(iter(by_server.values()))
     warnings: dict[str, Fields] = {}
     for name, each in by_server.items():
@@ -38,12 +33,3 @@ async def overview(view: ServerView, reports: EnsembleReports, rights: HttpRight
         "disk_bytes": sum(view.directory_sizes()),
         "backup_ms": view.warnings.backups.newest_ms(),
     }
-
-
-async def report(view: ServerView, rights: HttpRights, parameters: Mapping[str, str]) -> Fields:
-    """Return this server's load and warnings."""
-    return await load_report.report(view, rights, parameters) | {"warnings": _warnings(view, rights)}
-
-
-def _warnings(view: ServerView, rights: HttpRights) -> list[Fields]:
-    return [each._asdict() for each in view.warnings.current(rights.access.identities if rights.is_admitted else None)]

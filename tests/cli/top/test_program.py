@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from tests.waiting import wait_until
+from zkstore.cli.main import main as any_command
 from zkstore.cli.top.program import main
 from zkstore.client import connect_blocking
 from zkstore.model.acl import ALL, OPEN_ACL, Acl, digest_id
@@ -90,6 +91,21 @@ def test_paths_are_hidden_from_callers_that_could_not_read_a_deleted_znode(serve
     stranger = top(capsys, url(server))
     assert (stranger["paths"], bool(stranger["clients"]), bool(stranger["slow"])) == ([], True, True)
     assert "hidden" in json.dumps(top(capsys, server.address)), "the owner needs no login"
+
+
+def test_a_client_that_a_limit_delays_is_marked(server: Server, capsys: Capture) -> None:
+    with connect_blocking(server.address) as client:
+        client.exists("/")
+        close_period(server)
+        assert not any(row["is_delayed"] for row in top(capsys, server.address)["clients"])
+        assert any_command(["limit", hex(client.session_id), "20", "--server", server.address]) == 0
+
+        def is_marked() -> bool:
+            for _ in range(5):
+                client.exists("/")
+            return main([server.address]) == 0 and "(limited)" in capsys.readouterr().out
+
+        wait_until(is_marked)
 
 
 def test_a_stranger_gets_nothing_once_the_root_is_closed(server: Server, capsys: Capture) -> None:

@@ -47,7 +47,7 @@ async def test_the_longest_query_gets_a_long_answer_and_votes_go_on(three: Ensem
 
 async def test_a_query_that_fails_says_why_and_keeps_the_connection(three: Ensemble, mock_clock: MockClock) -> None:
     assert await _ask(three, 9, b"1") == "cannot be reached"
-    assert await _ask(three, 2, b"1") == "has no HTTP port"
+    assert await _ask(three, 2, b"1") == "has no HTTP port, or is still starting"
     connection = three[1].port._gossip.connection_to(2)
     three[2].port.queries.answer = _repeat
     assert await _ask(three, 2, b"no number") == "has not understood the query"
@@ -55,6 +55,14 @@ async def test_a_query_that_fails_says_why_and_keeps_the_connection(three: Ensem
     three[2].port.queries.answer = lambda body: trio.sleep_forever()
     assert await _ask(three, 2, b"1", mock_clock) == "has not answered within 2 s"
     assert three[1].port._gossip.connection_to(2) is connection
+
+
+async def test_a_server_that_is_admitted_but_no_member_gets_no_answer(three: Ensemble) -> None:
+    three[2].port.queries.answer = _repeat
+    three[2].port.admission.admits = lambda server_id: True
+    three[2].port.set_members({each: [three[each].address] for each in (2, 3)})
+    await three.settle()
+    assert await _ask(three, 2, b"1") == "answers only its members"
 
 
 async def test_an_older_release_is_not_asked(mock_clock: MockClock) -> None:

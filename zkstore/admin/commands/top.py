@@ -25,6 +25,9 @@ def routes(view: ServerView, url: str) -> Iterator[Route]:
         rights = HttpRights(view, request)
         if not rights.may_run_commands:
             return access_denied(NAME, request, rights)
+        if request.query.get("servers") == "all":
+            minute = {"minute": request.query["minute"]} if "minute" in request.query else {}
+            return command_response(NAME, {"servers": await view.reports.listed(load_report.REPORT, rights, minute)})
         return command_response(NAME, await load_report.report(view, rights, request.query))
 
     yield Route("GET", f"{url}/{NAME}", handle)

@@ -9,6 +9,7 @@ from zkstore.admin import server_info
 from zkstore.admin.commands.responses import command_response
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
+from zkstore.server import load_report
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.view import ServerView
 
@@ -21,8 +22,6 @@ def routes(view: ServerView, url: str) -> Iterator[Route]:
     async def handle(request: Request) -> Response:
         if view.is_recovering:
             return command_response(NAME, {}, server_info.NOT_SERVING)
-        rights = HttpRights(view, request)
-        warnings = view.warnings.current(rights.access.identities if rights.is_admitted else None)
-        return command_response(NAME, {"warnings": [each._asdict() for each in warnings]})
+        return command_response(NAME, {"warnings": load_report.warnings(view, HttpRights(view, request))})
 
     yield Route("GET", f"{url}/{NAME}", handle)

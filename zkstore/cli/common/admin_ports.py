@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import argparse
 import json
+import socket
 import ssl
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any, Final, NamedTuple
@@ -50,11 +52,32 @@ def is_local(address: Address) -> bool:
     return address.host == "localhost" or local_sockets.is_loopback(address.host)
 
 
+def hosts_of(address: Address) -> set[str]:
+    """Return an address's host, and the IP addresses for which that stands."""
+    with suppress(OSError, UnicodeError):
+        return {address.host, *(str(each[4][0]) for each in socket.getaddrinfo(*address, type=socket.SOCK_STREAM))}
+    return {address.host}
+
+
+def _is_own(host: str) -> bool:
+    with (
+        suppress(OSError),
+        socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as probe,
+    ):
+        probe.connect((host, 1))  # This sends nothing. Only the route to an own address starts at that address.
+        return bool(probe.getsockname()[0] == host)
+    return False
+
+
 def server_at(address: Address, here: Iterable[RunningServer]) -> RunningServer | None:
     """Return the server on this machine that has this client address."""
-    names = ("127.0.0.1", "::1") if address.host == "localhost" else (address.host,)
-    meant = {(host, address.port) for host in (*names, "0.0.0.0", "::")} if is_local(address) else set()
     serving = [server for server in here if address.port in server.addresses.client_ports]
+    names: Iterable[str] = ("127.0.0.1", "::1") if address.host == "localhost" else (address.host,)
+    if not is_local(address):
+        names = (
+            [host for host in hosts_of(address) if local_sockets.is_loopback(host) or _is_own(host)] if serving else []
+        )
+    meant = {(host, address.port) for name in names for host in (name, "0.0.0.0", "::")}
     return next((server for server in serving if meant & server.listeners), None)
 
 
@@ -72,7 +95,7 @@ def add_arguments(parser: argparse.ArgumentParser, timeout_ms: int = 3_000) -> N
         "--admin-port",
         metavar="PORT",
         type=parsing.positive,
-        help=f"the HTTP port of servers on other machines (default: that of a server here, or else {DEFAULT_PORT})",
+        help=f"the HTTP port of servers on other machines (default: {DEFAULT_PORT})",
     )
     parser.add_argument(
         "--timeout-ms",
@@ -91,8 +114,7 @@ class AdminClient:
     def __init__(self, options: argparse.Namespace) -> None:
         self._tls = tls_flags.tls_context(options)
         self._timeout_s: float = options.timeout_ms / 1000
-        self._given_port: int | None = options.admin_port
-        self._usual_port = self._given_port or DEFAULT_PORT
+        self._usual_port: int = options.admin_port or DEFAULT_PORT
         self._login = next((scheme.encode() + b" " + credential for scheme, credential in options.auth), None)
         if self._usual_port > _PORT_MAX:
             raise ConfigError(f"--admin-port: {self._usual_port} is no port")
@@ -104,12 +126,11 @@ class AdminClient:
         """
         names = [each for name in names for each in name.split(",") if each]
         addresses = {name: connect_string.parse(name).addresses[0] for name in names if "://" not in name}
-        here = local_servers.running() if not names or any(map(is_local, addresses.values())) else []
+        here = local_servers.running() if addresses or not names else []
         if not names:
             found = filter(None, (server.client_address(is_secure=False) for server in here))
             addresses = {str(address): address for address in sorted(Address(*each) for each in found)}
         taken = [port.address for port in map(port_of, here) if port]
-        self._usual_port = self._given_port or (taken[0].port if taken and not names else DEFAULT_PORT)
         ports: dict[str, AdminPort | str] = {}
         for name in names or addresses:
             port = self._find_one(addresses[name], here, taken) if name in addresses else _parse_url(name)
@@ -117,6 +138,16 @@ class AdminClient:
                 port = f"{port.address} is the HTTP port of another server; name this one as http://HOST:PORT"
             ports.setdefault(name, port)
         return ports
+
+    def find_ensembles(self, names: Sequence[str]) -> list[dict[str, AdminPort | str]]:
+        """Like `find`, but group this machine's servers by ensemble. Named ones form one group, local ones first."""
+        if names:
+            ports = self.find(names).items()
+            return [dict(sorted(ports, key=lambda item: isinstance(item[1], str) or not item[1].token))]
+        groups = local_servers.by_ensemble(local_servers.running())
+        clients = ([server.client_address(is_secure=False) for server in group] for group in groups)
+        named = ([str(Address(*address)) for address in group if address] for group in clients)
+        return [self.find(group) for group in named if group]
 
     def _find_one(self, address: Address, here: list[RunningServer], taken: list[Address]) -> AdminPort | str:
         if (server := server_at(address, here)) is not None:
@@ -126,11 +157,7 @@ class AdminClient:
                 return "not running"
             if any(each.port == self._usual_port for each in taken):
                 return "it is not a server of yours; name its HTTP port as http://HOST:PORT"
-        return self.at_host(address.host)
-
-    def at_host(self, host: str) -> AdminPort:
-        """Return the port at which a server on another machine is expected."""
-        return AdminPort(Address(host, self._usual_port), is_secure=self._tls is not None)
+        return AdminPort(Address(address.host, self._usual_port), is_secure=self._tls is not None)
 
     def run(self, port: AdminPort, command: str, body: Mapping[str, object] | None = None) -> dict[str, Any]:
         """Run a command, which may have a query, and return its fields. Post `body` if given. Raises AdminError."""

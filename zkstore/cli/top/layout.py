@@ -114,7 +114,7 @@ def _notes(load: Row, width: int) -> list[Line]:
 def _advice(load: Row) -> list[Line]:
     """Return the command that slows the busiest session, if that causes much load."""
     client = next((row for row in load["clients"] if row["kind"] == "session"), None)
-    if client is None or client["work_ms"] < max(_HEAVY_WORK_MS, load["total"]["work_ms"] / 4):
+    if client is None or _is_delayed(client) or client["work_ms"] < max(_HEAVY_WORK_MS, load["total"]["work_ms"] / 4):
         return []
     return [Line(f"To slow the busiest: zkstore limit {client['session']} 100; or use zkstore end", ("cyan",))]
 
@@ -131,7 +131,7 @@ def _clients(load: Row, choices: Choices, width: int, count: int) -> list[Line]:
     if is_by_session:  # A sum of many light sessions must not hide the heaviest one.
         rows.sort(key=lambda row: row["kind"] == "others")
     rows = _scrolled(rows, choices, count)
-    names = [_client_name(row, choices.group) for row in rows]
+    names = [_client_name(row, choices.group) + " (limited)" * (is_by_session and _is_delayed(row)) for row in rows]
     if is_by_session and choices.view == "clients" and width < _WIDE:
         cells = [
             (name, row["session"] or "", *_usage(row, load), row["identity"])
@@ -228,6 +228,10 @@ def _usage(row: Row, load: Row) -> list[str]:
 def _share(row: Row, total: Row) -> str:
     share = min(1.0, row["work_ms"] / total["work_ms"]) if total["work_ms"] else 0.0  # Paths are estimates.
     return f"{share:.0%}" if share >= 0.0995 else f"{share:.1%}"
+
+
+def _is_delayed(row: Row) -> bool:
+    return bool(row.get("is_delayed"))
 
 
 def _client_name(row: Row, group: str = "session") -> str:

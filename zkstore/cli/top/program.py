@@ -20,9 +20,9 @@ from zkstore.cli.top.live import KEYS, LiveView
 from zkstore.errors import ConfigError
 
 _EPILOG: Final = f"""\
-Without addresses, it shows your servers on this machine, and the other members
-of their ensemble. You need no login for the former. It asks each server at its
-HTTP port. `zkstore manual load` tells how to read the output.
+It shows the whole ensemble through the HTTP port of one member: the first named
+one that answers, or else your server on this machine, where you need no login.
+`zkstore manual load` tells how to read the output.
 
 columns:
   TIME    the share of the work that the servers have counted for all clients
@@ -46,6 +46,7 @@ examples:
 """
 
 _PIPE_WIDTH: Final = 200
+_TIMEOUT_MS: Final = 5_000  # The server itself waits two seconds for a silent member.
 _MINUTES_MAX: Final = 60
 
 
@@ -57,7 +58,7 @@ def main(arguments: list[str]) -> int:
     except ConfigError as error:
         terminal.print_error(f"zkstore top: {error}")
         return 2
-    if not collector.ports:
+    if not collector.ensembles:
         terminal.print_error(
             "zkstore top: no server was found on this machine. Run this as the server's user, or name the servers:"
             " `zkstore top HOST:PORT,...`"
@@ -120,5 +121,5 @@ def _parser() -> Parser:
         views.add_argument(f"--{view}", dest="view", action="store_const", const=view, help=f"show {text}")
     parser.set_defaults(view="overview")
     parser.add_argument("--limit", metavar="ROWS", type=parsing.positive, help="the rows of each table with --once")
-    admin_ports.add_arguments(parser)
+    admin_ports.add_arguments(parser, _TIMEOUT_MS)
     return parser

@@ -139,7 +139,9 @@ class PeerLinks:
             queued=self._unflushed.setdefault,
         )
         self.admission = PeerAdmission(settings.server_id, self._gossip.is_member, settings.secret, settings.ability)
-        self.queries = PeerQueries(self._gossip.connection_to, self._flush, self.admission.abilities)
+        self.queries = PeerQueries(
+            self._gossip.connection_to, self._flush, self.admission.abilities, self._gossip.is_member
+        )
 
     @property
     def listeners(self) -> list[Listener]:

@@ -1,4 +1,4 @@
-"""Queries between servers, by which the web UI of one shows the load and the sessions of all.
+"""Queries between servers, by which one of them reports on all, and passes an operator's orders on.
 
 They travel on the gossip connections, so they need no leader and never delay a write. Their bodies are opaque here.
 """
@@ -42,7 +42,8 @@ class _Waiter:
 class PeerQueries:
     """Sends this server's queries, and answers those of the others.
 
-    `connection_to` returns a server's gossip connection, and `flush` sends what is queued on one.
+    `connection_to` returns a server's gossip connection, and `flush` sends what is queued on one. Only a server for
+    which `is_member` holds gets an answer: the peer port may also admit servers that have yet to be added.
 
     Attributes:
         answer: None on a server that has no web UI.
@@ -53,9 +54,11 @@ class PeerQueries:
         connection_to: Callable[[int], PeerConnection | None],
         flush: Callable[[PeerConnection], None],
         abilities: Mapping[int, VersionSupport],
+        is_member: Callable[[int], bool],
     ) -> None:
         self.answer: Answer | None = None
         self._connection_to, self._flush, self._abilities = connection_to, flush, abilities
+        self._is_member = is_member
         self._tickets = count()
         self._waiters: dict[int, _Waiter] = {}
         self._answering = 0
@@ -92,8 +95,10 @@ class PeerQueries:
                 waiter.is_done.set()
         elif connection.unsent_bytes > limits.PEER_QUERY_REPLY_BYTES_MAX:
             return  # The other server does not read its replies.
+        elif not self._is_member(connection.server_id):
+            self._send(connection, QueryReply(QUERY_REPLY, message.ticket, "answers only its members", b""))
         elif self.answer is None or self._answering == _ANSWERING_MAX:
-            refusal = "has no HTTP port" if self.answer is None else "is busy with other queries"
+            refusal = "has no HTTP port, or is still starting" if self.answer is None else "is busy with other queries"
             self._send(connection, QueryReply(QUERY_REPLY, message.ticket, refusal, b""))
         else:
             self._answering += 1

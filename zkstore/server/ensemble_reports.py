@@ -1,0 +1,98 @@
+"""Gathers one report from every server of the ensemble, so that the web UI and the commands need only one of them.
+
+The others are asked at the peer port, where servers authenticate each other. A query names the caller's identities, and
+each server decides by its own rules what they may see. No password or token is passed on.
+"""
+
+from __future__ import annotations
+
+import json
+import zlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from typing import Any, TypeAlias
+
+import trio
+
+from zkstore.consensus.membership import host_and_port
+from zkstore.limits import PEER_QUERY_BYTES_MAX
+from zkstore.model.acl import SUPER, Identity
+from zkstore.net.http.messages import Request
+from zkstore.server.cluster.cluster import Cluster
+from zkstore.server.http_rights import HttpRights
+from zkstore.server.view import ServerView
+
+Fields: TypeAlias = dict[str, Any]
+Reporter: TypeAlias = Callable[[ServerView, HttpRights, Mapping[str, str]], Awaitable[Fields]]
+"""Returns one server's report for a caller, given the request's parameters."""
+
+
+class EnsembleReports:
+    """Asks all servers for their reports, and answers when another one asks. `reporters` are keyed by name."""
+
+    def __init__(self, view: ServerView, cluster: Cluster, reporters: Mapping[str, Reporter]) -> None:
+        self._view, self._cluster, self._reporters = view, cluster, reporters
+        cluster.answer_queries(self._answer)
+
+    async def gather(self, name: str, rights: HttpRights, parameters: Mapping[str, str]) -> dict[str, Fields]:
+        """Return the reports by server id, this server's first. The report of one that fails has only `trouble`."""
+        ensemble = self._view.config().ensemble
+        own_id = 1 if ensemble is None else ensemble.server_id
+        reports = {str(own_id): await self._reporters[name](self._view, rights, parameters)}
+
+        async def ask(server_id: int) -> None:
+            reports[str(server_id)] = await self.ask(server_id, name, rights, parameters)
+
+        async with trio.open_nursery() as nursery:
+            for member in () if self._cluster.queries is None else self._view.member.members.members:
+                if member.server_id != own_id:
+                    reports[str(member.server_id)] = {}  # Its place fixes the order.
+                    nursery.start_soon(ask, member.server_id)
+        return reports
+
+    async def listed(self, name: str, rights: HttpRights, parameters: Mapping[str, str]) -> list[Fields]:
+        """Return the reports in the order of the ids. Each gains `server_id`, and for a member `name` and `is_voter`.
+
+        The name is the client address, if the member's line or its report's `client_port` has the port.
+        """
+        members = {} if self._cluster.queries is None else self._view.member.members.by_id
+        reports = {int(key): report for key, report in (await self.gather(name, rights, parameters)).items()}
+        for server_id, report in reports.items():
+            report["server_id"] = server_id
+            if (member := members.get(server_id)) is not None:
+                host, line = member.addresses[0].host, member.client or member.secure_client
+                port = report.get("client_port") or (line and line.port)
+                report["name"] = host_and_port(host, port) if port else f"server {server_id} at {host}"
+                report["is_voter"] = member.is_voter
+        return [reports[server_id] for server_id in sorted(reports)]
+
+    async def ask(self, server_id: int, name: str, rights: HttpRights, parameters: Mapping[str, str]) -> Fields:
+        """Return one member's report, which may be this server's. If another one fails, that has only `trouble`."""
+        queries = self._cluster.queries
+        if server_id == self._view.member.peer.settings.server_id:
+            return await self._reporters[name](self._view, rights, parameters)
+        if queries is None or server_id not in self._view.member.members.by_id:
+            return {"trouble": "is no member"}
+        from zkstore.net.peers.queries import QueryError  # A standalone server never loads the peer port.
+
+        identities = rights.access.identities
+        # Without its login, a caller only sees less.
+        logins = (identities, (identities[0], SUPER) if rights.access.is_super else identities[:1])
+        bodies = (json.dumps([name, parameters, some]).encode() for some in logins)
+        try:
+            reply = await queries.ask(server_id, next(each for each in bodies if len(each) <= PEER_QUERY_BYTES_MAX))
+            return await trio.to_thread.run_sync(lambda: dict(json.loads(zlib.decompress(reply))))
+        except QueryError as error:
+            return {"trouble": str(error)}
+        except (ValueError, TypeError, zlib.error):
+            return {"trouble": "has sent an invalid report"}
+
+    async def _answer(self, body: bytes) -> bytes:
+        name, parameters, identities = json.loads(body)
+        address, *logged_in = (Identity(*each) for each in identities)
+        rights = HttpRights(self._view, Request("GET", "/", {}, {}, _no_body(), address.id), logged_in)
+        report = await self._reporters[name](self._view, rights, parameters)
+        return await trio.to_thread.run_sync(lambda: zlib.compress(json.dumps(report).encode(), 1))
+
+
+async def _no_body() -> AsyncIterator[bytes]:
+    yield b""
