@@ -138,7 +138,7 @@ ORIGINS_REPEAT_BYTES: Final = HISTORY_BYTES_MAX >> 5
 """Clients' origins are logged again after this much log, at about 60 bytes each."""
 
 TURN_NS: Final = 3_000_000
-"""The work that a server does for new input, and then for heavy clients, before it looks for input again."""
+"""The work that a server does for heavy clients and jobs before it looks for input again."""
 
 CROWD_WATCHERS_MIN: Final = 32
 """From this many persistent or recursive watchers of one path on, it is cheaper to send a segment's events together."""

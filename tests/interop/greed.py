@@ -63,7 +63,9 @@ class Greed(ExitStack):
         """Write what a load needs, as far as the server takes it."""
         client = self.client()
         for each in requests:
-            client.call(each)
+            tell(client, each)
+            if client.reply() is None:  # At the memory limit, a large request can make it the one that holds the most.
+                client = self.client()
 
     def family(self, count: int = 100_000) -> None:
         ops = [creating(b"/family/child-%010d" % number) for number in range(count)]

@@ -78,7 +78,7 @@ def test_a_light_client_is_served_at_once_while_heavy_ones_wait(world: World) ->
     flood = Frames().get_data(b"/") * 2_000
     work_ns = turn(world, *((client, flood) for client in heavy), (light, Frames().exists(b"/")))
     assert len(light.replies()) == 1
-    assert work_ns < 3 * TURN_NS
+    assert work_ns < 2 * TURN_NS
     assert all(client.is_blocked for client in heavy)
     assert [len(replies) for replies in finish(world, *heavy)] == [2_000] * 3
 

@@ -42,7 +42,7 @@ class ReplicaSettings:
         sasl: the SASL settings, or None if SASL is disabled.
         any_sasl_user: the ACL id that matches every client authenticated by SASL.
         requests: the limits of the request throttle, or None if it is disabled.
-        turn_ns: the work of each part of a turn (`turns`), or None if the caller does not take turns.
+        turn_ns: the work of one turn (`turns`), or None if the caller does not take turns.
         keeper_features_off: the features of ClickHouse Keeper that are neither announced nor served.
         availability_zone: where this server runs, for clients that prefer a near one, or "".
         close_session_paths_max, crowd_watchers_min: see `limits`. Only tests and the simulator lower them.

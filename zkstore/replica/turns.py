@@ -1,8 +1,8 @@
 """Fair turns: decides whose work a server does next, so that no client holds up another.
 
-One thread serves everybody, in turns. A turn has two parts, and each ends after `turn_ns` of work:
+One thread serves everybody, in turns. A turn ends after `turn_ns` of work, and has two parts:
 
-    new input    Requests are executed as they arrive. Once this part is used up, or while others are queued, a
+    new input    Requests are executed as they arrive. Once the turn is used up, or while others are queued, a
                  connection may still do `LIGHT_NS` of work. So pings and small requests never wait in the queue.
     the queue    Connections with more to do, and jobs that run in slices, share it by weighted fair queuing: the one
                  that would finish its next step first, if all ran at equal speed, goes first.
@@ -63,8 +63,8 @@ class Turns:
     """
 
     __slots__ = (
-        "_ahead_ns", "_blocked", "_count", "_entering", "_queue", "_turn_ns", "_virtual_ns", "_writers", "backlog_ns",
-        "backlog_ns_max", "end_ns", "light_end_ns", "resume", "work_ns",
+        "_ahead_ns", "_blocked", "_count", "_entering", "_is_for_queue", "_queue", "_turn_ns", "_virtual_ns",
+        "_writers", "backlog_ns", "backlog_ns_max", "end_ns", "light_end_ns", "resume", "work_ns",
     )  # fmt: skip
 
     def __init__(self, turn_ns: int | None) -> None:
@@ -73,6 +73,7 @@ class Turns:
         self.work_ns: i64 = 0
         self.end_ns: i64 = self._turn_ns
         self.light_end_ns: i64 = 0
+        self._is_for_queue: bool = True
         self.backlog_ns: i64 = 0
         self.backlog_ns_max: i64 = _BACKLOG_TURNS * self._turn_ns
         self.resume: Callable[[ClientConnection], None] = lambda connection: None
@@ -145,11 +146,13 @@ class Turns:
     @compiled
     def begin(self) -> None:
         """Begin a turn, before its input is processed."""
-        self.end_ns = self.work_ns if self.is_busy else self.work_ns + self._turn_ns
+        self._is_for_queue = self.is_busy
+        self.end_ns = self.work_ns if self._is_for_queue else self.work_ns + self._turn_ns
 
     def advance(self) -> None:
-        """Finish a turn: serve the queue."""
-        end_ns = self.work_ns + self._turn_ns
+        """Finish a turn: serve the queue. It has the whole turn if it was waiting when that began, or else the rest."""
+        end_ns = self.work_ns + self._turn_ns if self._is_for_queue else self.end_ns
+        self._is_for_queue = True
         while self.work_ns < end_ns and (queue := self._next_queue()) is not None:
             sharing = len(self._queue) + len(self._writers)
             entry, began_ns = heappop(queue)[2], self.work_ns

@@ -14,6 +14,7 @@ import trio.testing
 from tests.net.conftest import World
 from tests.waiting import wait_until
 from tools.harness.raw_client import connect_request, create, get_data, set_data
+from zkstore.common import system
 from zkstore.net.clients.client_socket import PortSettings
 
 pytestmark = pytest.mark.request_path
@@ -77,6 +78,21 @@ def test_long_replies_to_many_clients_do_not_hold_up_a_short_one(port: tuple[Wor
     assert count_readable(readers) < 100
     world.turn()
     assert count_readable(readers) == 120
+
+
+def test_the_disk_and_the_peers_are_heard_in_a_turn_that_many_clients_fill(
+    port: tuple[World, Join], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world, join = port
+    monkeypatch.setattr("zkstore.net.clients.client_port._EVENTS_PER_TURN", 4)
+    clients, heard = [join() for _ in range(10)], []
+    with closing(system.Wakeup()) as disk:
+        world.port.add_source(disk.descriptor, lambda: heard.append(disk))
+        for client in clients:
+            client.sendall(get_data(1, b"/"))
+        disk.set()
+        world.port.turn(may_wait=False)
+    assert (count_readable(clients) <= 4, disk in heard) == (True, True)
 
 
 def test_requests_that_wait_for_their_turn_are_executed_although_the_client_has_left(port: tuple[World, Join]) -> None:

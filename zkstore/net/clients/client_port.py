@@ -60,7 +60,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-_EVENTS_PER_TURN: Final = 1024
+_EVENTS_PER_TURN: Final = 256  # about a turn of work
 _BATCH_MAX: Final = 32  # connections per batch
 _BATCH_MIN: Final = 4
 _JOINED_BYTES_MAX: Final = 256 << 10
@@ -140,7 +140,7 @@ class ClientPort:
         self.add_source(self._wakeup.descriptor, self._wakeup.clear)
 
     def add_source(self, descriptor: int, ready: Callable[[], None]) -> None:
-        """Call `ready` whenever `descriptor` is readable. The disk reports its completions this way."""
+        """Call `ready` whenever `descriptor` is readable. It may also be called when it is not."""
         self._sources[descriptor] = ready
         self._epoll.register(descriptor, _IN)
 
@@ -188,6 +188,8 @@ class ClientPort:
         if is_sampling:
             self.traffic.begin_turn(time.perf_counter())
         reports: list[Callable[[], None]] = []
+        if len(events) == _EVENTS_PER_TURN:  # The disk and the peers must not queue behind thousands of clients.
+            reports += self._sources.values()
         while len(events) > _BATCH_MIN and len(events) > (batch_size := self._batch_size()):
             self._serve(events[:batch_size], reports)
             del events[:batch_size]
