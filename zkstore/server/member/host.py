@@ -62,7 +62,7 @@ _WAIT_FOR_QUORUM_S: Final = 0.004  # Other trio tasks are delayed this long, but
 # longer gap means that the rest is not coming.
 _LINGER_S: Final = 0.00005
 _BATCH_AGE_S_MAX: Final = 0.001  # The same while other input keeps the loop busy, so that it never waits.
-_BATCH_TARGET_MAX: Final = 128  # The largest batch to wait for. A sync costs as much as some tens of txns.
+_BATCH_TARGET_MAX: Final = 64  # The largest batch to wait for. A sync costs as much as some tens of txns.
 _PIPELINED_BATCH_MIN: Final = 16  # The smallest batch to propose while another is in flight.
 _LARGE_BATCH: Final = 64  # A segment's fixed cost is small beside the cost of this many txns.
 _IN_FLIGHT_MAX: Final = 4  # Segments in flight. The disk merges queued segments, so more would only mean smaller ones.
