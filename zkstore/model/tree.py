@@ -22,7 +22,7 @@ from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.capture import Capture
 from zkstore.model.deferred_counts import DeferredCounts
-from zkstore.model.paths import CONFIG, ROOT
+from zkstore.model.paths import CONFIG, ROOT, is_reserved
 from zkstore.model.record import IMAGE_OVERHEAD, Extras
 from zkstore.model.sessions import SessionRecord as SessionRecord
 from zkstore.model.sessions import session_digest as session_digest
@@ -67,6 +67,7 @@ class Tree:
         records: The record of every znode, by path. The root's path is b"/".
         special: The decoded extras by path, for the few znodes that have any.
         acls_held: The ACLs that those znodes have had since loading. It stops growing beyond `ACLS_HELD_MAX`.
+        reserved_acls_held: The same for the other ACLs that only /zookeeper and the znodes below it have had.
         children: The full child paths of each parent, in order of creation. Childless znodes have no entry.
         ephemerals: The paths that each session owns.
         reapable: The containers and TTL znodes, with their stored owners.
@@ -95,6 +96,7 @@ class Tree:
         "quotas",
         "reapable",
         "records",
+        "reserved_acls_held",
         "sessions",
         "special",
         "touched",
@@ -105,6 +107,7 @@ class Tree:
         self.records: dict[bytes, bytes] = {}
         self.special: dict[bytes, Extras] = {}
         self.acls_held: set[tuple[Acl, ...]] = set()
+        self.reserved_acls_held: set[tuple[Acl, ...]] = set()
         self.children: dict[bytes, dict[bytes, None]] = {}
         self.ephemerals: dict[int, dict[bytes, None]] = {}
         self.reapable: dict[bytes, int] = {}
@@ -393,8 +396,10 @@ class Tree:
                 self.overflowed.pop(path, None)
             return
         self.special[path] = extras
-        if len(self.acls_held) <= ACLS_HELD_MAX:
-            self.acls_held.add(extras.acl)
+        if len(self.acls_held) <= ACLS_HELD_MAX and extras.acl not in self.acls_held:
+            held = self.reserved_acls_held if is_reserved(path) else self.acls_held
+            if len(held) <= ACLS_HELD_MAX:
+                held.add(extras.acl)
         if extras.has_overflowed:
             self.overflowed[path] = None
         elif self.overflowed:

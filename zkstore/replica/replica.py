@@ -266,6 +266,7 @@ class Replica(ReplicaState):
         self._pending.clear()
         self.pending_count = 0
         tree.acls_held |= self.tree.acls_held  # The load of the old tree's znodes is still on record.
+        tree.reserved_acls_held |= self.tree.reserved_acls_held
         self._set_tree(tree, crc)
 
     def commit_to(self, zxid: int) -> None:

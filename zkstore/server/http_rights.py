@@ -4,7 +4,7 @@
     writes                  anyone may try while `/` is open; otherwise only a local or authenticated caller
     admin commands          a local caller, or one with all permissions on `/` (so anyone while `/` is open)
     sessions and history    a local caller, or a known user
-    paths in the load       a caller that could read every znode since the server started
+    paths in the load       a caller that could read every znode since the server started; /zookeeper counts apart
     the whole tree          an admin, or a caller with access to every znode
 
 Anyone can make up a digest password, so having one only gives access to znodes whose ACLs name it. A known user has a
@@ -135,8 +135,15 @@ class HttpRights:
 
     @property
     def could_read_every_znode(self) -> bool:
-        """Whether the caller may read under each ACL that a znode has had since the server started."""
-        held = self._tree.acls_held
+        """Whether the caller may read under each ACL that a znode outside /zookeeper has had since the server began."""
+        return self._may_read_under(self._tree.acls_held)
+
+    @property
+    def could_read_reserved_znodes(self) -> bool:
+        """Whether the same holds for /zookeeper too, where the servers keep znodes that only super may read."""
+        return self.could_read_every_znode and self._may_read_under(self._tree.reserved_acls_held)
+
+    def _may_read_under(self, held: Collection[tuple[Acl, ...]]) -> bool:
         if self.access.is_super or (self.is_admitted and self.access.skips_acls):
             return True
         return self.is_admitted and len(held) <= ACLS_HELD_MAX and self.access.has_permission(acls.READ, *held)

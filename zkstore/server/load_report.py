@@ -1,7 +1,8 @@
 """A server's load and slow log as JSON, for the admin command `top` and the web UI. `manual/load.md` has the fields.
 
 A pattern stands for many znodes, and some of them are long deleted. So no ACL can decide who may see one. Instead, a
-caller sees paths only if it may read every znode that this server has held since it started.
+caller sees paths only if it may read every znode that this server has held since it started. The same rule
+applies separately to /zookeeper, so that the servers' own protected znodes hide no other path.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ import trio
 
 from zkstore.consensus.membership import host_and_port
 from zkstore.model.integers import hex_text
+from zkstore.model.paths import is_reserved
 from zkstore.net.http.messages import HttpError
 from zkstore.replica.load.accounting import MINUTE_MS, per_second
 from zkstore.replica.load.slow_log import CAUSES, SlowRequest
@@ -65,6 +67,7 @@ class _Report:
         self._recent, self._minutes, self._latest_slow = load.recent, load.minutes, list(load.slow.latest)
         self._refold = load.patterns.refold
         self._shows_paths = rights.could_read_every_znode
+        self._shows_reserved = rights.could_read_reserved_znodes
         self._shows_identities = rights.is_trusted
 
     def fields(self, minute_ms: int | None) -> Fields:
@@ -84,7 +87,7 @@ class _Report:
                 row | {"is_delayed": minute_ms is None and self._is_delayed(client)}
                 for row, (client, _) in zip(self._clients(whole, rows), rows, strict=True)
             ],
-            "paths": self._paths(whole) if self._shows_paths else [],
+            "paths": self._paths(whole),
             "slow": [self._slow(entry) for entry in sorted(slow, key=lambda entry: entry.time_ms)[::-1]],
             "minutes": [self._minute(minute.period) for minute in self._minutes],
         }
@@ -156,7 +159,7 @@ class _Report:
         for (client, target), usage in period.senders.rows.items():
             if client.host:
                 senders[self._refold(target.pattern)][client] += _score(usage)
-        groups = self._by_pattern(period.paths.rows.items())
+        groups = self._by_pattern(row for row in period.paths.rows.items() if self._shows(row[0].pattern))
         return [
             {
                 "pattern": self._path(pattern),
@@ -180,7 +183,10 @@ class _Report:
         }
 
     def _path(self, path: bytes) -> str | None:
-        return path.decode("utf-8", "replace") if path and self._shows_paths else None
+        return path.decode("utf-8", "replace") if path and self._shows(path) else None
+
+    def _shows(self, path: bytes) -> bool:
+        return self._shows_paths and (self._shows_reserved or not is_reserved(path))
 
 
 def _total(period: Period) -> Fields:

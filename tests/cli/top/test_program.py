@@ -20,6 +20,7 @@ from zkstore.cli.top.program import main
 from zkstore.client import connect_blocking
 from zkstore.model.acl import ALL, OPEN_ACL, Acl, digest_id
 from zkstore.replica.load import accounting
+from zkstore.replica.load.patterns import SIBLINGS_MAX
 from zkstore.server.service import Service
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Server
@@ -91,6 +92,21 @@ def test_paths_are_hidden_from_callers_that_could_not_read_a_deleted_znode(serve
     stranger = top(capsys, url(server))
     assert (stranger["paths"], bool(stranger["clients"]), bool(stranger["slow"])) == ([], True, True)
     assert "hidden" in json.dumps(top(capsys, server.address)), "the owner needs no login"
+
+
+@pytest.mark.parametrize("siblings", [0, SIBLINGS_MAX])
+def test_a_limit_hides_only_the_paths_below_zookeeper(server: Server, capsys: Capture, siblings: int) -> None:
+    server.run(lambda service: setattr(service.replica.load.slow, "threshold_ms", 0))
+    with connect_blocking(server.address) as client:
+        for number in range(siblings):
+            client.exists("/" + "x" * (number + 1))
+        client.create("/open")
+        assert any_command(["limit", "/other", "20", "--server", server.address]) == 0
+        close_period(server)
+    capsys.readouterr()
+    stranger = top(capsys, url(server))
+    assert stranger["paths"] and "/open" in json.dumps(stranger) and "limits" not in json.dumps(stranger)
+    assert "/zookeeper/limits" in json.dumps(top(capsys, server.address)["paths"])
 
 
 def test_a_client_that_a_limit_delays_is_marked(server: Server, capsys: Capture) -> None:

@@ -61,7 +61,7 @@ class Patterns:
         known = self._root
         for index, whole in enumerate(names):
             name = whole if len(whole) <= _NAME_BYTES_MAX else whole[: _NAME_BYTES_MAX - 1] + _ANY
-            if _is_crowded(known):
+            if _is_folded(known, name, index):
                 name = _ANY
             if name not in known:
                 known[name] = {}
@@ -73,10 +73,11 @@ class Patterns:
         """Fold the siblings that have become too many since `pattern` was made. Any thread may call this."""
         names, known = pattern.split(b"/"), self._root
         for index, name in enumerate(names):
-            names[index] = _ANY if _is_crowded(known) else name
+            names[index] = _ANY if _is_folded(known, name, index) else name
             known = known.get(names[index], {})
         return b"/".join(names)
 
 
-def _is_crowded(children: _Names) -> bool:
-    return len(children) >= SIBLINGS_MAX
+def _is_folded(siblings: _Names, name: bytes, depth: int) -> bool:
+    """/zookeeper keeps its name, because not everybody who sees the other paths may see those below it."""
+    return len(siblings) >= SIBLINGS_MAX and (depth, name) != (1, b"zookeeper")
