@@ -12,6 +12,8 @@ come from any monotonic clock, as long as all calls use the same one.
 from __future__ import annotations
 
 import heapq
+from collections.abc import Mapping
+from operator import attrgetter
 from struct import Struct
 from typing import Final, NamedTuple, final
 
@@ -59,6 +61,13 @@ def closing_session_id(timeout_ms: int, password: bytes) -> int | None:
     if timeout_ms or not password.startswith(_TOMBSTONE_PREFIX):
         return None
     return int.from_bytes(password.removeprefix(_TOMBSTONE_PREFIX), signed=True)
+
+
+def without_tombstones(records: Mapping[int, SessionRecord]) -> Mapping[int, SessionRecord]:
+    """Return the clients' sessions among a tree's records, for counting and listing. Any thread may call this."""
+    if all(map(attrgetter("timeout_ms"), records.values())):
+        return records
+    return {number: each for number, each in dict(records).items() if closing_session_id(*each) is None}
 
 
 @compiled

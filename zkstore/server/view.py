@@ -20,7 +20,7 @@ from zkstore.errors import AuthFailedError
 from zkstore.model import acl as acls
 from zkstore.model import quotas
 from zkstore.model.acl import Acl, Identity
-from zkstore.model.sessions import SessionTracker
+from zkstore.model.sessions import SessionTracker, without_tombstones
 from zkstore.model.tree import Tree
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.clients.client_socket import ClientSocket
@@ -295,7 +295,8 @@ class ServerView:
 
     def session_timeouts(self) -> Mapping[int, int]:
         """Return the timeout of each global session, in ms. Any thread may call this."""
-        return {session_id: session.timeout_ms for session_id, session in self._replica.tree.sessions.copy().items()}
+        sessions = without_tombstones(self._replica.tree.sessions.copy())
+        return {session_id: session.timeout_ms for session_id, session in sessions.items()}
 
     def ephemerals(self) -> Mapping[int, Collection[bytes]]:
         """Return the paths of ephemerals by session. Sessions without any are omitted."""
@@ -363,6 +364,7 @@ class ServerView:
         """Reset the server's counters and latencies. Gauges and the number of crash dumps are not affected."""
         self._replica.stats.reset()
         self._port.traffic.reset()
+        self._replica.load.namespaces.reset()
         self.transfers.clear()
         for summary in (
             self.stalls_ms,

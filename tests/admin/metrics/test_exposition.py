@@ -19,6 +19,7 @@ from tools.harness.raw_client import RawClient, connect_request, create, get_dat
 from zkstore.admin.metrics.exposition import text
 from zkstore.admin.metrics.process import ProcessMetrics
 from zkstore.common.summary import QUANTILES
+from zkstore.protocol.opcodes import Opcode
 from zkstore.server.metrics.metric import COUNTER
 from zkstore.server.metrics.reading import for_prometheus
 from zkstore.server.metrics.table import SECTIONS
@@ -126,9 +127,7 @@ def test_what_clients_do_is_counted(world: World) -> None:
 
 @pytest.mark.parametrize("name", NAMES_OF_USERS)
 def test_names_of_znodes_stay_text_in_labels(world: World, name: str) -> None:
-    traffic = world.port.traffic
-    traffic.request = get_data(1, f"/{name}/below".encode())
-    traffic._count_paths(traffic.request, 3)
+    world.replica.load.namespaces.add(Opcode.GET_DATA, f"/{name}/below".encode(), 3, 0, 0, {})
     assert value(scrape(world), "read_per_namespace_count", key=name) == 3
 
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.net.conftest import Caller, World
 from tests.replica.client import Ops
 from tools.harness.raw_client import create, get_data, request, set_data
-from zkstore.net.clients import traffic
 from zkstore.protocol.multi import MultiRequest
 from zkstore.protocol.opcodes import Opcode
+from zkstore.replica.load import namespaces
 
 
 def ask(world: World, caller: Caller, request: bytes) -> None:
@@ -21,12 +23,14 @@ def test_reads_and_writes_are_counted_by_the_first_part_of_their_path(world: Wor
     world.make(b"/app")
     world.make(b"/app/state", b"x" * 10)
     caller = world.join()
+    world.replica.load.namespaces.reset()
     ask(world, caller, get_data(1, b"/app/state"))
     ask(world, caller, set_data(2, b"/app/state", b"y" * 20))
-    seen = world.port.traffic
-    assert seen.read_bytes["app"].count >= 1
-    assert seen.read_bytes["app"].max == len(b"/app/state") + 4 + 10 + 68
-    assert seen.written_bytes["app"].count == 1
+    seen, by_name = world.port.traffic, world.replica.load.namespaces
+    assert by_name.read_bytes["app"].count == 1
+    assert by_name.read_bytes["app"].max == len(b"/app/state") + 4 + 10 + 68
+    assert by_name.written_bytes["app"].count == 1
+    assert by_name.written_bytes["app"].max == len(set_data(2, b"/app/state", b"y" * 20)) - 4
     assert seen.reads_ms.count == world.replica.stats.reads == 1
     assert seen.received_bytes > 0
     assert seen.last_reply_bytes == 20 + 4 + 10 + 68
@@ -35,7 +39,8 @@ def test_reads_and_writes_are_counted_by_the_first_part_of_their_path(world: Wor
 def test_the_operations_of_a_multi_are_counted_by_their_own_paths(world: World) -> None:
     body = MultiRequest((Ops.create(b"/a"), Ops.create(b"/a/1"), Ops.create(b"/b"))).encode()
     ask(world, world.join(), request(1, Opcode.MULTI, body))
-    assert {name: each.count for name, each in world.port.traffic.written_bytes.items()} == {"a": 2, "b": 1}
+    written = world.replica.load.namespaces.written_bytes
+    assert {name: each.count for name, each in written.items()} == {"a": 2, "b": 1}
 
 
 def test_four_letter_words_do_not_count_as_replies_to_clients(world: World) -> None:
@@ -69,17 +74,27 @@ def test_a_sample_represents_all_traffic_since_the_previous_one(world: World) ->
     assert world.replica.stats.operations[4] == 10
 
 
-def test_requests_that_arrive_together_share_the_weight_of_the_sample(world: World) -> None:
+def test_a_flood_is_extrapolated_from_samples_by_namespace(world: World) -> None:
     world.make(b"/app")
-    seen = world.port.traffic
-    seen._count_paths(set_data(1, b"/app", b"") + get_data(2, b"/app") + get_data(3, b"/app"), 10)
-    assert (seen.written_bytes["app"].count, seen.read_bytes["app"].count) == (3, 7)
+    caller = world.join()
+    for _ in range(100):
+        caller.say(get_data(1, b"/app") * 50)
+        caller.replies()
+    assert world.replica.load.namespaces.read_bytes["app"].count == pytest.approx(5_000, rel=0.3)
+
+
+def test_a_read_of_a_very_long_path_counts_with_its_data(world: World) -> None:
+    path = b"/app/" + b"x" * 300
+    world.make(b"/app")
+    world.make(path, b"y" * 1_000)
+    ask(world, world.join(), get_data(1, path))
+    assert world.replica.load.namespaces.read_bytes["app"].sum == pytest.approx(len(path) + 1_072, rel=0.05)
 
 
 def test_only_a_hundred_first_parts_are_distinguished(world: World) -> None:
     caller = world.join()
-    for number in range(traffic._NAMESPACES_MAX + 5):
+    for number in range(namespaces.NAMESPACES_MAX + 5):
         ask(world, caller, create(number, b"/%d" % number, b""))
-    written = world.port.traffic.written_bytes
-    assert len(written) == traffic._NAMESPACES_MAX + 1
-    assert written[traffic.OTHERS].count == 5
+    written = world.replica.load.namespaces.written_bytes
+    assert len(written) == namespaces.NAMESPACES_MAX + 1
+    assert written[namespaces.OTHERS].count == 5

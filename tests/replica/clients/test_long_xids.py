@@ -13,7 +13,6 @@ from tests.replica.world import World
 from zkstore import limits
 from zkstore.errors import AuthRequiredError, NodeExistsError, NoNodeError, ThrottledOpError, UnimplementedError
 from zkstore.model.watches import EventType
-from zkstore.net.clients.traffic import Traffic
 from zkstore.protocol import jute, segment
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import XID_AUTH, XID_NOTIFICATION, XID_PING, AddWatchMode, Opcode
@@ -149,14 +148,11 @@ def test_throttled_requests_are_admitted_or_refused_with_their_xids() -> None:
     assert codes(client) == [(first, 0), (late, ThrottledOpError.code), (last, 0)]
 
 
-def test_a_traffic_sample_finds_the_path(world: World) -> None:
-    client, traffic = LongXidClient(world).connect(), Traffic(world.replica)
+def test_a_sample_finds_the_path(world: World) -> None:
     data = frame(FIRST_XID, Opcode.SET_DATA, SetDataRequest(b"/app/a", b"", -1).encode())
-    traffic.begin_turn(0)
-    client.receive(data)
-    traffic.sample([(client.connection, data)])
-    traffic.end_turn(0)
-    assert list(traffic.written_bytes) == ["app"]
+    LongXidClient(world).connect().receive(data)
+    written = world.replica.load.namespaces.written_bytes
+    assert {name: each.sum for name, each in written.items()} == {"app": len(data) - 4}
 
 
 def test_a_required_login_works() -> None:

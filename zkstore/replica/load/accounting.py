@@ -16,6 +16,7 @@ from zkstore.model.watches import Watches
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.load.namespaces import Namespaces
 from zkstore.replica.load.patterns import Patterns, shortened
 from zkstore.replica.load.sampling import Part, Sampler, parts_of
 from zkstore.replica.load.slow_log import SlowLog, SlowRequest, describe
@@ -74,7 +75,7 @@ class Load:
 
     __slots__ = (
         "_event_count", "_events", "_figures", "_is_closing", "_open", "_opened_ms", "_replica", "_short", "_slowest",
-        "_watch_credit", "minutes", "patterns", "recent", "requests", "slow",
+        "_watch_credit", "minutes", "namespaces", "patterns", "recent", "requests", "slow",
     )  # fmt: skip
 
     def __init__(self, replica: Accounted) -> None:
@@ -85,6 +86,7 @@ class Load:
         self._watch_credit = 0
         self.slow: SlowLog = SlowLog()
         self.patterns = Patterns()
+        self.namespaces = Namespaces()
         self.recent: tuple[Period, ...] = ()
         self.minutes: tuple[Minute, ...] = ()
         self._open = Period(replica.time_ms)
@@ -107,9 +109,12 @@ class Load:
             sent = last.reply_bytes
         parts, client = parts_of(opcode, body), Client.of(connection)
         count = sum([part.times for part in parts])
+        part_bytes = round((4 + connection.xid_bytes + size) / count), round(sent / count)
         for part in parts:
             share = weight * part.times / count
             self._add(client, part, (share * work_ms, share * count, share * (size + sent), 0, 0))
+            if part.path:
+                self.namespaces.add(opcode, part.path, share * count, *part_bytes, replica.tree.records)
         if work_ms >= self.slow.threshold_ms and not connection.waiting:
             self.slow.add_long_step(connection, parts[0], size, int(work_ms), replica.now_ms)
 

@@ -23,7 +23,7 @@ SAMPLES_PER_S: Final = 100
 
 _BURST_DIVISOR: Final = 16
 _PARTS_MAX: Final = 12  # Decoding all of a long multi would cost as much again as executing it.
-MULTIS: Final = frozenset({Opcode.MULTI, Opcode.MULTI_READ})
+_MULTIS: Final = frozenset({Opcode.MULTI, Opcode.MULTI_READ})
 _CREATES: Final = PLAIN_CREATES | {Opcode.CREATE_TTL}
 _SEQUENTIAL: Final = (CreateMode.PERSISTENT_SEQUENTIAL, CreateMode.EPHEMERAL_SEQUENTIAL, CreateMode.TTL_SEQUENTIAL)
 _NAMES: Final[dict[int, str]] = {
@@ -95,7 +95,7 @@ def operation_name(opcode: int) -> str:
 
 def parts_of(opcode: int, body: Reader) -> list[Part]:
     """Return the operations of a request, which may be malformed or cut off. There is always at least one."""
-    if opcode in MULTIS:
+    if opcode in _MULTIS:
         return _parts_of_multi(body) or [Part(operation_name(opcode), b"")]
     start = body.offset
     if opcode in _CREATES:

@@ -13,6 +13,7 @@ from typing import Final
 from zkstore import native
 from zkstore.common.summary import Summary
 from zkstore.model import downgrade_request
+from zkstore.model.sessions import without_tombstones
 from zkstore.model.watches import EventType
 from zkstore.protocol.opcodes import CHECKS, KEEPER_READS, PLAIN_CREATES, Opcode
 from zkstore.protocol.versions import SUPPORTED_BY_0_1
@@ -188,7 +189,7 @@ _CONNECTIONS: Final = (
            lambda server: server.overview.connections, place=6,
            aliases=("zookeeper_numaliveconnections", "cp_zookeeper_numaliveconnections")),
     Metric("global_sessions", GAUGE, "global sessions, which all servers know",
-           lambda server: len(server.tree.sessions), place=28),
+           lambda server: len(without_tombstones(server.tree.sessions)), place=28),
     Metric("local_sessions", GAUGE, "local sessions, which only this server knows",
            lambda server: len(server.replica.local_sessions), place=29),
     Metric("connection_request_count", COUNTER, "requests to open or resume a session",
@@ -264,9 +265,9 @@ _REQUESTS: Final = (
            aliases=("zookeeper_maxclientresponsesize",)),
     Metric("read_per_namespace", SUMMARY,
            "estimated bytes read, by top-level znode; / stands for all after the first hundred",
-           lambda server: server.traffic.read_bytes, label="key"),
+           lambda server: server.replica.load.namespaces.read_bytes, label="key"),
     Metric("write_per_namespace", SUMMARY, "estimated bytes written by this server's clients, by top-level znode",
-           lambda server: server.traffic.written_bytes, label="key"),
+           lambda server: server.replica.load.namespaces.written_bytes, label="key"),
     Metric("request_throttle_wait_count", COUNTER, "requests that had to wait (request_throttle_max_requests)",
            lambda server: server.requests.requests_queued, place=33),
     Metric("throttled_ops", COUNTER, "requests refused because they had waited for too long",
