@@ -21,6 +21,7 @@ NEEDED_LATER = {
     "HTTP": "h11",
     "the page": "zkstore.web",
     "reading the past": "zkstore.storage.inspection",
+    "clients' history requests": "zkstore.server.history.service",
     "other servers": "zkstore.server.cluster.ensemble_peers",
     "the audit log": "zkstore.server.audit",
     "a configuration in TOML": "tomllib",

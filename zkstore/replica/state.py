@@ -103,7 +103,7 @@ class ReplicaState:
         by_session: maps a session id to its connection on this server.
         ready: the connections that have output or must be closed, in order. The server empties it in place.
         connections: all connections that have not ended, in order of arrival.
-        read_history: serves a history request, now or later. The server sets it if history is enabled.
+        read_history: serves a history request, now or later. The server sets it.
         words: the handlers of the four-letter words. The server sets them.
         audit: receives all completed writes. The server sets it if the audit log is enabled.
         send_early: sends the output of `ready` during a commit, and does nothing else. The server sets it.

@@ -28,6 +28,7 @@ from zkstore.common.clock import monotonic_ms, wall_ms
 from zkstore.consensus.membership import Member
 from zkstore.errors import ConfigError, DiskFullError, InvariantError
 from zkstore.model import zxid
+from zkstore.model.sessions import without_tombstones
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.clients.client_socket import PortSettings
 from zkstore.replica.connection import FourLetterWordHandler
@@ -40,9 +41,7 @@ from zkstore.server.client_ports import move_ports, open_ports, with_committed_a
 from zkstore.server.cluster.cluster import Cluster, after_takeover
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
-from zkstore.server.history.forgetting import ForgetWorker
-from zkstore.server.history.mirror_catch_up import MirrorCatchUp
-from zkstore.server.history.service import HistoryService
+from zkstore.server.history.workers import HistoryWorkers
 from zkstore.server.limiting.worker import LimitWorker
 from zkstore.server.load_monitor import LoadMonitor
 from zkstore.server.member import boot
@@ -100,33 +99,36 @@ class Service:
         self._next_limit_check_ms = self._next_trim_ms = 0
         self._limit = memory.current_limit()
         self._budget = memory.MemoryBudget()
-        self.replica = Replica(
-            recovered.tree,
-            replace(replica_settings(config, auth), given_up_zxids=store.log.discarded_zxids),
-            now_ms=monotonic_ms(),
-            time_ms=wall_ms(),
-            last_crc=boot.last_crc(store, recovered),
-            make_password=lambda: secrets.token_bytes(limits.PASSWORD_BYTES),
-        )
+        self._files = [files for files in (auth.certificates, auth.peer_certificates, auth.users) if files is not None]
+        self.replica = _make_replica(config, auth, store, recovered)
         self.member = boot.make_member(config, store, recovered, self.replica)
         if config.ensemble is not None:
-            ensemble = config.ensemble
-            config = with_committed_addresses(config, ensemble.me, self.member.peer.own_line)
+            config = with_committed_addresses(config, config.ensemble.me, self.member.peer.own_line)
         self.ports = open_ports(config)
-        certificates = auth.peer_certificates
-        self._files = [files for files in (auth.certificates, certificates, auth.users) if files is not None]
-        self.checkpoints = Checkpoints(
-            recovered.tree,
-            store,
-            checkpoint_txns=config.checkpoint_txns,
-        )
+        plain, secure = self.ports.plain, self.ports.secure
+        self._bound = replace(config, client_port=plain and plain[1], secure_client_port=secure and secure[1])
+        self.checkpoints = Checkpoints(recovered.tree, store, checkpoint_txns=config.checkpoint_txns)
+        self.cluster = self._make_cluster(config, auth)
+        self.host = Host(self.member, store, self.checkpoints, self.cluster.peers, self._check_memory)
+        self.port = self._make_port(config, auth)
+        self.cluster.attach(self.host, self.port)
+        self._load_monitor = LoadMonitor(self.replica, config)
+        self._limit_worker = LimitWorker(self.replica, self._dispatch_and_seal)
+        self._history = HistoryWorkers(self.replica, config, store, self.checkpoints, self.port.settle)
+        self.forget_worker = self._history.forget_worker
+        self.view: ServerView = self._make_view(auth)
+        self.view.recovered_txns.add(recovered.report.txns)
+        self.replica.words.update(words_of(self.view))
+
+    def _make_cluster(self, config: Config, auth: Authentication) -> Cluster:
+        """Raises ConfigError, after closing the client ports."""
         try:
-            self.cluster = Cluster(
+            return Cluster(
                 config,
                 self.member,
-                store,
+                self._store,
                 self.checkpoints,
-                certificates=certificates,
+                certificates=auth.peer_certificates,
                 token=self.token,
                 is_super=lambda scheme, credential, address: self.view.is_super(scheme, credential, address),
                 dispatch=self._dispatch,
@@ -137,9 +139,9 @@ class Service:
             for listener in self.ports.listeners:
                 listener.socket.close()
             raise
-        self.host = Host(self.member, store, self.checkpoints, self.cluster.peers, self._check_memory)
-        self._load_monitor = LoadMonitor(self.replica, config)
-        self.port = ClientPort(
+
+    def _make_port(self, config: Config, auth: Authentication) -> ClientPort:
+        port = ClientPort(
             self.replica,
             self.ports.listeners,
             PortSettings(
@@ -153,35 +155,19 @@ class Service:
             before_wait=self.host.before_wait,
             certificates=auth.certificates,
         )
-        self.port.add_source(self.host.disk.descriptor, self.host.acknowledge)
-        self.cluster.attach(self.host, self.port)
+        port.add_source(self.host.disk.descriptor, self.host.acknowledge)
         if not failpoints.are_armed():  # Failpoints rely on replies being sent after the commit.
-            self.replica.send_early = self.port.send_early
-        await_log = self.checkpoints.await_log_for_reader
-        self.history = HistoryService(self.replica, config, self.port.settle, await_log)
-        if config.history_enabled:
-            self.replica.mirrors.key = secrets.token_bytes(16)
-        self.forget_worker = ForgetWorker(self.replica, store, self.checkpoints, is_standalone=config.ensemble is None)
-        self._limit_worker = LimitWorker(self.replica, self._dispatch_and_seal)
-        self._mirror_catch_up = MirrorCatchUp(
-            self.replica, config.data_dir, config.data_log_dir, self.port.settle, await_log
+            self.replica.send_early = port.send_early
+        return port
+
+    def _make_view(self, auth: Authentication) -> ServerView:
+        role_metrics = self.cluster.peers.role_metrics
+        view = ServerView(
+            self._bound, self.member, self._store, self.port, self.host.disk, self.checkpoints, role_metrics
         )
-        self.forget_worker.readers += [self._mirror_catch_up.invalidate, self.history.invalidate]
-        plain, secure = self.ports.plain, self.ports.secure
-        self._bound = replace(config, client_port=plain and plain[1], secure_client_port=secure and secure[1])
-        self.view: ServerView = ServerView(
-            self._bound,
-            self.member,
-            store,
-            self.port,
-            self.host.disk,
-            self.checkpoints,
-            self.cluster.peers.role_metrics,
-        )
-        self.view.warnings.add_port("client", auth.certificates)
-        self.view.warnings.add_port("quorum", certificates)
-        self.view.recovered_txns.add(recovered.report.txns)
-        self.replica.words.update(words_of(self.view))
+        view.warnings.add_port("client", auth.certificates)
+        view.warnings.add_port("quorum", auth.peer_certificates)
+        return view
 
     @property
     def address(self) -> tuple[str, int]:
@@ -216,10 +202,8 @@ class Service:
                 nursery.start_soon(self.port.run)
                 nursery.start_soon(self._tick)
                 nursery.start_soon(self.checkpoints.run)
-                nursery.start_soon(self.forget_worker.run)
                 nursery.start_soon(self._limit_worker.run)
-                nursery.start_soon(self._mirror_catch_up.run)
-                nursery.start_soon(self.history.run)
+                nursery.start_soon(self._history.run)
                 nursery.start_soon(self.view.warnings.run)
                 for files in self._files:
                     nursery.start_soon(files.watch)
@@ -373,6 +357,17 @@ async def open_service(config: Config, words_of: WordsFactory) -> AsyncIterator[
         _close(store, None if service is None else service.shutdown_marker)
 
 
+def _make_replica(config: Config, auth: Authentication, store: Store, recovered: Recovered) -> Replica:
+    return Replica(
+        recovered.tree,
+        replace(replica_settings(config, auth), given_up_zxids=store.log.discarded_zxids),
+        now_ms=monotonic_ms(),
+        time_ms=wall_ms(),
+        last_crc=boot.last_crc(store, recovered),
+        make_password=lambda: secrets.token_bytes(limits.PASSWORD_BYTES),
+    )
+
+
 def _close(store: Store, marker: ShutdownMarker | None) -> None:
     """Close the store. On a full disk the marker is skipped: the next start checks more, but loses nothing."""
     try:
@@ -451,7 +446,7 @@ def _log_recovery(recovered: Recovered, took_ms: float) -> None:
     logger.info(
         "recovered %d znodes and %d sessions up to zxid %s: from the %s at %s and %d txns of the log, in %.0f ms",
         len(tree.records),
-        len(tree.sessions),
+        len(without_tombstones(tree.sessions)),
         zxid.text(tree.zxid),
         report.source,
         zxid.text(report.image_zxid),

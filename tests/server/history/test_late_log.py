@@ -32,7 +32,9 @@ async def test_a_history_request_is_read_only_once_the_log_has_what_was_applied(
 
     monkeypatch.setattr(HistoryReader, "execute", execute)
     config = Config(data_dir=tmp_path, history_enabled=True)
-    nursery.start_soon(HistoryService(world.replica, config, lambda: None, await_log).run)
+    service = HistoryService(world.replica, config, lambda: None, await_log)
+    world.replica.read_history = service.begin
+    nursery.start_soon(service.run)
     client = world.client()
     client.request(HISTORY, HistoryRequest(Kind.FACTS).encode())
     await until(lambda: client.connection.out)

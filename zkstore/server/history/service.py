@@ -48,11 +48,10 @@ class HistoryService:
         self._is_stale = False
         # Unbounded, but each connection has at most one request queued.
         self._sender, self._receiver = trio.open_memory_channel["tuple[HistoryRead, HistoryQuery]"](math.inf)
-        replica.read_history = self.begin
 
     @cached_property
     def _reader(self) -> HistoryReader:
-        # Imported at the first request, so that a server starts faster.
+        # Imported only for a request that is allowed.
         from zkstore.history.files import HistoryFiles
         from zkstore.server.history.reader import HistoryReader
 
