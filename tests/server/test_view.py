@@ -16,6 +16,7 @@ from tests.replica.ensemble import Ensemble
 from tools.harness.raw_client import RawClient, connect_request, create, get_data
 from zkstore import limits
 from zkstore.common.summary import Summary
+from zkstore.model.sessions import tombstone_of
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.clients.client_socket import PortSettings
 from zkstore.net.listeners import listen
@@ -121,6 +122,12 @@ def test_metrics_follow_tree_watches_and_disk(world: World, client: RawClient) -
     assert metrics["history_budget_bytes"] == limits.HISTORY_BYTES_MAX
     assert metrics["history_oldest_zxid"] == 0
     assert 0 <= metrics["history_seconds"] < 60
+
+
+def test_a_tombstone_is_neither_counted_nor_listed_as_a_session(world: World, client: RawClient) -> None:
+    world.replica.tree.open_session(7, tombstone_of(client.session_id))
+    assert for_web_ui(world.view)["global_sessions"] == 1
+    assert list(world.view.session_timeouts()) == [client.session_id]
 
 
 def test_a_connection_is_shown_with_its_session(world: World, client: RawClient) -> None:

@@ -14,6 +14,7 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import counted
 from zkstore.errors import StorageError
+from zkstore.model.sessions import without_tombstones
 from zkstore.storage.backup import jsonlines
 from zkstore.storage.backup.apache import snapshot_writer
 from zkstore.storage.backup.content import TreeContent
@@ -112,7 +113,7 @@ def _write_lines(
     return {
         "out": str(options.out),
         "znodes": znodes,
-        "sessions": len(content.sessions),
+        "sessions": len(without_tombstones(content.sessions)),
         "zxid": f"{content.zxid:#x}",
         "digest": f"{content.digest:016x}",
         "notes": [],

@@ -11,6 +11,7 @@ from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.errors import StorageError
 from zkstore.model import record as records_
 from zkstore.model.integers import hex_text, parse_long
+from zkstore.model.sessions import without_tombstones
 from zkstore.storage.inspection.source import Source
 
 _OWNER = Struct(">44xq")
@@ -34,7 +35,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
             if owner:
                 owned.setdefault(owner, []).append(path)
         progress(len(rows))
-    wanted = sorted(view.sessions.keys() | owned.keys())
+    wanted = sorted(without_tombstones(view.sessions).keys() | owned.keys())
     if options.after is not None:
         wanted = [session_id for session_id in wanted if session_id > _signed(options.after)]
     limit = screen.limit(options.limit)

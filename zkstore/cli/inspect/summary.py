@@ -10,6 +10,7 @@ from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import view_of
 from zkstore.errors import StorageError
 from zkstore.model import zxid as zxids
+from zkstore.model.sessions import without_tombstones
 from zkstore.storage.inspection.source import Source
 from zkstore.storage.inspection.source_info import ImageInfo, SourceInfo
 from zkstore.storage.inspection.view import View
@@ -89,7 +90,7 @@ def _tree_rows(info: SourceInfo, view: View, counts: TreeCounts | None) -> list[
         rows.append(("ephemerals", f"{counts.ephemerals:,}"))
     else:
         rows.append(("paths and data", "not recorded in this checkpoint; --full counts it, and the ephemerals"))
-    rows.append(("sessions", f"{len(view.sessions):,}"))
+    rows.append(("sessions", f"{len(without_tombstones(view.sessions)):,}"))
     as_of = "" if view.zxid == info.end.zxid else f" (all of this as of {zxids.text(view.zxid)}; --full is exact)"
     rows.append(("digest", f"{view.digest:016x}{as_of}"))
     return rows
@@ -235,7 +236,7 @@ def _value(info: SourceInfo, view: View | None, counts: TreeCounts | None) -> di
             "znodes": _znodes(info, view) if counts is None else counts.znodes,
             "data_bytes": None if counts is None else counts.data_bytes,
             "ephemerals": None if counts is None else counts.ephemerals,
-            "sessions": len(view.sessions),
+            "sessions": len(without_tombstones(view.sessions)),
         }
     return value
 

@@ -12,6 +12,7 @@ from typing import BinaryIO, NamedTuple, Protocol
 
 from zkstore.errors import DamageError
 from zkstore.model import record as records_
+from zkstore.model.sessions import closing_session_id
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 from zkstore.storage.backup.content import TreeContent, verified_znodes, znode_count
@@ -118,7 +119,7 @@ def write(
         committed_zxid,
         newest.digest,
         newest.znodes,
-        len(newest.sessions),
+        sum(closing_session_id(*session) is None for session in newest.sessions.values()),
         images[0].zxid if log is not None else newest.zxid,
         segments,
         writer.at,

@@ -7,6 +7,7 @@
 - Zxids, session ids and passwords are hex strings, because many JSON parsers keep only 53 bits. A zxid or session id
   without 0x is read as decimal.
 - Data that is not UTF-8 is stored as "data_base64", and such a path as "path_base64". Null data is null.
+- A session with the timeout 0 is a tombstone (`model.sessions`). It stays, so that an import finishes that close.
 - Each entry of "acl" is [permissions, scheme, id].
 - "owner" also marks containers and TTL znodes, which the Stat does not show.
 - A znode whose sequence numbers have passed 2147483647 has "overflowed": true. The file then has version 2.

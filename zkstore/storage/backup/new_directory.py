@@ -18,6 +18,7 @@ from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.client_limits import LIMITS
 from zkstore.model.paths import CONFIG
+from zkstore.model.sessions import without_tombstones
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
 from zkstore.model.zxid import epoch_of
 from zkstore.storage.checked_json import ShutdownMarker
@@ -177,6 +178,6 @@ def _build(
         store.checkpoint.progress = lambda text: progress(f"trying a start on it: {text.replace(' znodes', of_all)}")
         store.install(incoming)
         marker = ShutdownMarker(zxid, digest, time.time_ns() // 1_000_000)
-        return NewDirectory(zxid, digest, count, len(sessions))
+        return NewDirectory(zxid, digest, count, len(without_tombstones(sessions)))
     finally:
         store.close(marker)

@@ -14,6 +14,7 @@ from tools.harness.servers.apache_data import TreeContent
 from zkstore.apache import conversion
 from zkstore.apache.tree import ApacheTree
 from zkstore.errors import DamageError, DirectoryUnusableError
+from zkstore.model.sessions import SessionRecord, tombstone_of
 from zkstore.model.tree import Tree
 from zkstore.storage.backup.apache import layout, snapshot_reader, snapshot_writer
 from zkstore.storage.log_metadata import Epochs
@@ -46,6 +47,14 @@ def test_a_tree_comes_back_from_a_written_snapshot(
     assert read.tree.wrapped_digest == wrote.digest
     assert read.digest is None or read.digest == (count, wrote.digest)
     assert (wrote.znodes, wrote.sessions, wrote.strangers) == (len(ours.records), len(sessions), 0)
+
+
+def test_a_closing_session_is_exported_as_expired_and_without_its_tombstone(tmp_path: Path) -> None:
+    sessions = {1: SessionRecord(9_000, b"a"), 2: SessionRecord(9_000, b"b"), 3: tombstone_of(2)}
+    tree = loaded(Tree.new().records, sessions, 3)
+    wrote = snapshot_writer.write(TreeContent(tree), Epochs(0, 0), tmp_path, lambda _: None)
+    assert snapshot_reader.read(layout.find(tmp_path).snapshots[0], lambda _: None).tree.sessions == {1: 9_000, 2: 0}
+    assert (wrote.sessions, wrote.strangers) == (2, 2)
 
 
 def test_an_export_has_epochs_that_let_an_ensemble_go_on(tmp_path: Path) -> None:

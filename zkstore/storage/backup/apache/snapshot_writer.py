@@ -18,6 +18,7 @@ from zkstore.apache.txns import DIGEST_VERSION
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import ROOT
+from zkstore.model.sessions import closing_session_id, without_tombstones
 from zkstore.model.stat import children_created
 from zkstore.model.tree import DIGEST_MASK
 from zkstore.model.zxid import epoch_of
@@ -92,12 +93,13 @@ def write(content: TreeContent, epochs: Epochs, out: Path, progress: Callable[[s
         shutil.rmtree(hidden, ignore_errors=True)
         if not was_there and not home.exists():
             shutil.rmtree(out, ignore_errors=True)
-    strangers = sum(session.password != password_of(number) for number, session in content.sessions.items())
+    sessions = without_tombstones(content.sessions)
+    strangers = sum(session.password != password_of(number) for number, session in sessions.items())
     return SnapshotSummary(
         home / f"snapshot.{content.zxid:x}",
         totals.digest & DIGEST_MASK,
         totals.znodes,
-        len(content.sessions),
+        len(sessions),
         strangers,
         totals.ttl_znodes,
         totals.containers,
@@ -136,7 +138,12 @@ def _pieces(
     content: TreeContent, keys: dict[tuple[Acl, ...], int], totals: _Totals, progress: Callable[[str], None]
 ) -> Iterator[bytes]:
     yield _HEADER.pack(MAGIC, FORMAT_VERSION, -1)
-    yield jute.vector(_SESSION.pack(number, session.timeout_ms) for number, session in content.sessions.items())
+    # Apache knows no tombstones. Without a timeout, it expires a closing session at once, and so finishes the job.
+    closing = {closing_session_id(*session) for session in content.sessions.values()}
+    yield jute.vector(
+        _SESSION.pack(number, 0 if number in closing else session.timeout_ms)
+        for number, session in without_tombstones(content.sessions).items()
+    )
     yield jute.vector(jute.int64(key) + jute.acl(acl) for acl, key in keys.items())
     piece: list[bytes] = []
     size = 0
