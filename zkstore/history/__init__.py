@@ -4,6 +4,7 @@
     copy_check      whether a caller may copy a whole past tree
     undo            the writes that would undo a change
     walk            scans of the log, forwards or backwards
+    recent_origins  where sessions wrote from, kept between backward scans
     mirror_replay   the changes that a reconnecting mirror has missed
     partial_tree    a few past znodes, found without rebuilding the whole tree
     trees           the tree at any point in time, from memory or from files

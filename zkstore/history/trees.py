@@ -15,6 +15,7 @@ from typing import Final
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.history.files import Guard, HistoryFiles
 from zkstore.history.partial_tree import KEPT_BYTES_MAX, ChildCreationIndex, PartialTree, ZnodeTracer, base_zxid_for
+from zkstore.history.recent_origins import RecentOrigins
 from zkstore.history.tree_at import TreeAt, zxid_of
 from zkstore.model import record as records_
 from zkstore.model.paths import ROOT
@@ -139,6 +140,7 @@ class TreeHistory:
         file_lock: must be held to read anything except the in-memory tree.
         is_live: whether a running server owns `place`.
         times_ms: a cache of txns' timestamps by zxid, maintained by `web.history.reach`.
+        origins: a cache of where sessions wrote from.
     """
 
     def __init__(
@@ -148,6 +150,7 @@ class TreeHistory:
         self.file_lock = threading.Lock()
         self.is_live = today is not None
         self.times_ms: dict[int, int] = {}
+        self.origins = RecentOrigins()
         self.place = place
         self._today = today
         self._files = HistoryFiles(place, log_directory, guard, stays_open=True)  # A long query can outlive its source.
@@ -266,3 +269,4 @@ class TreeHistory:
         self._partial_trees.clear()
         self._tracers.clear()
         self._resolved.clear()
+        self.origins.clear()

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property, partial
-from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from zkstore.errors import StorageError
@@ -53,7 +52,6 @@ EVENT_TYPES: Final[dict[type[Txn], EventType]] = {
 _DENY_ALL: Final = (Acl(0, "world", "anyone"),)  # Stands in for an unknown ACL, and grants nothing.
 _SCAN_BYTES_MAX: Final = 16 << 20  # Bounds how much log one request scans.
 _EVENT_BYTES: Final = 24  # The estimated size of an event, excluding its path.
-_SEGMENTS_FOR_ORIGINS: Final = 5_000  # How many older segments are searched for origin records.
 
 
 def touched(txn: Txn, top: bytes) -> list[tuple[Txn, bytes]]:
@@ -156,7 +154,7 @@ class BackwardScan:
     """
 
     def __init__(self, trees: TreeHistory, before: str, txns_max: int) -> None:
-        self._source = trees.source()
+        self._source, self._origins = trees.source(), trees.origins
         self._end = trees.end_zxid if not before else trees.resolve(before) - 1
         self._txns_max = txns_max
         self._passed: list[Segment] = []
@@ -181,12 +179,7 @@ class BackwardScan:
 
     def origins(self, session_ids: set[int]) -> OriginNotes:
         """Return where these sessions wrote from, using the origin records of the scanned and some older segments."""
-        origins = OriginNotes(session_ids)
-        passed = self._passed
-        older = islice(self._source.segments_back(passed[-1].prev_zxid), _SEGMENTS_FOR_ORIGINS) if passed else ()
-        for segment in reversed([*passed, *older]):
-            self._source.follow(origins, segment)
-        return origins
+        return self._origins.find(self._source, self._passed, session_ids) if session_ids else OriginNotes(())
 
 
 class BackwardEventFilter:

@@ -163,7 +163,7 @@ def txns(reader: UserView, below: bytes, before: str, count: int, after: str = "
             wanted.append((zxid, txn, visible))
         if len(wanted) >= count or left <= 0:
             break
-    origins = back.origins({txn.session_id for _, txn, _ in wanted}) if wanted else OriginNotes(set())
+    origins = back.origins({txn.session_id for _, txn, _ in wanted})
     for zxid, txn, changes in wanted:
         found.append(
             {

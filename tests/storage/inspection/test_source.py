@@ -9,6 +9,7 @@ import time
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, BinaryIO
+from unittest.mock import Mock
 
 import msgpack
 import pytest
@@ -18,10 +19,11 @@ from tests.storage.inspection.directories import EPOCH, OTHER_SESSION, START_MS,
 from zkstore.cli.main import main
 from zkstore.cli.shell.formatting import java_date
 from zkstore.errors import FormatTooNewError, StorageError
+from zkstore.model.txns import CLOSE_SESSION, CloseSessionTxn
 from zkstore.protocol import segment as segments_
 from zkstore.storage import checked_json
 from zkstore.storage.inspection import backup_format, directory_info
-from zkstore.storage.inspection.source import open_source
+from zkstore.storage.inspection.source import Source, open_source
 from zkstore.storage.inspection.source_info import ZxidRange
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
@@ -387,6 +389,19 @@ def test_reading_a_backup_backwards_reads_each_block_once(
     with open_source(backup) as source:
         monkeypatch.setattr(backup_format, "read", counted)
         assert len([*source.segments_back()]) > len(places) == len(set(places)) > 0
+
+
+def test_reading_backwards_needs_few_scans_even_if_each_segment_holds_many_txns() -> None:
+    log = []
+    for first in range(1, 20_000, 100):
+        txns = [CloseSessionTxn(CLOSE_SESSION, 1, 0, 0, ())] * 100
+        log.append(segments_.encode(txns, prev_zxid=first - 1, first_zxid=first, digest_zxid=0, digest=0, prev_crc=0))
+    stored = Mock()
+    stored.segment_at = lambda zxid: log[(zxid - 1) // 100]
+    stored.segments.side_effect = lambda after, up_to, damage: log[after // 100 : up_to // 100]
+    source = Source(Mock(start=Mock(zxid=0)), [], stored, lambda: None)
+    assert [*source.segments_back(20_000)] == log[::-1]
+    assert stored.segments.call_count < 12
 
 
 def test_reading_backwards_gives_the_same_segments_as_reading_forwards(made: Made) -> None:

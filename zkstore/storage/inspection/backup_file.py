@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from itertools import pairwise
 from operator import itemgetter
 from pathlib import Path
@@ -32,6 +33,7 @@ from zkstore.storage.tree_image import ImageMark, TreeCounts
 MAGIC: Final = backup_format.NAME
 """The first bytes of every backup, whatever its format version."""
 
+_BLOCKS_CACHED = 4
 _FIRST: Final = itemgetter(0)
 
 
@@ -113,7 +115,7 @@ class BackupLog:
         self._path = path
         self._place = place
         self._file = _open(path)
-        self._read_at, self._read = -1, list[Segment]()
+        self._block = lru_cache(_BLOCKS_CACHED)(self._read_block)  # A backward reader's ranges share blocks.
         self.start, self.end = SegmentEnd(*place.start), SegmentEnd(*place.end)
         self.epochs = Epochs(*index.epochs)
         self.ensemble_id = index.ensemble_id
@@ -145,13 +147,11 @@ class BackupLog:
         return block[bisect_right(block, zxid, key=_zxid_of) - 1]
 
     def close(self) -> None:
+        self._block.cache_clear()
         self._file.close()
 
-    def _block(self, at: int) -> list[Segment]:
-        if at != self._read_at:  # Cache one block, because a backward reader asks for each segment separately.
-            content = backup_format.read(self._file, at, SEGMENTS, self._path)
-            self._read, self._read_at = [segments_.decode(data) for data in content], at
-        return self._read
+    def _read_block(self, at: int) -> list[Segment]:
+        return [segments_.decode(data) for data in backup_format.read(self._file, at, SEGMENTS, self._path)]
 
 
 def _zxid_of(segment: Segment) -> int:

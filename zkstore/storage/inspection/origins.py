@@ -17,6 +17,9 @@ class OriginNotes:
 
     After a gap in the log, a session's origin is unknown until a note repeats it, because it may have changed in the
     gap.
+
+    Attributes:
+        count: the number of notes that were kept.
     """
 
     def __init__(self, wanted: Collection[int] | None = None) -> None:
@@ -24,7 +27,11 @@ class OriginNotes:
         self._wanted = wanted
         self._known: dict[int, list[tuple[int, Origin | None]]] = {}
         self._end_zxid = _NOTHING
-        self._whole_from_zxid = 0
+        self._whole_from_zxid = self.count = 0
+
+    def track_only(self, wanted: Collection[int]) -> None:
+        """From now on, ignore the notes of all other sessions."""
+        self._wanted = wanted
 
     def follow(self, segment: Segment) -> None:
         """Read the next segment's notes, unless it has been seen before. Raises DamageError if they are corrupt."""
@@ -46,6 +53,7 @@ class OriginNotes:
                 zxid = self._whole_from_zxid if latest is None else segment.first_zxid
             if latest != origin:
                 known.append((zxid, origin))
+                self.count += 1
 
     def at(self, session_id: int, zxid: int) -> Origin | None:
         """Return the session's origin at `zxid`, or None if the log does not say."""

@@ -31,9 +31,29 @@ from zkstore.storage.inspection.view import Opener, View
 if TYPE_CHECKING:
     from zkstore.storage.inspection.roll_forward import ReplayResult
 
-_READ_AHEAD_MAX = 64
+_READ_AHEAD_MAX = 256  # segments
+_READ_AHEAD_BYTES = 1 << 20
 _CLOCK_SKEW_MS = 60_000
 """How far in the future a time may be, to allow for clock skew between machines."""
+
+
+def _read_ahead(log: SegmentLog, after_zxid: int, up_to_zxid: int) -> list[Segment]:
+    """Return the segments in a range, or none if they are far larger than expected."""
+    segments, size = [], 0
+    for segment in log.segments(after_zxid, up_to_zxid, damage=[]):
+        segments.append(segment)
+        size += len(segment.data)
+        if size > 8 * _READ_AHEAD_BYTES:
+            return []
+    return segments
+
+
+def _next_span(segments: list[Segment]) -> int:
+    """Return how many zxids to read ahead after these segments. Under load, each one holds many txns."""
+    if not segments:
+        return 1
+    growth = min(2, _READ_AHEAD_MAX / len(segments), _READ_AHEAD_BYTES / sum(len(each.data) for each in segments))
+    return max(1, int(growth * sum(each.last_zxid - each.first_zxid + 1 for each in segments)))
 
 
 def open_source(path: Path, *, log_directory: Path | None = None) -> Source:
@@ -154,7 +174,7 @@ class Source:
         """Yield segments backwards from the one that holds `from_zxid`, or from the newest. Stop at a damaged one."""
         zxid = self.info.end.zxid if from_zxid is None else from_zxid
         ahead: list[Segment] = []  # the read-ahead buffer; the next segment is at its end
-        count = 1
+        span = 1
         while self._log is not None and zxid > self.info.start.zxid:
             if ahead and ahead[-1].last_zxid != zxid:
                 ahead.clear()  # There is a gap.
@@ -171,8 +191,8 @@ class Source:
             zxid = segment.prev_zxid
             # Read ahead, because a scan is much faster than one lookup per segment.
             if not ahead and zxid > self.info.start.zxid:
-                ahead = [*self._log.segments(max(zxid - count, self.info.start.zxid), zxid, damage=[])]
-                count = min(2 * count, _READ_AHEAD_MAX)
+                ahead = _read_ahead(self._log, max(zxid - span, self.info.start.zxid), zxid)
+                span = _next_span(ahead)
 
     def follow(self, origins: OriginNotes, segment: Segment) -> None:
         """Pass a segment to `origins`. An error goes to `damage`."""

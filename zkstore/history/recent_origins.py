@@ -1,0 +1,58 @@
+"""Remembers where sessions wrote from, between one query of the newest txns and the next.
+
+A session's origin note may lie thousands of segments before its txn. A page that follows a busy log would read all of
+those again every few seconds. With the notes kept, it reads only the segments that are new.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from itertools import islice
+from typing import Final
+
+from zkstore.limits import ORIGINS_REPEAT_BYTES
+from zkstore.protocol.segment import Segment
+from zkstore.storage.inspection.origins import OriginNotes
+from zkstore.storage.inspection.source import Source
+
+_OLDER_SEGMENTS_MAX: Final = 5_000
+_NOTES_MAX: Final = 20_000
+
+
+class RecentOrigins:
+    """The origin notes of one stretch of a log."""
+
+    def __init__(self) -> None:
+        self.clear()
+
+    def clear(self) -> None:
+        """Drop all notes."""
+        self._notes = OriginNotes()
+        self._zxids = range(0)  # The txns for which the notes know all that a new search would find.
+
+    def find(self, source: Source, segments: Sequence[Segment], session_ids: Collection[int]) -> OriginNotes:
+        """Return these sessions' origins in adjacent segments, which are given newest first."""
+        first_zxid = segments[-1].first_zxid
+        older, is_joined = ([], True) if first_zxid in self._zxids else self._read_older(source, segments[-1])
+        if not is_joined:
+            self.clear()
+        notes, known = self._notes, self._zxids
+        self._zxids = range(known.start if is_joined else first_zxid, max(known.stop, segments[0].last_zxid + 1))
+        for segment in reversed([*segments, *older]):
+            source.follow(notes, segment)
+            if notes.count > _NOTES_MAX:
+                notes.track_only(session_ids)
+                self.clear()
+        return notes
+
+    def _read_older(self, source: Source, after: Segment) -> tuple[list[Segment], bool]:
+        """Return the segments before one, newest first, and whether they reach back to those that are known."""
+        older, size = list[Segment](), 0
+        for segment in islice(source.segments_back(after.prev_zxid), _OLDER_SEGMENTS_MAX):
+            if segment.last_zxid in self._zxids:
+                return older, True
+            older.append(segment)
+            size += len(segment.data)
+            if size > ORIGINS_REPEAT_BYTES:
+                break
+        return older, False
