@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import json
+import argparse
 import time
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from zkstore.cli.common import admin_ports, members, terminal
+from zkstore.cli.common import admin_ports, members
 from zkstore.cli.common.admin_ports import AdminClient, AdminError
-from zkstore.cli.common.members import Ensemble
+from zkstore.cli.common.members import Ensemble, Outcome
 from zkstore.cli.common.parsing import Parser
 from zkstore.errors import ConfigError
 
@@ -30,25 +30,18 @@ _TIMEOUT_MS: Final = 10_000
 
 
 def main(arguments: list[str]) -> int:
-    options = _parser().parse(arguments)
-    try:
-        client = AdminClient(options)
-        outcome = _move(client, options.server, options.servers)
-    except (AdminError, ConfigError) as error:
-        terminal.print_error(f"zkstore lead: {error}")
-        return 2 if isinstance(error, ConfigError) else 1
-    terminal.print_text(json.dumps(outcome, indent=2) if options.json else _as_text(outcome), is_json=options.json)
-    return 0 if outcome["leader_id"] == outcome["server_id"] else 1
+    return members.run_command("lead", _parser().parse(arguments), _move)
 
 
-def _move(client: AdminClient, wanted: str, names: Sequence[str]) -> dict[str, Any]:
+def _move(client: AdminClient, options: argparse.Namespace) -> Outcome:
     """Have the leader hand over, and wait for the next one. Raises AdminError and ConfigError."""
-    ensemble, server_id = _find(client, wanted, names)
+    ensemble, server_id = _find(client, options.server, options.servers)
     began_s = time.monotonic()
     fields = ensemble.run("hand_over", {"server_id": server_id})
     took_ms = 0 if fields["former_leader_id"] == server_id else round((time.monotonic() - began_s) * 1000)
     leaders = {name: fields[name] for name in ("former_leader_id", "leader_id")}
-    return {"server_id": server_id, **leaders, "took_ms": took_ms}
+    report = {"server_id": server_id, **leaders, "took_ms": took_ms}
+    return Outcome(report, _as_text(report), fields["leader_id"] == server_id)
 
 
 def _find(client: AdminClient, wanted: str, names: Sequence[str]) -> tuple[Ensemble, int]:

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import json
+import argparse
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from typing import Final
 
-from zkstore.cli.common import admin_ports, members, terminal
+from zkstore.cli.common import admin_ports, members
 from zkstore.cli.common.admin_ports import AdminClient, AdminError, AdminPort
-from zkstore.cli.common.members import Ensemble
+from zkstore.cli.common.members import Ensemble, Outcome
 from zkstore.cli.common.parsing import Parser
-from zkstore.errors import ConfigError
 
 _EPILOG: Final = f"""\
 Servers with more than their share close the surplus, idle connections first. Those clients reconnect with their
@@ -49,33 +48,28 @@ class Row:
 
 
 def main(arguments: list[str]) -> int:
-    options = _parser().parse(arguments)
-    try:
-        client = AdminClient(options)
-        ports = members.ports_of_one(client, options.servers)
-        ensemble = Ensemble(client, ports)
-        rows, findings = _survey(ensemble, ports if options.servers else {})
-        if len(rows) < 2:
-            raise AdminError("; ".join(["this needs two servers or more", *findings]))
-        if options.dry_run:
-            _plan(rows)
-        elif _surplus(rows):
-            try:
-                _rebalance(ensemble, rows)
-            finally:
-                _lift_shares(ensemble, rows)
-    except (AdminError, ConfigError) as error:
-        terminal.print_error(f"zkstore rebalance: {error}")
-        return 2 if isinstance(error, ConfigError) else 1
+    return members.run_command("rebalance", _parser().parse(arguments), _run)
+
+
+def _run(client: AdminClient, options: argparse.Namespace) -> Outcome:
+    """Raises AdminError and ConfigError."""
+    ports = members.ports_of_one(client, options.servers)
+    ensemble = Ensemble(client, ports)
+    rows, findings = _survey(ensemble, ports if options.servers else {})
+    if len(rows) < 2:
+        raise AdminError("; ".join(["this needs two servers or more", *findings]))
+    if options.dry_run:
+        _plan(rows)
+    elif _surplus(rows):
+        try:
+            _rebalance(ensemble, rows)
+        finally:
+            _lift_shares(ensemble, rows)
     if not _is_even([row.after for row in rows]):
         findings.append("the counts stay uneven: clients have local sessions, know too few addresses, or come and go")
-    if options.json:
-        fields = [{name: value for name, value in asdict(row).items() if name != "movable"} for row in rows]
-        report = {"servers": fields, "dry_run": options.dry_run, "findings": findings}
-        terminal.print_text(json.dumps(report, indent=2), is_json=True)
-    else:
-        terminal.print_text(_as_text(rows, findings, is_dry_run=options.dry_run))
-    return 1 if findings else 0
+    fields = [{name: value for name, value in asdict(row).items() if name != "movable"} for row in rows]
+    report = {"servers": fields, "dry_run": options.dry_run, "findings": findings}
+    return Outcome(report, _as_text(rows, findings, is_dry_run=options.dry_run), not findings)
 
 
 def _survey(ensemble: Ensemble, named: Mapping[str, AdminPort | str]) -> tuple[list[Row], list[str]]:

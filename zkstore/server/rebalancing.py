@@ -3,6 +3,10 @@
 A client that loses its connection tries the other servers in an order of its own, and would as likely end up at one
 that has enough. So for some seconds, a server that has its share closes the connection of a returning client, which
 then tries the next server. It does so only briefly for each session, because a client may know no other server.
+
+The next server may be frozen, and then ties the client up for a large part of its timeout. So clients are sent on only
+in the first quarter of their timeouts after the order. One that has waited for a frozen server comes later than that,
+whether it was that server's client or was sent there, and is let in at once.
 """
 
 from __future__ import annotations
@@ -20,13 +24,15 @@ SHARE_MS: Final = 10_000
 _SEND_ON_MS: Final = 500
 """How long one client is sent on. kazoo shuffles its addresses between attempts, and may try a server twice."""
 
+_TIMEOUT_DIVISOR: Final = 4
+
 
 class Rebalancing:
     """Keeps a replica's number of connected sessions at its share."""
 
     def __init__(self, replica: ReplicaState) -> None:
         self._replica = replica
-        self._share = self._until_ms = self._inner_count = 0
+        self._share = self._since_ms = self._until_ms = self._inner_count = 0
         self._closed: set[int] = set()
         self._sent_on_ms: dict[int, int] = {}  # when each session was first sent on
 
@@ -48,7 +54,7 @@ class Rebalancing:
         if replica.now_ms >= self._until_ms:
             self._closed.clear()
             self._sent_on_ms.clear()
-        self._share, self._until_ms = share, replica.now_ms + SHARE_MS
+        self._share, self._since_ms, self._until_ms = share, replica.now_ms, replica.now_ms + SHARE_MS
         self._inner_count = len(replica.by_session) - self.count()
         replica.sends_on = self._sends_on
 
@@ -76,6 +82,8 @@ class Rebalancing:
             return False
         session = replica.tree.sessions.get(session_id)
         if session is None or session.password != request.password:
+            return False
+        if replica.now_ms - self._since_ms >= session.timeout_ms // _TIMEOUT_DIVISOR:
             return False
         count = len(replica.by_session) + len(replica.pending_connections) - self._inner_count
         if count < self._share or session_id in replica.by_session:

@@ -2,18 +2,42 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import argparse
+import json
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from zkstore.cli.common import admin_ports
+from zkstore.cli.common import admin_ports, terminal
 from zkstore.cli.common.admin_ports import AdminClient, AdminError, AdminPort
 from zkstore.client import connect_string
 from zkstore.client.connect_string import Address
+from zkstore.errors import ConfigError
 
 HELP: Final = """\
 It asks one member at its HTTP port, which passes the orders on to the others. On a member's machine, you need no
 address and no login. From elsewhere, name a server whose HTTP port is open (admin.serverAddress), and log in as super.
 """
+
+
+class Outcome(NamedTuple):
+    """What a command has done, for programs and for people."""
+
+    fields: Mapping[str, object]
+    text: str
+    is_success: bool
+
+
+def run_command(
+    name: str, options: argparse.Namespace, work: Callable[[AdminClient, argparse.Namespace], Outcome]
+) -> int:
+    """Run a command's work, print its outcome or its error, and return the exit code."""
+    try:
+        outcome = work(AdminClient(options), options)
+    except (AdminError, ConfigError) as error:
+        terminal.print_error(f"zkstore {name}: {error}")
+        return 2 if isinstance(error, ConfigError) else 1
+    terminal.print_text(json.dumps(outcome.fields, indent=2) if options.json else outcome.text, is_json=options.json)
+    return 0 if outcome.is_success else 1
 
 
 class Member(NamedTuple):

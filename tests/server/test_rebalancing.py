@@ -1,0 +1,23 @@
+"""When a server that has its share of the clients sends a returning one on to the next server."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.replica.world import World
+from zkstore.protocol.records import ConnectRequest
+from zkstore.server.rebalancing import Rebalancing
+
+
+@pytest.mark.parametrize(("waited_ms", "is_sent_on"), [(0, True), (1_400, True), (2_000, False), (4_000, False)])
+def test_a_client_that_has_waited_for_a_frozen_server_is_let_in_at_once(waited_ms: int, is_sent_on: bool) -> None:
+    world = World()
+    client = world.client(timeout_ms=6_000)
+    rebalancing = Rebalancing(world.replica)
+    rebalancing.set_share(0)
+    assert rebalancing.close_surplus(1) == 1
+    assert client.is_ended
+    world.pass_time(waited_ms)
+    password = world.tree.sessions[client.session_id].password
+    assert world.replica.sends_on is not None
+    assert world.replica.sends_on(ConnectRequest(0, 0, 6_000, client.session_id, password, False)) == is_sent_on
