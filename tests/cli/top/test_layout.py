@@ -70,6 +70,13 @@ def test_the_first_client_is_the_busiest_of_all_servers_and_a_server_that_is_dow
     assert "c:3  not running" in lines
 
 
+def test_an_addresses_short_sessions_are_one_row_unless_the_servers_are_shown() -> None:
+    short = client(0, 1, kind="short", session=None, address="10.0.0.7")
+    load = merged({name: report(short) for name in ("a:1", "b:2")}, None)
+    for width, rows in ((80, 1), (120, 2)):
+        assert sum(line.startswith("10.0.0.7 (short)") for line in screen(load, Choices(), width)) == rows
+
+
 def test_a_pattern_is_added_up_across_servers_and_names_a_znode_only_if_they_agree() -> None:
     def path(*paths: str) -> tuple[str, float]:
         (row,) = merged({str(at): report(client(1, 2, each)) for at, each in enumerate(paths)}, None)["paths"]

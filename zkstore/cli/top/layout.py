@@ -127,6 +127,8 @@ def _clients(load: Row, choices: Choices, width: int, count: int) -> list[Line]:
     if not is_by_session:
         field = "host" if choices.group == "address" else "identity"
         rows = grouped(rows, lambda row: row[field] if row["host"] else None)
+    elif width < _WIDE:  # Without the column SERVER, each server's sum of an address would look like the same row.
+        rows = grouped(rows, lambda row: (row["kind"], row["session"], row["address"], row["identity"]))
     rows = _sorted(rows, choices)
     if is_by_session:  # A sum of many light sessions must not hide the heaviest one.
         rows.sort(key=lambda row: row["kind"] == "others")
