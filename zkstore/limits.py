@@ -140,6 +140,11 @@ ORIGINS_REPEAT_BYTES: Final = HISTORY_BYTES_MAX >> 5
 TURN_NS: Final = 3_000_000
 """The work that a server does for heavy clients and jobs before it looks for input again."""
 
+DICT_PATHS_MAX: Final = 340_000
+"""The size from which a table of the tree uses many dicts (`model.large_table`). It just fits into 2**19 slots."""
+ORDERED_DICT_PATHS_MAX: Final = DICT_PATHS_MAX // 2
+"""The same for a table that keeps its order, such as a znode's children. It is also the size of each of its dicts."""
+
 CROWD_WATCHERS_MIN: Final = 32
 """From this many persistent or recursive watchers of one path on, it is cheaper to send a segment's events together."""
 

@@ -77,15 +77,13 @@ class TreeInMemory:
     def children(self, path: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield (name, record) for each child of a znode. Each record is read when it is yielded."""
         start = 1 if path == ROOT else len(path) + 1
-        records = self._tree.records
         for child in list(self._tree.children.get(path, ())):
-            if (record := records.get(child)) is not None:
+            if (record := self._tree.records.get(child)) is not None:
                 yield child[start:], record
 
     def slices(self, below: bytes) -> Iterator[Rows]:
         """Yield the subtree's znodes that existed at the start. Each record is read when its batch is yielded."""
-        records = self._tree.records
-        paths = list(records)
+        paths = list(self._tree.records)
         prefix = below + b"/"
         if below != ROOT:
             paths = [path for path in paths if path.startswith(prefix) or path == below]
@@ -93,7 +91,7 @@ class TreeInMemory:
             yield [
                 (path, record)
                 for path in paths[first : first + _BATCH_SIZE]
-                if (record := records.get(path)) is not None
+                if (record := self._tree.records.get(path)) is not None
             ]
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from itertools import islice
 
+from zkstore.model.large_table import Table
 from zkstore.model.sessions import SessionRecord
 
 
@@ -27,7 +28,7 @@ class Capture:
 
     def __init__(
         self,
-        dirty: dict[bytes, bytes | None],
+        dirty: Table[bytes | None],
         *,
         zxid: int,
         digest: int,

@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import Final
 
 from zkstore.common.checksum import crc32
+from zkstore.model.large_table import Table
 from zkstore.model.record import image_end
 from zkstore.model.stat import CVERSION_FROM_END
 from zkstore.native.primitives import with_children
@@ -46,7 +47,7 @@ class DeferredCounts:
             changes, difference = changes + owed[0], difference + owed[1]
         self.owed[parent] = changes, difference, zxid
 
-    def flush(self, records: dict[bytes, bytes], touched: dict[bytes, bytes | None]) -> None:
+    def flush(self, records: Table[bytes], touched: dict[bytes, bytes | None]) -> None:
         """Write the deferred updates to the records."""
         for path, owed in self.owed.items():
             before = records[path]
@@ -55,7 +56,7 @@ class DeferredCounts:
             records[path] = with_children(before, image_end(before), *owed)
         self.owed = {}
 
-    def end(self, records: dict[bytes, bytes], touched: dict[bytes, bytes | None]) -> tuple[dict[bytes, bytes], int]:
+    def end(self, records: Table[bytes], touched: dict[bytes, bytes | None]) -> tuple[dict[bytes, bytes], int]:
         """Write the deferred updates at the end of a segment, and stop deferring.
 
         Return the previous records of the parents that are not in `touched`, and their change to the tree's digest.

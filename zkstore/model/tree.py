@@ -6,14 +6,17 @@ changed znode, for two purposes:
 
 - The tree's digest is updated incrementally, at a cost proportional to the number of changed znodes.
 - A checkpoint writes only the changed znodes. It reads them from a `capture` while the tree keeps changing.
+
+A table by path is a plain dict until it becomes large; see `large_table`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from struct import error as StructError
-from typing import Final, NamedTuple, TypeVar, final
+from typing import Any, Final, NamedTuple, cast, final
 
+from zkstore import limits
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError
 from zkstore.model import bulk_load as slices_
@@ -22,6 +25,7 @@ from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.capture import Capture
 from zkstore.model.deferred_counts import DeferredCounts
+from zkstore.model.large_table import LargeTable, PathList, Table, fitted, is_sparse
 from zkstore.model.paths import CONFIG, ROOT, is_reserved
 from zkstore.model.record import IMAGE_OVERHEAD, Extras
 from zkstore.model.sessions import SessionRecord as SessionRecord
@@ -32,14 +36,10 @@ from zkstore.native.primitives import int64_at
 
 ACLS_HELD_MAX: Final = 16
 
-_Key = TypeVar("_Key", bytes, int)
-
 DIGEST_MASK: Final = 0xFFFFFFFFFFFFFFFF
 """A tree's digest is a sum modulo 2**64."""
 
 _SLICE: Final = 256
-_SPARSE_BYTES_PER_PATH: Final = 200  # A dict above this is sparse. One that has just grown takes up to 120.
-_FEW: Final = 64
 
 READ_ONLY_ACL: Final = (Acl(1, "world", "anyone"),)
 
@@ -104,13 +104,13 @@ class Tree:
     )
 
     def __init__(self) -> None:
-        self.records: dict[bytes, bytes] = {}
-        self.special: dict[bytes, Extras] = {}
+        self.records: Table[bytes] = {}
+        self.special: Table[Extras] = {}
         self.acls_held: set[tuple[Acl, ...]] = set()
         self.reserved_acls_held: set[tuple[Acl, ...]] = set()
-        self.children: dict[bytes, dict[bytes, None]] = {}
-        self.ephemerals: dict[int, dict[bytes, None]] = {}
-        self.reapable: dict[bytes, int] = {}
+        self.children: Table[PathList] = {}
+        self.ephemerals: dict[int, PathList] = {}
+        self.reapable: Table[int] = {}
         self.overflowed: dict[bytes, None] = {}
         self.overflowed_zxid = 0
         self.quotas: dict[bytes, None] = {}
@@ -120,7 +120,7 @@ class Tree:
         self.data_bytes: i64 = 0
         self.touched: dict[bytes, bytes | None] = {}
         self.deferred_counts = DeferredCounts()
-        self._dirty: dict[bytes, bytes | None] = {}  # the records that the next checkpoint must write
+        self._dirty: Table[bytes | None] = {}  # the records that the next checkpoint must write
         self._capture: Capture | None = None
 
     @classmethod
@@ -167,7 +167,8 @@ class Tree:
         `digest`.
         """
         tree = cls()
-        records = tree.records
+        records: dict[bytes, bytes] = {}
+        tree.records = records
         count = 0
         odd: list[bytes] = []
         families = slices_.ChildIndexBuilder()
@@ -227,7 +228,7 @@ class Tree:
         self.data_bytes -= sum(len(records[path]) - records_.image_end(records[path]) for path in self.special)
         if b"/" not in records:
             raise DamageError("there is no root znode")
-        self.children = children
+        self.children = cast("Table[PathList]", children)
         del children[b"/"][b"/"]
         if not children[b"/"]:
             del children[b"/"]
@@ -276,7 +277,8 @@ class Tree:
     @compiled
     def remove(self, path: bytes, parent: bytes) -> None:
         """Remove a childless znode."""
-        record: bytes = self.records.pop(path)
+        record: bytes = self.records[path]
+        del self.records[path]
         if self.deferred_counts.owed:
             self.deferred_counts.owed.pop(path, None)
         self.touched.setdefault(path, record)
@@ -324,9 +326,21 @@ class Tree:
         if counted:
             self._note_dirty(counted)
         self.touched = {}
+        if len(self.records) + len(self._dirty) >= limits.DICT_PATHS_MAX or not isinstance(self.records, dict):
+            self._fit_tables()
 
-    def _note_dirty(self, paths: Collection[bytes]) -> None:
-        self._dirty.update(zip(paths, map(self.records.get, paths), strict=True))
+    @compiled
+    def _fit_tables(self) -> None:
+        self.records = fitted(self.records, is_ordered=False)
+        self.special = fitted(self.special, is_ordered=False)
+        self.children = fitted(self.children, is_ordered=False)
+        self.reapable = fitted(self.reapable, is_ordered=False)
+        self._dirty = fitted(self._dirty, is_ordered=True)
+
+    @compiled
+    def _note_dirty(self, paths: Iterable[bytes]) -> None:
+        for path in paths:
+            self._dirty[path] = self.records.get(path)
 
     def discard_znodes(self) -> None:
         """Free the znodes of a tree that is about to be replaced. Its ACLs and membership stay available."""
@@ -373,7 +387,7 @@ class Tree:
 
     def _index(self, path: bytes, record: bytes) -> None:
         if path != b"/":
-            self.children.setdefault(path[: path.rindex(b"/")] or b"/", {})[path] = None
+            _add_to(self.children, path[: path.rindex(b"/")] or b"/", path)
         self.data_bytes += len(path) + records_.image_end(record) - IMAGE_OVERHEAD
         self._index_owner(path, record)
 
@@ -409,32 +423,30 @@ class Tree:
 
 
 @compiled
-def _add_to(index: dict[_Key, dict[bytes, None]], key: _Key, path: bytes) -> None:
-    paths: dict[bytes, None] | None = index.get(key)
+def _add_to(index: Any, key: bytes | int, path: bytes) -> None:
+    """Add a new path to a list in `children` or in `ephemerals`."""
+    paths: PathList | None = index.get(key)
     if paths is None:
         index[key] = {path: None}
-    else:
+    elif not isinstance(paths, dict):
+        paths.append(path, None)
+    elif len(paths) < limits.ORDERED_DICT_PATHS_MAX:
         paths[path] = None
+    else:
+        index[key] = LargeTable(paths, is_ordered=True)
+        _add_to(index, key, path)
 
 
 @compiled
-def _remove_from(index: dict[_Key, dict[bytes, None]], key: _Key, path: bytes) -> None:
-    paths: dict[bytes, None] = index[key]
+def _remove_from(index: Any, key: bytes | int, path: bytes) -> None:
+    paths: PathList = index[key]
     del paths[path]
     if not paths:
         del index[key]
-    elif _is_sparse(paths):
+    elif not isinstance(paths, dict):
+        index[key] = fitted(paths, is_ordered=True)
+    elif is_sparse(paths):
         index[key] = dict.fromkeys(paths)
-
-
-@compiled
-def _is_sparse(paths: dict[bytes, None]) -> bool:
-    """Return whether a dict has shrunk enough to be rebuilt. The check runs each time its size halves.
-
-    A dict keeps a gap for each deleted key until it next grows, and iteration is slow because it visits every gap.
-    """
-    count = len(paths)
-    return not count & (count - 1) and paths.__sizeof__() > _SPARSE_BYTES_PER_PATH * (count + _FEW)
 
 
 use_compiled(__name__)

@@ -5,6 +5,7 @@ The declarations come from the ordinary annotations, and these rules follow from
 - `i64` and `bool` are machine words. `int` stays Python's, without a limit.
 - `bytes`, `dict`, `list`, `set`, `frozenset` and `tuple` mean exactly that class, or None. A subclass is a TypeError.
 - A marked class is a C struct. Its slots get their types from their first assignment. Its unmarked methods stay Python.
+  It inherits nothing.
 - A call of a marked function, or of a marked method on a variable of a marked class, is a C call. Annotate a loop
   variable, or an item taken from a container, to give it such a type.
 - Unmarked code that calls a private function gets its Python body, even if it is marked. So mark the caller too.
@@ -256,6 +257,8 @@ class _Translator:
         if _has_decorator(node, "property"):
             self._lines[node.lineno - 2] = "    @property"
             return
+        if node.name.startswith("__") and node.name != "__init__":
+            return  # Cython turns a special method into a slot of the type, and wants no declaration.
         annotated = (each for each in ast.walk(node) if isinstance(each, ast.AnnAssign))
         kinds = {each.target.id: self._type(each.annotation) for each in annotated if isinstance(each.target, ast.Name)}
         if typed := ", ".join(f"{name}={kind}" for name, kind in kinds.items() if kind != "object"):

@@ -7,12 +7,14 @@ the last ones in the tree's index.
 
 from __future__ import annotations
 
+import io
 from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final, final
 
 from zkstore import limits
 from zkstore.model.integers import pack_int32
+from zkstore.model.large_table import PathList
 from zkstore.model.paths import ROOT
 from zkstore.model.tree import Tree
 from zkstore.native import compiled, i64, use_compiled
@@ -155,7 +157,7 @@ class ChildrenCache:
     @compiled
     def get(self, parent: bytes, demand: SizeCheck | None = None) -> tuple[bytes, ...]:
         """Return the parts of the vector of a znode's children's names, in order of creation."""
-        children: dict[bytes, None] = self._tree.children.get(parent) or {}
+        children: PathList = self._tree.children.get(parent) or {}
         if len(children) < _CACHED_CHILDREN_MIN:
             return (encode(children, _name_at(parent), demand),)
         listing: _Listing = self._listings.get(parent) or _Listing(_name_at(parent))
@@ -186,7 +188,7 @@ class ChildrenCache:
             yield listing.encode_more()
 
     @compiled
-    def _update(self, listing: _Listing, children: dict[bytes, None], demand: SizeCheck | None) -> None:
+    def _update(self, listing: _Listing, children: PathList, demand: SizeCheck | None) -> None:
         turns: Turns = self._turns
         while listing.unencoded:
             turns.work_ns += listing.encode_more()
@@ -201,7 +203,7 @@ class ChildrenCache:
             listing.parts = tuple(parts)
 
     @compiled
-    def _find_changes(self, listing: _Listing, children: dict[bytes, None], demand: SizeCheck | None) -> None:
+    def _find_changes(self, listing: _Listing, children: PathList, demand: SizeCheck | None) -> None:
         """Remove the deleted children, and note the new ones in `unencoded`, which must be empty."""
         turns: Turns = self._turns
         if listing.deleted:
@@ -260,12 +262,25 @@ def _name_at(parent: bytes) -> i64:
 
 
 @compiled
-def encode(paths: dict[bytes, None], name_at: i64, demand: SizeCheck | None) -> bytes:
+def encode(paths: PathList, name_at: i64, demand: SizeCheck | None) -> bytes:
     """Encode these paths as a vector, each without its first `name_at` bytes."""
+    if not isinstance(paths, dict):
+        return _encode_parts(paths.parts, name_at, demand)
     size = names_bytes(paths, name_at)
     if size > _SHORT_BYTES and demand is not None:
         demand(size)
     return names(paths, name_at, size)
+
+
+@compiled
+def _encode_parts(parts: list[dict[bytes, None]], name_at: i64, demand: SizeCheck | None) -> bytes:
+    if demand is not None:
+        demand(4 + sum([names_bytes(part, name_at) - 4 for part in parts]))
+    vector = io.BytesIO()
+    vector.write(pack_int32(sum(map(len, parts))))
+    for part in parts:
+        vector.write(memoryview(encode(part, name_at, None))[4:])
+    return vector.getvalue()
 
 
 use_compiled(__name__)

@@ -157,7 +157,7 @@ class Outstanding:
     @compiled
     def children(self, path: bytes, count: i64) -> list[bytes]:
         """Return the paths of the `count` children that a znode will have. Call this only within a multi."""
-        stored: dict[bytes, None] = self._tree.children.get(path) or {}
+        stored = self._tree.children.get(path) or {}
         found = [child for child in stored if child not in self._changes or self._changes[child].exists]
         if len(found) < count:
             found += [child for child in self._changed_below(path) if child not in stored and self.get(child)]
@@ -219,9 +219,10 @@ class Outstanding:
     @compiled
     def ephemerals(self, session_id: int) -> list[bytes]:
         """Return the ephemeral znodes that a session will own after all outstanding txns."""
-        held: dict[bytes, None] = self._tree.ephemerals.get(session_id, {})
+        held = self._tree.ephemerals.get(session_id, {})
+        new = [each for each in self._new_ephemerals.get(session_id, ()) if each not in held]
         owned = []
-        for path in held | dict.fromkeys(self._new_ephemerals.get(session_id, ())):
+        for path in list(held) + new:
             # Avoid `get`: most have no change record, and it would build one.
             change: ChangeRecord | None = self._changes.get(path)
             if path in held if change is None else change.exists and change.owner == session_id:

@@ -155,7 +155,7 @@ def _part_bytes(replica: ReplicaState, opcode: int, request: Operation | SetAclR
         return _UNKNOWN_BYTES
     if opcode not in _KEEPER_LISTINGS:
         return 0
-    children: dict[bytes, None] = replica.tree.children.get(path) or {}
+    children = replica.tree.children.get(path) or {}
     if len(children) > _MEASURED_CHILDREN_MAX:
         return _UNKNOWN_BYTES
     return sum([len(child) + max(len(replica.tree.records[child]), written) for child in children])

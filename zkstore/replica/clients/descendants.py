@@ -14,6 +14,7 @@ from zkstore.errors import SystemFailureError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl
 from zkstore.model.integers import pack_int32
+from zkstore.model.large_table import common_paths
 from zkstore.model.paths import ROOT, parent_of
 from zkstore.model.record import Extras
 from zkstore.model.tree import Tree
@@ -54,7 +55,7 @@ def _is_plainly_open(tree: Tree, may_read: _MayRead) -> bool:
     """Return whether a quick look shows that the client may list every parent."""
     if min(len(tree.special), len(tree.children)) * _VISIT_NS > SLICE_NS:
         return False
-    return all(may_read(tree.special[parent].acl) for parent in tree.special.keys() & tree.children.keys())
+    return all(may_read(tree.special[parent].acl) for parent in common_paths(tree.special, tree.children))
 
 
 def _walk(tree: Tree, path: bytes, may_read: _MayRead, work_ns_max: int) -> tuple[int | None, int]:
@@ -70,7 +71,7 @@ def _walk(tree: Tree, path: bytes, may_read: _MayRead, work_ns_max: int) -> tupl
         work_ns += step_ns
         if parent not in special or may_read(special[parent].acl):
             found += len(children[parent])
-            parents += children[parent].keys() & children.keys()  # This iterates over the smaller one.
+            parents += common_paths(children[parent], children)
     return found, work_ns
 
 

@@ -23,6 +23,7 @@ from zkstore.errors import (
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
 from zkstore.model.integers import pack_int32
+from zkstore.model.large_table import PathList, common_paths, parts_of
 from zkstore.model.paths import ROOT
 from zkstore.model.record import extras_of, image_end, stat_bytes_of
 from zkstore.model.stat import OWNER_FROM_END, STAT_BYTES
@@ -247,22 +248,23 @@ def _descendants(replica: ReplicaState, connection: ClientConnection, top: bytes
     for parent in parents:
         if count == znodes_max:
             break
-        children: dict[bytes, None] = tree.children[parent]
-        if len(children) > znodes_max - count or not children.keys().isdisjoint(tree.special.keys()):
+        children = tree.children[parent]
+        if len(children) > znodes_max - count or (tree.special and common_paths(children, tree.special)):
             children = _first_readable(replica, connection, children, znodes_max - count)
         replica.turns.work_ns += READ_NS + _LOOKUP_NS * len(children)
-        length = names_bytes(children, 0)
-        size += length - 4
-        reserve_reply(replica, connection, top, size)
-        parts.append(cut(children_cache.encode(children, 0, None), 4, length))
+        for some in parts_of(children):
+            length = names_bytes(some, 0)
+            size += length - 4
+            reserve_reply(replica, connection, top, size)
+            parts.append(cut(children_cache.encode(some, 0, None), 4, length))
         count += len(children)
-        parents += sorted(children.keys() & tree.children.keys())  # This iterates over the smaller one.
+        parents += sorted(common_paths(children, tree.children))
     return pack_int32(count) + b"".join(parts)
 
 
 @compiled
 def _first_readable(
-    replica: ReplicaState, connection: ClientConnection, children: dict[bytes, None], count: i64
+    replica: ReplicaState, connection: ClientConnection, children: PathList, count: i64
 ) -> dict[bytes, None]:
     """Return the first `count` children that the client may read."""
     found: dict[bytes, None] = {}

@@ -100,4 +100,4 @@ class MirrorCatchUp:
         self._open[0].close_replaced()
         replica = self._replica
         access = HistoryAccess(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
-        return mirror_replay.next_piece(*self._open, gap, access, replica.tree.records.get)
+        return mirror_replay.next_piece(*self._open, gap, access, lambda path: replica.tree.records.get(path))

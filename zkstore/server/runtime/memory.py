@@ -161,9 +161,9 @@ def growth_bytes(tree: Tree) -> int:
     """Return the extra memory that the tree's dicts need during their next resize.
 
     Python rebuilds a full dict with three slots per entry, while the old table still exists. If one parent has most of
-    the znodes, its table of children is resized right afterwards.
+    the znodes, its table of children is resized right afterwards. A large table grows in small steps.
     """
-    rebuilt = _SLOT_BYTES << (3 * len(tree.records)).bit_length()
+    rebuilt = _SLOT_BYTES << (3 * min(len(tree.records), limits.DICT_PATHS_MAX)).bit_length()
     return rebuilt + max(0, rebuilt - sys.getsizeof(tree.records))
 
 

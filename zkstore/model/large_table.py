@@ -1,0 +1,216 @@
+"""Keeps the tree's tables from pausing the server as they grow.
+
+Python rebuilds a full dict in one step, which takes about a second for five million entries. So a `Table` is a plain
+dict only while it is small, which keeps ordinary trees at full speed. Then its owner replaces it with a `LargeTable`,
+which adopts that dict as it is, and puts all new paths into other dicts. Nothing is copied, and the first dict never
+grows again, however large it was when the tree was loaded.
+
+Do not keep a table across steps or in a thread, because it may be replaced. Get it from the tree again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import ItemsView, Iterator, KeysView, Mapping, ValuesView
+from itertools import chain
+from typing import Any, Final, TypeAlias, TypeVar, final
+
+from zkstore import limits
+from zkstore.native import compiled, i64, use_compiled
+
+V = TypeVar("V")
+
+_SHARDS: Final = 64
+_HASH_MASK: Final = 0x3FFFFFFF
+_SHRUNK_DIVISOR: Final = 8  # A table at this fraction of its limit becomes a plain dict again.
+_SPARSE_BYTES_PER_PATH: Final = 200  # A dict above this is sparse. One that has just grown takes up to 120.
+_FEW: Final = 64
+
+Table: TypeAlias = "dict[bytes, V] | LargeTable[V]"
+PathList: TypeAlias = "Table[None]"
+"""Paths in order of insertion."""
+
+
+@compiled
+@final
+class LargeTable(Mapping[bytes, V]):
+    """Values by path, in many dicts.
+
+    An ordered table fills one dict after another, and a look-up tries them all. An unordered one spreads its new paths
+    by their hashes, and a look-up tries two. These dicts get unequal shares, so that they do not all grow at once.
+    """
+
+    __slots__ = ("_count", "_shard_by_hash", "parts")
+
+    def __init__(self, first: dict[bytes, V], *, is_ordered: bool) -> None:
+        shards: list[dict[bytes, V]] = [] if is_ordered else [{} for _ in range(_SHARDS)]
+        self.parts: list[dict[bytes, V]] = [first, *shards]
+        self._shard_by_hash: list[dict[bytes, V]] = []
+        for share, shard in enumerate(shards, _SHARDS):
+            self._shard_by_hash += [shard] * share
+        self._count: i64 = len(first)
+
+    @compiled
+    def _part_of(self, path: bytes) -> dict[bytes, V]:
+        """Return the dict that has `path`, if any has it."""
+        part: dict[bytes, V] = self.parts[0]
+        if self._shard_by_hash:
+            code: i64 = hash(path) & _HASH_MASK
+            return part if path in part else self._shard_by_hash[code % len(self._shard_by_hash)]
+        for part in self.parts:
+            if path in part:
+                break
+        return part
+
+    @compiled
+    def get(self, path: bytes, default: Any = None) -> Any:
+        """Return a path's value, or `default`."""
+        return self._part_of(path).get(path, default)
+
+    @compiled
+    def __getitem__(self, path: bytes) -> V:
+        return self._part_of(path)[path]
+
+    @compiled
+    def __contains__(self, path: Any) -> bool:
+        return path in self._part_of(path)
+
+    @compiled
+    def __len__(self) -> int:
+        return self._count
+
+    @compiled
+    def __setitem__(self, path: bytes, value: V) -> None:
+        part = self._part_of(path)
+        if path in part:
+            part[path] = value
+        elif self._shard_by_hash:
+            part[path] = value
+            self._count += 1
+        else:
+            self.append(path, value)
+
+    @compiled
+    def append(self, path: bytes, value: V) -> None:
+        """Add a path to an ordered table that is known to lack it."""
+        if len(self.parts[-1]) >= limits.ORDERED_DICT_PATHS_MAX:
+            self.parts.append({})
+        self.parts[-1][path] = value
+        self._count += 1
+
+    @compiled
+    def __delitem__(self, path: bytes) -> None:
+        part = self._part_of(path)
+        del part[path]
+        self._count -= 1
+        if (part is self.parts[0] or not self._shard_by_hash) and (not part or is_sparse(part)):
+            self._compact(part)
+
+    @compiled
+    def pop(self, path: bytes, default: Any) -> Any:
+        """Remove a path, and return its value, or `default`."""
+        if path not in self:
+            return default
+        value = self[path]
+        del self[path]
+        return value
+
+    def _compact(self, part: dict[bytes, V]) -> None:
+        """Rebuild a dict without its gaps. In an ordered table, join it with small neighbours."""
+        parts = self.parts
+        start = next(at for at, each in enumerate(parts) if each is part)
+        stop = start + 1
+        if not self._shard_by_hash:
+            small = limits.ORDERED_DICT_PATHS_MAX // _SHRUNK_DIVISOR
+            start -= start > 0 and len(parts[start - 1]) <= small
+            stop += stop < len(parts) and len(parts[stop]) <= small
+        joined = dict(chain.from_iterable(map(dict.items, parts[start:stop])))
+        parts[start:stop] = [joined] if joined or self._shard_by_hash or stop - start == len(parts) else []
+
+    def clear(self) -> None:
+        """Remove all paths."""
+        for part in self.parts:
+            part.clear()
+        self._count = 0
+
+    def copy(self) -> LargeTable[V]:
+        """Return an ordered copy."""
+        first, *others = map(dict.copy, self.parts)
+        copy = LargeTable(first, is_ordered=True)
+        copy.parts += others
+        copy._count = sum(map(len, copy.parts))
+        return copy
+
+    # These iterators run in C, so `list(table)` is as quick and as atomic as for a dict.
+
+    def __iter__(self) -> Iterator[bytes]:
+        return chain.from_iterable(self.parts)
+
+    def __reversed__(self) -> Iterator[bytes]:
+        return chain.from_iterable(map(reversed, reversed(self.parts)))
+
+    def keys(self) -> KeysView[bytes]:
+        """Return a view of the paths."""
+        return KeysView(self)
+
+    def values(self) -> ValuesView[V]:
+        """Return a view of the values."""
+        return _Values(self)
+
+    def items(self) -> ItemsView[bytes, V]:
+        """Return a view of the (path, value) pairs."""
+        return _Items(self)
+
+    __eq__ = Mapping.__eq__  # A compiled class inherits nothing.
+    __hash__ = Mapping.__hash__
+
+
+class _Values(ValuesView[V]):
+    _mapping: LargeTable[V]
+
+    def __iter__(self) -> Iterator[V]:
+        return chain.from_iterable(map(dict.values, self._mapping.parts))
+
+
+class _Items(ItemsView[bytes, V]):
+    _mapping: LargeTable[V]
+
+    def __iter__(self) -> Iterator[tuple[bytes, V]]:
+        return chain.from_iterable(map(dict.items, self._mapping.parts))
+
+
+@compiled
+def fitted(table: Table[V], *, is_ordered: bool) -> Table[V]:
+    """Return the table, or a replacement of the kind that suits its size."""
+    most: i64 = limits.ORDERED_DICT_PATHS_MAX if is_ordered else limits.DICT_PATHS_MAX
+    if isinstance(table, dict):
+        return table if len(table) < most else LargeTable(table, is_ordered=is_ordered)
+    return table if len(table) > most // _SHRUNK_DIVISOR else dict(table.items())
+
+
+@compiled
+def is_sparse(table: dict[bytes, V]) -> bool:
+    """Return whether a dict has shrunk enough to be rebuilt. The check runs each time its size halves.
+
+    A dict keeps a gap for each deleted key until it next grows, and iteration is slow because it visits every gap.
+    """
+    count: i64 = len(table)
+    if count & (count - 1) or count > limits.ORDERED_DICT_PATHS_MAX:
+        return False
+    return table.__sizeof__() > _SPARSE_BYTES_PER_PATH * (count + _FEW)
+
+
+@compiled
+def parts_of(table: Table[V]) -> list[dict[bytes, V]]:
+    """Return the plain dicts that a table consists of."""
+    return [table] if isinstance(table, dict) else table.parts
+
+
+def common_paths(one: Mapping[bytes, object], other: Mapping[bytes, object]) -> list[bytes]:
+    """Return the paths that are in both tables. This iterates over the smaller one."""
+    smaller, larger = (one, other) if len(one) <= len(other) else (other, one)
+    return list(filter(larger.__contains__, smaller))
+
+
+use_compiled(__name__)
+
+Mapping.register(LargeTable)
