@@ -110,6 +110,17 @@ def test_without_its_limits_znode_a_quota_is_not_active() -> None:
     assert not builder.tree.quotas
 
 
+@pytest.mark.parametrize("others", [0, 100], ids=["by a scan", "by a walk"])
+def test_a_new_quota_counts_its_subtree_and_nothing_else(others: int) -> None:
+    builder = TreeBuilder()
+    for path, data in {b"/a": b"12", b"/a/b": None, b"/a/b/c": b"345", b"/ab": b"x", b"/ab/a": b"x"}.items():
+        builder.create(path, data)
+    for number in range(others):
+        builder.create(b"/other%d" % number, b"x")
+    builder.set_quota(b"/a", b"count=10,bytes=100")
+    assert builder.usage(b"/a") == b"count=3,bytes=5"
+
+
 _NAMES = st.sampled_from([b"/q/a", b"/q/b", b"/q/a/c", b"/x"])
 
 

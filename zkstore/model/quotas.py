@@ -14,14 +14,16 @@ import re
 from typing import Final, NamedTuple
 
 from zkstore.model import record as records_
+from zkstore.model.large_table import parts_of
 from zkstore.model.paths import ROOT, parent_of
 from zkstore.model.quota_paths import LIMITS_NAME, QUOTA_ROOT, STATS_NAME, governed_by
 from zkstore.model.stat import MTIME_FROM_END, MZXID_FROM_END, VERSION_FROM_END
 from zkstore.model.tree import Tree
-from zkstore.native import compiled, use_compiled
+from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import int32_at, int64_at, with_data
 
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,19}")
+_SCANNED_PER_WALKED: Final = 16  # A walk that is given up at this share of the tree adds little to the scan.
 
 
 class Quota(NamedTuple):
@@ -119,15 +121,38 @@ def _adjust(tree: Tree, path: bytes, count: int, bytes_: int) -> None:
             _put_usage(tree, governed, used.znodes + count, used.data_bytes + bytes_)
 
 
+@compiled
 def _count(tree: Tree, path: bytes) -> tuple[int, int]:
-    """Return the number of znodes at and below `path`, and the total size of their data."""
-    count = bytes_ = 0
-    generation = [path] if path in tree.records else []
-    while generation:
-        count += len(generation)
-        bytes_ += records_.data_bytes_of(map(tree.records.__getitem__, generation))
-        parents = filter(tree.children.__contains__, generation)
-        generation = [child for parent in parents for child in tree.children[parent]]
+    """Return the number of znodes at and below `path`, and the total size of their data.
+
+    This is part of applying one txn, so it cannot be done in slices. A large subtree is therefore found by a scan.
+    """
+    found = [path] if path in tree.records else []
+    bytes_: i64 = 0
+    walked_max: i64 = len(tree.records) // _SCANNED_PER_WALKED
+    for each in found:
+        bytes_ += max(0, int32_at(tree.records[each], 0))
+        children = tree.children.get(each)
+        if children:
+            if len(found) + len(children) > walked_max:
+                return _count_by_scan(tree, path)
+            found += children
+    return len(found), bytes_
+
+
+@compiled
+def _count_by_scan(tree: Tree, top: bytes) -> tuple[int, int]:
+    """Like `_count` for an existing znode, but read all records in the order in which they lie in their table."""
+    prefix: bytes = top + ROOT
+    count: i64 = 1
+    bytes_: i64 = max(0, int32_at(tree.records[top], 0))
+    records: dict[bytes, bytes]
+    path: bytes
+    for records in parts_of(tree.records):
+        for path, record in records.items():
+            if path.startswith(prefix):
+                count += 1
+                bytes_ += max(0, int32_at(record, 0))
     return count, bytes_
 
 

@@ -11,7 +11,7 @@ A record is immutable, so a reader can keep it while the tree changes. It starts
 one dict lookup. It is self-contained, so a znode's digest is one CRC and a checkpoint stores it unchanged.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import lru_cache
 from struct import Struct
 from typing import Final, NamedTuple
@@ -20,7 +20,7 @@ import msgpack
 
 from zkstore.common.checksum import crc32
 from zkstore.model.acl import OPEN_ACL, Acl
-from zkstore.model.integers import INT32, pack_int32, unpack_int32
+from zkstore.model.integers import INT32, pack_int32
 from zkstore.model.stat import STAT, STAT_BYTES, Stat, children_created
 from zkstore.model.txns import AclEntries
 from zkstore.native import compiled, i64, use_compiled
@@ -94,12 +94,6 @@ def data_of(record: bytes) -> bytes | None:
     """Return the znode's data, or None if it is null."""
     length = int32_at(record, 0)
     return None if length < 0 else cut(record, 4, 4 + length)
-
-
-def data_bytes_of(records: Iterable[bytes]) -> int:
-    """Return the total size of the data in these records."""
-    unpack = unpack_int32
-    return sum([length for (length,) in map(unpack, records) if length > 0])
 
 
 def with_data_of_same_length(record: bytes, data: bytes) -> bytes:
