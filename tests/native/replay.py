@@ -192,5 +192,5 @@ def replay(script: list[Any]) -> list[Any]:
 
 if __name__ == "__main__":
     transcripts = list(map(replay, marshal.load(sys.stdin.buffer)))
-    is_compiled = any(name.startswith("zkstore.native._model") for name in sys.modules)
+    is_compiled = any(name.startswith("zkstore.native._unit") for name in sys.modules)
     marshal.dump((sys.modules["zkstore"].__file__, is_compiled, transcripts), sys.stdout.buffer)

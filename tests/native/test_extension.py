@@ -74,6 +74,13 @@ def test_a_traceback_shows_the_real_file_and_line() -> None:
     assert (frame.filename, frame.line) == ("zkstore/model/paths.py", "raise BadArgumentsError(path)")
 
 
+def test_a_compiled_class_has_its_own_name_and_file() -> None:
+    with pytest.raises(TypeError) as raised:
+        Summary().add([])
+    assert traceback.extract_tb(raised.tb)[-1].filename == "zkstore/common/summary.py"
+    assert (Summary.__name__, Summary.__module__) == ("Summary", "zkstore.common.summary")
+
+
 def test_compiled_objects_can_be_copied_and_pickled() -> None:
     tree = scenario.run("usual", 0).servers[0].tree
     copy = deepcopy(tree)

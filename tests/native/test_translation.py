@@ -55,7 +55,7 @@ def cold() -> int:
 def sample(tmp_path_factory: pytest.TempPathFactory) -> Translated:
     path = tmp_path_factory.mktemp("sample") / "sample.py"
     path.write_text(SAMPLE, "utf-8")
-    return translation._Translator(Source("zkstore.sample", path)).run()
+    return translation._Translator(Source("zkstore.s", path)).run()
 
 
 def line_of(sample: Translated, original: str) -> str:
@@ -71,29 +71,31 @@ def test_marked_code_keeps_its_lines_and_the_rest_is_left_out(sample: Translated
 
 def test_annotations_give_the_c_types(sample: Translated) -> None:
     declared = [line.strip() for line in sample.declarations.splitlines()]
-    assert "cpdef i64 pack(_model_tree_Tree tree, dict paths, object number, bint is_new=*) except? -1" in declared
+    assert "cpdef i64 _s__pack(_model_tree__Tree tree, dict paths, object number, bint is_new=*) except? -1" in declared
+    assert sample.uses == {("zkstore.model.tree", "_model_tree__Tree")}
     assert "@cython.locals(path=bytes)" in declared
     slots = {"cdef public i64 count", "cdef public object limit", "cdef public object anything"}
     assert {"@cython.final", *slots} <= set(declared)
 
 
 def test_only_classes_and_public_functions_are_replaced(sample: Translated) -> None:
-    assert "REPLACES = ['Box', 'pack']" in sample.code
-    assert "cdef object _txn(bytes path)" in sample.declarations.splitlines()
+    assert "return {'Box': _s__Box, 'pack': _s__pack}" in sample.code
+    assert "cdef object _s___txn(bytes path)" in sample.declarations.splitlines()
 
 
 def test_the_globals_that_are_read_become_c_variables_if_they_fit(sample: Translated) -> None:
     for name, kind in {"SMALL": "i64", "HUGE": "object", "NAME": "bytes", "limits": "object"}.items():
-        assert f"{name} = cython.declare({kind}, _module.{name})" in sample.code
+        assert f"_s__{name} = cython.declare({kind})" in sample.code
+        assert f"_s__{name} = _module.{name}" in sample.code
     assert "UNUSED" not in sample.code
 
 
 def test_calls_of_classes_primitives_and_casts_are_rewritten(sample: Translated) -> None:
-    made = "box = cython.cast(Box, Box.__new__(Box))._init(primitives_cut(path, 0, SMALL) + NAME)"
-    assert line_of(sample, "box = Box") == made
-    assert line_of(sample, "print(") == 'print("ä", _txn((path)), HUGE, limits.RECEIVE_BYTES)'
+    made = "cython.cast(_s__Box, _s__Box.__new__(_s__Box))._init"
+    assert line_of(sample, "box = Box") == f"box = {made}(_native_primitives__cut(path, 0, _s__SMALL) + _s__NAME)"
+    assert line_of(sample, "print(") == 'print("ä", _s___txn((path)), _s__HUGE, _s__limits.RECEIVE_BYTES)'
 
 
 def test_a_named_tuple_is_built_directly_so_its_file_belongs_to_the_sources(sample: Translated) -> None:
-    assert line_of(sample, "return DeleteTxn") == "return new_tuple(DeleteTxn, (4, 0, 0, 0, path))"
+    assert line_of(sample, "return DeleteTxn") == "return new_tuple(_s__DeleteTxn, (4, 0, 0, 0, path))"
     assert translation.ROOT / "zkstore/model/txns.py" in sample.paths

@@ -22,6 +22,6 @@ def ignores_patch(owner: object, name: str) -> bool:
     module = owner.__module__ if isinstance(owner, type) else owner.__name__
     source = _compiled_source(module) if module.startswith("zkstore.") else ""
     if isinstance(owner, ModuleType):
-        return re.search(rf"(?m)(\b_module\.|^def |^class ){name}\b", source) is not None
-    methods = re.search(rf"(?ms)^class {owner.__name__}:(.*?)(^\S|\Z)", source)
+        return re.search(rf"(?m)(\b_module\.|^(def|class) \w+__){name}\b", source) is not None
+    methods = re.search(rf"(?ms)^class \w+__{owner.__name__}:(.*?)(^\S|\Z)", source)
     return methods is not None and f"def {'_init' if name == '__init__' else name}(" in methods[1]

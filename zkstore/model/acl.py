@@ -188,7 +188,7 @@ def fix_up(
     entries: Iterable[tuple[int, str | None, str | None]] | None,
     identities: Collection[Identity],
     *,
-    schemes: Collection[str] = DEFAULT_SCHEMES,
+    schemes: Collection[str] | None = None,
 ) -> tuple[Acl, ...]:
     """Return the ACL to store for the (perms, scheme, id) entries of a create or setACL, like ZooKeeper's fixupACL.
 
@@ -200,6 +200,7 @@ def fix_up(
     id that its scheme rejects, or an `auth` that expands to nothing or to more than `limits.EXPANDED_ACL_BYTES_MAX`.
     Raises MarshallingError for any other null id.
     """
+    schemes = DEFAULT_SCHEMES if schemes is None else schemes
     if entries is OPEN_ACL or entries == OPEN_ACL:
         return OPEN_ACL
     fixed: list[Acl] = []

@@ -6,6 +6,7 @@ extension, or with ZKSTORE_COMPILED=false, it does nothing. The choice holds for
 
     primitives.py, primitives.h   the few routines on bytes and sockets that have a body in both languages
     translation.py                turns a module into Cython's input, and has the rules for compiled code
+    units.py                      joins the translated modules into a few translation units
     build.py                      runs Cython and the C compiler
 """
 
@@ -117,30 +118,43 @@ def compiled(marked: _Marked) -> _Marked:
     return marked
 
 
-def compiled_name(module: str) -> str:
-    """Return the name under which the extension holds a module's compiled parts."""
-    return f"{__name__}.{module.removeprefix('zkstore').replace('.', '_')}"
+def unit_name(index: int) -> str:
+    """Return the name under which the extension holds one of its translation units."""
+    return f"{__name__}._unit{index}"
+
+
+def binder_name(module: str) -> str:
+    """Return the name of the function in a unit that hands out a module's compiled parts."""
+    return f"bind_{module.replace('.', '_')}"
 
 
 def use_compiled(module: str) -> None:
     """Replace a module's marked functions and classes with the compiled ones, if the extension is used."""
     extension = load().extension
-    if extension is None or f"{module.replace('.', '/')}.py" not in extension.SOURCES:  # It was marked after the build.
+    if extension is None or module not in extension.UNITS:  # It was marked after the build.
         return
-    name, path = compiled_name(module), str(extension.__file__)
-    loader = ExtensionFileLoader(name, path)
-    parts = sys.modules[name] = module_from_spec(ModuleSpec(name, loader, origin=path))
-    loader.exec_module(parts)
+    bind = getattr(_load_unit(extension.UNITS[module], str(extension.__file__)), binder_name(module))
     namespace = vars(sys.modules[module])
-    for each in parts.REPLACES:
-        replacement = getattr(parts, each)
+    for name, replacement in bind(sys.modules[module]).items():
         if isinstance(replacement, type):
-            _copy_interpreted(namespace[each], replacement)
-        namespace[each] = replacement
+            _copy_interpreted(namespace[name], replacement)
+        namespace[name] = replacement
+
+
+@cache
+def _load_unit(index: int, path: str) -> ModuleType:
+    if index:
+        _load_unit(index - 1, path)
+    name = unit_name(index)
+    loader = ExtensionFileLoader(name, path)
+    unit = sys.modules[name] = module_from_spec(ModuleSpec(name, loader, origin=path))
+    loader.exec_module(unit)
+    return unit
 
 
 def _copy_interpreted(source: type, target: type) -> None:
     """Give a compiled class the methods and class attributes that were not compiled, and let it be pickled."""
+    target.__name__ = target.__qualname__ = source.__name__
     for name, value in vars(source).items():
         if name in ("__module__", "__doc__") or not (name in vars(target) or isinstance(value, MemberDescriptorType)):
             setattr(target, name, value)

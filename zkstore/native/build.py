@@ -10,13 +10,13 @@ import shlex
 import subprocess
 import sys
 import sysconfig
-from concurrent.futures import ThreadPoolExecutor, as_completed
+from concurrent.futures import ThreadPoolExecutor
 from importlib import import_module
 from pathlib import Path
 from typing import Final
 
 from zkstore import native
-from zkstore.native import translation
+from zkstore.native import translation, units
 from zkstore.native.translation import PRIMITIVES, ROOT
 
 _CYTHON: Final = (
@@ -30,50 +30,37 @@ _FLAGS: Final = (
     "-DCYTHON_VECTORCALL_TPNEW=0",  # From Python 3.14 on, it would skip the `__init__` that is added there.
     "-DCYTHON_CLINE_IN_TRACEBACK=0", "-DCYTHON_COMPRESS_STRINGS=0",
 )  # fmt: skip
-_PYTHON_H: Final = "#define PY_SSIZE_T_CLEAN\n#include <Python.h>\n"
-_JOBS_MAX: Final = 8  # Each takes over 100 MB, and a container may see many more cores than its quota allows.
 
 
 def check_compiler(compiler: list[str]) -> None:
     """Raise CalledProcessError or OSError unless the compiler can read Python's headers."""
-    _run([*_command(compiler), "-fsyntax-only", "-x", "c", "-"], stdin=_PYTHON_H)
+    _run([*_command(compiler), "-fsyntax-only", "-x", "c", "-"], stdin="#include <Python.h>\n")
 
 
 def build(compiler: list[str], directory: Path, cores: int = 1) -> Path:
     """Build in `directory`, and return the binary's path. Raises CalledProcessError, whose `stdout` has the reason."""
     directory = directory.absolute()
     sources, command = _write_sources(directory), _command(compiler)
-    options, header = directory / "options", directory / "python.h"
+    options = directory / "options"
     _write(options, shlex.join([*command, *_CYTHON, cython_version(), sys.version]))
-    _write(header, _PYTHON_H)
     declarations = [options, *directory.glob("**/*.pxd")]
-    by_size = sorted(sources, key=lambda path: path.stat().st_size, reverse=True)
-    jobs = min(cores, _JOBS_MAX)
 
     def run(*words: str | Path) -> None:
         # With relative paths, the binary does not depend on where it was built.
         _run([str(each.relative_to(directory)) if isinstance(each, Path) else each for each in words], directory)
 
-    def translate(paths: list[Path]) -> list[Path]:
-        if due := [each for each in paths if _is_outdated(each.with_suffix(".c"), each, *declarations)]:
-            run(sys.executable, *_CYTHON, *due)
-        return paths
-
     def compile_one(path: Path) -> None:
-        # Tracebacks then show the real source, whose line numbers are the same.
-        text = path.with_suffix(".c").read_text("utf-8").replace(str(path.relative_to(directory)), sources[path])
-        code, target = path.with_suffix(".final.c"), path.with_suffix(".o")
-        _write(code, text)
+        generated, code, target = path.with_suffix(".c"), path.with_suffix(".final.c"), path.with_suffix(".o")
+        if _is_outdated(generated, path, *declarations):
+            run(sys.executable, *_CYTHON, path)
+        text, unit = generated.read_text("utf-8"), sources[path]
+        _write(code, text if unit is None else units.with_real_lines(text, unit))
         if _is_outdated(target, code, options, directory / "primitives.h"):
-            run(*command, "-include", header, "-c", code, "-o", target)
+            run(*command, "-c", code, "-o", target)
 
-    run(*command, header, "-o", header.with_suffix(".h.gch"))  # The compiler reads this in place of the header.
-    pool = ThreadPoolExecutor(jobs)
+    pool = ThreadPoolExecutor(cores)
     try:
-        batches = [pool.submit(translate, by_size[first::jobs]) for first in range(jobs)]
-        compiling = [pool.submit(compile_one, path) for batch in as_completed(batches) for path in batch.result()]
-        for each in compiling:
-            each.result()
+        list(pool.map(compile_one, sources))
     finally:
         pool.shutdown(cancel_futures=True)
     binary = directory / "extension.so"
@@ -100,8 +87,8 @@ def _run(command: list[str], directory: Path | None = None, stdin: str = "") -> 
     subprocess.run(command, cwd=directory, input=stdin, stdout=pipe, stderr=same, errors="replace", check=True)
 
 
-def _write_sources(directory: Path) -> dict[Path, str]:
-    """Write Cython's input. Return the path of each module in it, and that of the source which it was made from."""
+def _write_sources(directory: Path) -> dict[Path, units.Unit | None]:
+    """Write Cython's input. Return the path of each unit, and last that of the extension's own small module."""
     package = directory / "zkstore" / "native"
     package.mkdir(parents=True, exist_ok=True)
     _write(package / "__init__.py", "")
@@ -109,18 +96,21 @@ def _write_sources(directory: Path) -> dict[Path, str]:
     _write(directory / "primitives.h", Path(__file__).with_name("primitives.h").read_text("utf-8"))
     primitives = translation.translate_primitives()
     _write(directory / _path_of(PRIMITIVES, ".pxd"), primitives.declarations)
-    sources, used = {}, set(primitives.paths)
-    for module in translation.compiled_modules():
-        translated = translation.translate(module)
-        path = directory / _path_of(native.compiled_name(module), ".py")
-        _write(path, translated.code)
-        _write(path.with_suffix(".pxd"), translated.declarations)
-        sources[path] = _path_of(module, ".py")
-        used |= translated.paths
+    translated = {module: translation.translate(module) for module in translation.compiled_modules()}
+    sources: dict[Path, units.Unit | None] = {}
+    homes: dict[str, int] = {}
+    for index, unit in enumerate(units.join(translated)):
+        path = directory / _path_of(unit.name, ".py")
+        _write(path, unit.code)
+        _write(path.with_suffix(".pxd"), unit.declarations)
+        sources[path] = unit
+        homes |= dict.fromkeys(unit.modules, index)
+    used = primitives.paths.union(*(each.paths for each in translated.values()))
+    used |= {Path(translation.__file__), Path(units.__file__)}
     names = sorted(path.relative_to(ROOT).as_posix() for path in used)
     entry = directory / _path_of(native.EXTENSION, ".pyx")
-    _write(entry, f"{primitives.code}SOURCES = {names}\nSOURCE_CRC = {native.source_crc(names)}\n")
-    return sources | {entry: _path_of(native.EXTENSION, ".pyx")}
+    _write(entry, f"{primitives.code}UNITS = {homes}\nSOURCES = {names}\nSOURCE_CRC = {native.source_crc(names)}\n")
+    return sources | {entry: None}
 
 
 def _path_of(module: str, suffix: str) -> str:

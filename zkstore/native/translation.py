@@ -9,7 +9,7 @@ The declarations come from the ordinary annotations, and these rules follow from
 - A call of a marked function, or of a marked method on a variable of a marked class, is a C call. Annotate a loop
   variable, or an item taken from a container, to give it such a type.
 - Unmarked code that calls a private function gets its Python body, even if it is marked. So mark the caller too.
-- Marked code has no closures, lambdas or generators.
+- Marked code has no closures, lambdas or generators, and its parameters' defaults are literals.
 - Marked code reads the module's globals once, at `use_compiled`. So a test cannot patch them, and runs in Python alone
   if it has to. An attribute of an imported module, such as `limits.X`, is read each time.
 - A table that is built before `use_compiled` holds the module's Python functions, so build it afterwards.
@@ -18,12 +18,12 @@ The declarations come from the ordinary annotations, and these rules follow from
 from __future__ import annotations
 
 import ast
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from zkstore.native import compiled_name
+from zkstore.native import binder_name
 
 ROOT: Final = Path(__file__).parents[2]
 PRIMITIVES: Final = "zkstore.native.primitives"
@@ -64,11 +64,19 @@ class Definition(NamedTuple):
 
 
 class Translated(NamedTuple):
-    """Cython's input for one module, and the files that it was derived from."""
+    """Cython's input for one module. Its global names have the module's name as a prefix, for `units`.
+
+    Attributes:
+        paths: the files that it was derived from.
+        uses: the marked definitions of other modules that it needs, as (module, prefixed name).
+        primitives: the declarations that import the primitives which it needs.
+    """
 
     code: str
     declarations: str
     paths: set[Path]
+    uses: Set[tuple[str, str]] = frozenset()
+    primitives: Set[str] = frozenset()
 
 
 @cache
@@ -99,14 +107,19 @@ def translate_primitives() -> Translated:
     code = [f"cimport {PRIMITIVES} as c", f"from {PRIMITIVES} cimport i64"]
     for node in source.body:
         if isinstance(node, ast.FunctionDef):
-            declarations.append(f"    {translator.signature(node)}")
+            declarations.append(f"    {translator.signature(node, node.name)}")
             arguments = ", ".join(each.arg for each in node.args.args)
             code.append(f"def {node.name}({translator.parameters(node)}): return c.{node.name}({arguments})")
-    return Translated(_text(code), _text(declarations), {source.path, source.path.with_suffix(".h"), Path(__file__)})
+    return Translated(as_text(code), as_text(declarations), {source.path, source.path.with_suffix(".h")})
 
 
-def _text(lines: list[str]) -> str:
+def as_text(lines: list[str]) -> str:
+    """Return the text that has these lines."""
     return "\n".join(lines) + "\n"
+
+
+def _prefixed(module: str, name: str) -> str:
+    return f"{module.removeprefix('zkstore').replace('.', '_')}__{name}"
 
 
 def _has_decorator(node: ast.stmt, name: str) -> bool:
@@ -137,27 +150,34 @@ class _Translator:
     def __init__(self, source: Source) -> None:
         self._source = source
         self._original = source.text.splitlines()
-        self._lines = [""] * (len(self._original) + 1)
+        self._lines = ["import cython", *[""] * len(self._original)]
         self._paths = {source.path}
-        self._cimports = {"cimport cython", f"from {PRIMITIVES} cimport i64, new_tuple"}
+        self._uses: set[tuple[str, str]] = set()
+        self._primitives = {f"from {PRIMITIVES} cimport i64, new_tuple"}
         self._globals: dict[str, str] = {}
 
     def run(self) -> Translated:
         marked = [node for node in self._source.body if isinstance(node, ast.FunctionDef | ast.ClassDef)]
         marked = [node for node in marked if _is_marked(node)]
-        declarations = [f"cdef class {node.name}" for node in marked if isinstance(node, ast.ClassDef)]
+        declarations = [f"cdef class {self._own(node.name)}" for node in marked if isinstance(node, ast.ClassDef)]
         for node in marked:
             declarations += self._class(node) if isinstance(node, ast.ClassDef) else self._function(node, "")
         replaced = [node.name for node in marked if isinstance(node, ast.ClassDef) or not node.name.startswith("_")]
-        self._lines[0] = "; ".join(
-            [
-                f"import cython, sys; _module = sys.modules[{self._source.name!r}]; REPLACES = {replaced}",
-                *(f"{name} = cython.declare({kind}, _module.{name})" for name, kind in self._globals.items()),
-            ]
-        )
-        return Translated(_text(self._lines), _text([*sorted(self._cimports), *declarations]), self._paths)
+        code = as_text([*self._lines, *self._binder(replaced)])
+        return Translated(code, as_text(declarations), self._paths, self._uses, self._primitives)
+
+    def _binder(self, replaced: list[str]) -> Iterator[str]:
+        """Yield the function that `use_compiled` calls. It reads the module's globals, and returns the replacements."""
+        yield from (f"{self._own(name)} = cython.declare({kind})" for name, kind in self._globals.items())
+        yield f"def {binder_name(self._source.name)}(_module):"
+        for name in self._globals:
+            yield f"    global {self._own(name)}; {self._own(name)} = _module.{name}"
+        yield f"    return {{{', '.join(f'{name!r}: {self._own(name)}' for name in replaced)}}}"
 
     # --- names and types --------------------------------------------------------------------------
+
+    def _own(self, name: str) -> str:
+        return _prefixed(self._source.name, name)
 
     def _resolve(self, node: ast.expr, source: Source | None = None) -> Definition | None:
         """Find the definition in this package that `name` or `module.name` refers to."""
@@ -177,11 +197,11 @@ class _Translator:
         """Return the name under which C code reaches a marked definition or a primitive, or None for any other."""
         if found is None or not (_is_marked(found.node) or found.source.name == PRIMITIVES):
             return None
-        if found.source is self._source:
-            return found.name
-        module = PRIMITIVES if found.source.name == PRIMITIVES else compiled_name(found.source.name)
-        name = f"{module.rpartition('.')[2]}_{found.name}"
-        self._cimports.add(f"from {module} cimport {found.name} as {name}")
+        name = _prefixed(found.source.name, found.name)
+        if found.source.name == PRIMITIVES:
+            self._primitives.add(f"from {PRIMITIVES} cimport {found.name} as {name}")
+        elif found.source is not self._source:
+            self._uses.add((found.source.name, name))
         return name
 
     def _type(self, annotation: ast.expr | None, source: Source | None = None) -> str:
@@ -219,20 +239,21 @@ class _Translator:
             for each, default in _arguments(node)
         )
 
-    def signature(self, node: ast.FunctionDef, owner: str = "") -> str:
-        name, result = (_C_INIT, owner) if node.name == "__init__" else (node.name, self._type(node.returns))
+    def signature(self, node: ast.FunctionDef, name: str, owner: str = "") -> str:
+        result = owner if name == _C_INIT else self._type(node.returns)
         return f"{result} {name}({self.parameters(node)}){' except? -1' if result in _WORDS.values() else ''}"
 
     def _class(self, node: ast.ClassDef) -> Iterator[str]:
-        self._lines[node.lineno - 1] = f"class {node.name}:"
+        name = self._own(node.name)
+        self._lines[node.lineno - 1] = f"class {name}:"
         self._lines[node.lineno] = "    pass"
         if _has_decorator(node, "final"):
             yield "@cython.final"
-        yield f"cdef class {node.name}:"
+        yield f"cdef class {name}:"
         yield from (f"    cdef public {kind} {slot}" for slot, kind in self._slots(node).items())
         for method in node.body:
             if isinstance(method, ast.FunctionDef) and _is_marked(method):
-                yield from (f"    {line}" for line in self._function(method, node.name))
+                yield from (f"    {line}" for line in self._function(method, name))
 
     def _slots(self, node: ast.ClassDef) -> dict[str, str]:
         """Return the type of each of the `__slots__`, or of each field of a dataclass."""
@@ -253,7 +274,8 @@ class _Translator:
         return {slot: self._type(kinds.get(f"self.{slot}")) for slot in ast.literal_eval(assignments["__slots__"])}
 
     def _function(self, node: ast.FunctionDef, owner: str) -> Iterator[str]:
-        self._copy(node)
+        name = _C_INIT if node.name == "__init__" else node.name if owner else self._own(node.name)
+        self._copy(node, name)
         if _has_decorator(node, "property"):
             self._lines[node.lineno - 2] = "    @property"
             return
@@ -261,26 +283,25 @@ class _Translator:
             return  # Cython turns a special method into a slot of the type, and wants no declaration.
         annotated = (each for each in ast.walk(node) if isinstance(each, ast.AnnAssign))
         kinds = {each.target.id: self._type(each.annotation) for each in annotated if isinstance(each.target, ast.Name)}
-        if typed := ", ".join(f"{name}={kind}" for name, kind in kinds.items() if kind != "object"):
+        if typed := ", ".join(f"{each}={kind}" for each, kind in kinds.items() if kind != "object"):
             yield f"@cython.locals({typed})"
         # Python callers of a private function keep the Python body, which saves compiling a wrapper.
-        yield f"{'cdef' if node.name.startswith('_') else 'cpdef'} {self.signature(node, owner)}"
+        yield f"{'cdef' if node.name.startswith('_') else 'cpdef'} {self.signature(node, name, owner)}"
 
     # --- code -------------------------------------------------------------------------------------
 
-    def _copy(self, node: ast.FunctionDef) -> None:
+    def _copy(self, node: ast.FunctionDef, name: str) -> None:
         """Copy a function to its lines, with a plain signature, and with its calls rewritten."""
         indent, first, end = " " * node.col_offset, node.body[0].lineno - 1, node.end_lineno or 0
         arguments = _arguments(node)
-        plain = ", ".join(f"{each.arg}={ast.unparse(default)}" if default else each.arg for each, default in arguments)
-        self._lines[node.lineno - 1] = f"{indent}def {_C_INIT if node.name == '__init__' else node.name}({plain}):"
+        plain = [f"{each.arg}={ast.literal_eval(default)!r}" if default else each.arg for each, default in arguments]
+        self._lines[node.lineno - 1] = f"{indent}def {name}({', '.join(plain)}):"
         self._lines[first:end] = self._original[first:end]
         if node.name == "__init__":
             self._lines[end] = f"{indent}    return self"
         stored = (each for each in ast.walk(node) if isinstance(each, ast.Name) and isinstance(each.ctx, ast.Store))
         local = {each.id for each in stored} | {each.arg for each, _ in arguments}
-        parts = [*node.body, *(default for _, default in arguments if default)]
-        edits = [edit for part in parts for edit in self._edits(part, local)]
+        edits = [edit for part in node.body for edit in self._edits(part, local)]
         for line, start, stop, text in sorted(edits, reverse=True):
             old = self._lines[line - 1].encode()
             self._lines[line - 1] = (old[:start] + text.encode() + old[stop:]).decode()
@@ -302,16 +323,21 @@ class _Translator:
                 children.remove(node.func)
             elif len(node.args) == _tuple_fields(found.node) > 1 and ast.Starred not in map(type, node.args):
                 self._paths.add(found.source.path)
-                yield *where, f"new_tuple({ast.unparse(node.func)}, "
+                yield node.lineno, node.col_offset, node.col_offset, "new_tuple("
+                yield node.func.lineno, where[2], where[2], ", "
                 yield node.end_lineno or 0, node.end_col_offset or 0, node.end_col_offset or 0, ")"
         elif isinstance(node, ast.Name) and node.id not in local:
             found = self._resolve(node)
-            if found and isinstance(found.node, ast.ClassDef) and (name := self._c_name(found)):
-                yield node.lineno, node.col_offset, node.end_col_offset or 0, name
-            elif found and found.source is self._source and _is_marked(found.node):
-                pass  # Cython wraps the module's own function where it is used as a value.
-            elif node.id in self._source.definitions or node.id in self._source.imports:
-                self._globals[node.id] = self._global_type(found)
+            # Cython wraps the module's own function where it is used as a value.
+            is_direct = found and (isinstance(found.node, ast.ClassDef) or found.source is self._source)
+            name = self._c_name(found) if is_direct else None
+            if name is None and (node.id in self._source.definitions or node.id in self._source.imports):
+                name, self._globals[node.id] = self._own(node.id), self._global_type(found)
+            if name is not None:
+                start, stop = node.col_offset, node.end_col_offset or 0
+                is_placed = self._original[node.lineno - 1].encode()[start:stop] == node.id.encode()
+                assert is_placed, f"{self._source.path}:{node.lineno}: Python 3.11 misplaces a name in this f-string"
+                yield node.lineno, start, stop, name
         for child in children:
             yield from self._edits(child, local)
 

@@ -265,8 +265,9 @@ class ReplicaState:
         return self.make_password().hex()
 
     @compiled
-    def open_connection(self, peer: tuple[str, int], fixed_bytes: int = limits.CONNECTION_BYTES) -> ClientConnection:
-        """Return a new connection for a client at `peer`. It takes `fixed_bytes` of memory while idle."""
+    def open_connection(self, peer: tuple[str, int], fixed_bytes: int = 0) -> ClientConnection:
+        """Return a new connection for a client at `peer`. While idle it takes `fixed_bytes`, or the usual memory."""
+        fixed_bytes = fixed_bytes or limits.CONNECTION_BYTES
         connection = ClientConnection(peer, self.ready, self.remove_connection, self.time_ms, self.memory, fixed_bytes)
         self.connections[connection] = None
         self.memory.add(connection)
