@@ -12,6 +12,8 @@ from tests.replica.client import Client, Ops
 from tests.replica.test_turns import TURN_NS, Frames, finish, plant, turn
 from tests.replica.world import World
 from tests.trials import trials
+from zkstore import limits
+from zkstore.errors import NoNodeError
 from zkstore.model.record import stat_bytes_of
 from zkstore.model.tree import Tree
 from zkstore.protocol import jute
@@ -83,6 +85,30 @@ def test_many_new_names_are_encoded_in_slices_and_the_reply_shows_the_last_momen
     assert plain.body == expected(world.tree, b"/large")
     assert with_stat.body == plain.body + stat_bytes_of(world.tree.records[b"/large"])
     assert world.replica.watches.watch_count == 1
+
+
+def test_a_multi_read_encodes_many_new_names_in_slices_and_shows_one_moment() -> None:
+    world = World(turn_ns=TURN_NS)
+    plant(world, [b"/large", *(b"/large/%d" % number for number in range(12_000))])
+    reader, writer = world.client(), world.client()
+    reads = Frames().multi_read(Ops.get_data(b"/large"), Ops.get_children(b"/large"), Ops.get_children(b"/none"))
+    change = Frames().multi(Ops.delete(b"/large/0"), Ops.set_data(b"/large", b"late"))
+    assert turn(world, (reader, reads), (writer, change)) < SLICE_NS
+    assert reader.replies() == []
+    (reply,), _ = finish(world, reader, writer)
+    assert reply.codes == [0, 0, NoNodeError.code]
+    assert world.tree.records[b"/large"] in reply.body
+    assert expected(world.tree, b"/large") in reply.body
+
+
+def test_a_multi_read_that_is_too_large_closes_its_connection_after_slices_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "REPLY_BYTES_MAX", 4_000)
+    world = World(turn_ns=TURN_NS, frame_bytes_max=4_000)
+    plant(world, [b"/large", *(b"/large/%d" % number for number in range(12_000))])
+    reader = world.client()
+    turn(world, (reader, Frames().multi_read(Ops.get_data(b"/"), Ops.get_children(b"/large"))))
+    finish(world)
+    assert reader.connection.end_reason == "the reply to its multiRead is too large"
 
 
 def test_replies_and_multi_reads_share_their_bytes_and_count_them_once(client: Client) -> None:

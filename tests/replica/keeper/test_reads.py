@@ -200,6 +200,21 @@ def test_a_long_list_takes_several_turns_and_shows_the_moment_of_its_request() -
     assert (len(response.children), response.stat.num_children, set(response.values)) == (13_000, 13_000, {b""})
 
 
+def test_a_multi_read_with_many_new_names_takes_several_turns_and_sets_its_watches_last() -> None:
+    filled = with_many_children(World(), 13_000).world
+    world = World(filled.tree, turn_ns=200_000)
+    reader, writer = world.client(), world.client()
+    read_flags(reader)
+    reader.request(*multi_read(read(4, b"/p/0", watch=True), filtered_list(b"/p", ALL, watch=True)))
+    assert call(writer, multi(set_data(b"/p/0", b"late"), remove(b"/p/1"))).codes == [0, 0]
+    assert world.replica.watches.watch_count == 0
+    reply, turns = take_turns(world, reader)
+    assert turns > 3
+    assert text(b"late") in reply.body
+    assert names(*(b"%d" % number for number in range(13_000) if number != 1)) in reply.body
+    assert world.replica.watches.watch_count == 2
+
+
 def test_replies_are_no_longer_than_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "REPLY_BYTES_MAX", 4_000)
     client = World(frame_bytes_max=4_000).client()

@@ -13,7 +13,13 @@ from zkstore.native.primitives import cut, int32_at
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import decode_ops
 from zkstore.protocol.opcodes import WRITES, Opcode
-from zkstore.protocol.records import FilteredListRequest, Operation, SetAclRequest, decode_operation
+from zkstore.protocol.records import (
+    FilteredListRequest,
+    ListWithDataRequest,
+    Operation,
+    SetAclRequest,
+    decode_operation,
+)
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
@@ -149,7 +155,7 @@ def _part_bytes(replica: ReplicaState, opcode: int, request: Operation | SetAclR
     path = request.path or b""
     if opcode == _GET_DATA:
         return max(len(replica.tree.records.get(path, b"")), written)
-    if opcode in _LISTINGS or (type(request) is FilteredListRequest and not request.kind):
+    if is_plain_listing(opcode, request):
         return _listing_bytes(replica, path)
     if opcode in _WALKS:
         return _UNKNOWN_BYTES
@@ -159,6 +165,14 @@ def _part_bytes(replica: ReplicaState, opcode: int, request: Operation | SetAclR
     if len(children) > _MEASURED_CHILDREN_MAX:
         return _UNKNOWN_BYTES
     return sum([len(child) + max(len(replica.tree.records[child]), written) for child in children])
+
+
+@compiled
+def is_plain_listing(opcode: int, request: object) -> bool:
+    """Return whether a read lists all children, and nothing but their names."""
+    if type(request) is ListWithDataRequest:
+        return not (request.kind or request.with_stat or request.with_data)
+    return opcode in _LISTINGS or (type(request) is FilteredListRequest and not request.kind)
 
 
 @compiled

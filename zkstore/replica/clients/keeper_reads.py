@@ -18,6 +18,7 @@ from zkstore.errors import (
     NoNodeError,
     RequestError,
     SystemFailureError,
+    TruncatedRecordError,
     UnimplementedError,
 )
 from zkstore.model import acl as acls
@@ -31,13 +32,13 @@ from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import cut, int64_at, names_bytes, sized
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.keeper import ListKind
-from zkstore.protocol.multi import encode_failed_read, encode_result
+from zkstore.protocol.multi import decode_ops, encode_failed_read, encode_result
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import FilteredListRequest, ListWithDataRequest, SubtreeRequest
 from zkstore.replica import children_cache
 from zkstore.replica.clients import reads
 from zkstore.replica.clients.blocking_reads import counting_memory
-from zkstore.replica.clients.costs import READ_NS
+from zkstore.replica.clients.costs import READ_NS, is_plain_listing
 from zkstore.replica.clients.reads import (
     Body,
     MultiResults,
@@ -91,6 +92,23 @@ def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader
     """Serve multiRead, in Keeper's form if the client has read the feature flags. That form sets watches."""
     if not connection.has_keeper_flags:
         return reads.multi_read(replica, connection, body)
+    if replica.children_cache.may_be_far_behind() and (parents := _uncached_parents(replica, body.rest())):
+        serve = partial(multi_read_now, replica, connection, Reader(body.rest()))
+        return reads.after_caching(replica, connection, parents, serve)
+    return multi_read_now(replica, connection, body)
+
+
+@compiled
+def _uncached_parents(replica: ReplicaState, body: bytes) -> list[bytes]:
+    try:
+        return reads.uncached_parents(replica, decode_ops(Reader(body), is_read=True, as_keeper=True))
+    except (RequestError, TruncatedRecordError):
+        return []  # `multi_read_now` reports it.
+
+
+@compiled
+def multi_read_now(replica: ReplicaState, connection: ClientConnection, body: Reader) -> tuple[bytes, ...]:
+    """Serve a multiRead in Keeper's form, in one step."""
     results = MultiResults(replica, connection)
     end_ns: i64 = replica.turns.work_ns + limits.MULTI_READ_NS_MAX
     while True:
@@ -140,7 +158,7 @@ def _list(
 ) -> Response:
     """Serve a list. With `has_details`, the response ends with the vectors of Stats and of data."""
     path = requested_path(request.path)
-    if request.kind == ListKind.ALL and not request.with_stat and not request.with_data:
+    if is_plain_listing(Opcode.LIST_WITH_STAT_AND_DATA, request):
         return reads.listing(replica, connection, path, request.watch, (_EMPTY_VECTOR,) * 2 if has_details else ())
     record = readable_record(replica, connection, path)
     if record is None:

@@ -10,7 +10,7 @@ the connection has no memory left is refused with SystemError.
 from __future__ import annotations
 
 import io
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from functools import partial
 from typing import Final, final
 
@@ -23,6 +23,7 @@ from zkstore.errors import (
     NoNodeError,
     NotReadOnlyError,
     NoWatcherError,
+    RequestError,
     SystemFailureError,
 )
 from zkstore.model import acl as acls
@@ -36,7 +37,7 @@ from zkstore.native.primitives import cut, int64_at
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.mirror import MIRROR, PROBE
-from zkstore.protocol.multi import TERMINATOR, decode_ops, encode_error, encode_result
+from zkstore.protocol.multi import TERMINATOR, Op, decode_ops, encode_error, encode_result
 from zkstore.protocol.opcodes import AddWatchMode, Opcode
 from zkstore.protocol.records import (
     AddWatchRequest,
@@ -48,7 +49,7 @@ from zkstore.protocol.records import (
 from zkstore.protocol.responses import ClientInfo, WhoAmIResponse
 from zkstore.replica import children_cache
 from zkstore.replica.clients import descendants, events
-from zkstore.replica.clients.costs import READ_NS
+from zkstore.replica.clients.costs import READ_NS, is_plain_listing
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.keeper_features import KEEPER_ZNODES
 from zkstore.replica.state import ReplicaState
@@ -156,28 +157,31 @@ def listing(
 
     Many new names are first encoded in slices. The reply then shows the tree at the end of that job.
     """
-    if replica.children_cache.is_far_behind(path) and readable_record(replica, connection, path) is not None:
-        job = replica.children_cache.prepare(path, partial(reserve_reply, replica, connection, path))
-        return _listing_after(job, replica, connection, path, watch, after_stat)
-    return _listing_now(replica, connection, path, watch, after_stat)
+    if replica.children_cache.is_far_behind(path):
+        serve = partial(listing_now, replica, connection, path, watch, after_stat)
+        return after_caching(replica, connection, [path], serve)
+    return listing_now(replica, connection, path, watch, after_stat)
 
 
-def _listing_after(
-    job: Iterator[int],
-    replica: ReplicaState,
-    connection: ClientConnection,
-    path: bytes,
-    watch: bool,
-    after_stat: tuple[bytes, ...] | None,
+def after_caching(
+    replica: ReplicaState, connection: ClientConnection, parents: list[bytes], serve: Callable[[], Body]
 ) -> SlicedRead:
-    yield from job
-    return _listing_now(replica, connection, path, watch, after_stat)
+    """Encode the names of these znodes' children in slices, and then return the result of `serve`."""
+    cache = replica.children_cache
+    for parent in dict.fromkeys(parents):
+        try:
+            if cache.is_far_behind(parent) and readable_record(replica, connection, parent) is not None:
+                yield from cache.prepare(parent, partial(reserve_reply, replica, connection, parent))
+        except RequestError:
+            yield READ_NS  # `serve` meets this error again, and knows how to report it.
+    return serve()
 
 
 @compiled
-def _listing_now(
+def listing_now(
     replica: ReplicaState, connection: ClientConnection, path: bytes, watch: bool, after_stat: tuple[bytes, ...] | None
 ) -> tuple[bytes, ...] | None:
+    """Like `listing`, but in one step."""
     record = readable_record(replica, connection, path)
     if record is None:
         return None
@@ -232,13 +236,33 @@ def who_am_i(replica: ReplicaState, connection: ClientConnection, body: Reader) 
 
 
 @compiled
-def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader) -> tuple[bytes, ...]:
-    """Serve multiRead. Each operation succeeds or fails independently, and watch flags are ignored.
+def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader) -> Response:
+    """Serve multiRead. Each operation succeeds or fails independently, and watch flags are ignored."""
+    ops = decode_ops(body, is_read=True)
+    if parents := uncached_parents(replica, ops):
+        return after_caching(replica, connection, parents, partial(multi_read_now, replica, connection, ops))
+    return multi_read_now(replica, connection, ops)
+
+
+@compiled
+def uncached_parents(replica: ReplicaState, ops: list[Op]) -> list[bytes]:
+    """Return the znodes that these operations list, and that have too many new names to encode at once."""
+    parents = []
+    for op in ops:
+        if op.opcode != _GET_DATA and is_plain_listing(op.opcode, op.request):
+            path = op.request.path or paths.ROOT
+            if replica.children_cache.is_far_behind(path):
+                parents.append(path)
+    return parents
+
+
+@compiled
+def multi_read_now(replica: ReplicaState, connection: ClientConnection, ops: list[Op]) -> tuple[bytes, ...]:
+    """Serve a multiRead in one step, so that all its results show the same tree.
 
     If several operations exceed the size limit, the connection is closed. Java's client closes it on an oversized reply
     from Apache's server, so programs such as Pulsar split a multiRead after a lost connection, and not after an error.
     """
-    ops = decode_ops(body, is_read=True)
     results = MultiResults(replica, connection)
     try:
         for op in ops:
