@@ -217,6 +217,14 @@ def test_a_dropped_watcher_is_silent_and_uncounted_before_its_watches_are_swept(
     assert not any(watches.concerns(path, b"/") for path in many)
 
 
+def test_when_many_watchers_are_dropped_at_once_their_watches_are_left_to_the_sweep(watches: Watches[str]) -> None:
+    for watcher in "abcdefgh":
+        for number in range(20):
+            watches.watch_data(b"/%d" % number, watcher)
+    assert [watches.drop(watcher) for watcher in "abcdefgh"] == [True] + [False] * 7
+    assert watches.sweep(1_000) > 7 * 20
+
+
 def test_a_watcher_that_keeps_reconnecting_frees_as_many_watches_as_it_adds(watches: Watches[str]) -> None:
     many = [b"/%d" % number for number in range(100)]
     for watcher in "abc":

@@ -238,7 +238,8 @@ class _Table(Generic[W]):
             self.pairs -= paths.count()
             self.has_many = self.has_many and self.pairs >= self.crowd_min
             self.dropped += [(watcher, held) for held in paths.shards if held]
-            self.sweep(_SWEPT_AT_ONCE)
+            if len(self.dropped) == 1:  # Otherwise a sweep is due anyway, and thousands may be leaving in this step.
+                self.sweep(_SWEPT_AT_ONCE)
 
     @compiled
     def sweep(self, count: i64) -> i64:

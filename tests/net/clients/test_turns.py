@@ -66,6 +66,19 @@ def test_events_for_many_sockets_go_out_over_several_turns_and_the_writer_is_ans
     assert count_readable(watchers) == 60
 
 
+def test_many_connections_that_time_out_together_are_closed_over_several_turns(port: tuple[World, Join]) -> None:
+    world, join = port
+    for _ in range(120):
+        join()
+    world.replica.go_idle("a test")
+    world.turn()
+    world.now_ms = world.replica.now_ms = world.now_ms + 10_000
+    world.port.tick()
+    assert 60 < len(world.port.clients) < 120
+    world.turn()
+    assert not world.port.clients
+
+
 def test_long_replies_to_many_clients_do_not_hold_up_a_short_one(port: tuple[World, Join]) -> None:
     world, join = port
     readers, light = [join() for _ in range(120)], join()

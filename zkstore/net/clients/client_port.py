@@ -69,6 +69,8 @@ _LONG_OUTPUT_BYTES: Final = 128 << 10  # Sending more than this takes turns.
 _SEND_NS: Final = 8_000  # the work of a short send
 _SENDS_PER_SLICE: Final = SLICE_NS // _SEND_NS
 _SENDS_AT_ONCE: Final = 4 * _SENDS_PER_SLICE
+_CHECK_NS: Final = 400  # the work of checking one client's timeouts
+_CLOSE_NS: Final = 20_000
 _TLS_HANDSHAKE_NS: Final = 700_000  # the work of one of a handshake's two steps
 _TURN_BEFORE_TRIO_S: Final = 0.004  # the longest that other trio tasks wait while the port is busy
 _BUSY_POLL_S: Final = 0.00006
@@ -80,6 +82,7 @@ _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 _IGNORING_ERRORS: Final = contextlib.suppress(OSError)
 
 # Looking up an enum member is slow, and the loop needs these several times per request.
+_HANDSHAKE: Final = ConnectionState.HANDSHAKE
 _SERVING: Final = ConnectionState.SERVING
 _CLOSING: Final = ConnectionState.CLOSING
 _ENDED: Final = ConnectionState.ENDED
@@ -564,22 +567,36 @@ class ClientPort:
         for reason, count in self._close_log.due(now_ms):
             logger.info("%d more connections without a session closed: %s", count, reason)
         self._acceptor.tick(now_ms)
-        deadline_ms = now_ms - self._settings.handshake_timeout_ms
-        for client in list(self.clients.values()):
-            if client.interest & _OUT:
-                self._log_if_full_for_long(client)
-            until_ms = client.draining_until_ms
-            if until_ms is not None:
-                if now_ms >= until_ms:
-                    self._drop(client, None)
-            elif client.connection.state == ConnectionState.ENDED:
-                self._drop_if_stalled(client)
-            elif client.connection.state == ConnectionState.HANDSHAKE and client.accepted_ms <= deadline_ms:
-                self.traffic.silent += 1
-                self._drop(client, f"no ConnectRequest within {self._settings.handshake_timeout_ms} ms of connecting")
-            elif client.connection.paused and not client.connection.out:
-                # The replica keeps a delayed client's session alive, which must end if its machine has vanished.
-                tcp_state.fail_unless_acknowledged(client.socket, client.connection.timeout_ms)
+        sweep = self._sweep(list(self.clients.values()))
+        if next(sweep, None) is not None:
+            self._turns.start(sweep)
+
+    def _sweep(self, clients: list[ClientSocket]) -> Iterator[int]:
+        """Check the timeouts of these clients in slices. Thousands may be due at once, as after a network's failure."""
+        work_ns = 0
+        for client in clients:
+            if client.socket.fileno() >= 0:
+                self._check_timeouts(client)
+                work_ns += _CHECK_NS if client.socket.fileno() >= 0 else _CLOSE_NS
+            if work_ns >= SLICE_NS:
+                yield work_ns
+                work_ns = 0
+
+    def _check_timeouts(self, client: ClientSocket) -> None:
+        now_ms, connection, timeout_ms = self._replica.now_ms, client.connection, self._settings.handshake_timeout_ms
+        if client.interest & _OUT:
+            self._log_if_full_for_long(client)
+        if client.draining_until_ms is not None:
+            if now_ms >= client.draining_until_ms:
+                self._drop(client, None)
+        elif connection.state is _ENDED:
+            self._drop_if_stalled(client)
+        elif connection.state is _HANDSHAKE and client.accepted_ms + timeout_ms <= now_ms:
+            self.traffic.silent += 1
+            self._drop(client, f"no ConnectRequest within {timeout_ms} ms of connecting")
+        elif connection.paused and not connection.out:
+            # The replica keeps a delayed client's session alive, which must end if its machine has vanished.
+            tcp_state.fail_unless_acknowledged(client.socket, connection.timeout_ms)
 
     def _drop_if_stalled(self, client: ClientSocket) -> None:
         """Drop an ended connection whose client has stopped reading its last replies."""
