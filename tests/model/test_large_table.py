@@ -9,6 +9,7 @@ import pytest
 
 from tests.model.test_tree import SESSION, changed, created, deleted, grow
 from zkstore import limits
+from zkstore.history.trees import TreeInMemory
 from zkstore.model.acl import Acl
 from zkstore.model.large_table import LargeTable, Table, common_paths, fitted, parts_of
 from zkstore.model.record import CONTAINER_OWNER
@@ -138,3 +139,13 @@ def test_a_large_capture_has_each_changed_znode_once_in_order_of_change() -> Non
     assert [path for path, _ in taken[4:]] == [path_of(n) + end for n in range(2 * MOST) for end in (b"", b"/e")]
     tree.abandon_capture()
     assert tree.begin_capture().take(len(taken) + 1) == taken
+
+
+def test_a_reader_of_the_live_tree_gets_no_znode_twice_although_all_are_created_again() -> None:
+    tree = large_tree(2 * MOST)
+    before, seen = sorted(tree.records), []
+    for rows in TreeInMemory(tree, {}).slices(b"/"):
+        seen += [path for path, _ in rows]
+        for path in [path for path, _ in rows if path.endswith(b"/e")]:
+            grow(tree, deleted(path), created(path))
+    assert sorted(seen) == before

@@ -12,12 +12,13 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from zkstore.common.slicing import sorted_in_steps
+from zkstore.common.slicing import batches, sorted_in_steps
 from zkstore.history.files import Guard, HistoryFiles
 from zkstore.history.partial_tree import KEPT_BYTES_MAX, ChildCreationIndex, PartialTree, ZnodeTracer, base_zxid_for
 from zkstore.history.recent_origins import RecentOrigins
 from zkstore.history.tree_at import TreeAt, zxid_of
 from zkstore.model import record as records_
+from zkstore.model.large_table import parts_of
 from zkstore.model.paths import ROOT
 from zkstore.model.tree import Tree
 from zkstore.storage.inspection.source import Source
@@ -82,17 +83,15 @@ class TreeInMemory:
                 yield child[start:], record
 
     def slices(self, below: bytes) -> Iterator[Rows]:
-        """Yield the subtree's znodes that existed at the start. Each record is read when its batch is yielded."""
-        paths = list(self._tree.records)
+        """Yield the subtree's znodes that exist throughout, and perhaps others. A record is read with its batch."""
         prefix = below + b"/"
-        if below != ROOT:
-            paths = [path for path in paths if path.startswith(prefix) or path == below]
-        for first in range(0, len(paths), _BATCH_SIZE):
-            yield [
-                (path, record)
-                for path in paths[first : first + _BATCH_SIZE]
-                if (record := self._tree.records.get(path)) is not None
-            ]
+        # A path that is created again moves only out of the first dict. That comes last, so none is yielded twice.
+        for part in parts_of(self._tree.records)[::-1]:
+            paths = list(part)
+            if below != ROOT:
+                paths = [path for path in paths if path.startswith(prefix) or path == below]
+            for batch in batches(paths, _BATCH_SIZE):
+                yield [(path, record) for path in batch if (record := self._tree.records.get(path)) is not None]
 
 
 class TreeInFiles:

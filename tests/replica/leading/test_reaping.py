@@ -6,6 +6,7 @@ import pytest
 
 from tests.replica.client import Client
 from tests.replica.world import World
+from zkstore import limits
 from zkstore.replica.leading import reaping
 
 CHECK_MS = 60_000
@@ -145,6 +146,18 @@ def test_of_many_ttl_znodes_some_are_looked_at_in_each_tick_and_none_is_left_out
         sweep(keeper.world, after_ms)
         left.append(len(keeper.world.tree.reapable))
     assert left == [7, 5, 4, 4]
+
+
+def test_a_sweep_covers_all_dicts_of_a_large_table(keeper: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "DICT_PATHS_MAX", 8)
+    monkeypatch.setattr(reaping, "_CHECKS_PER_TICK", 10)
+    for number in range(40):
+        keeper.create_ttl(b"/t%d" % number, 1)
+    left = []
+    for after_ms in (CHECK_MS, 100, 100, 100):
+        sweep(keeper.world, after_ms)
+        left.append(len(keeper.world.tree.reapable))
+    assert left == [30, 20, 10, 0]
 
 
 def test_a_deleted_ttl_znode_is_forgotten(keeper: Client) -> None:

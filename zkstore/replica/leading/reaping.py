@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from zkstore.model.large_table import parts_of
 from zkstore.model.record import CONTAINER_OWNER, ttl_ms_of
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.turns import SLICE_NS
@@ -21,7 +22,7 @@ class Reaper:
     `reap` proposes to delete one znode in a txn of its own, and returns whether it did. `start_job` runs the slices.
     """
 
-    __slots__ = ("_is_running", "_left", "_next_sweep_ms", "_paths", "_reap", "_replica", "_start_job")
+    __slots__ = ("_is_running", "_left", "_next_sweep_ms", "_paths", "_reap", "_replica", "_start_job", "_unswept")
 
     def __init__(
         self, replica: ReplicaState, reap: Callable[[bytes], bool], start_job: Callable[[Iterator[int]], None]
@@ -31,17 +32,20 @@ class Reaper:
         self._start_job = start_job
         self._is_running = False
         self._paths: deque[bytes] = deque()
+        self._unswept: list[dict[bytes, int]] = []  # The dicts of a large table are copied one at a time.
         self._left = 0
         self._next_sweep_ms = replica.now_ms + replica.settings.container_check_interval_ms
 
     def tick(self) -> None:
         """Continue the sweep, and propose deletions up to the configured rate per minute."""
         replica = self._replica
-        if not self._paths and replica.now_ms >= self._next_sweep_ms:
+        if not (self._paths or self._unswept) and replica.now_ms >= self._next_sweep_ms:
             interval_ms = replica.settings.container_check_interval_ms
             self._next_sweep_ms = replica.now_ms + interval_ms
             self._left = max(1, replica.settings.container_reaps_per_minute * interval_ms // _MINUTE_MS)
-            self._paths = deque(replica.tree.reapable)
+            self._unswept = list(parts_of(replica.tree.reapable))
+        while self._unswept and len(self._paths) < _CHECKS_PER_TICK:
+            self._paths.extend(self._unswept.pop())
         if self._paths and not self._is_running:
             self._is_running = True
             self._start_job(self._check_batch())
@@ -55,6 +59,7 @@ class Reaper:
                     self._check(path)
             if not self._left:
                 self._paths.clear()
+                self._unswept.clear()
             yield _CHECK_NS * count
         self._is_running = False
 
