@@ -41,8 +41,7 @@ def siblings(draw: st.DrawFn) -> tuple[dict[bytes, None], int]:
 ARGUMENTS: dict[str, st.SearchStrategy[tuple[Any, ...]]] = {
     "int32_at": st.tuples(BYTES, OFFSETS),
     "int64_at": st.tuples(BYTES, OFFSETS),
-    "cut": st.tuples(BYTES, OFFSETS, OFFSETS),
-    "last_slash": st.tuples(BYTES),
+    "parent_of": st.tuples(BYTES),
     "contains": st.tuples(BYTES, BYTES.map(lambda part: part[:2])),
     "is_printable": st.tuples(BYTES),
     "numbered": st.tuples(BYTES, WORDS | st.integers(-20, 20)),
@@ -83,7 +82,7 @@ def test_both_bodies_agree(extension: ModuleType, name: str, data: st.DataObject
     ("name", "arguments"),
     [
         ("int32_at", (None, 0)),
-        ("cut", (None, 0, 0)),
+        ("parent_of", (None,)),
         ("contains", (None, b"")),
         ("numbered", (None, 0)),
         ("reply_frame", (0, 0, 0, None)),

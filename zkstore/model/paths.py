@@ -14,7 +14,8 @@ from typing import Final
 from zkstore.errors import BadArgumentsError
 from zkstore.model.stat import COUNTER_MAX
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import contains, cut, is_printable, last_slash, numbered
+from zkstore.native.primitives import contains, is_printable, numbered
+from zkstore.native.primitives import parent_of as parent_of
 
 ROOT: Final = b"/"
 
@@ -24,6 +25,7 @@ CONFIG: Final = b"/zookeeper/config"
 PROTECTED: Final = frozenset({ROOT, b"/zookeeper", b"/zookeeper/quota", CONFIG})
 """Znodes that every tree has and that cannot be deleted."""
 
+_SLASH: Final = 0x2F
 _NUMBERED: Final = re.compile(rb"(?<![0-9])[0-9]{10}\Z")
 
 # Strict UTF-8 decoding has already rejected lone surrogates.
@@ -84,7 +86,7 @@ def requested_parent(path: bytes) -> bytes:
     A sequential create may name `/a/`, and a missing parent is reported before an illegal name. So this raises
     BadArgumentsError only if the path has no slash or contains a NUL.
     """
-    if last_slash(path) < 0 or 0 in path:
+    if _SLASH not in path or 0 in path:
         raise BadArgumentsError(path)
     return parent_of(path)
 
@@ -92,13 +94,6 @@ def requested_parent(path: bytes) -> bytes:
 def is_at_or_below(path: bytes, top: bytes) -> bool:
     """Return whether `path` is in the subtree rooted at `top`."""
     return top == ROOT or path == top or path.startswith(top + b"/")
-
-
-@compiled
-def parent_of(path: bytes) -> bytes:
-    """Return the path's parent. The root is its own parent."""
-    slash = last_slash(path)
-    return cut(path, 0, slash) if slash > 0 else ROOT
 
 
 def name_of(path: bytes) -> bytes:

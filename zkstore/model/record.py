@@ -24,7 +24,7 @@ from zkstore.model.integers import INT32, pack_int32
 from zkstore.model.stat import STAT, STAT_BYTES, Stat, children_created
 from zkstore.model.txns import AclEntries
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import cut, int32_at, new_image
+from zkstore.native.primitives import int32_at, new_image
 
 _ZXID: Final = Struct(">q")
 
@@ -85,7 +85,8 @@ def _packed(*extras: object) -> bytes:
 @compiled
 def image_end(record: bytes) -> i64:
     """Return the offset at which the record image ends and the extras begin."""
-    length = int32_at(record, 0)
+    length: i64
+    (length,) = INT32.unpack_from(record, 0)
     return IMAGE_OVERHEAD + length if length > 0 else IMAGE_OVERHEAD
 
 
@@ -93,7 +94,7 @@ def image_end(record: bytes) -> i64:
 def data_of(record: bytes) -> bytes | None:
     """Return the znode's data, or None if it is null."""
     length = int32_at(record, 0)
-    return None if length < 0 else cut(record, 4, 4 + length)
+    return None if length < 0 else record[4 : 4 + length]
 
 
 def with_data_of_same_length(record: bytes, data: bytes) -> bytes:
@@ -122,7 +123,7 @@ def with_stat(record: bytes, stat: Stat) -> bytes:
 def stat_bytes_of(record: bytes) -> bytes:
     """Return the znode's Stat in wire format."""
     end = image_end(record)
-    return cut(record, end - STAT_BYTES, end)
+    return record[end - STAT_BYTES : end]
 
 
 @compiled
@@ -131,7 +132,7 @@ def extras_of(record: bytes) -> Extras | None:
     end = image_end(record)
     if end == len(record):
         return None
-    packed = cut(record, end, len(record))
+    packed = record[end:]
     return _shared(packed) if len(packed) <= _SHARED_BYTES_MAX else _unpacked(packed, _acl_of)
 
 

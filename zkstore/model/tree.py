@@ -271,8 +271,7 @@ class Tree:
         self.touched.setdefault(path, None)
         self.records[path] = record
         _add_to(self.children, parent, path)
-        self.data_bytes += len(path) + records_.image_end(record) - IMAGE_OVERHEAD
-        self._index_owner(path, record)
+        self.data_bytes += len(path) + self._index_owner(path, record) - IMAGE_OVERHEAD
 
     @compiled
     def remove(self, path: bytes, parent: bytes) -> None:
@@ -388,18 +387,18 @@ class Tree:
     def _index(self, path: bytes, record: bytes) -> None:
         if path != b"/":
             _add_to(self.children, path[: path.rindex(b"/")] or b"/", path)
-        self.data_bytes += len(path) + records_.image_end(record) - IMAGE_OVERHEAD
-        self._index_owner(path, record)
+        self.data_bytes += len(path) + self._index_owner(path, record) - IMAGE_OVERHEAD
 
     @compiled
-    def _index_owner(self, path: bytes, record: bytes) -> None:
-        """Index a znode's owner and extras."""
+    def _index_owner(self, path: bytes, record: bytes) -> i64:
+        """Index a znode's owner and extras, and return the end of its record's image."""
         end = records_.image_end(record)
         owner = int64_at(record, end - OWNER_FROM_END)
         if owner:
             _add_to(self.ephemerals, owner, path)
         if end != len(record):
             self.reindex_extras(path, record)
+        return end
 
     @compiled
     def reindex_extras(self, path: bytes, record: bytes) -> None:

@@ -48,17 +48,20 @@ static inline i64 int64_at(PyObject *data, i64 at) {
     return (i64)be64toh(big);
 }
 
-SHARED PyObject *cut(PyObject *data, i64 start, i64 stop) {
-    REQUIRE(data != Py_None, NULL);
+/* Cython calls this for a slice of bytes. Python's own would first build a slice object. */
+SHARED PyObject *slice_of(PyObject *data, i64 start, i64 stop) {
+    if (!PyBytes_CheckExact(data)) return PySequence_GetSlice(data, start, stop);
     i64 size = 0 <= start && start <= stop && stop <= size_of(data)
         ? stop - start
         : PySlice_AdjustIndices(size_of(data), &start, &stop, 1);
     return size == size_of(data) ? Py_NewRef(data) : PyBytes_FromStringAndSize(AT(data) + start, size);
 }
+#define PySequence_GetSlice slice_of
 
-static inline i64 last_slash(PyObject *path) {
-    const char *slash = size_of(path) ? memrchr(AT(path), '/', size_of(path)) : NULL;
-    return slash ? slash - AT(path) : -1;
+SHARED PyObject *parent_of(PyObject *path) {
+    REQUIRE(path != Py_None, NULL);
+    const char *slash = memrchr(AT(path), '/', size_of(path));
+    return slash && slash > AT(path) ? PyBytes_FromStringAndSize(AT(path), slash - AT(path)) : PyBytes_FromString("/");
 }
 
 SHARED int contains(PyObject *data, PyObject *part) {

@@ -44,14 +44,9 @@ def int64_at(data: bytes, at: i64) -> i64:
     return value
 
 
-def cut(data: bytes, start: i64, stop: i64) -> bytes:
-    """Return `data[start:stop]`. In C this needs no slice object."""
-    return data[start:stop]
-
-
-def last_slash(path: bytes) -> i64:
-    """Return the offset of the last slash, or -1."""
-    return path.rfind(b"/")
+def parent_of(path: bytes) -> bytes:
+    """Return the part of a path before its last slash, or the root if that is empty."""
+    return path.rpartition(b"/")[0] or b"/"
 
 
 def contains(data: bytes, part: bytes) -> bool:
@@ -87,10 +82,12 @@ def names_bytes(paths: dict[bytes, None], name_at: i64) -> i64:
 def names(paths: dict[bytes, None], name_at: i64, size: i64) -> bytes:
     """Encode paths as a vector, each without its first `name_at` bytes. `size` is the result of `names_bytes`."""
     vector = io.BytesIO(bytes(size))  # Joining a list of parts would take many times the memory.
-    write = vector.write
-    write(_pack_int32(len(paths)))
+    vector.write(_pack_int32(len(paths)))
+    write, length, prefix = vector.write, -1, b""
     for path in paths:
-        write(_pack_int32(len(path) - name_at) + path[name_at:])
+        if len(path) != length:  # Siblings' names often have the same length.
+            length, prefix = len(path), _pack_int32(len(path) - name_at)
+        write(prefix + path[name_at:])
     return vector.getvalue()
 
 

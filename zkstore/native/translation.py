@@ -9,6 +9,8 @@ The declarations come from the ordinary annotations, and these rules follow from
 - A call of a marked function, or of a marked method on a variable of a marked class, is a C call. Annotate a loop
   variable, or an item taken from a container, to give it such a type.
 - Unmarked code that calls a private function gets its Python body, even if it is marked. So mark the caller too.
+- `LAYOUT.unpack_from(data, offset)` reads its fields in C, if `LAYOUT` is a constant big-endian `Struct` of `i`, `q`
+  and `x`, and the arguments contain no call.
 - Marked code has no closures, lambdas or generators, and its parameters' defaults are literals.
 - Marked code reads the module's globals once, at `use_compiled`. So a test cannot patch them, and runs in Python alone
   if it has to. An attribute of an imported module, such as `limits.X`, is read each time.
@@ -18,9 +20,11 @@ The declarations come from the ordinary annotations, and these rules follow from
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterator, Set
 from functools import cache
 from pathlib import Path
+from struct import calcsize
 from typing import Final, NamedTuple
 
 from zkstore.native import binder_name
@@ -30,6 +34,7 @@ PRIMITIVES: Final = "zkstore.native.primitives"
 
 _WORDS: Final = {"i64": "i64", "bool": "bint"}
 _CONTAINERS: Final = ("bytes", "dict", "list", "set", "frozenset", "tuple")
+_FIELDS: Final = {"i": "int32_at", "q": "int64_at"}
 _ARITHMETIC: Final = (ast.Constant, ast.BinOp, ast.UnaryOp, ast.operator, ast.unaryop)
 _C_INIT: Final = "_init"  # `__init__` cannot be a C method, so compiled callers use a copy under this name.
 
@@ -122,6 +127,11 @@ def _prefixed(module: str, name: str) -> str:
     return f"{module.removeprefix('zkstore').replace('.', '_')}__{name}"
 
 
+def _replaced(line: str, start: int, stop: int, text: str) -> str:
+    """Replace a part of a line. The parser's columns count bytes."""
+    return (line.encode()[:start] + text.encode() + line.encode()[stop:]).decode()
+
+
 def _has_decorator(node: ast.stmt, name: str) -> bool:
     return any(ast.unparse(each) == name for each in getattr(node, "decorator_list", ()))
 
@@ -197,12 +207,16 @@ class _Translator:
         """Return the name under which C code reaches a marked definition or a primitive, or None for any other."""
         if found is None or not (_is_marked(found.node) or found.source.name == PRIMITIVES):
             return None
-        name = _prefixed(found.source.name, found.name)
         if found.source.name == PRIMITIVES:
-            self._primitives.add(f"from {PRIMITIVES} cimport {found.name} as {name}")
-        elif found.source is not self._source:
+            return self._primitive(found.name)
+        name = _prefixed(found.source.name, found.name)
+        if found.source is not self._source:
             self._uses.add((found.source.name, name))
         return name
+
+    def _primitive(self, name: str) -> str:
+        self._primitives.add(f"from {PRIMITIVES} cimport {name} as {_prefixed(PRIMITIVES, name)}")
+        return _prefixed(PRIMITIVES, name)
 
     def _type(self, annotation: ast.expr | None, source: Source | None = None) -> str:
         if isinstance(annotation, ast.BinOp) and ast.unparse(annotation.right) == "None":
@@ -303,8 +317,7 @@ class _Translator:
         local = {each.id for each in stored} | {each.arg for each, _ in arguments}
         edits = [edit for part in node.body for edit in self._edits(part, local)]
         for line, start, stop, text in sorted(edits, reverse=True):
-            old = self._lines[line - 1].encode()
-            self._lines[line - 1] = (old[:start] + text.encode() + old[stop:]).decode()
+            self._lines[line - 1] = _replaced(self._lines[line - 1], start, stop, text)
 
     def _edits(self, node: ast.AST, local: set[str]) -> Iterator[tuple[int, int, int, str]]:
         """Yield the replacements within a node as (line, start, stop, text), and collect the globals that it reads."""
@@ -312,6 +325,9 @@ class _Translator:
         if isinstance(node, ast.Call) and ast.unparse(node.func) == "cast":
             yield node.lineno, node.col_offset, node.args[1].col_offset, "("
             children = [node.args[1]]
+        elif isinstance(node, ast.Call) and (fields := self._unpacked_fields(node, local)):
+            yield node.lineno, node.col_offset, node.end_col_offset or 0, f"({', '.join(fields)},)"
+            children = []
         elif isinstance(node, ast.Call) and (found := self._resolve(node.func)) and not self._is_local(node, local):
             where = node.func.lineno, node.func.col_offset, node.func.end_col_offset or 0
             name, methods = self._c_name(found), getattr(found.node, "body", ())
@@ -340,6 +356,29 @@ class _Translator:
                 yield node.lineno, start, stop, name
         for child in children:
             yield from self._edits(child, local)
+
+    def _unpacked_fields(self, call: ast.Call, local: set[str]) -> list[str]:
+        """Return an expression for each field of an `unpack_from` that C can do, or else nothing."""
+        if not isinstance(call.func, ast.Attribute) or call.func.attr != "unpack_from" or self._is_local(call, local):
+            return []
+        found = self._resolve(call.func.value)
+        layout = found and re.search(r"Struct\('>((?:[iq]|\d*x)+)'\)$", ast.unparse(found.node))
+        has_calls = any(isinstance(each, ast.Call) for argument in call.args for each in ast.walk(argument))
+        if not found or not layout or has_calls or len(call.args) != 2 or call.lineno != call.end_lineno:
+            return []
+        self._paths.add(found.source.path)
+        data, offset = (self._rewritten(each, local) for each in call.args)
+        return [
+            f"{self._primitive(_FIELDS[field[0]])}({data}, {offset} + {calcsize('>' + layout[1][: field.start()])})"
+            for field in re.finditer(r"[iq]", layout[1])
+        ]
+
+    def _rewritten(self, node: ast.expr, local: set[str]) -> str:
+        """Return the translation of an expression that is on one line."""
+        line = self._original[node.lineno - 1].encode()[: node.end_col_offset].decode()
+        for _, start, stop, text in sorted(self._edits(node, local), reverse=True):
+            line = _replaced(line, start, stop, text)
+        return f"({_replaced(line, 0, node.col_offset, '')})"
 
     @staticmethod
     def _is_local(call: ast.Call, local: set[str]) -> bool:

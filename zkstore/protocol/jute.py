@@ -15,9 +15,9 @@ from typing import Final, NamedTuple, TypeVar, final
 
 from zkstore.errors import TruncatedRecordError
 from zkstore.model.acl import OPEN_ACL
-from zkstore.model.integers import pack_int32
+from zkstore.model.integers import INT32, pack_int32
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import cut, int32_at, int64_at
+from zkstore.native.primitives import int64_at
 
 T = TypeVar("T")
 
@@ -68,37 +68,46 @@ class Reader:
     @compiled
     def int32(self) -> i64:
         """Read a signed 32-bit integer."""
-        return int32_at(self.data, self._advance(4))
+        start = self.offset
+        if start + 4 > self.end:
+            raise self._truncated(4)
+        self.offset = start + 4
+        value: i64
+        (value,) = INT32.unpack_from(self.data, start)
+        return value
 
     @compiled
     def int64(self) -> i64:
         """Read a signed 64-bit integer."""
-        return int64_at(self.data, self._advance(8))
+        return int64_at(self.data, self.skip(8))
 
     @compiled
     def boolean(self) -> bool:
         """Read one byte. Any value but 0 is true."""
-        return self.data[self._advance(1)] != 0
+        return self.data[self.skip(1)] != 0
 
     @compiled
     def fixed(self, size: i64) -> bytes:
         """Read `size` raw bytes."""
-        start = self._advance(size)
-        return cut(self.data, start, start + size)
+        start = self.skip(size)
+        return self.data[start : start + size]
 
     @compiled
     def rest(self) -> bytes:
         """Return the unread bytes, and leave them unread."""
-        return cut(self.data, self.offset, self.end)
+        return self.data[self.offset : self.end]
 
     @compiled
     def buffer(self) -> bytes | None:
         """Read length-prefixed bytes. Return None for null, which differs from empty."""
-        length = int32_at(self.data, self._advance(4))
+        length = self.int32()
+        start = self.offset
         if length == -1:
             return None
-        start = self._advance(length)
-        return cut(self.data, start, start + length)
+        if not 0 <= length <= self.end - start:
+            raise self._truncated(length)
+        self.offset = start + length
+        return self.data[start : self.offset]
 
     @compiled
     def string(self) -> str | None:
@@ -131,13 +140,16 @@ class Reader:
         return count
 
     @compiled
-    def _advance(self, size: i64) -> i64:
+    def skip(self, size: i64) -> i64:
         """Skip `size` bytes, and return their start offset."""
         start = self.offset
-        if size < 0 or size > self.end - start:
-            raise TruncatedRecordError(f"a field of {size} bytes does not fit into the {self.remaining} that are left")
+        if not 0 <= size <= self.end - start:
+            raise self._truncated(size)
         self.offset = start + size
         return start
+
+    def _truncated(self, size: int) -> TruncatedRecordError:
+        return TruncatedRecordError(f"a field of {size} bytes does not fit into the {self.remaining} that are left")
 
 
 def int32(value: int) -> bytes:

@@ -12,6 +12,7 @@ import struct
 from typing import Final, NamedTuple, cast
 
 from zkstore.errors import MarshallingError, ProtocolError
+from zkstore.model.integers import INT32
 from zkstore.native import compiled, use_compiled
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
@@ -43,6 +44,7 @@ OpResponse = (
 )
 
 _HEADER: Final = struct.Struct(">i?i")
+_HEADER_BYTES: Final = 9
 
 TERMINATOR: Final = _HEADER.pack(-1, True, -1)
 """The header that ends both the operations and the results."""
@@ -155,9 +157,10 @@ def decode_ops(reader: Reader, *, is_read: bool, as_keeper: bool = False) -> lis
     allowed = _WRITES if not is_read else _KEEPER_READS if as_keeper else _READS
     ops: list[Op] = []
     while reader.offset < reader.end:
-        opcode, is_done, _ = reader.int32(), reader.boolean(), reader.int32()
-        if is_done:
+        start = reader.skip(_HEADER_BYTES)
+        if reader.data[start + 4]:
             return ops
+        (opcode,) = INT32.unpack_from(reader.data, start)
         if opcode not in allowed:
             raise MarshallingError
         ops.append(_op(opcode, cast("Operation", decode_operation(opcode, reader))))

@@ -18,7 +18,7 @@ from zkstore.model.large_table import PathList
 from zkstore.model.paths import ROOT
 from zkstore.model.tree import Tree
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import cut, names, names_bytes
+from zkstore.native.primitives import names, names_bytes
 from zkstore.replica.turns import Turns
 
 _CACHED_CHILDREN_MIN: Final = 128  # Shorter lists are so quick to encode that they are not cached.
@@ -49,7 +49,7 @@ class _Chunk:
     def __init__(self, paths: dict[bytes, None], name_at: i64) -> None:
         self.paths: dict[bytes, None] = paths
         vector = encode(paths, name_at, None)
-        self.data: bytes = cut(vector, 4, len(vector))
+        self.data: bytes = vector[4:]
 
 
 @compiled

@@ -25,7 +25,7 @@ from zkstore.model.acl import Acl, Identity
 from zkstore.model.integers import hex_text
 from zkstore.model.watches import EventType, WatchKind
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import cut, int32_at, int64_at, reply_frame
+from zkstore.native.primitives import int32_at, int64_at, reply_frame
 from zkstore.replica.long_requests import LongRequest
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.sasl import SaslLogin
@@ -378,7 +378,7 @@ def _with_long_xids(events: bytes) -> bytes:
     while start < len(events):
         stop: i64 = start + 4 + int32_at(events, start)
         parts.append(_EVENT_XID_64.pack(stop - start, -1))
-        parts.append(cut(events, start + 4, stop))
+        parts.append(events[start + 4 : stop])
         start = stop
     return b"".join(parts)
 

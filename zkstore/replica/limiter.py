@@ -19,7 +19,7 @@ from zkstore.model.acl import Identity
 from zkstore.model.client_limits import Action, ClientLimit, Kind, Target, network_of
 from zkstore.model.integers import hex_text
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import cut, int32_at
+from zkstore.native.primitives import int32_at
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import decode_ops
 from zkstore.protocol.opcodes import Opcode
@@ -202,7 +202,7 @@ class Limiter:
         for path in paths:
             end: i64 = 0 if path else -1
             while 0 <= end <= self._subtree_bytes_max:
-                found = self._by_subtree.get(cut(path, 0, end))
+                found = self._by_subtree.get(path[:end])
                 if found is not None:
                     tokens[found] = tokens.get(found, 0) + 1
                 if end == len(path):
@@ -286,7 +286,7 @@ def _paths_of(opcode: int, body: Reader) -> list[bytes]:
     if opcode in _WITHOUT_PATH or start > body.end:
         return [b""]
     length: i64 = int32_at(body.data, body.offset)
-    return [cut(body.data, start, start + length) if 0 < length <= body.end - start else b""]
+    return [body.data[start : start + length] if 0 < length <= body.end - start else b""]
 
 
 use_compiled(__name__)

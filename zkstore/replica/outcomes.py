@@ -15,7 +15,7 @@ from typing import Final
 from zkstore.model.integers import pack_int32
 from zkstore.model.txns import Txn, parts_of
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import cut, sized
+from zkstore.native.primitives import sized
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import Op
 from zkstore.protocol.opcodes import CHECKS, CONDITIONAL_WRITES
@@ -32,7 +32,7 @@ def encode_outcome(changes: i64, response: bytes) -> bytes:
 @compiled
 def only_response(outcomes: bytes) -> bytes:
     """Return the response to a write that was sent outside a multi."""
-    return cut(outcomes, _RESPONSE_AT, len(outcomes))
+    return outcomes[_RESPONSE_AT:]
 
 
 def changes_by_operation(ops: Iterable[Op], txn: Txn, outcomes: bytes) -> Iterator[tuple[Op, tuple[Txn, ...]]]:

@@ -9,16 +9,13 @@ the tree counts.
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import final
+from struct import Struct
+from typing import Final, final
 
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import parent_of
 from zkstore.model.record import image_end, is_stored_only
 from zkstore.model.stat import (
-    AVERSION_FROM_END,
-    CVERSION_FROM_END,
-    NUM_CHILDREN_FROM_END,
-    OWNER_FROM_END,
     VERSION_FROM_END,
     Stat,
     children_created,
@@ -26,7 +23,8 @@ from zkstore.model.stat import (
 )
 from zkstore.model.tree import Tree
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import int32_at, int64_at
+
+_COUNTERS: Final = Struct(">iiiq4xi")  # The fields of a Stat from version to numChildren, without dataLength.
 
 
 @compiled
@@ -125,17 +123,13 @@ class Outstanding:
         if record is None:
             return None
         end = image_end(record)
-        owner: i64 = int64_at(record, end - OWNER_FROM_END)
+        owner: i64
+        version, cversion, aversion, owner, num_children = _COUNTERS.unpack_from(record, end - VERSION_FROM_END)
         acl: tuple[Acl, ...] = OPEN_ACL
         has_overflowed: bool = False
         if end != len(record):
             extras = self._tree.special[path]
             owner, acl, has_overflowed = extras.owner, extras.acl, extras.has_overflowed
-        version, aversion = int32_at(record, end - VERSION_FROM_END), int32_at(record, end - AVERSION_FROM_END)
-        cversion, num_children = (
-            int32_at(record, end - CVERSION_FROM_END),
-            int32_at(record, end - NUM_CHILDREN_FROM_END),
-        )
         created = children_created(cversion, num_children, has_overflowed=has_overflowed)
         return ChangeRecord(owner, acl, version, aversion, created, num_children)
 

@@ -37,14 +37,13 @@ class Proposal:
         operations: a multi's opcodes in order, which its reply needs.
         outcomes: what its conditional operations did, if it has any (`replica.outcomes`).
         size: the size of the request's body, plus the memory of a multi's operations and of expanded ACLs.
-        events_ns: the estimated work of its watch events on the server of its client.
+        work_ns: its estimated work on the server of its client, which counts as backlog there (`turns`).
         failure: (error code, body) of the reply, if the request has failed.
         request: the request's body, kept only for the audit log.
     """
 
     __slots__ = (
         "connection",
-        "events_ns",
         "failure",
         "opcode",
         "operations",
@@ -54,6 +53,7 @@ class Proposal:
         "size",
         "started_ms",
         "txn",
+        "work_ns",
         "xid",
     )
 
@@ -68,7 +68,7 @@ class Proposal:
         self.started_ms = started_ms
         self.queued_ms: i64 = 0
         self.size = size
-        self.events_ns: i64 = 0
+        self.work_ns: i64 = 0
         self.operations: tuple[int, ...] = ()
         self.outcomes = b""
         self.failure: tuple[int, bytes] | None = None

@@ -40,7 +40,6 @@ from zkstore.common import failpoints, system
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import cut
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 from zkstore.storage import envelope
@@ -239,9 +238,9 @@ def encode_sectors(sector: int, content: bytes) -> bytes:
     sealed: list[bytes] = []
     at: i64
     for at in range(0, len(content), _PAYLOAD_BYTES):
-        payload = cut(content, at, at + _PAYLOAD_BYTES)
+        payload = content[at : at + _PAYLOAD_BYTES]
         if len(payload) < _PAYLOAD_BYTES:
-            payload += cut(_ZEROS, len(payload), _PAYLOAD_BYTES)
+            payload += _ZEROS[len(payload) : _PAYLOAD_BYTES]
         sealed.append(payload)
         sealed.append(_pack_crc(crc32(payload, sector)))
         sector += 1

@@ -9,7 +9,7 @@ from typing import Final
 
 from zkstore.errors import RequestError, TruncatedRecordError
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import cut, int32_at
+from zkstore.native.primitives import int32_at
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import decode_ops
 from zkstore.protocol.opcodes import WRITES, Opcode
@@ -64,10 +64,11 @@ _UNKNOWN_BYTES: Final[i64] = 2 * SLICE_NS  # This makes a read count as long.
 
 
 @compiled
-def write_ns(proposal: Proposal) -> i64:
-    """Return the cost of a write that was submitted."""
+def write_ns(proposal: Proposal, each_event_ns: i64) -> i64:
+    """Return the cost of a write that was submitted, given the result of `events_ns`."""
+    count: i64 = len(proposal.operations)
     walk_ns: i64 = SLICE_NS if proposal.opcode == _REMOVE_RECURSIVE or _REMOVE_RECURSIVE in proposal.operations else 0
-    return _WRITE_NS * (len(proposal.operations) + 1) + _WRITTEN_BYTE_NS * proposal.size + walk_ns + proposal.events_ns
+    return _WRITE_NS * (count + 1) + _WRITTEN_BYTE_NS * proposal.size + walk_ns + each_event_ns * (count or 1)
 
 
 @compiled
@@ -80,7 +81,7 @@ def events_ns(replica: ReplicaState, opcode: int, body: Reader) -> i64:
     length: i64 = int32_at(body.data, at - 4) if at <= body.end else 0
     if not 0 < length <= body.end - at:
         return 0
-    return EVENT_NS * replica.watches.count_listed(cut(body.data, at, at + length))
+    return EVENT_NS * replica.watches.count_listed(body.data[at : at + length])
 
 
 @compiled
@@ -112,11 +113,11 @@ def reply_bytes(replica: ReplicaState, connection: ClientConnection, opcode: int
     """Return the size of the reply to a read, or 0 if it is short anyway."""
     size: i64 = 0
     if opcode == _GET_DATA:
-        size = len(replica.tree.records.get(cut(body, 4, -1), b""))
+        size = len(replica.tree.records.get(body[4:-1], b""))
         if connection.waiting and replica.outstanding_bytes > _HEAVY_WRITES_BYTES:
             size = max(size, _average_write_bytes(replica))
     elif opcode in _LISTINGS:
-        size = _listing_bytes(replica, cut(body, 4, -1))
+        size = _listing_bytes(replica, body[4:-1])
     elif opcode == _MULTI_READ:
         size = _multi_read_bytes(replica, body, connection.has_keeper_flags)
     elif opcode in _KEEPER_LISTINGS:

@@ -29,7 +29,7 @@ from zkstore.model.paths import ROOT
 from zkstore.model.record import extras_of, image_end, stat_bytes_of
 from zkstore.model.stat import OWNER_FROM_END, STAT_BYTES
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import cut, int64_at, names_bytes, sized
+from zkstore.native.primitives import int64_at, names_bytes, sized
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.keeper import ListKind
 from zkstore.protocol.multi import decode_ops, encode_failed_read, encode_result
@@ -235,11 +235,11 @@ def encode_children(
         if size > checked:
             check_size(size)
             checked = size + _CHECKED_BYTES
-        names.append(sized(cut(path, name_at, len(path))))
+        names.append(sized(path[name_at:]))
         if with_stat:
-            stats.append(cut(record, end - STAT_BYTES, end))
+            stats.append(record[end - STAT_BYTES : end])
         if with_data:
-            values.append(cut(record, 0, end - STAT_BYTES))
+            values.append(record[: end - STAT_BYTES])
     return len(names), b"".join(names), b"".join(stats), b"".join(values)
 
 
@@ -274,7 +274,7 @@ def _descendants(replica: ReplicaState, connection: ClientConnection, top: bytes
             length = names_bytes(some, 0)
             size += length - 4
             reserve_reply(replica, connection, top, size)
-            parts.append(cut(children_cache.encode(some, 0, None), 4, length))
+            parts.append(children_cache.encode(some, 0, None)[4:length])
         count += len(children)
         parents += sorted(common_paths(children, tree.children))
     return pack_int32(count) + b"".join(parts)

@@ -33,7 +33,7 @@ from zkstore.model.record import image_end, stat_bytes_of
 from zkstore.model.stat import MZXID_FROM_END, PZXID_FROM_END, STAT_BYTES
 from zkstore.model.watches import WATCH_BYTES, EventType
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import cut, int64_at
+from zkstore.native.primitives import int64_at
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.mirror import MIRROR, PROBE
@@ -132,7 +132,7 @@ def get_data(replica: ReplicaState, connection: ClientConnection, body: Reader) 
     if watch:
         reserve_watch(connection, path)
         replica.watches.watch_data(path, connection)
-    return cut(record, 0, image_end(record))
+    return record[: image_end(record)]
 
 
 @compiled
@@ -285,7 +285,7 @@ def _add_result(
         return
     results.add(path, encode_result(opcode, b""), False)
     if opcode == _GET_DATA:
-        results.add(path, cut(record, 0, image_end(record)), False)
+        results.add(path, record[: image_end(record)], False)
     else:
         for part in _children(replica, connection, path, False):
             results.add(path, part, True)

@@ -96,11 +96,12 @@ def reply_to_write(
         return
     first = connection.waiting.popleft()
     assert first is proposal, f"{connection!r} expected a reply to {first}, not to {proposal}"
-    replica.turns.remove_backlog(connection, costs.write_ns(proposal))
+    replica.turns.remove_backlog(connection, proposal.work_ns)
     latency_ms = replica.now_ms - proposal.started_ms
     connection.last_zxid, connection.last_response_ms, connection.last_latency_ms = zxid, replica.now_ms, latency_ms
     connection.latency_total_ms += latency_ms
-    connection.latency_max_ms = max(connection.latency_max_ms, latency_ms)
+    if latency_ms > connection.latency_max_ms:
+        connection.latency_max_ms = latency_ms
     replica.stats.note_update(latency_ms)
     if latency_ms + proposal.queued_ms >= replica.load.slow.threshold_ms:
         replica.load.slow.add_write(connection, proposal, replica.now_ms)

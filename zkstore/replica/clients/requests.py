@@ -11,12 +11,13 @@ One that exceeds a rate limit waits in `replica.limiter`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from struct import Struct
 from typing import Final
 
 from zkstore import limits
 from zkstore.errors import ProtocolError
+from zkstore.model.integers import INT32
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import cut, int32_at
 from zkstore.protocol.history import HISTORY
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.mirror import MIRROR, MirrorRequest
@@ -43,6 +44,9 @@ BACKPRESSURE_INTERVAL: Final = 16
 # read behind a single large request.
 _LARGE_BYTES: Final = 1 << 13
 _REMEMBERED_BYTES: Final = 256  # Enough of a request for its opcode and its path.
+
+_HEADER: Final = Struct(">4xii")  # A frame's xid and opcode.
+_HEADER_XID_64: Final = Struct(">4xqi")
 
 # Enum members are slow to look up in Python 3.11, so the hot path uses module constants.
 _HANDSHAKE: Final = ConnectionState.HANDSHAKE
@@ -150,7 +154,7 @@ def serve(replica: ReplicaState, connection: ClientConnection, data: bytes) -> N
     connection.paused = False
     received = connection.received
     offset = _serve_frames(replica, connection, data)
-    connection.inbox = cut(data, offset, len(data)) if connection.state is _SERVING else b""
+    connection.inbox = data[offset:] if connection.state is _SERVING else b""
     if offset < len(data):
         connection.account_memory()
     if connection.received != received and not connection.waiting:
@@ -165,7 +169,7 @@ def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: byt
     offset: i64 = 0
     last: i64 = 0
     while len(data) - offset >= 4 and connection.state is _SERVING and not connection.paused:
-        length = int32_at(data, offset)
+        (length,) = INT32.unpack_from(data, offset)
         if not connection.xid_bytes + 4 <= length <= replica.frame_bytes_max:
             replica.stats.large_requests += length > replica.frame_bytes_max
             raise ProtocolError(frame_length_error(length, replica.frame_bytes_max))
@@ -174,7 +178,10 @@ def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: byt
             if length > limits.FRAME_BYTES_MAX:
                 connection.long_request = replica.long_requests.begin(length, stop - len(data))
             break
-        xid, opcode = connection.xid_at(data, offset), connection.opcode_at(data, offset)
+        if connection.xid_bytes == 4:
+            xid, opcode = _HEADER.unpack_from(data, offset)
+        else:
+            xid, opcode = _HEADER_XID_64.unpack_from(data, offset)
         is_flooded = replica.outstanding_bytes > replica.outstanding_bytes_max
         if is_flooded and _stall_if_overloaded(replica, connection, opcode, length):
             break
@@ -190,15 +197,16 @@ def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: byt
             connection.last_xid = xid
         began_ns, out_bytes = turns.work_ns, connection.out_bytes
         _execute(replica, connection, xid, opcode, body)
-        turns.work_ns += READ_NS + max(0, connection.out_bytes - out_bytes) // 4
+        sent = connection.out_bytes - out_bytes if connection.out_bytes > out_bytes else 0
+        turns.work_ns += READ_NS + sent // 4
         if turns.work_ns >= sampler.due:
             request = Reader(data, offset + 8 + connection.xid_bytes, stop)
-            replica.load.sample_request(connection, opcode, request, began_ns, max(0, connection.out_bytes - out_bytes))
+            replica.load.sample_request(connection, opcode, request, began_ns, sent)
         last, offset = offset, stop
         if connection.state is _SERVING and _needs_backpressure(replica, connection, length):
             connection.paused = True
     if (connection.paused or connection.out_bytes > _LARGE_BYTES) and offset and connection.last_opcode != _PING:
-        connection.last_request = cut(data, last, min(offset, last + _REMEMBERED_BYTES))
+        connection.last_request = data[last : min(offset, last + _REMEMBERED_BYTES)]
     return offset
 
 
@@ -287,10 +295,10 @@ def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode
     # A commit cannot pause, so the backlog must include the events that it will have to send.
     events_ns: i64 = costs.events_ns(replica, opcode, body) if replica.watches.has_many() else 0
     proposal: Proposal = replica.role.propose_request(connection, cxid, opcode, body)
-    proposal.events_ns = events_ns * max(1, len(proposal.operations))
     proposal.xid, proposal.queued_ms = xid, connection.queued_ms
     connection.waiting.append(proposal)
-    replica.turns.add_backlog(connection, costs.write_ns(proposal))
+    proposal.work_ns = costs.write_ns(proposal, events_ns)
+    replica.turns.add_backlog(connection, proposal.work_ns)
 
 
 @compiled

@@ -46,11 +46,8 @@ from zkstore.model.txns import (
     ERROR,
     CloseSessionTxn,
     CreateSessionTxn,
-    CreateTxn,
     ErrorTxn,
-    MultiTxn,
     ReconfigTxn,
-    SetAclTxn,
     Txn,
 )
 from zkstore.native import compiled, i64, use_compiled
@@ -269,7 +266,7 @@ class LeaderRole:
         except (MultiFailedError, RequestError, TruncatedRecordError) as error:
             self._fail(proposal, context, error)
         replica.turns.work_ns += READ_NS * context.removed_count
-        proposal.size += OPERATION_BYTES * len(proposal.operations) + _acl_memory_bytes(proposal.txn)
+        proposal.size += OPERATION_BYTES * len(proposal.operations)
         self.propose(proposal)
         return proposal
 
@@ -294,6 +291,7 @@ class LeaderRole:
             if reserve is not None:
                 costs = reserve.check_costs(requester, parts)
         txn = self.prepare.single(context, opcode, request) if ops is None else self.prepare.multi(context, ops)
+        proposal.size += acls.MEMORY_PER_BYTE * context.acl_bytes
         if context.outcomes:
             proposal.outcomes = context.outcomes
             proposal.size += OPERATION_BYTES * context.removed_count + context.removed_bytes
@@ -779,18 +777,6 @@ def _count_within(proposals: list[Proposal], bytes_max: int) -> int:
         if size > bytes_max and count:
             return count
     return min(len(proposals), limits.SEGMENT_TXNS_MAX)
-
-
-@compiled
-def _acl_memory_bytes(txn: Txn) -> i64:
-    """Estimate the memory of a txn's ACLs, which can be much longer than in the request."""
-    size: i64 = 0
-    if type(txn) is MultiTxn:
-        for change in txn.changes:
-            size += _acl_memory_bytes(change)
-    elif (type(txn) is CreateTxn or type(txn) is SetAclTxn) and txn.acl is not None:
-        size = acls.MEMORY_PER_BYTE * acls.expanded_bytes(txn.acl)
-    return size
 
 
 def _check_acl_growth(requests: Sequence[object], identities: tuple[Identity, ...], size: int) -> None:

@@ -94,10 +94,12 @@ class RequestContext:
 
     A local session (`is_local`) cannot own ephemeral znodes. Preparing the request fills in its `outcomes`
     (`replica.outcomes`), and how many znodes its removeRecursive operations have found, with the size of their paths.
+    `acl_bytes` is the size of the txn's ACLs, which can be much longer than in the request.
     """
 
     __slots__ = (
-        "cxid", "identities", "is_local", "outcomes", "removed_bytes", "removed_count", "session_id", "time_ms", "zxid",
+        "acl_bytes", "cxid", "identities", "is_local", "outcomes", "removed_bytes", "removed_count", "session_id",
+        "time_ms", "zxid",
     )  # fmt: skip
 
     @compiled
@@ -117,6 +119,7 @@ class RequestContext:
         self.identities = identities
         self.is_local = is_local
         self.outcomes = b""
+        self.acl_bytes: i64 = 0
         self.removed_count: i64 = 0
         self.removed_bytes: i64 = 0
 
@@ -221,7 +224,10 @@ class TxnPreparer:
         znode.set_data(request.data, context.time_ms)
         if owner == context.session_id:
             self._outstanding.add_ephemeral(owner, path)
-        entries = None if acl is OPEN_ACL else acl
+        entries = None
+        if acl is not OPEN_ACL:
+            entries = acl
+            context.acl_bytes += acls.expanded_bytes(acl)
         return CreateTxn(kind, context.session_id, context.cxid, context.time_ms, path, request.data, entries, owner)
 
     def _overflow_counter(self, created: int) -> tuple[int, int]:
@@ -283,6 +289,7 @@ class TxnPreparer:
         _check_version(request.version, znode.aversion, path)
         self._outstanding.change(path, znode, context.zxid)
         znode.aversion, znode.acl = next_version(znode.aversion), acl
+        context.acl_bytes += acls.expanded_bytes(acl)
         return SetAclTxn(SET_ACL, context.session_id, context.cxid, context.time_ms, path, acl, znode.aversion)
 
     def check_reconfig_permission(self, context: RequestContext) -> ChangeRecord:
