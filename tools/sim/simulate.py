@@ -3,6 +3,7 @@
     python tools/simulate.py --seeds 300
     python tools/simulate.py --minutes 30 --first-seed 100000 --jobs 8
     python tools/simulate.py --recipes --seeds 300
+    python tools/simulate.py --disks --seeds 300
     python tools/simulate.py --seed 4711 --trace
     python tools/simulate.py --replay failure.json --trace
 
@@ -48,10 +49,12 @@ class SeedRun:
     servers: int | None
     is_bare: bool
     has_recipes: bool = False
+    has_disk_faults: bool = False
 
     def case(self, seed: int) -> Case:
         """Return the case for a seed."""
-        return programs.make(seed) if self.has_recipes else planning.make(seed, self.servers, is_bare=self.is_bare)
+        case = programs.make(seed) if self.has_recipes else planning.make(seed, self.servers, is_bare=self.is_bare)
+        return planning.with_disk_faults(case) if self.has_disk_faults else case
 
     def __call__(self, seed: int) -> Outcome:
         """Build the seed's case and run it."""
@@ -118,7 +121,7 @@ def _run_seeds(options: argparse.Namespace) -> Results:
 
 
 def _seed_run(options: argparse.Namespace) -> SeedRun:
-    return SeedRun(options.servers, options.bare, options.recipes)
+    return SeedRun(options.servers, options.bare, options.recipes, options.disks)
 
 
 def _cpu_s() -> float:
@@ -170,6 +173,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--servers", type=int, choices=(3, 5, 7), help="number of voters (default: set by the seed)")
     parser.add_argument("--bare", action="store_true", help="run consensus only, without clients or a tree")
     parser.add_argument("--recipes", action="store_true", help="run real clients with locks, elections and mirrors")
+    parser.add_argument("--disks", action="store_true", help="add many slow, hanging and full disks, and handovers")
     parser.add_argument("--trace", action="store_true", help="print the whole trace")
     parser.add_argument("--json", action="store_true", help="report as JSON")
     parser.add_argument("--failures", type=int, default=1, metavar="N", help="stop after N failures (default 1)")

@@ -243,6 +243,13 @@ class Resign(NamedTuple):
     at_ms: int
 
 
+class Offer(NamedTuple):
+    """The leader is asked to hand over to this server, as by `zkstore lead`."""
+
+    at_ms: int
+    server: int
+
+
 class ClientsCut(NamedTuple):
     """This share of a server's clients lose their connections."""
 
@@ -292,6 +299,7 @@ Fault: TypeAlias = (
     | Roll
     | Move
     | Resign
+    | Offer
     | TakeCheckpoint
     | ClientsCut
     | ClientsBlocked

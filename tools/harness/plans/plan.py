@@ -15,7 +15,7 @@ from tools.harness.plans import mixed_versions
 from tools.harness.plans.case import DRIFT_PPM_MAX, Case, LeaderRequest
 from tools.harness.plans.faults import AFTER, BEFORE, LEADER, Fault
 from tools.harness.plans.schedules import SCHEDULES, members_replaced
-from tools.harness.plans.typical import sick_disk
+from tools.harness.plans.typical import SICK_DISK, sick_disk
 from zkstore.limits import EPOCH_COUNTER_MAX
 
 
@@ -224,6 +224,23 @@ def _random_faults(case: Case, random: Random) -> list[Fault]:
 def _extra_faults(case: Case, random: Random) -> list[Fault]:
     """Return a few random faults to add to a schedule."""
     return _any(_Dice(case, random), random.choice((0, 0, 1, 3)))
+
+
+def with_disk_faults(case: Case) -> Case:
+    """Return the case with many more slow, hanging and full disks, and with handovers."""
+    dice = _Dice(case, Random(f"disks of case {case.seed}"))
+    random, planned = dice.random, list(case.faults)
+    for _ in range(random.choice((2, 5, 10))):
+        at_ms, server, for_ms = dice.at_ms(), dice.server(), dice.for_ms()
+        slow = fx.DiskSlow(at_ms, server, for_ms, random.choice((50, 500, 2_000)))
+        planned.append(random.choice((slow, fx.DiskStall(at_ms, server, for_ms))))
+        if random.random() < 0.3:  # The writes that have piled up then fail.
+            planned.append(fx.DiskFull(at_ms + for_ms - 1, server, dice.for_ms()))
+        if random.random() < 0.6:
+            at_ms += random.randrange(for_ms)
+            planned.append(random.choice((fx.Resign(at_ms), fx.Offer(at_ms, dice.server()))))
+    name = "random" if case.plan == SICK_DISK else case.plan  # That plan promises short waits, for one fault alone.
+    return replace(case, plan=name, faults=tuple(sorted(planned, key=lambda fault: fault.at_ms)))
 
 
 def _client_faults(dice: _Dice) -> list[Fault]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 from random import Random
-from typing import Final
 
 from tools.harness.clients.reconfig import regrouped, spec
 from tools.harness.plans import faults as fx
@@ -57,9 +56,6 @@ class GhostServer:
     def on_link_broken(self, life: int, link: int) -> None: ...
 
 
-_CHECKPOINT_US: Final = 10_000
-
-
 def inject(world: NodeWorld, fault: Fault) -> bool:
     """Inject a fault. Return False if it has no target right now."""
     if isinstance(fault, fx.Partition):
@@ -87,6 +83,9 @@ def inject(world: NodeWorld, fault: Fault) -> bool:
         return _inject_link_fault(world, node, fault)
     if isinstance(fault, fx.Resign):
         return node.do(_hand_over)
+    if isinstance(fault, fx.Offer):
+        leader = world.find(fx.LEADER)
+        return leader is not None and leader is not node and leader.do(partial(_offer_leadership, node.server_id))
     if isinstance(fault, fx.ClientsCut | fx.ClientsBlocked):
         return world.inject_client_fault(node, fault)
     if isinstance(fault, fx.Replace):
@@ -163,7 +162,7 @@ def _inject_disk_fault(
     if isinstance(fault, fx.BitRot):
         return node.disk.log.rot(fault.place_permille / 1000, fault.bit)
     if isinstance(fault, fx.TakeCheckpoint):
-        return take_checkpoint(node, fault.kept)
+        return node.take_checkpoint(fault.kept)
     if isinstance(fault, fx.DiskSlow):
         condition.factor = fault.factor
 
@@ -197,20 +196,13 @@ def _inject_disk_fault(
     return True
 
 
-def take_checkpoint(node: Node, kept: int) -> bool:
-    """Start a checkpoint on a server, if it is running."""
-    host = node.host
-    if host is None or node.is_paused:
-        return False
-    image = host.image()
-    if image.zxid == 0:
-        return False
-    node.disk.take_checkpoint(image, kept, _CHECKPOINT_US)
+def _hand_over(host: SimulatedHost) -> bool:
+    host.peer.hand_over()
     return True
 
 
-def _hand_over(host: SimulatedHost) -> bool:
-    host.peer.hand_over()
+def _offer_leadership(server_id: int, host: SimulatedHost) -> bool:
+    host.peer.offer_leadership(server_id)
     return True
 
 

@@ -74,6 +74,7 @@ _PUMP_BYTES: Final = 32 << 10
 _QUEUE_SLACK_BYTES: Final = 8 << 20
 """What a link may queue beyond the window: the last segment, snapshot rows, heartbeats and forwarded requests."""
 
+_CHECKPOINT_US: Final = 10_000
 _PUMP_US: Final = 2_000
 _WRONG_ADDRESS_US: Final = 10_000  # the time until a dial to a wrong address fails
 _CHUNK_ROWS: Final = 8
@@ -402,10 +403,7 @@ class Node:
             self._trace(_SAID, f"closes link ({effect.link}): {effect.reason}")
             world.network.hang_up(self.server_id, self.life, effect.link)
         elif isinstance(effect, SendSnapshot):
-            image = self.disk.checkpoint or world.images.blank(world.config)
-            self._trace(_SAID, f"sends a snapshot of {image.zxid:#x} ({effect.link})")
-            self._send(effect.link, SnapshotBegin(messages.SNAPSHOT_BEGIN, image.zxid, image.crc, image.digest))
-            self._pump(self.life, effect.link, image, world.images.rows(image))
+            self._send_snapshot(self.life, effect)
         elif isinstance(effect, Lead | Follow | Look):
             self._trace(_ROLE, show(effect))
             world.role_changed(self, effect)
@@ -433,6 +431,31 @@ class Node:
             world.observer.violate(
                 "code", self.server_id, 0, f"{queued} bytes wait on link {link}, after {show(message)}"
             )
+
+    def _send_snapshot(self, life: int, effect: SendSnapshot) -> None:
+        """Send the checkpoint. If it is too old for the learner, write a new one first."""
+        world, link = self.world, effect.link
+        if life != self.life or self.host is None:
+            return
+        image = self.disk.checkpoint or world.images.blank(world.config)
+        if image.zxid < effect.after_zxid or self.is_paused:
+            if world.network.queued_bytes(self.server_id, life, link) is not None:
+                self.take_checkpoint(kept=len(self.disk.log))
+                world.scheduler.call_in(2 * _CHECKPOINT_US, self._send_snapshot, life, effect)
+            return
+        self._trace(_SAID, f"sends a snapshot of {image.zxid:#x} ({link})")
+        self._send(link, SnapshotBegin(messages.SNAPSHOT_BEGIN, image.zxid, image.crc, image.digest))
+        self._pump(life, link, image, world.images.rows(image))
+
+    def take_checkpoint(self, kept: int) -> bool:
+        """Start a checkpoint, if the server is running. It purges all but `kept` segments of the log before it."""
+        if self.host is None or self.is_paused:
+            return False
+        image = self.host.image()
+        if image.zxid == 0:
+            return False
+        self.disk.take_checkpoint(image, kept, _CHECKPOINT_US)
+        return True
 
     def _pump(self, life: int, link: int, image: CheckpointImage, rows: list[tuple[bytes, bytes]]) -> None:
         """Send a snapshot's rows as fast as the connection drains."""

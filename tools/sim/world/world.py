@@ -163,7 +163,7 @@ class World:
         self.scheduler.call_in(delay_ms * 1000, act)
 
     def _checkpoint(self, node: Node) -> None:
-        fault_injection.take_checkpoint(node, self.case.checkpoint_kept)
+        node.take_checkpoint(self.case.checkpoint_kept)
         self.scheduler.call_in(self.case.checkpoint_ms * 1000, self._checkpoint, node)
 
     def _ask(self, ask: LeaderRequest) -> None:
