@@ -174,6 +174,8 @@ class StateMachine:
         self.peer.tick()
         self._run_effects()
         if not self.is_stopped:
+            if self._recorded_version.version > self.members.ensemble_version:
+                self._note_version()  # A late disk may have reached the downgrade.
             replica.tick()
             self._end_downgrade()
 
@@ -423,10 +425,13 @@ class StateMachine:
     def _note_version(self) -> None:
         """Record on disk which format version the data directory may contain, for older releases to check.
 
-        A higher version is recorded before it is used, and a lower one only when no higher one is in flight.
+        A higher version is recorded before it is used, and a lower one only when no higher one is in flight. That
+        includes applied txns that wait for a late disk: after a failure, they are written under the latest request.
         """
         proposed = [changed for _, changed in self._changes]
         version = max(members.ensemble_version for members in (self.members, *proposed))
+        if self.peer.logged_zxid < self.members.version:
+            version = max(version, self._recorded_version.version)
         effect = SetEnsembleVersion(version, self.replica.tree.overflowed_zxid)
         if effect != self._recorded_version:
             self._recorded_version = effect

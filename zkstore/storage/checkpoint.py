@@ -79,6 +79,11 @@ class Checkpoint:
         with self._opened() as env:
             return tree_image.read_mark(env)
 
+    def has_overflowed(self) -> bool:
+        """Return whether the checkpoint has an overflowed sequence counter. It must have a mark."""
+        with self._opened() as env:
+            return tree_image.has_overflowed(env)
+
     def load(self) -> tuple[Tree, ImageMark] | None:
         """Load the tree and verify its digest, or return None if there is none.
 

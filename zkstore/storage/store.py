@@ -105,6 +105,7 @@ class Store:
         self.history_bytes_max = history_bytes_max
         self._snapshots_kept = snapshots_kept
         self._checkpoint_zxid = 0
+        self._has_checkpoint_overflowed = False  # Cached, because `set_version` may run while a checkpoint is written.
         self._is_suspect = is_suspect
         self._outgoing = OutgoingSnapshots()
         self._expected: Tree | None = None
@@ -213,6 +214,7 @@ class Store:
                 self.directory.clean.unlink()
         mark = self.checkpoint.mark()
         self._checkpoint_zxid = 0 if mark is None else mark.zxid
+        self._has_checkpoint_overflowed = mark is not None and self.checkpoint.has_overflowed()
         return recovered
 
     def append(self, segments: Sequence[Segment]) -> None:
@@ -270,6 +272,7 @@ class Store:
         assert crc is not None, f"no segment of the log ends at the checkpoint's zxid {zxid:#x}"
         self.checkpoint.finish(ImageMark(zxid, digest, crc), sessions, counts, self.snapshots.urgency)
         self._checkpoint_zxid = zxid
+        self._has_checkpoint_overflowed = self.checkpoint.has_overflowed()
 
     def abandon_checkpoint(self) -> None:
         """Discard the update in progress, and keep the previous checkpoint."""
@@ -395,14 +398,17 @@ class Store:
     def set_version(self, version: int, overflowed_zxid: int = 0, *, is_ending: bool = False) -> None:
         """Record the version of zkstore's formats that the directory may contain. Older releases then reject it.
 
-        `overflowed_zxid` is the newest txn that overflowed a sequence counter. While the history contains such an
-        overflow, the directory cannot return to the first version. That history is dropped when the server shuts down
-        (`is_ending`) with everything in its checkpoint. Raises StorageError.
+        `overflowed_zxid` is the newest txn that overflowed a sequence counter. While the checkpoint or the history
+        contains such an overflow, the directory cannot return to the first version. That history is dropped when the
+        server shuts down (`is_ending`) with everything in its checkpoint. Raises StorageError.
         """
         known = directory_.read_version_state(self.directory)
         overflowed_zxid = max(known.overflowed_zxid, overflowed_zxid)
         history = self.log, self.snapshots, overflowed_zxid
-        if version == versions.FIRST < known.version and _has_overflowed_history(*history):
+        is_downgrade = version == versions.FIRST < known.version
+        if is_downgrade and self._has_checkpoint_overflowed:
+            version = known.version
+        elif is_downgrade and _has_overflowed_history(*history):
             if is_ending and overflowed_zxid <= self._checkpoint_zxid:
                 _drop_overflowed_history(*history)
             else:

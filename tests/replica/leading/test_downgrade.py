@@ -105,3 +105,15 @@ def test_a_new_server_with_a_lagging_disk_records_the_latest_version(ensemble: E
     ensemble.pass_time(3_000)
     assert versions_of(ensemble) == {6}
     assert [effect for effect in new_client.story if isinstance(effect, SetEnsembleVersion)] == [SetEnsembleVersion(6)]
+
+
+def test_a_late_disk_records_the_lower_version_only_once_it_has_the_downgrade(ensemble: Ensemble) -> None:
+    late = ensemble.followers()[0]
+    late.story.clear()
+    late.is_slow = True
+    ensemble.pass_time(3_000)
+    assert versions_of(ensemble) == {5}
+    assert SetEnsembleVersion(5) not in late.story
+    late.is_slow = False
+    ensemble.pass_time(1_000)
+    assert SetEnsembleVersion(5) in late.story
