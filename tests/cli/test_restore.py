@@ -158,7 +158,7 @@ def test_an_interrupted_restore_reports_what_may_have_been_written(
     def interrupted(*_: object, **__: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(restore, "open_source", interrupted)
+    monkeypatch.setattr(restore, "open_for_copy", interrupted)
     assert restore.main(["saved.zkb", *told]) == 1
     assert ("Run the same command again to finish" in capsys.readouterr().err) is is_begun
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkstore.cli.common import terminal
+from zkstore.cli.common.committed import open_for_copy
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import counted
@@ -18,11 +19,12 @@ from zkstore.model.sessions import without_tombstones
 from zkstore.storage.backup import jsonlines
 from zkstore.storage.backup.apache import snapshot_writer
 from zkstore.storage.backup.content import TreeContent
-from zkstore.storage.inspection.source import Source, open_source
+from zkstore.storage.inspection.source import Source
 from zkstore.storage.log_metadata import Epochs
 
 _EPILOG: Final = """\
 SOURCE is a data directory (its server may be running), a folder below its snapshots/, or a backup.
+A running server is exported up to its last committed txn.
 
   --format apache  OUT becomes the dataDir of an Apache ZooKeeper server (3.4 to 3.9), with a snapshot and the epochs.
   --format jsonl   OUT is a file with one line for each znode, or - for standard output. `zkstore import` reads it.
@@ -44,8 +46,7 @@ def main(arguments: list[str]) -> int:
         print("zkstore export: --format apache writes a directory; name one", file=sys.stderr)
         return 2
     try:
-        with open_source(options.source, log_directory=options.log_directory) as source:
-            zxid = source.resolve_or_newest(options.at)
+        with open_for_copy("export", options) as (source, zxid):
             view = source.view(zxid)
             if source.damage:
                 raise source.damage[0]

@@ -11,6 +11,7 @@ from typing import Final
 import trio
 
 from zkstore.cli.common import connect_errors, credentials, terminal, tls_flags
+from zkstore.cli.common.committed import open_for_copy
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, print_failure, step_text, step_value
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
@@ -31,11 +32,11 @@ from zkstore.errors import (
 from zkstore.model import paths
 from zkstore.model import record as records_
 from zkstore.storage.backup import restore
-from zkstore.storage.inspection.source import Source, open_source
+from zkstore.storage.inspection.source import Source
 
 _EPILOG: Final = """\
 SOURCE is a backup, a data directory (also that of a running server) or one folder below its snapshots/. --at chooses
-the zxid or time, as far as SOURCE reaches back.
+the zxid or time, as far as SOURCE reaches back. Without it, a running server is read up to its last committed txn.
 
 A new directory gets everything: znodes with their Stats and ACLs, sessions, and ephemerals until their sessions expire.
 It does not get the members in /zookeeper/config: the configuration of the new servers names them. For an ensemble, copy
@@ -69,8 +70,7 @@ def main(arguments: list[str]) -> int:
         parser.error("--dry-run, --overwrite and --as are for a live server (--to); a new directory gets everything")
     progress = progress_to_stderr("zkstore restore", NEW_DIRECTORY_STEPS)
     try:
-        with open_source(options.source, log_directory=options.log_directory) as source:
-            zxid = source.resolve_or_newest(options.at)
+        with open_for_copy("restore", options) as (source, zxid):
             if options.to is None:
                 return _into_directory(options, source, zxid, progress)
             return _into_server(options, source, zxid, progress)

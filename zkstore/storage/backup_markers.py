@@ -1,4 +1,4 @@
-"""Two small files in a data directory, through which `zkstore backup` and the running server inform each other.
+"""Two small files in a data directory, through which its running server and commands that copy it inform each other.
 
     committed     the zxid that an ensemble member has applied. Its log alone cannot show that the newest txns are
                   committed, because only a later segment says so.

@@ -17,6 +17,7 @@ from tests.trials import require
 from tests.waiting import wait_until
 from zkstore import manual
 from zkstore.cli.backup import program
+from zkstore.cli.common import committed
 from zkstore.client import Acl, connect_blocking
 from zkstore.errors import HistoryError, NoAuthError
 from zkstore.model.acl import ALL, digest_id
@@ -66,7 +67,7 @@ def test_a_member_is_backed_up_to_its_last_commit_and_all_members_learn_of_it(
     assert holds(tmp_path / "crashed.zkb", b"/unconfirmed")
     assert backup_markers.read_last_backup(copy) == made_ms, "a stopped server's directory is not changed"
 
-    monkeypatch.setattr(program, "COMMIT_WAIT_S", 0)
+    monkeypatch.setattr(committed, "COMMIT_WAIT_S", 0)
     backup_markers.write_committed(copy, zxid - 1)
     lock = DirectoryLock(copy)  # as if its server ran, and had lost its leader
     try:

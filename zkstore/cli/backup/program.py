@@ -6,13 +6,13 @@ import argparse
 import json
 import re
 import sys
-import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager, ExitStack, nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 from zkstore.cli.common import credentials, terminal, tls_flags, tls_options
+from zkstore.cli.common.committed import open_for_copy
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.tls_flags import tls_context
@@ -21,7 +21,6 @@ from zkstore.storage import backup_markers
 from zkstore.storage.backup import backup_writer
 from zkstore.storage.backup.atomic_files import atomic_write
 from zkstore.storage.backup.backup_writer import BackupSummary
-from zkstore.storage.inspection.source import open_source
 
 _EPILOG: Final = """\
 SOURCE is one of these:
@@ -55,9 +54,6 @@ _ADDRESSES: Final = re.compile(
 )
 """Matches one or more server addresses, without a chroot."""
 
-COMMIT_WAIT_S: Final = 5.0
-_POLL_S: Final = 0.02
-
 Output = AbstractContextManager[BinaryIO]
 """The file to write. The backup is complete when this context has been left."""
 
@@ -83,12 +79,6 @@ def main(arguments: list[str]) -> int:
         _note(_as_text(report), prefix="")
     else:
         terminal.print_text(json.dumps(report, indent=2) if options.json else _as_text(report), is_json=options.json)
-    if written.committed_zxid < written.zxid:
-        _note(
-            f"what comes after {written.committed_zxid:#x} is not known to be committed: this member wrote it, but its"
-            " ensemble may have dropped it. Choose an earlier point with --at, or back up HOST:PORT, which gives only"
-            " committed txns"
-        )
     return 0
 
 
@@ -106,35 +96,14 @@ def _write(options: argparse.Namespace, output: Output, progress: Callable[[str]
         return _write_remote(options, output, progress)
     if options.auth or (tls_flags.are_given(options) and tls_options.from_arguments(options).is_on):
         raise StorageError("--auth and TLS are for a running server, HOST:PORT", where=options.source)
-    with output as file, ExitStack() as stack:
-        source = stack.enter_context(open_source(options.source, log_directory=options.log_directory))
-        zxid, data_dir = source.resolve_or_newest(options.at), source.info.path
-        is_live = options.at is None and bool(source.info.holder)
-        if is_live and not source.info.is_committed and _wait_for_commit(data_dir, zxid):
-            source = stack.enter_context(open_source(options.source, log_directory=options.log_directory))
-            logged_zxid, zxid = zxid, source.info.committed_zxid
-            if zxid < logged_zxid:
-                _note(
-                    f"this member has logged txns up to {logged_zxid:#x}, but has not seen them committed, so they"
-                    f" are left out. Check `zkstore status`; --at {logged_zxid:#x} includes them"
-                )
+    with open_for_copy("backup", options) as (source, zxid), output as file:
         written = backup_writer.write(source, file, zxid=zxid, with_history=options.history, progress=progress)
-    if is_live:
+    if options.at is None and source.info.holder:
         try:
-            backup_markers.write_last_backup(data_dir)
+            backup_markers.write_last_backup(source.info.path)
         except StorageError as error:
             _note_unrecorded(error)
     return written
-
-
-def _wait_for_commit(data_dir: Path, zxid: int) -> bool:
-    """Wait a while for a running member to commit `zxid`. Return False if its release does not say what it commits."""
-    if not (data_dir / backup_markers.COMMITTED).exists():
-        return False
-    deadline_s = time.monotonic() + COMMIT_WAIT_S
-    while (backup_markers.read_committed(data_dir) or 0) < zxid and time.monotonic() < deadline_s:
-        time.sleep(_POLL_S)
-    return True
 
 
 def _write_remote(options: argparse.Namespace, output: Output, progress: Callable[[str], None]) -> BackupSummary:
