@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -16,15 +17,17 @@ import pytest
 
 from tests.waiting import DEADLINE_S, wait_until
 from tools.harness import old_releases
+from tools.release.overflow_samples import QUEUE, import_queue
 from zkstore.cli.main import main as zkstore
 from zkstore.model.acl import digest_id
+from zkstore.storage import directory
 from zkstore.testing.ports import free_ports
 
 pytestmark = [pytest.mark.heavy, pytest.mark.first]
 
 SUPER = "super:who may all"
 IDS = (1, 2, 3)
-NO_DELAY = "from zkstore import limits\nlimits.GO_OVER_MS = 200\n"
+NO_DELAY = "from zkstore import limits\nlimits.VERSION_SWITCH_DELAY_MS = 200\n"
 """Code that the current servers import first, so that they switch versions without the usual minute's delay."""
 
 
@@ -54,10 +57,14 @@ class Servers:
                 stderr=log,
             )
 
-    def replace(self, number: int, release: str, how: signal.Signals = signal.SIGTERM) -> None:
-        """Stop a server, restart it as another release, and wait until it serves."""
+    def stop(self, number: int, how: signal.Signals) -> None:
+        """Stop a server, and wait for its exit."""
         self._running[number].send_signal(how)
         self._running[number].wait(DEADLINE_S)
+
+    def replace(self, number: int, release: str, how: signal.Signals = signal.SIGTERM) -> None:
+        """Stop a server, restart it as another release, and wait until it serves."""
+        self.stop(number, how)
         self.start(number, release)
         self.wait_for(number)
 
@@ -126,5 +133,37 @@ def test_an_ensemble_that_has_switched_versions_can_be_downgraded_to_a_release(
         capsys.readouterr()
         assert zkstore(["shell", "--server", servers.hosts, "get", "/kept"]) == 0
         assert "by all" in capsys.readouterr().out
+    finally:
+        servers.close()
+
+
+def test_an_empty_server_of_the_first_release_joins_although_the_history_has_overflowed_counters(
+    tmp_path: Path,
+    released_code: Callable[[str], Path],
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    monkeypatch.setenv("ZKSTORE_AUTH", f"digest:{SUPER}")
+    import_queue(tmp_path / "queue")
+    servers = Servers(tmp_path, released_code(old_releases.RELEASES[0]))
+    shell = ["shell", "--server", servers.hosts]
+    try:
+        for number in IDS:
+            shutil.copytree(tmp_path / "queue", tmp_path / str(number))
+            servers.start(number, "today")
+        for number in IDS:
+            servers.wait_for(number)
+        wait_until(lambda: directory.ensemble_version(directory.locate(tmp_path / "1", None)) == 6)
+        for _ in range(3):
+            assert zkstore([*shell, "create", "-s", f"{QUEUE}/n-", ""]) == 0
+        assert "n--2147483648" in capsys.readouterr().err
+        assert zkstore([*shell, "deleteall", QUEUE]) == 0
+        assert zkstore(["downgrade", servers.hosts, "--timeout", "30000"]) == 0
+        follower = servers.leader_last()[0]
+        servers.stop(follower, signal.SIGKILL)
+        shutil.rmtree(tmp_path / str(follower))
+        servers.start(follower, "released")
+        servers.wait_for(follower)
+        wait_until(lambda: zkstore(["status", servers.hosts]) == 0)
     finally:
         servers.close()

@@ -33,7 +33,7 @@ from zkstore.protocol.segment import Segment
 _SEEN: Final = "I1 I2 I3 I4 I5 I6 I8 I9 I11 I12 I13 I14 I15 I16 I18 I21 R2 R3 R6 R17"
 
 VERSIONS: Final = {
-    "V1": "no server takes part in an ensemble whose version it does not support",
+    "V1": "no server serves in an ensemble whose version it does not support",
     "V2": "a disk records a version before it stores data of that version",
     "V3": "no server receives, or finds on its disk, data of a version that it does not support",
     "V4": "during a rolling restart, writes never stall for more than a second",

@@ -192,6 +192,7 @@ class MixedNode(ServingNode):
         if host.member.members.ensemble_version != self._ensemble_version:
             self._ensemble_version = host.member.members.ensemble_version
             self.world.counts[f"version {self._ensemble_version}"] += 1
+        if host.replica.role.is_serving:  # A server that catches up may pass through the time before a downgrade.
             self._releases.check_member(self.server_id, self._ensemble_version, self.ability.versions.most)
 
     def disk_changed(self, effect: DiskEffect, removed: list[Segment]) -> None:

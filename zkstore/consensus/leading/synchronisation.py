@@ -5,6 +5,7 @@
     inside a segment, or past the leader's log       sends Truncate to the previous end, and checks again (TRUNC)
     before the start of the leader's log             sends a snapshot, then the segments after it (SNAP)
     very far behind, and the tree is small           does the same, although the learner loses its own history
+    before a possible downgrade, on an old release   does the same, because the learner may be unable to read the txns
     at the end of a segment, with another CRC        refuses: the histories have diverged, and an operator must decide
 
 Each learner has a cursor into the log and a send window that its acknowledgements advance. Segments are read from the
@@ -84,7 +85,7 @@ class Synchronisation:
             return None
         self._progress_ms = core.now_ms
         own_end = self._end_at_or_before(zxid)
-        if own_end is None:
+        if own_end is None or (own_end == point and zxid < self._readable_from(handle)):
             self._send_snapshot(handle, zxid)
         elif own_end == point and handle.stage == PLACED and self._is_far_behind(zxid):
             # The snapshot need not be the newest possible, as long as few txns follow it.
@@ -109,6 +110,16 @@ class Synchronisation:
             handle.stage = TRUNCATING
             core.send(handle.link, Truncate(TRUNCATE, own_end[0]))
         return None
+
+    def _readable_from(self, handle: LearnerHandler) -> int:
+        """Return the zxid from which the learner's release can certainly read the tree and the txns.
+
+        An older release is admitted only if it speaks the version of the committed configuration. Any configuration but
+        the first, whose version is the start of an epoch, may have followed one of a higher version.
+        """
+        core, ability = self._core, self._core.abilities.get(handle.server_id)
+        is_older = ability is not None and ability.versions.most < core.settings.ability.versions.most
+        return core.config.version if is_older and counter_of(core.config.version) else 0
 
     def _is_far_behind(self, zxid: int) -> bool:
         """Return whether a snapshot would sync a learner at `zxid` faster than the missing txns would.
@@ -222,4 +233,4 @@ class Synchronisation:
         log, so the snapshot is required to be later than `zxid`.
         """
         handle.stage = SNAPSHOT
-        self._core.effects.append(SendSnapshot(handle.link, zxid + 1))
+        self._core.effects.append(SendSnapshot(handle.link, max(zxid + 1, self._readable_from(handle))))

@@ -10,7 +10,7 @@ import pytest
 from tools.harness.plans import mixed_versions
 from tools.harness.plans import plan as planning
 from tools.harness.plans.case import Case
-from tools.harness.plans.faults import Fault, Replace, Roll
+from tools.harness.plans.faults import DiskFull, DiskStall, Fault, Replace, Roll, WipeDisk
 from tools.sim import simulation
 from tools.sim.simulation import Outcome
 from tools.sim.world.with_clients import ServingWorld
@@ -48,7 +48,7 @@ def rolled(at_ms: int, release: tuple[bool, bool], servers: tuple[int, ...] = (1
 def run(case: Case, *faults: Fault) -> Outcome:
     outcome = simulation.run(replace(case, faults=tuple(sorted(faults, key=lambda fault: fault.at_ms))))
     assert outcome.violations == ()
-    assert outcome.faults["Replace"] + outcome.faults["Roll"] == len(faults)
+    assert sum(outcome.faults[kind.__name__] for kind in set(map(type, faults))) == len(faults)
     return outcome
 
 
@@ -100,6 +100,31 @@ def test_a_queue_with_wrapped_numbers_is_recreated_before_a_downgrade(quiet: Cas
     many = replace(quiet, older=(), clients=6, think_us=20_000, children_created=LAST_NUMBER - 2, calm_ms=8_000)
     outcome = run(many, Roll(1_500, 20, False, False))
     assert (outcome.faults["orders done"], outcome.faults["rolled"]) == (1, 1)
+
+
+@pytest.fixture(scope="module")
+def overflowing(quiet: Case) -> Case:
+    """Return a case of the newer release, in which a queue's numbers wrap within two seconds and no log is purged."""
+    return replace(quiet, older=(), clients=6, think_us=40_000, children_created=LAST_NUMBER - 2, checkpoint_ms=0)
+
+
+def test_an_empty_older_server_may_read_plain_txns_from_before_a_downgrade(quiet: Case) -> None:
+    case = replace(quiet, older=(), calm_ms=4_000, checkpoint_ms=0)
+    outcome = run(case, Roll(1_000, 20, False, True), WipeDisk(3_000, -1, 20))
+    assert (outcome.faults["rolled"], outcome.faults["version 6"], outcome.faults["too old"]) == (1, 4, 0)
+
+
+def test_an_empty_older_server_gets_the_tree_instead_of_txns_that_it_cannot_read(overflowing: Case) -> None:
+    outcome = run(replace(overflowing, calm_ms=4_000), Roll(2_000, 700, False, False), WipeDisk(2_900, -1, 700))
+    assert (outcome.faults["orders done"], outcome.faults["disk Install"], outcome.faults["too old"]) == (1, 1, 0)
+
+
+def test_a_disk_that_stalls_from_upgrade_to_downgrade_and_then_is_full_records_the_higher_version(
+    overflowing: Case,
+) -> None:
+    case = replace(overflowing, calm_ms=4_500, go_over_ms=600, window_bytes=1 << 20)
+    outcome = run(case, DiskStall(500, -2, 2_500), Roll(2_000, 3_000, False, False), DiskFull(2_999, -2, 300))
+    assert (outcome.faults["orders done"], outcome.faults["version 6"]) == (1, 3)
 
 
 @pytest.mark.parametrize("seed", [0, 1])
