@@ -92,6 +92,16 @@ def test_a_rate_slows_its_target_evenly_and_nobody_else(world: LimitedWorld, tar
     assert world.replica.stats.requests_delayed == 101
 
 
+def test_the_wait_for_a_limit_is_no_slow_request(world: LimitedWorld) -> None:
+    client = world.client()
+    world.impose(client.session_id, 2)
+    world.replica.load.slow.enable(100, has_peers=False)
+    flood(client, 2)
+    client.send.create(b"/a")
+    assert len(world.run(2_000, client)[0]) == 3
+    assert world.replica.load.slow.count == 0
+
+
 @pytest.mark.parametrize("throttle", [None, RequestLimits(2, 0, False)])
 def test_delayed_reads_and_writes_keep_their_order(throttle: RequestLimits | None) -> None:
     world, frames = LimitedWorld(requests=throttle), Frames()

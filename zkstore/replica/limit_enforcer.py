@@ -58,6 +58,7 @@ class LimitEnforcer:
     def release(self) -> None:
         """Continue with the delayed connections whose time has come."""
         for connection in self._replica.limiter.release(self._replica.now_ms):
+            connection.queued_at_ms = self._replica.now_ms  # A delay that an operator wants is no slow request.
             self._replica.turns.resume(connection)
 
     def _read(self) -> None:
