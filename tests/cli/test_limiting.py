@@ -64,6 +64,14 @@ def test_a_limit_delays_is_replaced_outlives_a_restart_and_is_audited(server: Se
     assert "user=digest:super ip=127.0.0.1 operation=liftLimit target=subtree /hot result=success" in audit
 
 
+def test_ending_a_session_leaves_no_failure_in_the_audit_log(server: Server, capsys: Capture) -> None:
+    with connect_blocking(server.address) as client:
+        run(capsys, server, "end", hex(client.session_id))
+    server.stop()
+    audit = (server.data_dir / "audit.log").read_text()
+    assert "operation=endSession" in audit and "failure" not in audit
+
+
 def test_an_operator_who_refuses_everybody_has_a_way_back(server: Server, capsys: Capture) -> None:
     run(capsys, server, "limit", "/", "0.001")
     limit = run(capsys, server, "refuse", "0.0.0.0/0")["limit"]

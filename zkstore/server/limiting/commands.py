@@ -91,7 +91,9 @@ class _Call(Call):
             order = await self._store(client, order)
             with trio.move_on_after(_CONFIRMATION_S):
                 await _until(lambda: order.path not in replica.tree.records)
-            if await _delete_all(client, [order]) and (not is_global or session_id in replica.tree.sessions):
+            # Deleting an order that is gone would put a failure into the audit log.
+            is_ignored = order.path in replica.tree.records and await _delete_all(client, [order])
+            if is_ignored and (not is_global or session_id in replica.tree.sessions):
                 if not is_global:
                     raise CommandError(404, f"no server has the {order.target}; it may have ended already")
                 raise CommandError(503, "the session has not ended; a leader of an older release cannot end one")
