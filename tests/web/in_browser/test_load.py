@@ -65,6 +65,15 @@ def test_a_client_of_another_server_is_found_limited_and_ended(browser: Browser,
             with connect_blocking(here.address) as other:
                 wait_until(lambda: other.exists("/worker") is None)
 
+        with connect_blocking(there.address) as client:
+            page.get_by_role("searchbox", name="Filter").fill(f"{client.session_id:#x}")
+            page.get_by_title(f"Refuse the address of {client.session_id:#x}").click()
+            page.get_by_role("dialog").get_by_role("button", name="Refuse").click()
+            wait_until(lambda: there.run(lambda it: it.replica.stats.connections_refused and not it.replica.by_session))
+            limits.get_by_role("button", name="Lift").click()
+            page.get_by_role("dialog").get_by_role("button", name="Lift").click()
+            wait_until(lambda: there.run(lambda it: len(it.replica.by_session)))
+
         there.crash()
         page.get_by_role("link", name="Overview").click()
         expect(page.get_by_text("2 of 3 servers")).to_be_visible()

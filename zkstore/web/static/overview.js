@@ -175,8 +175,9 @@ function chart(load) {
 }
 
 /** @param {any} row */
-function clientName({ kind, session, host, address }) {
-  if (session) return h("a", { href: link({ view: "sessions", path: "/", tab: session }), title: `Session ${session}` }, address);
+function clientName({ kind, session, host, address, is_delayed }) {
+  const limited = is_delayed ? [" ", h("span", { class: "tag deleted" }, "limited")] : [];
+  if (session) return h("span", {}, h("a", { href: link({ view: "sessions", path: "/", tab: session }), title: `Session ${session}` }, address), limited);
   return host ? `${host} (${kind === "short" ? "short" : "other"} sessions)` : "all other clients";
 }
 
