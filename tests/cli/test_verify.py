@@ -27,7 +27,7 @@ def directory(tmp_path: Path) -> Path:
 
 def test_an_intact_directory_is_reported_as_intact(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert verify.main([str(directory)]) == 0
-    assert capsys.readouterr().out.startswith("all is well: 1 segments with 2 txns")
+    assert capsys.readouterr().out.startswith("all is well: 1 segment with 2 txns")
 
 
 def test_damage_is_listed_and_sets_the_exit_code(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -78,7 +78,7 @@ def test_a_backup_is_checked_and_saved_from_like_a_directory(
     with open_source(directory) as source, path.open("wb") as file:
         backup_writer.write(source, file, with_history=True)
     assert verify.main([str(path)]) == 0
-    assert capsys.readouterr().out.startswith("all is well: 1 segments with 2 txns, 2 checkpoints")
+    assert capsys.readouterr().out.startswith("all is well: 1 segment with 2 txns, 2 checkpoints")
     content = bytearray(path.read_bytes())
     content[30] ^= 1  # in the first block, of the tree before the log
     path.write_bytes(content)

@@ -127,7 +127,8 @@ def _repaired_json(done: RepairResult) -> str:
 
 def _as_text(checked: CheckResult) -> str:
     ahead = f" ({checked.awaiting} of them in the journal)" if checked.awaiting else ""
-    walked = f"{checked.segments} segments{ahead} with {checked.txns} txns, {checked.images} checkpoints and snapshots"
+    log = f"{terminal.counted(checked.segments, 'segment')}{ahead} with {terminal.counted(checked.txns, 'txn')}"
+    walked = f"{log}, {'1 tree' if checked.images == 1 else f'{checked.images} checkpoints and snapshots'}"
     if not checked.findings:
         return f"all is well: {walked}"
     lines = [f"{number}. {finding.message}" for number, finding in enumerate(checked.findings, 1)]

@@ -56,6 +56,7 @@ class Ensemble:
 
     def __init__(self, client: AdminClient, ports: Mapping[str, AdminPort | str]) -> None:
         self._client = client
+        self._name = ""
         troubles = []
         for name, port in ports.items():
             try:
@@ -65,6 +66,7 @@ class Ensemble:
                 self.members = self.survey()
                 if self._state(port)["zabstate"] != "broadcast":
                     raise AdminError("it has no leader; `zkstore status` says more")
+                self._name = name
                 return
             except AdminError as error:
                 troubles.append(f"{name}: {error}")
@@ -72,7 +74,12 @@ class Ensemble:
 
     def run(self, command: str, body: Mapping[str, object] | None = None) -> dict[str, Any]:
         """Run an admin command, and return its fields. Raises AdminError."""
-        return self._client.run(self._port, command, body)
+        try:
+            return self._client.run(self._port, command, body)
+        except AdminError as error:
+            if error.status is None and self._name:  # The server itself has failed, and the user may not know which.
+                raise AdminError(f"{self._name}: {error}") from None
+            raise
 
     def survey(self) -> dict[int, Member]:
         """Return the members as they are now, by id. Raises AdminError."""
