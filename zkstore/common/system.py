@@ -18,7 +18,7 @@ import struct
 import sys
 import time
 import weakref
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
@@ -73,6 +73,14 @@ def new_poller() -> Poller:
     """Return a new poller. Where epoll exists it is used directly, because a wrapper would slow every request."""
     poller: Poller = getattr(select, "epoll", _SelectorPoller)()
     return poller
+
+
+def readable(descriptors: Iterable[int]) -> list[int]:
+    """Return those descriptors that can be read without waiting."""
+    poller = select.poll()
+    for descriptor in descriptors:
+        poller.register(descriptor, select.POLLIN)
+    return [descriptor for descriptor, _ in poller.poll(0)]
 
 
 class _SelectorPoller:

@@ -427,6 +427,7 @@ class Watches(Generic[W]):
         tables = self._data.of.get(watcher), self._child.of.get(watcher)
         return [(paths.count(), paths.shards[0]) for paths in tables if paths is not None]
 
+    @compiled
     def weight_bytes(self, watcher: W) -> int:
         """Estimate the memory that this watcher's watches take."""
         return self._data.weight_bytes(watcher) + self._child.weight_bytes(watcher)

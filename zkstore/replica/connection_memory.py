@@ -139,6 +139,7 @@ class ConnectionMemory:
             if self.counted_bytes > self.bytes_max:
                 self._make_room(self.bytes_max - self._margin_bytes)
 
+    @compiled
     def grant(self, connection: ClientConnection, size: int, *, is_lasting: bool) -> bool:
         """Return whether a connection may take `size` more bytes. Much larger connections are closed to make room."""
         if self.bytes_max is None or connection not in self._counted:
@@ -160,6 +161,7 @@ class ConnectionMemory:
         self._account(connection, held + size, min(held // _SLACK_PARTS, max(0, most - self.counted_bytes - size)))
         return True
 
+    @compiled
     def _measure(self, connection: ClientConnection) -> int:
         """Return how much more memory a connection holds than an idle one."""
         out, replica = connection.out, self._replica
@@ -180,6 +182,7 @@ class ConnectionMemory:
         self._counted[connection] = counted
         connection.unsent_bytes_max = min(connection.queued_bytes() + slack + _UNCOUNTED_BYTES, self.unsent_bytes_max)
 
+    @compiled
     def _is_recount_due(self) -> bool:
         return self._replica.now_ms >= self._recount_due_ms
 
@@ -232,6 +235,7 @@ def guaranteed_bytes(server_bytes_max: int) -> int:
     return min(server_bytes_max // limits.CONNECTIONS_PARTS_MAX, 2 * limits.UNSENT_BYTES_MAX)
 
 
+@compiled
 def _is_inspected(connection: ClientConnection) -> bool:
     """Return whether to look at each queued frame. A backlog of short ones would take long, and shares little."""
     return len(connection.out) <= _FEW_FRAMES + connection.out_bytes // _INSPECTED_BYTES
@@ -248,6 +252,7 @@ def _repeated_bytes(connection: ClientConnection, seen: set[int]) -> int:
     return sum(map(len, out)) - sum(map(sizes.__getitem__, new))
 
 
+@compiled
 def _sent_bytes(connection: ClientConnection) -> int:
     """Estimate the bytes that are sent but still in memory, because a frame is freed only after its last byte."""
     out = connection.out

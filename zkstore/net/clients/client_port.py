@@ -40,6 +40,7 @@ from zkstore.model.acl import Identity
 from zkstore.model.integers import hex_text
 from zkstore.net import tcp_state
 from zkstore.net.acceptor import Acceptor
+from zkstore.net.clients.active_clients import ActiveClients
 from zkstore.net.clients.admission import Admission
 from zkstore.net.clients.client_socket import ClientSocket, PortSettings, receive_all, send_all
 from zkstore.net.clients.client_tls import ClientTls
@@ -130,6 +131,7 @@ class ClientPort:
         self._sources: dict[int, Callable[[], None]] = {}
         self._by_connection: dict[ClientConnection, ClientSocket] = {}
         self._admission = Admission(settings, self._drop)
+        self._active = ActiveClients(self.clients, _EVENTS_PER_TURN)
         self._next_sweep_ms = 0
         self._refusal_log = LogThrottle()
         self._close_log = LogThrottle()
@@ -193,6 +195,9 @@ class ClientPort:
         reports: list[Callable[[], None]] = []
         if len(events) == _EVENTS_PER_TURN:  # The disk and the peers must not queue behind thousands of clients.
             reports += self._sources.values()
+            events[:0] = self._active.overtaking(events, self._replica.now_ms)
+        if len(self.clients) >= _EVENTS_PER_TURN:
+            self._active.note(events, self._replica.now_ms)
         while len(events) > _BATCH_MIN and len(events) > (batch_size := self._batch_size()):
             self._serve(events[:batch_size], reports)
             del events[:batch_size]

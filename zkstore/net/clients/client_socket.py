@@ -47,6 +47,7 @@ class ClientSocket:
     Attributes:
         interest: the poller events that the socket is registered for.
         accepted_ms: when the socket was accepted.
+        ready_ms: when the poller last reported it. It is kept only on a port with many clients (`active_clients`).
         channel: the TLS state, or None for plaintext.
         may_be_plain: the first byte will show whether the client uses TLS.
         draining_until_ms: set once everything is sent and our side is shut down. Input is discarded until the client
@@ -65,6 +66,7 @@ class ClientSocket:
     connection: ClientConnection
     interest: i64
     accepted_ms: int
+    ready_ms: i64 = -1 << 60
     channel: ClientTls | None = None
     may_be_plain: bool = False
     draining_until_ms: int | None = None
@@ -137,12 +139,14 @@ def send_all(
     for index, sent in enumerate(send_each(sockets, outputs) if sockets else []):
         client = sending[index]
         connection = client.connection
-        connection.transferred_bytes += max(sent, 0)
-        connection.out_bytes = len(outputs[index]) - max(sent, 0)
+        code = -sent if sent < 0 else 0
+        sent += code
+        connection.transferred_bytes += sent
+        connection.out_bytes = len(outputs[index]) - sent
         if connection.out_bytes:
             connection.out[:] = [outputs[index]]
-            client.sent_bytes = max(sent, 0)
-            left.append((client, max(-sent, 0)))
+            client.sent_bytes = sent
+            left.append((client, code))
         else:
             del connection.out[:]
             ready.pop(connection, None)

@@ -56,6 +56,7 @@ from zkstore.replica.state import ReplicaState
 
 _GET_DATA: Final = int(Opcode.GET_DATA)
 _SHARED_PART_BYTES: Final = 8 << 10
+_SHORT_REPLY_BYTES: Final = 4 << 10  # A reply up to this size is built without a memory check.
 
 Body = bytes | tuple[bytes, ...] | None
 """A response's body, in one piece or in parts, or None if the znode does not exist."""
@@ -78,7 +79,7 @@ class MultiResults:
         self._buffer = io.BytesIO()
         self._size: i64 = 0
         self._copied_bytes: i64 = 0
-        self._granted_bytes: i64 = 0
+        self._granted_bytes: i64 = _SHORT_REPLY_BYTES
 
     @compiled
     def add(self, path: bytes, part: bytes, is_shared: bool) -> None:
@@ -124,7 +125,7 @@ def exists(replica: ReplicaState, connection: ClientConnection, body: Reader) ->
 def get_data(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes | None:
     """Serve getData. The record already starts with the encoded response."""
     path, watch = requested_path(body.buffer()), body.boolean()
-    record = readable_record(replica, connection, path)
+    record: bytes | None = readable_record(replica, connection, path)
     if path in KEEPER_ZNODES:
         record = replica.keeper.read(replica.tree, connection, path)
     if record is None:
@@ -409,14 +410,14 @@ def _watch_path(path: bytes | None) -> bytes:
 def readable_record(replica: ReplicaState, connection: ClientConnection, path: bytes) -> bytes | None:
     """Return a znode's record, or None if there is none. Raise NoAuthError if the client may not read it."""
     record: bytes | None = replica.tree.records.get(path)
-    if record is not None and path in replica.tree.special and not _may_read(replica, connection, path):
+    if record is not None and replica.tree.special and not _may_read(replica, connection, path):
         raise NoAuthError(path)
     return record
 
 
 @compiled
 def _may_read(replica: ReplicaState, connection: ClientConnection, path: bytes) -> bool:
-    return replica.allows(replica.tree.acl(path), acls.READ, connection.identities)
+    return path not in replica.tree.special or replica.allows(replica.tree.acl(path), acls.READ, connection.identities)
 
 
 @compiled
