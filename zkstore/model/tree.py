@@ -12,7 +12,7 @@ A table by path is a plain dict until it becomes large; see `large_table`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from struct import error as StructError
 from typing import Any, Final, NamedTuple, cast, final
 
@@ -80,6 +80,7 @@ class Tree:
         data_bytes: The total length of all paths and data, which is ZooKeeper's approximate_data_size.
         touched: The previous record of each path changed since the last `seal`, or None if the znode is new.
         deferred_counts: The deferred Stat updates of large parents. `flush_counts` and `seal` write them.
+        on_seal: What `seal` calls with the previous records of the changed znodes (`frozen_tree`).
     """
 
     __slots__ = (
@@ -91,6 +92,7 @@ class Tree:
         "deferred_counts",
         "digest",
         "ephemerals",
+        "on_seal",
         "overflowed",
         "overflowed_zxid",
         "quotas",
@@ -120,6 +122,7 @@ class Tree:
         self.data_bytes: i64 = 0
         self.touched: dict[bytes, bytes | None] = {}
         self.deferred_counts = DeferredCounts()
+        self.on_seal: list[Callable[[Mapping[bytes, bytes | None]], None]] = []
         self._dirty: Table[bytes | None] = {}  # the records that the next checkpoint must write
         self._capture: Capture | None = None
 
@@ -324,6 +327,8 @@ class Tree:
         self.digest = self.digest + change & DIGEST_MASK
         if counted:
             self._note_dirty(counted)
+        for note in self.on_seal:
+            note(self.touched | counted if counted else self.touched)
         self.touched = {}
         if len(self.records) + len(self._dirty) >= limits.DICT_PATHS_MAX or not isinstance(self.records, dict):
             self._fit_tables()
@@ -376,6 +381,7 @@ class Tree:
         """End a capture whose records are now on disk."""
         self._capture = None
 
+    @compiled
     def abandon_capture(self) -> None:
         """End a capture that did not reach the disk. The next capture will include its znodes."""
         assert self._capture is not None, "there is no capture to abandon"

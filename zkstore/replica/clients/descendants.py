@@ -1,64 +1,83 @@
-"""Counts a znode's descendants, for getAllChildrenNumber. Only those count that the client could find by listing.
+"""Counts and lists a znode's descendants. Only those appear that the client could find by listing.
 
-A small subtree is walked at once. A large one is counted in slices, from a copy of each parent's number of children, so
-the result is exact for the moment of the request even though the tree keeps changing.
+A large subtree is read in slices. The result is still exact for the moment of the request (`model.frozen_tree`).
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Generator
 from functools import cache, partial
-from typing import Final
+from typing import Final, cast
 
+from zkstore.common.slicing import batches
 from zkstore.errors import SystemFailureError
 from zkstore.model import acl as acls
-from zkstore.model.acl import Acl
+from zkstore.model.frozen_tree import FrozenTree, MayRead
 from zkstore.model.integers import pack_int32
 from zkstore.model.large_table import common_paths
 from zkstore.model.paths import ROOT, parent_of
-from zkstore.model.record import Extras
 from zkstore.model.tree import Tree
+from zkstore.replica import children_cache
 from zkstore.replica.clients.blocking_reads import counting_memory
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.turns import SLICE_NS
 
-_VISIT_NS: Final = 500  # to visit one parent
-_LOOKUP_NS: Final = 40  # to find out whether a child is a parent, or to copy a parent's entry
-_COPIED_BYTES: Final = 24  # three references for each parent
+_VISIT_NS: Final = 1_000  # to visit one parent
+_LIST_NS: Final = 5_000  # to list one parent, not counting its children
+_CHILD_NS: Final = 300  # to check and encode one child
+_LOOKUP_NS: Final = 40  # to find out whether a child is a parent, or to copy a reference to it
+_COPIED_BYTES: Final = 24  # up to three references for each copied path
 
-_MayRead = Callable[[tuple[Acl, ...]], bool]
+_Job = Generator[int, None, bytes]
 
 
-def count(replica: ReplicaState, connection: ClientConnection, path: bytes) -> bytes | Generator[int, None, bytes]:
-    """Return the response for a znode that the client may read, or a job that returns it."""
-    tree = replica.tree
-    may_read = cache(partial(replica.allows, permission=acls.READ, identities=connection.identities))
+def _reader_of(replica: ReplicaState, connection: ClientConnection) -> MayRead:
+    return cache(partial(replica.allows, permission=acls.READ, identities=connection.identities))
+
+
+def _start(
+    replica: ReplicaState, connection: ClientConnection, job: _Job, held_bytes: Callable[[], int]
+) -> bytes | _Job:
+    """Run a job's first slice now, which freezes the tree. Return its response if that was all, or else the job."""
+    job = counting_memory(connection, job, held_bytes)
+    try:
+        replica.turns.work_ns += next(job)
+    except StopIteration as end:
+        return cast("bytes", end.value)
+    return job
+
+
+# --- counting -------------------------------------------------------------------------------------
+
+
+def count(replica: ReplicaState, connection: ClientConnection, path: bytes) -> bytes | _Job:
+    """Return the response to getAllChildrenNumber for a znode that the client may read, or a job that returns it."""
+    tree, may_read = replica.tree, _reader_of(replica, connection)
     if path == ROOT and _is_plainly_open(tree, may_read):
         return pack_int32(len(tree.records) - 1)
     copy_ns = _LOOKUP_NS * len(tree.children)
-    found, walk_ns = _walk(tree, path, may_read, max(SLICE_NS, copy_ns))
+    found, walk_ns = _walk(tree, path, may_read, max(SLICE_NS, copy_ns // 2))
     replica.turns.work_ns += walk_ns
     if found is not None:
         return pack_int32(found)
     size = _COPIED_BYTES * len(tree.children)
     if not connection.try_reserve(size, is_lasting=False):
         raise SystemFailureError
-    replica.turns.work_ns += copy_ns
-    parents = list(tree.children)
-    sizes = list(map(len, tree.children.values()))
-    job = _count_copy(path, parents, sizes, list(map(tree.special.get, parents)), may_read)
-    return counting_memory(connection, job, lambda: size)
+    frozen = FrozenTree(tree, path)
+    job = _count_all_parents(frozen, list(tree.children), path, may_read)
+    return _start(replica, connection, job, lambda: size + frozen.size_bytes)
 
 
-def _is_plainly_open(tree: Tree, may_read: _MayRead) -> bool:
+def _is_plainly_open(tree: Tree, may_read: MayRead) -> bool:
     """Return whether a quick look shows that the client may list every parent."""
     if min(len(tree.special), len(tree.children)) * _VISIT_NS > SLICE_NS:
         return False
     return all(may_read(tree.special[parent].acl) for parent in common_paths(tree.special, tree.children))
 
 
-def _walk(tree: Tree, path: bytes, may_read: _MayRead, work_ns_max: int) -> tuple[int | None, int]:
+def _walk(tree: Tree, path: bytes, may_read: MayRead, work_ns_max: int) -> tuple[int | None, int]:
     """Return the count, or None if it takes more than `work_ns_max`, and the work that was done."""
     children, special = tree.children, tree.special
     found = work_ns = 0
@@ -75,23 +94,25 @@ def _walk(tree: Tree, path: bytes, may_read: _MayRead, work_ns_max: int) -> tupl
     return found, work_ns
 
 
-def _count_copy(
-    path: bytes, parents: list[bytes], sizes: list[int], extras: list[Extras | None], may_read: _MayRead
-) -> Generator[int, None, bytes]:
-    """Count from a copy of all the tree's parents."""
-    prefix, step = path.rstrip(b"/") + b"/", SLICE_NS // _VISIT_NS
-    closed: set[bytes] = set()
-    for at in range(0, len(parents), step):
-        pairs = zip(parents[at : at + step], extras[at : at + step], strict=True)
-        closed.update([each for each, extra in pairs if extra and each.startswith(prefix) and not may_read(extra.acl)])
-        yield _LOOKUP_NS * step
-    found = 0
-    for at in range(0, len(parents), step):
-        for parent, size in zip(parents[at : at + step], sizes[at : at + step], strict=True):
-            if (parent == path or parent.startswith(prefix)) and not (closed and _is_below(parent, closed)):
-                found += size
-        yield (_VISIT_NS if closed else _VISIT_NS // 4) * step
-    return pack_int32(found)
+def _count_all_parents(frozen: FrozenTree, parents: list[bytes], top: bytes, may_read: MayRead) -> _Job:
+    """Count from a list of all the tree's parents. Unlike a walk, this never looks at the leaves."""
+    with frozen:
+        yield from frozen.pause(_LOOKUP_NS * len(parents))
+        step = max(1, SLICE_NS // _VISIT_NS)
+        opened: list[list[bytes]] = []
+        closed: set[bytes] = set()
+        while parents:
+            below = list(filter(frozen.covers, parents[-step:]))
+            del parents[-step:]
+            opened.append(frozen.readable(below, may_read))
+            closed |= set(below).difference(opened[-1])
+            yield from frozen.pause(_VISIT_NS // 8 * step + _VISIT_NS * len(below))
+        found = 0
+        while opened:
+            if below := opened.pop():
+                found += sum([frozen.child_count(each) for each in below if not (closed and _is_below(each, closed))])
+                yield from frozen.pause(_VISIT_NS * len(below))
+        return pack_int32(found)
 
 
 def _is_below(path: bytes, tops: set[bytes]) -> bool:
@@ -99,3 +120,47 @@ def _is_below(path: bytes, tops: set[bytes]) -> bool:
     while path != ROOT and path not in tops:
         path = parent_of(path)
     return path != ROOT
+
+
+# --- listing --------------------------------------------------------------------------------------
+
+
+def paths(
+    replica: ReplicaState, connection: ClientConnection, top: bytes, count_max: int, check_size: Callable[[int], None]
+) -> bytes | _Job:
+    """Return the response to getChildrenRecursive for a znode that the client may read, or a job that returns it.
+
+    The paths come breadth first. `check_size` gets the response's size as it grows.
+    """
+    frozen, may_read, size = FrozenTree(replica.tree, top), _reader_of(replica, connection), 0
+    children: list[bytes] = []
+
+    def check_more(more_bytes: int) -> None:
+        check_size(size + more_bytes)
+
+    def job() -> _Job:
+        nonlocal size, children
+        parts: list[bytes] = []
+        parents = deque([top])
+        found = work_ns = 0
+        with frozen:
+            while parents and found < count_max:
+                children, below = frozen.children(parents.popleft()), []
+                work_ns += _LIST_NS + _LOOKUP_NS * len(children)
+                for batch in batches(children):
+                    if work_ns >= SLICE_NS:
+                        check_size(size)
+                        yield from frozen.pause(work_ns)
+                        work_ns = 0
+                    wanted = frozen.readable(batch, may_read)[: count_max - found]
+                    parts.append(children_cache.encode(dict.fromkeys(wanted), 0, check_more)[4:])
+                    below += frozen.parents(wanted)
+                    found, size, work_ns = found + len(wanted), size + len(parts[-1]), work_ns + _CHILD_NS * len(batch)
+                    if found == count_max:
+                        break
+                parents += sorted(below)
+        replica.turns.work_ns += work_ns
+        check_size(4 + size)
+        return b"".join([pack_int32(found), *parts])
+
+    return _start(replica, connection, job(), lambda: size + _COPIED_BYTES * len(children) + frozen.size_bytes)

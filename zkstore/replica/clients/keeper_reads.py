@@ -24,19 +24,17 @@ from zkstore.errors import (
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
 from zkstore.model.integers import pack_int32
-from zkstore.model.large_table import PathList, common_paths, parts_of
 from zkstore.model.paths import ROOT
 from zkstore.model.record import extras_of, image_end, stat_bytes_of
 from zkstore.model.stat import OWNER_FROM_END, STAT_BYTES
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import int64_at, names_bytes, sized
+from zkstore.native.primitives import int64_at, sized
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.keeper import ListKind
 from zkstore.protocol.multi import decode_ops, encode_failed_read, encode_result
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import FilteredListRequest, ListWithDataRequest, SubtreeRequest
-from zkstore.replica import children_cache
-from zkstore.replica.clients import reads
+from zkstore.replica.clients import descendants, reads
 from zkstore.replica.clients.blocking_reads import counting_memory
 from zkstore.replica.clients.costs import READ_NS, is_plain_listing
 from zkstore.replica.clients.reads import (
@@ -54,7 +52,7 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.turns import SLICE_NS
 
-_LOOKUP_NS: Final[i64] = 60  # to find a child's record, or to encode its path
+_LOOKUP_NS: Final[i64] = 60  # to find a child's record
 _CHILD_NS: Final[i64] = 250  # to check a child's ACL and kind, and to encode it
 _SLICE_CHILDREN: Final = SLICE_NS // _CHILD_NS
 _COPIED_BYTES: Final = 16  # two references for each child
@@ -77,14 +75,14 @@ def list_with_stat_and_data(replica: ReplicaState, connection: ClientConnection,
     return _list(replica, connection, ListWithDataRequest.decode(body), has_details=True)
 
 
-@compiled
 def get_children_recursive(replica: ReplicaState, connection: ClientConnection, body: Reader) -> Response:
     """Serve getChildrenRecursive: the paths below a znode, breadth first, without the subtrees that are unreadable."""
     request = SubtreeRequest.decode(body)
     top = requested_path(request.path)
     if readable_record(replica, connection, top) is None:
         return None
-    return _descendants(replica, connection, top, request.znodes_max)
+    check_size = partial(reserve_reply, replica, connection, top)
+    return descendants.paths(replica, connection, top, request.znodes_max, check_size)
 
 
 @compiled
@@ -250,49 +248,6 @@ def _finish(replica: ReplicaState, job: SlicedRead) -> Body:
             replica.turns.work_ns += next(job)
     except StopIteration as end:
         return cast("Body", end.value)
-
-
-# --- subtrees -------------------------------------------------------------------------------------
-
-
-@compiled
-def _descendants(replica: ReplicaState, connection: ClientConnection, top: bytes, znodes_max: i64) -> bytes:
-    """Return the vector of paths. Whole parents are encoded at once, as for getChildren, wherever that is possible."""
-    tree = replica.tree
-    parts: list[bytes] = []
-    count: i64 = 0
-    size: i64 = 4
-    parents = [top] if top in tree.children else []
-    for parent in parents:
-        if count == znodes_max:
-            break
-        children = tree.children[parent]
-        if len(children) > znodes_max - count or (tree.special and common_paths(children, tree.special)):
-            children = _first_readable(replica, connection, children, znodes_max - count)
-        replica.turns.work_ns += READ_NS + _LOOKUP_NS * len(children)
-        for some in parts_of(children):
-            length = names_bytes(some, 0)
-            size += length - 4
-            reserve_reply(replica, connection, top, size)
-            parts.append(children_cache.encode(some, 0, None)[4:length])
-        count += len(children)
-        parents += sorted(common_paths(children, tree.children))
-    return pack_int32(count) + b"".join(parts)
-
-
-@compiled
-def _first_readable(
-    replica: ReplicaState, connection: ClientConnection, children: PathList, count: i64
-) -> dict[bytes, None]:
-    """Return the first `count` children that the client may read."""
-    found: dict[bytes, None] = {}
-    for child in children:
-        if len(found) == count:
-            break
-        replica.turns.work_ns += _CHILD_NS
-        if replica.allows(replica.tree.acl(child), acls.READ, connection.identities):
-            found[child] = None
-    return found
 
 
 _PARTS: Final[dict[int, _Handler]] = {}

@@ -1,0 +1,102 @@
+"""Lets a job read the shape of a subtree as it was at one moment, while the tree keeps changing between its slices.
+
+Nothing is copied. `Tree.seal` hands over the previous records of each segment, which costs a write next to nothing. The
+job takes from them what it needs, as part of its own next slice.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Mapping
+from itertools import filterfalse
+from typing import Final, NamedTuple, Self
+
+from zkstore.model.acl import Acl
+from zkstore.model.paths import ROOT, parent_of
+from zkstore.model.record import acl_of, stat_of
+from zkstore.model.tree import Tree
+
+_CHANGE_NS: Final = 1_000  # The work of looking at one changed znode.
+_SAVED_BYTES: Final = 300
+
+MayRead = Callable[[tuple[Acl, ...]], bool]
+
+
+class _Saved(NamedTuple):
+    acl: tuple[Acl, ...]
+    child_count: int
+
+
+class FrozenTree:
+    """The paths and ACLs at and below `top`, as of entering the context. Within it, a job yields only by `pause`.
+
+    A job that pauses must have entered between two segments.
+    """
+
+    def __init__(self, tree: Tree, top: bytes) -> None:
+        self._tree = tree
+        self._top = top
+        self._prefix = top if top == ROOT else top + ROOT
+        self._unseen: list[Mapping[bytes, bytes | None]] = []
+        self._saved: dict[bytes, _Saved | None] = {}  # None stands for a znode that did not exist.
+        self._changed_below: dict[bytes, list[bytes]] = {}
+        self._work_ns = 0
+
+    def __enter__(self) -> Self:
+        self._tree.on_seal.append(self._note)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._tree.on_seal.remove(self._note)
+
+    def _note(self, previous: Mapping[bytes, bytes | None]) -> None:
+        self._unseen.append(previous)
+
+    @property
+    def size_bytes(self) -> int:
+        """The memory of what is kept of changed znodes."""
+        return _SAVED_BYTES * len(self._saved)
+
+    def pause(self, work_ns: int) -> Generator[int, None, None]:
+        """End a slice that took `work_ns`, and begin the next one by catching up with the changes since."""
+        yield work_ns + self._work_ns
+        unseen, self._unseen = self._unseen, []
+        self._work_ns = _CHANGE_NS * sum(map(len, unseen))
+        for previous in unseen:
+            for path in filterfalse(self._saved.__contains__, filter(self.covers, previous)):
+                record = previous[path]
+                self._saved[path] = None if record is None else _Saved(acl_of(record), stat_of(record).num_children)
+                if path != self._top:
+                    self._changed_below.setdefault(parent_of(path), []).append(path)
+
+    def covers(self, path: bytes) -> bool:
+        """Return whether a path is at or below the top."""
+        return path.startswith(self._prefix) or path == self._top
+
+    def acl(self, path: bytes) -> tuple[Acl, ...]:
+        """Return the ACL of a znode that existed."""
+        saved = self._saved.get(path)
+        return self._tree.acl(path) if saved is None else saved.acl
+
+    def child_count(self, path: bytes) -> int:
+        """Return the number of children of a znode that existed."""
+        saved = self._saved.get(path)
+        return len(self._tree.children.get(path, ())) if saved is None else saved.child_count
+
+    def children(self, parent: bytes) -> list[bytes]:
+        """Return the children of a znode that existed, in order of creation. Those deleted since may come last."""
+        now, changed = self._tree.children.get(parent, ()), self._changed_below.get(parent, ())
+        new = {path for path in changed if self._saved[path] is None}
+        deleted = [path for path in changed if path not in new and path not in now]
+        return [*(filterfalse(new.__contains__, now) if new else now), *deleted]
+
+    def readable(self, paths: list[bytes], may_read: MayRead) -> list[bytes]:
+        """Return those of these znodes that a client may read."""
+        unusual = [*filter(self._tree.special.__contains__, paths), *filter(self._saved.__contains__, paths)]
+        closed = {path for path in unusual if not may_read(self.acl(path))}
+        return list(filterfalse(closed.__contains__, paths)) if closed else paths
+
+    def parents(self, paths: list[bytes]) -> list[bytes]:
+        """Return those of these znodes that had children."""
+        if self._saved:
+            return list(filter(self.child_count, paths))
+        return list(filter(self._tree.children.__contains__, paths))
