@@ -326,7 +326,7 @@ class Tree:
                 change -= crc32(before, path_crc)
         self.digest = self.digest + change & DIGEST_MASK
         if counted:
-            self._note_dirty(counted)
+            self.mark_dirty(counted)
         for note in self.on_seal:
             note(self.touched | counted if counted else self.touched)
         self.touched = {}
@@ -342,9 +342,11 @@ class Tree:
         self._dirty = fitted(self._dirty, is_ordered=True)
 
     @compiled
-    def _note_dirty(self, paths: Iterable[bytes]) -> None:
+    def mark_dirty(self, paths: Iterable[bytes]) -> None:
+        """Make the next capture include these znodes."""
         for path in paths:
             self._dirty[path] = self.records.get(path)
+        self._dirty = fitted(self._dirty, is_ordered=True)
 
     def discard_znodes(self) -> None:
         """Free the znodes of a tree that is about to be replaced. Its ACLs and membership stay available."""
@@ -378,14 +380,13 @@ class Tree:
         return self._capture
 
     def end_capture(self) -> None:
-        """End a capture whose records are now on disk."""
+        """End a capture whose znodes are now on disk, or marked dirty again."""
         self._capture = None
 
-    @compiled
     def abandon_capture(self) -> None:
         """End a capture that did not reach the disk. The next capture will include its znodes."""
         assert self._capture is not None, "there is no capture to abandon"
-        self._note_dirty(self._capture.paths)
+        self.mark_dirty(self._capture.paths)
         self._capture = None
 
     # --- indexes ----------------------------------------------------------------------------------

@@ -5,6 +5,7 @@ A large subtree is read in slices. The result is still exact for the moment of t
 
 from __future__ import annotations
 
+import io
 from collections import deque
 from collections.abc import Callable, Generator
 from functools import cache, partial
@@ -132,15 +133,19 @@ def paths(
 
     The paths come breadth first. `check_size` gets the response's size as it grows.
     """
-    frozen, may_read, size = FrozenTree(replica.tree, top), _reader_of(replica, connection), 0
+    frozen, may_read = FrozenTree(replica.tree, top), _reader_of(replica, connection)
+    vector = io.BytesIO()
     children: list[bytes] = []
 
     def check_more(more_bytes: int) -> None:
-        check_size(size + more_bytes)
+        check_size(vector.tell() + more_bytes)
+
+    def held_bytes() -> int:
+        return vector.tell() + _COPIED_BYTES * len(children) + frozen.size_bytes
 
     def job() -> _Job:
-        nonlocal size, children
-        parts: list[bytes] = []
+        nonlocal children
+        vector.write(pack_int32(0))
         parents = deque([top])
         found = work_ns = 0
         with frozen:
@@ -149,18 +154,21 @@ def paths(
                 work_ns += _LIST_NS + _LOOKUP_NS * len(children)
                 for batch in batches(children):
                     if work_ns >= SLICE_NS:
-                        check_size(size)
+                        check_more(0)
                         yield from frozen.pause(work_ns)
                         work_ns = 0
                     wanted = frozen.readable(batch, may_read)[: count_max - found]
-                    parts.append(children_cache.encode(dict.fromkeys(wanted), 0, check_more)[4:])
+                    vector.write(children_cache.encode(dict.fromkeys(wanted), 0, check_more)[4:])
                     below += frozen.parents(wanted)
-                    found, size, work_ns = found + len(wanted), size + len(parts[-1]), work_ns + _CHILD_NS * len(batch)
+                    found += len(wanted)
+                    work_ns += _CHILD_NS * len(batch)
                     if found == count_max:
                         break
                 parents += sorted(below)
         replica.turns.work_ns += work_ns
-        check_size(4 + size)
-        return b"".join([pack_int32(found), *parts])
+        check_more(0)
+        vector.seek(0)
+        vector.write(pack_int32(found))
+        return vector.getvalue()
 
-    return _start(replica, connection, job(), lambda: size + _COPIED_BYTES * len(children) + frozen.size_bytes)
+    return _start(replica, connection, job(), held_bytes)

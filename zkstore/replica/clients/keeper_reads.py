@@ -2,7 +2,7 @@
 
 Each reply shows the tree at one moment, as in Keeper. A long list with Stats, data or a filter is encoded in slices,
 from the children's records of that moment. With a watch, or in a multiRead, it is encoded at once, because no event may
-overtake the reply that tells the client of its watch.
+overtake the reply that tells the client of its watch. Plain listings are cached in slices even then.
 """
 
 from __future__ import annotations

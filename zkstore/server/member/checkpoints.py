@@ -17,6 +17,7 @@ from typing import Final
 import trio
 
 from zkstore.common import failpoints
+from zkstore.common.slicing import batches
 from zkstore.common.summary import Summary
 from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageError
 from zkstore.limits import SNAPSHOT_EVERY_S
@@ -224,8 +225,11 @@ class Checkpoints:
             await in_thread(self._store.finish_checkpoint, capture.zxid, capture.digest, capture.sessions, counts)
         except (DiskFullError, GivenUpError) as error:
             _log_failure(_NONE_WRITTEN, error)
-            self._tree.abandon_capture()
             with trio.CancelScope(shield=True):
+                for paths in batches(capture.paths, _SLICE_MAX):  # Like `abandon_capture`, but in slices.
+                    self._tree.mark_dirty(paths)
+                    await trio.lowlevel.checkpoint()
+                self._tree.end_capture()
                 await in_thread(self._store.abandon_checkpoint)
             return False
         except trio.Cancelled:
