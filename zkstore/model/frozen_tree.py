@@ -1,4 +1,4 @@
-"""Lets a job read the shape of a subtree as it was at one moment, while the tree keeps changing between its slices.
+"""Lets a job read a subtree as it was at one moment, while the tree keeps changing between its slices.
 
 Nothing is copied. `Tree.seal` hands over the previous records of each segment, which costs a write next to nothing. The
 job takes from them what it needs, as part of its own next slice.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping
 from itertools import filterfalse
-from typing import Final, NamedTuple, Self
+from typing import Final, Self
 
 from zkstore.model.acl import Acl
 from zkstore.model.paths import ROOT, parent_of
@@ -21,15 +21,11 @@ _SAVED_BYTES: Final = 300
 MayRead = Callable[[tuple[Acl, ...]], bool]
 
 
-class _Saved(NamedTuple):
-    acl: tuple[Acl, ...]
-    child_count: int
-
-
 class FrozenTree:
-    """The paths and ACLs at and below `top`, as of entering the context. Within it, a job yields only by `pause`.
+    """The znodes at and below `top`, as of entering the context. Within it, a job yields only by `pause`.
 
-    A job that pauses must have entered between two segments.
+    Attributes:
+        size_bytes: The memory of the records that are kept for changed znodes.
     """
 
     def __init__(self, tree: Tree, top: bytes) -> None:
@@ -37,9 +33,10 @@ class FrozenTree:
         self._top = top
         self._prefix = top if top == ROOT else top + ROOT
         self._unseen: list[Mapping[bytes, bytes | None]] = []
-        self._saved: dict[bytes, _Saved | None] = {}  # None stands for a znode that did not exist.
+        self._saved: dict[bytes, bytes | None] = {}  # None stands for a znode that did not exist.
         self._changed_below: dict[bytes, list[bytes]] = {}
-        self._work_ns = 0
+        self._work_ns = self.size_bytes = 0
+        self._has_paused = False
 
     def __enter__(self) -> Self:
         self._tree.on_seal.append(self._note)
@@ -51,20 +48,18 @@ class FrozenTree:
     def _note(self, previous: Mapping[bytes, bytes | None]) -> None:
         self._unseen.append(previous)
 
-    @property
-    def size_bytes(self) -> int:
-        """The memory of what is kept of changed znodes."""
-        return _SAVED_BYTES * len(self._saved)
-
     def pause(self, work_ns: int) -> Generator[int, None, None]:
         """End a slice that took `work_ns`, and begin the next one by catching up with the changes since."""
+        if not self._has_paused:  # What the current segment has changed so far is part of the frozen state.
+            self._has_paused = True
+            self._note({path: self._tree.records.get(path) for path in self._tree.touched})
         yield work_ns + self._work_ns
         unseen, self._unseen = self._unseen, []
         self._work_ns = _CHANGE_NS * sum(map(len, unseen))
         for previous in unseen:
             for path in filterfalse(self._saved.__contains__, filter(self.covers, previous)):
-                record = previous[path]
-                self._saved[path] = None if record is None else _Saved(acl_of(record), stat_of(record).num_children)
+                record = self._saved[path] = previous[path]
+                self.size_bytes += _SAVED_BYTES + len(path) + len(record or b"")
                 if path != self._top:
                     self._changed_below.setdefault(parent_of(path), []).append(path)
 
@@ -72,15 +67,20 @@ class FrozenTree:
         """Return whether a path is at or below the top."""
         return path.startswith(self._prefix) or path == self._top
 
+    def records(self, paths: list[bytes]) -> list[bytes]:
+        """Return the records of znodes that existed."""
+        records, saved = self._tree.records, self._saved
+        return [saved.get(path) or records[path] for path in paths] if saved else list(map(records.__getitem__, paths))
+
     def acl(self, path: bytes) -> tuple[Acl, ...]:
         """Return the ACL of a znode that existed."""
         saved = self._saved.get(path)
-        return self._tree.acl(path) if saved is None else saved.acl
+        return self._tree.acl(path) if saved is None else acl_of(saved)
 
     def child_count(self, path: bytes) -> int:
         """Return the number of children of a znode that existed."""
         saved = self._saved.get(path)
-        return len(self._tree.children.get(path, ())) if saved is None else saved.child_count
+        return len(self._tree.children.get(path, ())) if saved is None else stat_of(saved).num_children
 
     def children(self, parent: bytes) -> list[bytes]:
         """Return the children of a znode that existed, in order of creation. Those deleted since may come last."""

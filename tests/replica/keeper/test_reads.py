@@ -200,6 +200,19 @@ def test_a_long_list_takes_several_turns_and_shows_the_moment_of_its_request() -
     assert (len(response.children), response.stat.num_children, set(response.values)) == (13_000, 13_000, {b""})
 
 
+def test_a_list_that_begins_within_a_segment_shows_the_earlier_writes_but_not_the_later_ones() -> None:
+    world = World(turn_ns=1 << 30)
+    reader, writer = world.client(), world.client()
+    reader.request(*multi(create(b"/p"), *(create(b"/p/%d" % number, b"early") for number in range(5_000))))
+    reader.request(*list_with(b"/p"))
+    writer.request(*set_data(b"/p/4999", b"late"))
+    world.seal()
+    world.finish()
+    assert (len(reader.replies()), len(writer.replies())) == (1, 1)
+    response = ListWithDataResponse.decode(Reader(take_turns(world, reader)[0].body))
+    assert list(response.values) == [b"early"] * 5_000
+
+
 def test_a_multi_read_with_many_new_names_takes_several_turns_and_sets_its_watches_last() -> None:
     filled = with_many_children(World(), 13_000).world
     world = World(filled.tree, turn_ns=200_000)

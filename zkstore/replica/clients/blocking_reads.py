@@ -85,10 +85,13 @@ def enqueue(
         replica.turns.note_blocked(connection)
 
 
-def counting_memory(
-    connection: ClientConnection, job: Generator[int, None, T], held_bytes: Callable[[], int]
-) -> Generator[int, None, T]:
-    """Wrap a read's job, so that what it holds between its slices counts as the connection's memory."""
+def start_now(
+    replica: ReplicaState, connection: ClientConnection, job: Generator[int, None, T], held_bytes: Callable[[], int]
+) -> T | Generator[int, None, T]:
+    """Run the first slice of a read's job, and return its result if that was all, or else the rest of the job.
+
+    What the job holds between its slices counts as the connection's memory.
+    """
     counted = 0
 
     def count(size: int) -> None:
@@ -108,8 +111,12 @@ def counting_memory(
         finally:
             count(0)
 
-    count(held_bytes())
-    return run()
+    rest = run()
+    try:
+        replica.turns.work_ns += next(rest)
+    except StopIteration as end:
+        return cast("T", end.value)
+    return rest
 
 
 def is_in_flight(connection: ClientConnection) -> bool:

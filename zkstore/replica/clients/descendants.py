@@ -9,7 +9,7 @@ import io
 from collections import deque
 from collections.abc import Callable, Generator
 from functools import cache, partial
-from typing import Final, cast
+from typing import Final
 
 from zkstore.common.slicing import batches
 from zkstore.errors import SystemFailureError
@@ -20,7 +20,7 @@ from zkstore.model.large_table import common_paths
 from zkstore.model.paths import ROOT, parent_of
 from zkstore.model.tree import Tree
 from zkstore.replica import children_cache
-from zkstore.replica.clients.blocking_reads import counting_memory
+from zkstore.replica.clients.blocking_reads import start_now
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.turns import SLICE_NS
@@ -36,18 +36,6 @@ _Job = Generator[int, None, bytes]
 
 def _reader_of(replica: ReplicaState, connection: ClientConnection) -> MayRead:
     return cache(partial(replica.allows, permission=acls.READ, identities=connection.identities))
-
-
-def _start(
-    replica: ReplicaState, connection: ClientConnection, job: _Job, held_bytes: Callable[[], int]
-) -> bytes | _Job:
-    """Run a job's first slice now, which freezes the tree. Return its response if that was all, or else the job."""
-    job = counting_memory(connection, job, held_bytes)
-    try:
-        replica.turns.work_ns += next(job)
-    except StopIteration as end:
-        return cast("bytes", end.value)
-    return job
 
 
 # --- counting -------------------------------------------------------------------------------------
@@ -68,7 +56,7 @@ def count(replica: ReplicaState, connection: ClientConnection, path: bytes) -> b
         raise SystemFailureError
     frozen = FrozenTree(tree, path)
     job = _count_all_parents(frozen, list(tree.children), path, may_read)
-    return _start(replica, connection, job, lambda: size + frozen.size_bytes)
+    return start_now(replica, connection, job, lambda: size + frozen.size_bytes)
 
 
 def _is_plainly_open(tree: Tree, may_read: MayRead) -> bool:
@@ -171,4 +159,4 @@ def paths(
         vector.write(pack_int32(found))
         return vector.getvalue()
 
-    return _start(replica, connection, job(), held_bytes)
+    return start_now(replica, connection, job(), held_bytes)

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final, cast
 
 from zkstore import limits
+from zkstore.common.slicing import batches
 from zkstore.errors import (
     MarshallingError,
     NoAuthError,
@@ -23,6 +24,7 @@ from zkstore.errors import (
 )
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
+from zkstore.model.frozen_tree import FrozenTree
 from zkstore.model.integers import pack_int32
 from zkstore.model.paths import ROOT
 from zkstore.model.record import extras_of, image_end, stat_bytes_of
@@ -35,7 +37,7 @@ from zkstore.protocol.multi import decode_ops, encode_failed_read, encode_result
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import FilteredListRequest, ListWithDataRequest, SubtreeRequest
 from zkstore.replica.clients import descendants, reads
-from zkstore.replica.clients.blocking_reads import counting_memory
+from zkstore.replica.clients.blocking_reads import start_now
 from zkstore.replica.clients.costs import READ_NS, is_plain_listing
 from zkstore.replica.clients.reads import (
     Body,
@@ -52,10 +54,10 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.turns import SLICE_NS
 
-_LOOKUP_NS: Final[i64] = 60  # to find a child's record
-_CHILD_NS: Final[i64] = 250  # to check a child's ACL and kind, and to encode it
+_COPY_NS: Final = 30  # to copy a reference to a child's path
+_CHILD_NS: Final[i64] = 280  # to find a child, to check its ACL and kind, and to encode it
 _SLICE_CHILDREN: Final = SLICE_NS // _CHILD_NS
-_COPIED_BYTES: Final = 16  # two references for each child
+_COPIED_BYTES: Final = 16  # two references for each child, while they are copied
 _CHECKED_BYTES: Final[i64] = 64 << 10  # A growing reply is checked against its limits at such intervals.
 _PERSISTENT: Final = int(ListKind.PERSISTENT)
 _EPHEMERAL: Final = int(ListKind.EPHEMERAL)
@@ -161,13 +163,13 @@ def _list(
     record = readable_record(replica, connection, path)
     if record is None:
         return None
-    children = replica.tree.children.get(path, {})
-    reserve_memory(connection, _COPIED_BYTES * len(children), is_lasting=False)
-    replica.turns.work_ns += _LOOKUP_NS * len(children)
-    paths, records = list(children), list(map(replica.tree.records.__getitem__, children))
+    reserve_memory(connection, _COPIED_BYTES * len(replica.tree.children.get(path, ())), is_lasting=False)
+    frozen = FrozenTree(replica.tree, path)
+    paths = frozen.children(path)
+    replica.turns.work_ns += _COPY_NS * len(paths)
     encode = partial(encode_children, replica, connection.identities, request, len(path.rstrip(b"/")) + 1)
     check_size = partial(reserve_reply, replica, connection, path)
-    size = 0
+    is_sliced, size = not request.watch and len(paths) > _SLICE_CHILDREN, 0
 
     def job() -> SlicedRead:
         nonlocal size
@@ -175,22 +177,23 @@ def _list(
         stats: list[bytes] = []
         values: list[bytes] = []
         count = 0
-        for at in range(0, len(paths), _SLICE_CHILDREN):
-            sliced = records[at : at + _SLICE_CHILDREN]
-            found = encode(paths[at : at + _SLICE_CHILDREN], sliced, size, check_size)
-            count += found[0]
-            for vector, part in zip((names, stats, values), found[1:], strict=True):
-                vector.append(part)
-                size += len(part)
-            yield _CHILD_NS * len(sliced) + len(values[-1]) // 4
+        with frozen:
+            for batch in batches(paths, _SLICE_CHILDREN):
+                found = encode(batch, frozen.records(batch), size, check_size)
+                count += found[0]
+                for vector, part in zip((names, stats, values), found[1:], strict=True):
+                    vector.append(part)
+                    size += len(part)
+                work_ns = _CHILD_NS * len(batch) + len(values[-1]) // 4
+                yield from frozen.pause(work_ns) if is_sliced else (work_ns,)
         check_size(size)
         parts = [pack_int32(count), *names, stat_bytes_of(record)]
         if has_details:
             parts += [pack_int32(count * request.with_stat), *stats, pack_int32(count * request.with_data), *values]
         return b"".join(parts)
 
-    if not request.watch and len(paths) > _SLICE_CHILDREN:
-        return counting_memory(connection, job(), lambda: _COPIED_BYTES * len(paths) + size)
+    if is_sliced:
+        return start_now(replica, connection, job(), lambda: _COPIED_BYTES * len(paths) + size + frozen.size_bytes)
     response = _finish(replica, job())
     if request.watch:
         reserve_watch(connection, path)
