@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 
 import pytest
 
@@ -13,12 +14,14 @@ SAMPLE = """\
 from zkstore import limits
 from zkstore.model.tree import Tree
 from zkstore.model.txns import DeleteTxn
-from zkstore.native.primitives import cut
+from zkstore.native.primitives import numbered
 
 SMALL: Final = 1 << 10
 HUGE: Final = 1 << 63
 NAME: Final = b"name"
 UNUSED: Final = 1
+LAYOUT: Final = Struct(">4xiq")
+LITTLE: Final = Struct("<i")
 
 @compiled
 @final
@@ -38,8 +41,10 @@ class Box:
 def pack(tree: Tree, paths: dict[bytes, None], number: int, *, is_new: bool = False) -> i64:
     path: bytes
     for path in paths:
-        box = Box(cut(path, 0, SMALL) + NAME)
+        box = Box(numbered(path, SMALL) + NAME)
         print("ä", _txn(cast("bytes", path)), HUGE, limits.RECEIVE_BYTES)
+    first, second = LAYOUT.unpack_from(box.data, SMALL - 1)
+    print(LAYOUT.unpack_from(path, 0)[0], LITTLE.unpack_from(path, 0), LAYOUT.unpack_from(path, cold()))
     return box.count
 
 @compiled
@@ -66,7 +71,7 @@ def line_of(sample: Translated, original: str) -> str:
 def test_marked_code_keeps_its_lines_and_the_rest_is_left_out(sample: Translated) -> None:
     ast.parse(sample.code)
     assert line_of(sample, "return box.count") == "return box.count"
-    assert "cold" not in sample.code + sample.declarations
+    assert "def cold" not in sample.code + sample.declarations
 
 
 def test_annotations_give_the_c_types(sample: Translated) -> None:
@@ -92,10 +97,19 @@ def test_the_globals_that_are_read_become_c_variables_if_they_fit(sample: Transl
 
 def test_calls_of_classes_primitives_and_casts_are_rewritten(sample: Translated) -> None:
     made = "cython.cast(_s__Box, _s__Box.__new__(_s__Box))._init"
-    assert line_of(sample, "box = Box") == f"box = {made}(_native_primitives__cut(path, 0, _s__SMALL) + _s__NAME)"
+    assert line_of(sample, "box = Box") == f"box = {made}(_native_primitives__numbered(path, _s__SMALL) + _s__NAME)"
     assert line_of(sample, "print(") == 'print("ä", _s___txn((path)), _s__HUGE, _s__limits.RECEIVE_BYTES)'
 
 
 def test_a_named_tuple_is_built_directly_so_its_file_belongs_to_the_sources(sample: Translated) -> None:
     assert line_of(sample, "return DeleteTxn") == "return new_tuple(_s__DeleteTxn, (4, 0, 0, 0, path))"
     assert translation.ROOT / "zkstore/model/txns.py" in sample.paths
+
+
+def test_a_struct_is_unpacked_field_by_field_unless_c_cannot_or_an_argument_could_have_an_effect(
+    sample: Translated,
+) -> None:
+    fields = "int32_at((box.data), (SMALL - 1) + 4), int64_at((box.data), (SMALL - 1) + 8)"
+    both, others = (re.sub("_s__|_native_primitives__", "", line_of(sample, each)) for each in ("first,", "print(L"))
+    assert both == f"first, second = ({fields},)"
+    assert others == "print(int32_at((path), (0) + 4), LITTLE.unpack_from(path, 0), LAYOUT.unpack_from(path, cold()))"

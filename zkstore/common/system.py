@@ -437,6 +437,7 @@ KERBEROS_LIBRARIES: Final = (
 
 _OPEN_FILES_MAX: Final = (1 << 20, 10_240)
 """The default maximum on Linux and on macOS. macOS reports an unlimited hard limit, but rejects it as a soft limit."""
+_DESCRIPTORS_RESERVED: Final = 1 << 15
 
 _IMPORTED_S: Final = time.time()
 
@@ -486,6 +487,13 @@ def raise_open_files_limit() -> None:
         with suppress(ValueError, OSError):
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
             return
+
+
+def grow_descriptor_table() -> None:
+    """Make room for many descriptors now. Once a process has threads, Linux pauses it for 20 ms at each doubling."""
+    count = min(resource.getrlimit(resource.RLIMIT_NOFILE)[0], _DESCRIPTORS_RESERVED)
+    with suppress(OSError), Path(os.devnull).open("rb") as file:
+        os.close(fcntl.fcntl(file, fcntl.F_DUPFD_CLOEXEC, count - 1))
 
 
 def open_files_count() -> int | None:

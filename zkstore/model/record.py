@@ -85,8 +85,7 @@ def _packed(*extras: object) -> bytes:
 @compiled
 def image_end(record: bytes) -> i64:
     """Return the offset at which the record image ends and the extras begin."""
-    length: i64
-    (length,) = INT32.unpack_from(record, 0)
+    length: i64 = INT32.unpack_from(record, 0)[0]
     return IMAGE_OVERHEAD + length if length > 0 else IMAGE_OVERHEAD
 
 

@@ -328,6 +328,10 @@ class _Translator:
         elif isinstance(node, ast.Call) and (fields := self._unpacked_fields(node, local)):
             yield node.lineno, node.col_offset, node.end_col_offset or 0, f"({', '.join(fields)},)"
             children = []
+        elif isinstance(node, ast.Subscript) and ast.unparse(node.slice) == "0" and isinstance(node.value, ast.Call):
+            if fields := self._unpacked_fields(node.value, local):
+                yield node.lineno, node.col_offset, node.end_col_offset or 0, fields[0]
+                children = []
         elif isinstance(node, ast.Call) and (found := self._resolve(node.func)) and not self._is_local(node, local):
             where = node.func.lineno, node.func.col_offset, node.func.end_col_offset or 0
             name, methods = self._c_name(found), getattr(found.node, "body", ())

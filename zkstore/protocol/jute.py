@@ -72,8 +72,7 @@ class Reader:
         if start + 4 > self.end:
             raise self._truncated(4)
         self.offset = start + 4
-        value: i64
-        (value,) = INT32.unpack_from(self.data, start)
+        value: i64 = INT32.unpack_from(self.data, start)[0]
         return value
 
     @compiled

@@ -43,7 +43,7 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.fan_out import FanOut
 from zkstore.replica.outcomes import only_response
 from zkstore.replica.outstanding import Outstanding
-from zkstore.replica.proposal import Proposal, Requester
+from zkstore.replica.proposal import LONG_WRITE_BYTES, Proposal, Requester
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
@@ -84,6 +84,8 @@ class Committer:
         proposal: Proposal
         for proposal in proposals:
             replica.outstanding_bytes -= proposal.size
+            if proposal.size >= LONG_WRITE_BYTES and replica.ready and replica.send_early is not None:
+                replica.send_early()
             if syncs.waiting:
                 self._complete_syncs(proposal, zxid)
             if is_observed:

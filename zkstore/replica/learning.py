@@ -87,6 +87,7 @@ class LearnerRole:
     is_serving = True
     is_read_only = False
     unsealed_count = 0
+    has_long_unsealed = False
 
     def __init__(self, replica: ReplicaState, ensemble: OtherServers, link: int) -> None:
         self._replica = replica

@@ -134,6 +134,10 @@ class Role(Protocol):
         """The number of writes that are not yet in a segment."""
 
     @property
+    def has_long_unsealed(self) -> bool:
+        """Whether the last of those is a long write."""
+
+    @property
     def is_overloaded(self) -> bool:
         """Whether to stop reading connections that have an outstanding write (globalOutstandingLimit)."""
 
@@ -190,6 +194,7 @@ class IdleRole:
     is_overloaded = False
     outstanding_count = 0
     unsealed_count = 0
+    has_long_unsealed = False
 
     def __init__(self, reason: str) -> None:
         self.reason = reason

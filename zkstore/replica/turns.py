@@ -4,6 +4,7 @@ One thread serves everybody, in turns. A turn ends after `turn_ns` of work, and 
 
     new input    Requests are executed as they arrive. Once the turn is used up, or while others are queued, a
                  connection may still do `LIGHT_NS` of work. So pings and small requests never wait in the queue.
+                 A request that takes a whole slice always goes there, so that the light ones are answered first.
     the queue    Connections with more to do, and jobs that run in slices, share it by weighted fair queuing: the one
                  that would finish its next step first, if all ran at equal speed, goes first.
 
@@ -29,7 +30,7 @@ SLICE_NS: Final[i64] = 1_000_000
 LIGHT_NS: Final[i64] = 50_000
 """The work that a connection may do in any turn without queuing. It is about that of a few system calls."""
 
-_BACKLOG_TURNS: Final = 4  # Enough to keep a disk and a quorum busy while the next writes are prepared.
+_BACKLOG_TURNS: Final = 3  # Enough to keep a disk and a quorum busy while the next writes are prepared.
 _UNLIMITED_NS: Final = 1 << 59
 _ENDED: Final = ConnectionState.ENDED
 
@@ -57,6 +58,7 @@ class Turns:
         work_ns: all work so far. Code that does work adds to it.
         end_ns: the value of `work_ns` at which the current part of the turn is used up.
         light_end_ns: the value of `work_ns` up to which the connection that is being served counts as light.
+        is_reading: whether the turn is in its first part.
         backlog_ns: the work of the requests that this server's clients have in flight.
         backlog_ns_max: above this, only light connections may add to the backlog.
         resume: continues with a connection's buffered requests. The replica sets it.
@@ -64,7 +66,7 @@ class Turns:
 
     __slots__ = (
         "_ahead_ns", "_blocked", "_count", "_entering", "_is_for_queue", "_queue", "_turn_ns", "_virtual_ns",
-        "_writers", "backlog_ns", "backlog_ns_max", "end_ns", "light_end_ns", "resume", "work_ns",
+        "_writers", "backlog_ns", "backlog_ns_max", "end_ns", "is_reading", "light_end_ns", "resume", "work_ns",
     )  # fmt: skip
 
     def __init__(self, turn_ns: int | None) -> None:
@@ -74,6 +76,7 @@ class Turns:
         self.end_ns: i64 = self._turn_ns
         self.light_end_ns: i64 = 0
         self._is_for_queue: bool = True
+        self.is_reading: bool = False
         self.backlog_ns: i64 = 0
         self.backlog_ns_max: i64 = _BACKLOG_TURNS * self._turn_ns
         self.resume: Callable[[ClientConnection], None] = lambda connection: None
@@ -146,13 +149,13 @@ class Turns:
     @compiled
     def begin(self) -> None:
         """Begin a turn, before its input is processed."""
-        self._is_for_queue = self.is_busy
+        self._is_for_queue, self.is_reading = self.is_busy, self._turn_ns != _UNLIMITED_NS
         self.end_ns = self.work_ns if self._is_for_queue else self.work_ns + self._turn_ns
 
     def advance(self) -> None:
         """Finish a turn: serve the queue. It has the whole turn if it was waiting when that began, or else the rest."""
         end_ns = self.work_ns + self._turn_ns if self._is_for_queue else self.end_ns
-        self._is_for_queue = True
+        self._is_for_queue, self.is_reading = True, False
         while self.work_ns < end_ns and (queue := self._next_queue()) is not None:
             sharing = len(self._queue) + len(self._writers)
             entry, began_ns = heappop(queue)[2], self.work_ns

@@ -206,9 +206,10 @@ class ClientPort:
             self._is_sampling = not self.traffic.end_turn(time.perf_counter())
         if wait_s and not (reports or self._replica.ready or self._replica.role.unsealed_count):
             self._wait_s = wait_s
+        is_busy = turns.is_busy  # Work that only a commit admits can wait until new input has been read.
         for report in reports:
             report()
-        if turns.is_busy:
+        if is_busy:
             self._wait_s = 0.0
             self.settle()  # The light clients' writes and replies need not wait for the heavy ones'.
             self._replica.take_turn()

@@ -31,7 +31,7 @@ from zkstore.replica.clients.replies import THROTTLED, defer, serve_read
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.turns import LIGHT_NS
+from zkstore.replica.turns import LIGHT_NS, SLICE_NS
 from zkstore.replica.waiting import ConnectionState
 
 SOFT_UNSENT_BYTES: Final = 1 << 20  # Stop reading a connection's requests while it has more unsent output than this.
@@ -187,7 +187,7 @@ def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: byt
             break
         body.offset, body.end = offset + 8 + connection.xid_bytes, stop
         is_contended = turns.work_ns >= turns.end_ns or turns.backlog_ns > turns.backlog_ns_max
-        may_wait = is_contended or replica.limiter.is_active
+        may_wait = is_contended or length > _LARGE_BYTES or replica.limiter.is_active
         if may_wait and replica.settings.requests is None and has_to_wait(replica, connection, opcode, body):
             break
         replica.stats.note_request(opcode)
@@ -224,9 +224,12 @@ def _waits_for_turn(replica: ReplicaState, connection: ClientConnection, opcode:
     turns = replica.turns
     adds_backlog = opcode in WRITES or (opcode != _PING and len(connection.waiting) > 0)
     is_backlogged = adds_backlog and turns.backlog_ns > turns.backlog_ns_max
-    if turns.work_ns < turns.end_ns and not is_backlogged:
+    has_room = turns.work_ns < turns.end_ns and not is_backlogged
+    if has_room and not turns.is_reading:
         return False
     cost_ns = costs.request_ns(replica, connection, opcode, body)
+    if has_room and cost_ns < SLICE_NS:
+        return False
     if turns.work_ns + cost_ns <= turns.light_end_ns and not (is_backlogged and connection.backlog_ns > LIGHT_NS):
         return False
     connection.queued_at_ms = replica.now_ms

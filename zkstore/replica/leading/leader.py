@@ -88,7 +88,7 @@ from zkstore.replica.leading.prepare import MultiFailedError, RequestContext, Tx
 from zkstore.replica.leading.reaping import Reaper
 from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.outcomes import changes_by_operation
-from zkstore.replica.proposal import OPERATION_BYTES, Proposal, RemoteRequester, Requester
+from zkstore.replica.proposal import LONG_WRITE_BYTES, OPERATION_BYTES, Proposal, RemoteRequester, Requester
 from zkstore.replica.role import UNKNOWN_TXN, Claim, OtherServers, unclaimed
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.turns import SLICE_NS
@@ -232,6 +232,11 @@ class LeaderRole:
     def unsealed_count(self) -> int:
         """The number of proposals that are not yet in a segment."""
         return len(self._open)
+
+    @property
+    def has_long_unsealed(self) -> bool:
+        """Whether the last of those is a long write."""
+        return bool(self._open) and self._open[-1].size >= LONG_WRITE_BYTES
 
     @property
     def is_overloaded(self) -> bool:

@@ -295,7 +295,7 @@ class Batching:
         if not in_flight:
             return open_count >= self._batch_target or self._is_overdue()
         wanted = min(max(self._replica.pending_count, _PIPELINED_BATCH_MIN), _LARGE_BATCH)
-        return in_flight < _IN_FLIGHT_MAX and open_count >= wanted
+        return in_flight < _IN_FLIGHT_MAX and (open_count >= wanted or self._replica.role.has_long_unsealed)
 
     def _is_overdue(self) -> bool:
         now_s = time.perf_counter()

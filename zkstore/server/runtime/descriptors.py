@@ -24,6 +24,7 @@ _UNLIMITED: Final = 1 << 20
 def raise_limit() -> None:
     """Raise the soft limit as far as the system allows. Shells often set it to 1024, far below the hard limit."""
     system.raise_open_files_limit()
+    system.grow_descriptor_table()
 
 
 def open_count() -> int | None:
