@@ -117,6 +117,42 @@ def test_the_backlog_of_writes_is_bounded_and_a_light_writer_passes_it(world: Wo
     assert world.replica.turns.backlog_ns == 0
 
 
+def test_light_writers_shorten_the_backlog_and_idling_lengthens_it() -> None:
+    world = World(turn_ns=2 * SLICE_NS)
+    heavy, light, turns = world.client(), world.client(), world.replica.turns
+    turn(world, (heavy, Frames().set_data(b"/", b"x") * 20_000), has_disk=False)
+    for _ in range(20):
+        turn(world)
+    assert turns.backlog_ns_max == 8 * SLICE_NS, "a client that is alone has the whole backlog"
+    turn(world, has_disk=False)
+    turn(world, (light, Frames().set_data(b"/", b"y")), has_disk=False)
+    assert turns.backlog_ns_max == 2 * SLICE_NS
+    turns.note_idle(SLICE_NS)
+    assert turns.backlog_ns_max == 3 * SLICE_NS
+    turns.note_idle(100 * SLICE_NS)
+    assert turns.backlog_ns_max == 8 * SLICE_NS
+
+
+def test_a_long_request_waits_for_the_light_ones_that_arrive_with_it(world: World) -> None:
+    heavy, light = world.client(), world.client()
+    world.replica.turns.begin()
+    heavy.receive(Frames().multi_read(*[Ops.get_data(b"/")] * 4_000))
+    light.receive(Frames().exists(b"/"))
+    assert (len(heavy.replies()), len(light.replies())) == (0, 1)
+    world.replica.take_turn()
+    assert len(heavy.replies()) == 1
+
+
+def test_a_reply_is_sent_before_a_long_write_of_the_same_segment_is_applied() -> None:
+    world = World()
+    light, heavy, seen = world.client(), world.client(), []
+    world.replica.send_early = lambda: seen.append((len(light.replies()), b"/0" in world.tree.records))
+    light.receive(Frames().set_data(b"/", b"y"))
+    heavy.receive(Frames().multi(*[Ops.create(b"/%d" % number) for number in range(300)]))
+    world.run_disk()
+    assert seen[0] == (1, False)
+
+
 def test_a_client_that_leaves_takes_its_backlog_and_its_place_along(world: World) -> None:
     heavy = world.client()
     turn(world, (heavy, Frames().set_data(b"/", b"x") * 5_000), has_disk=False)

@@ -60,6 +60,13 @@ def stand_by(address: Address, parent: Connection) -> None:
     parent.send(waits)
 
 
+def duration_s(job: Job) -> float:
+    """Run a job, and return how long it took."""
+    began_s = time.perf_counter()
+    job()
+    return time.perf_counter() - began_s
+
+
 def beside_bystander(address: Address, job: Job) -> Waits:
     """Run a job beside a bystander. Raise LoadError if either fails."""
     context = multiprocessing.get_context("spawn")
@@ -69,9 +76,7 @@ def beside_bystander(address: Address, job: Job) -> Waits:
     theirs.close()
     try:
         ours.recv()
-        began_s = time.perf_counter()
-        job()
-        job_s = time.perf_counter() - began_s
+        job_s = duration_s(job)
         time.sleep(AFTERMATH_S)
         ours.send(None)
         waits = ours.recv()
@@ -84,8 +89,10 @@ def beside_bystander(address: Address, job: Job) -> Waits:
     return Waits(load.percentile(waits, 0.99) / 1000, max(waits) / 1000, job_s)
 
 
-def measure(program: ServerUnderTest, heavy: HeavyLoad, size: int, work_dir: Path | None) -> Waits | None:
-    """Run one load on a new server. If it fails, say why and return None."""
+def measure(
+    program: ServerUnderTest, heavy: HeavyLoad, size: int, work_dir: Path | None, *, is_alone: bool = False
+) -> Waits | None:
+    """Run one load on a new server, with a bystander unless it `is_alone`. If it fails, say why and return None."""
     try:
         with under_test.scratch(work_dir) as home, RunningServer(program, home) as server:
             server.wait_until_serving()
@@ -93,7 +100,7 @@ def measure(program: ServerUnderTest, heavy: HeavyLoad, size: int, work_dir: Pat
                 job()
             with heavy.prepare(server.address, b"/load", size) as job:
                 server.wait_until_idle()
-                return beside_bystander(server.address, job)
+                return Waits(0, 0, duration_s(job)) if is_alone else beside_bystander(server.address, job)
     except (ServerUnderTestError, LoadError, OSError) as error:
         print(f"bystander: {program.name}, {heavy.title.format(size)}: {error}", file=sys.stderr)
         return None
@@ -112,6 +119,7 @@ def parser() -> argparse.ArgumentParser:
     )
     arguments.add_argument("--only", type=subset_parser(list(LOADS)), default=LOADS, help=f"any of {','.join(LOADS)}")
     arguments.add_argument("--scale", type=float, default=1.0, help="multiply each load's size by this (default 1)")
+    arguments.add_argument("--alone", action="store_true", help="also time zkstore's jobs without a bystander")
     arguments.add_argument("--pure", action="store_true", help="disable this checkout's C extension")
     arguments.add_argument("--no-apache", action="store_true", help="measure only zkstore")
     arguments.add_argument("--work-dir", type=Path, help="directory for the servers' temporary data")
@@ -127,6 +135,7 @@ def main(arguments: Sequence[str]) -> int:
     head, rows, has_failed = ["meanwhile"], [], False
     for program in under_test.ServerPair(ours, theirs).programs():
         head += [f"{program.name}: p99, ms", "longest, ms", "job, s"]
+    head += ["zkstore: job alone, s"] * options.alone
     for name in options.only:
         heavy = LOADS[name]
         size = max(1, round(heavy.size * options.scale))
@@ -135,6 +144,10 @@ def main(arguments: Sequence[str]) -> int:
         row = [heavy.title.format(size), *cells(waits)]
         if theirs is not None:
             row += ["", "", ""] if heavy.is_ours_only else cells(measure(theirs, heavy, size, options.work_dir))
+        if options.alone:
+            alone = measure(ours, heavy, size, options.work_dir, is_alone=True)
+            has_failed |= alone is None
+            row.append("failed" if alone is None else f"{alone.job_s:.2f}")
         print(" ".join(row), file=sys.stderr)
         rows.append(row)
     print(report.table(head, rows))

@@ -165,6 +165,14 @@ def _multis(address: Address, top: bytes, count: int) -> Iterator[Job]:
 
 
 @contextmanager
+def _deletes(address: Address, top: bytes, count: int) -> Iterator[Job]:
+    parts = batches(children_of(top, count), 1000)
+    frames = [multi(Op(Opcode.DELETE, DeleteRequest(path, -1)) for path in paths) for paths in parts]
+    with filled(address, top, count) as session:
+        yield partial(pipeline, session, frames)
+
+
+@contextmanager
 def _sets(address: Address, top: bytes, count: int) -> Iterator[Job]:
     with filled(address, top, 0) as session:
         yield partial(pipeline, session, [set_request(1, top, _VALUE)] * count)
@@ -208,6 +216,7 @@ LOADS = {
     "report": HeavyLoad("`wchp` lists {:,} watches", 500_000, _watch_report),
     "watchers": HeavyLoad("{:,} clients watch five sets", 5_000, _watchers),
     "multis": HeavyLoad("ten multis of {:,} operations", 10_000, _multis),
+    "deletes": HeavyLoad("pipelined multis delete {:,} znodes, 1,000 each", 200_000, _deletes),
     "sets": HeavyLoad("{:,} pipelined sets", 100_000, _sets),
     "gets": HeavyLoad("{:,} pipelined gets of 1 MB", 1_000, _large_gets),
     "mirrors": HeavyLoad(f"{_MIRRORS} mirrors copy {{:,}} znodes", 10_000, _mirrors, is_ours_only=True),

@@ -28,7 +28,7 @@ def unacknowledged_bytes(sock: socket.socket) -> int:
 
 
 def fail_unless_acknowledged(sock: socket.socket, timeout_ms: int) -> None:
-    """Let the socket fail once sent bytes stay unacknowledged for so long. The default is about fifteen minutes."""
+    """Let the socket fail once sent bytes stay unacknowledged for so long. 0 is the default of about 15 minutes."""
     system.limit_retransmission(sock, pause_ms=_RETRANSMISSION_PAUSE_MS, timeout_ms=timeout_ms)
 
 

@@ -11,7 +11,7 @@ from zkstore.native import compiled, i64, use_compiled
 OPERATION_BYTES: Final = 400
 """The memory of each operation of an outstanding multi, in addition to its bytes in the request."""
 LONG_WRITE_BYTES: Final = 256 * OPERATION_BYTES
-"""Writes of this `size` take about a millisecond. They are worth a segment, and earlier replies do not wait for them."""
+"""Writes of this `size` take about a millisecond. Each gets a segment, and earlier replies do not wait for them."""
 
 
 class Requester(Protocol):

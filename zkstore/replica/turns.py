@@ -10,6 +10,8 @@ One thread serves everybody, in turns. A turn ends after `turn_ns` of work, and 
 
 Writes also cost work later, when they commit, and every other write waits behind them. So heavy connections wait while
 this backlog is long. If light connections alone keep it long, the heavy ones get a slice each time it has turned over.
+The backlog's limit falls while light clients write, and rises by the time that the server then idles. Heavy writers
+lose at most a sixth of their speed that way, whatever the disk and the network.
 
 Work is counted, not timed, which keeps the simulator deterministic. Its unit is a nanosecond of the compiled build, as
 `clients.costs` estimates it.
@@ -30,7 +32,8 @@ SLICE_NS: Final[i64] = 1_000_000
 LIGHT_NS: Final[i64] = 50_000
 """The work that a connection may do in any turn without queuing. It is about that of a few system calls."""
 
-_BACKLOG_TURNS: Final = 3  # Enough to keep a disk and a quorum busy while the next writes are prepared.
+_BACKLOG_TURNS_MAX: Final = 4  # Enough to keep a slow disk and a quorum busy while the next writes are prepared.
+_WORK_PER_IDLE: Final = 6
 _UNLIMITED_NS: Final = 1 << 59
 _ENDED: Final = ConnectionState.ENDED
 
@@ -65,8 +68,9 @@ class Turns:
     """
 
     __slots__ = (
-        "_ahead_ns", "_blocked", "_count", "_entering", "_is_for_queue", "_queue", "_turn_ns", "_virtual_ns",
-        "_writers", "backlog_ns", "backlog_ns_max", "end_ns", "is_reading", "light_end_ns", "resume", "work_ns",
+        "_ahead_ns", "_blocked", "_count", "_entering", "_is_for_queue", "_lowered_at_ns", "_queue", "_turn_ns",
+        "_virtual_ns", "_writers", "backlog_ns", "backlog_ns_max", "end_ns", "is_reading", "light_end_ns", "resume",
+        "work_ns",
     )  # fmt: skip
 
     def __init__(self, turn_ns: int | None) -> None:
@@ -78,7 +82,8 @@ class Turns:
         self._is_for_queue: bool = True
         self.is_reading: bool = False
         self.backlog_ns: i64 = 0
-        self.backlog_ns_max: i64 = _BACKLOG_TURNS * self._turn_ns
+        self.backlog_ns_max: i64 = _BACKLOG_TURNS_MAX * self._turn_ns
+        self._lowered_at_ns: i64 = 0
         self.resume: Callable[[ClientConnection], None] = lambda connection: None
         self._virtual_ns = self._count = 0
         # An entry gets its place only when the work that it has just done is known.
@@ -131,6 +136,19 @@ class Turns:
         self.backlog_ns -= work_ns
         self._ahead_ns -= work_ns
         connection.backlog_ns -= work_ns
+
+    @compiled
+    def note_light_write(self) -> None:
+        """Lower the backlog's limit, because a light client has to wait behind it."""
+        if self.is_reading:
+            lowered_ns = self.backlog_ns_max - (self.work_ns - self._lowered_at_ns) // _WORK_PER_IDLE
+            self.backlog_ns_max, self._lowered_at_ns = max(self._turn_ns, lowered_ns), self.work_ns
+
+    @compiled
+    def note_idle(self, idle_ns: i64) -> None:
+        """Raise the backlog's limit if that is why the server had nothing to do."""
+        if self._writers:
+            self.backlog_ns_max = min(_BACKLOG_TURNS_MAX * self._turn_ns, self.backlog_ns_max + idle_ns)
 
     def charge(self, connection: ClientConnection, work_ns: int) -> None:
         """Count work that a connection has caused outside its turn, so that its next turn comes later."""

@@ -15,6 +15,7 @@ from tests.net.conftest import World
 from tests.waiting import wait_until
 from tools.harness.raw_client import connect_request, create, get_data, set_data
 from zkstore.common import system
+from zkstore.net.clients.active_clients import ACTIVE_MS
 from zkstore.net.clients.client_socket import PortSettings
 
 pytestmark = pytest.mark.request_path
@@ -162,3 +163,20 @@ def test_a_queued_request_is_executed_although_the_end_of_file_has_come_with_it(
     world.finish_disk()
     world.turn()
     assert b"/large" in world.replica.tree.records
+
+
+@pytest.mark.parametrize(("pause_ms", "overtakes"), [(ACTIVE_MS - 1, True), (ACTIVE_MS, False)])
+def test_an_active_client_overtakes_a_herd(port: tuple[World, Join], pause_ms: int, overtakes: bool) -> None:
+    world, join = port
+    system.raise_open_files_limit()
+    *herd, active = [join() for _ in range(600)]
+    world.now_ms += 1_000
+    ask(world, active, get_data(1, b"/"))
+    ask(world, active, get_data(2, b"/"))
+    world.now_ms += pause_ms
+    for client in (*herd, active):
+        client.sendall(get_data(3, b"/"))
+    world.port.turn(may_wait=False)
+    assert (count_readable(herd), count_readable([active])) == (256, overtakes)
+    world.turn()
+    assert count_readable([*herd, active]) == 600

@@ -420,8 +420,13 @@ def commits(pace: SyncLatency, *times_ms: float) -> list[bool]:
 
 def test_a_disk_is_tried_in_the_loop_after_fifty_commits_without_a_stall() -> None:
     pace = SyncLatency()
-    assert commits(pace, *[0.2] * 49, 9.0, *[0.2] * 49) == [False] * 99
+    assert commits(pace, *[0.2] * 49, 20.0, *[0.2] * 49) == [False] * 99
     assert commits(pace, 0.2) == [True]
+
+
+def test_commits_that_may_have_waited_for_the_gil_delay_a_trial_and_do_not_prevent_it() -> None:
+    assert commits(SyncLatency(), *[9.0, 0.2] * 50) == [False] * 99 + [True]
+    assert not any(commits(SyncLatency(), *[9.0] * 200))
 
 
 def test_single_slow_commits_leave_a_fast_disk_fast_and_a_stall_does_not() -> None:

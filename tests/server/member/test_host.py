@@ -302,7 +302,9 @@ class FakeMember:
     """A fake with open writes and segments in flight. Proposing takes all open writes."""
 
     def __init__(self) -> None:
-        self.replica = SimpleNamespace(role=SimpleNamespace(unsealed_count=0), pending_count=0, outstanding_bytes=0)
+        self.replica = SimpleNamespace(
+            role=SimpleNamespace(unsealed_count=0, has_long_unsealed=False), pending_count=0, outstanding_bytes=0
+        )
         self.peer = SimpleNamespace(in_flight_count=0)
         self.effects: list[str] = []
         self.forwards: list[str] = []
@@ -367,6 +369,15 @@ def test_a_few_writes_wait_for_the_segment_before_and_many_do_not() -> None:
     leader.ask(1)
     leader.batching.gather()
     assert leader.sealed == [1, 16]
+
+
+def test_a_long_write_does_not_wait_for_the_segment_before() -> None:
+    leader = FakeMember()
+    for is_long in (False, False, True):
+        leader.replica.role.has_long_unsealed = is_long
+        leader.ask(1)
+        leader.batching.gather()
+    assert leader.sealed == [1, 2]
 
 
 def test_a_small_batch_is_sealed_although_reads_keep_the_loop_busy(monkeypatch: pytest.MonkeyPatch) -> None:

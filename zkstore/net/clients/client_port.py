@@ -25,10 +25,8 @@ import os
 import socket
 import struct
 import time
-from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import accumulate
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -38,12 +36,12 @@ from zkstore.common import failpoints, system
 from zkstore.errors import ProtocolError
 from zkstore.model.acl import Identity
 from zkstore.model.integers import hex_text
-from zkstore.net import tcp_state
 from zkstore.net.acceptor import Acceptor
 from zkstore.net.clients.active_clients import ActiveClients
 from zkstore.net.clients.admission import Admission
 from zkstore.net.clients.client_socket import ClientSocket, PortSettings, receive_all, send_all
 from zkstore.net.clients.client_tls import ClientTls
+from zkstore.net.clients.timeouts import DRAIN_MS, Timeouts
 from zkstore.net.clients.traffic import Traffic
 from zkstore.net.listeners import Encryption, Listener
 from zkstore.net.local_sockets import is_loopback
@@ -64,26 +62,19 @@ logger = logging.getLogger(__name__)
 _EVENTS_PER_TURN: Final = 256  # about a turn of work
 _BATCH_MAX: Final = 32  # connections per batch
 _BATCH_MIN: Final = 4
-_JOINED_BYTES_MAX: Final = 256 << 10
-_FRAMES_AT_ONCE: Final = 1024  # the most buffers that one sendmsg call accepts
 _LONG_OUTPUT_BYTES: Final = 128 << 10  # Sending more than this takes turns.
 _SEND_NS: Final = 8_000  # the work of a short send
 _SENDS_PER_SLICE: Final = SLICE_NS // _SEND_NS
 _SENDS_AT_ONCE: Final = 4 * _SENDS_PER_SLICE
-_CHECK_NS: Final = 400  # the work of checking one client's timeouts
-_CLOSE_NS: Final = 20_000
 _TLS_HANDSHAKE_NS: Final = 700_000  # the work of one of a handshake's two steps
 _TURN_BEFORE_TRIO_S: Final = 0.004  # the longest that other trio tasks wait while the port is busy
 _BUSY_POLL_S: Final = 0.00006
 _SLEEPS_MAX: Final = 255  # the most blocking waits between two attempts at busy polling
-_DRAIN_MS: Final = 2_000  # how long a client may take to read the last replies of an ended connection
 _SWEEP_MS: Final = 500
-_LAST_RECEIVES_MAX: Final = 64  # enough to empty a socket's buffer; a client that sends even more is reset
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 _IGNORING_ERRORS: Final = contextlib.suppress(OSError)
 
 # Looking up an enum member is slow, and the loop needs these several times per request.
-_HANDSHAKE: Final = ConnectionState.HANDSHAKE
 _SERVING: Final = ConnectionState.SERVING
 _CLOSING: Final = ConnectionState.CLOSING
 _ENDED: Final = ConnectionState.ENDED
@@ -136,6 +127,7 @@ class ClientPort:
         self._refusal_log = LogThrottle()
         self._close_log = LogThrottle()
         self.traffic = Traffic(replica)
+        self._timeouts = Timeouts(replica, settings.handshake_timeout_ms, self.traffic, self._drop, self._log_end)
         self._is_sampling = False
         self._wait_s = 0.0  # the result of `before_wait`, while it is still valid
         self._sleeps = self._sleeps_left = 0
@@ -184,7 +176,7 @@ class ClientPort:
                 break
             if not may_wait:
                 return False
-            events = self._epoll.poll(wait_s, _EVENTS_PER_TURN)
+            events = self._wait(wait_s)
             if wait_s and not events:
                 return False
         self._clock()
@@ -238,7 +230,13 @@ class ClientPort:
                     self._sleeps = 0
                     return events
             self._sleeps = self._sleeps_left = min(2 * self._sleeps + 1, _SLEEPS_MAX)
-        return self._epoll.poll(wait_s, _EVENTS_PER_TURN)
+        return self._wait(wait_s)
+
+    def _wait(self, wait_s: float) -> list[tuple[int, int]]:
+        began_ns = time.perf_counter_ns()
+        events = self._epoll.poll(wait_s, _EVENTS_PER_TURN)
+        self._turns.note_idle(time.perf_counter_ns() - began_ns)
+        return events
 
     def settle(self) -> None:
         """Finish a round of input: hand the writes to the disk, and send the replies that have become ready."""
@@ -323,7 +321,7 @@ class ClientPort:
 
     def _handle_eof(self, client: ClientSocket) -> None:
         """Handle the client's end of file. The client may be gone, or may still be waiting for its replies."""
-        if client.is_half_closed or client.draining_until_ms is not None or not _has_pending_replies(client.connection):
+        if client.is_half_closed or client.draining_until_ms is not None or not client.is_owed_replies():
             self._lose(client, None)
         else:
             client.is_half_closed = True
@@ -387,7 +385,7 @@ class ClientPort:
         if connection.state is _ENDED and not connection.out:
             self._finish(client)
             return
-        if client.is_half_closed and not _has_pending_replies(connection):
+        if client.is_half_closed and not client.is_owed_replies():
             self._lose(client, None)
             return
         is_reading = not (self._replica.is_blocked(connection) or client.is_half_closed)
@@ -400,17 +398,9 @@ class ClientPort:
                 client.full_since_ms, client.full_bytes = self._replica.now_ms, client.connection.out_bytes
                 client.full_logged_ms = 0
             elif client.interest & ~interest & _OUT:
-                self._log_if_full_for_long(client)
+                self._timeouts.log_if_full_for_long(client)
             client.interest = interest
             self._epoll.modify(client.socket.fileno(), interest)
-
-    def _log_if_full_for_long(self, client: ClientSocket) -> None:
-        """Tell the slow log of a full socket. The client may never read, so do that whenever the wait has doubled."""
-        slow, now_ms = self._replica.load.slow, self._replica.now_ms
-        waited_ms = now_ms - client.full_since_ms
-        if waited_ms >= max(slow.threshold_ms, 2 * client.full_logged_ms):
-            client.full_logged_ms = waited_ms
-            slow.add_unsent(client.connection, max(client.full_bytes, client.connection.out_bytes), waited_ms, now_ms)
 
     def _send(self, client: ClientSocket) -> bool:
         """Send as much as the socket and the turn allow, and return whether everything was sent."""
@@ -422,7 +412,7 @@ class ClientPort:
                     client.has_postponed_output = True
                     turns.start(self._send_later(client), connection, min(connection.out_bytes // 2, SLICE_NS))
                     break
-                sent, is_full = _send_some(client)
+                sent, is_full = client.send_some()
                 turns.charge(connection, sent // 2 if client.channel is None else 2 * sent)
                 has_progress = has_progress or sent > 0
                 if is_full:
@@ -522,7 +512,7 @@ class ClientPort:
         if client.is_half_closed:
             self._drop(client, None)
             return
-        client.draining_until_ms = self._replica.now_ms + _DRAIN_MS
+        client.draining_until_ms = self._replica.now_ms + DRAIN_MS
         self._set_interest(client, _IN)
 
     def _handle_errno(self, client: ClientSocket, code: int) -> None:
@@ -573,50 +563,9 @@ class ClientPort:
         for reason, count in self._close_log.due(now_ms):
             logger.info("%d more connections without a session closed: %s", count, reason)
         self._acceptor.tick(now_ms)
-        sweep = self._sweep(list(self.clients.values()))
+        sweep = self._timeouts.sweep(list(self.clients.values()))
         if next(sweep, None) is not None:
             self._turns.start(sweep)
-
-    def _sweep(self, clients: list[ClientSocket]) -> Iterator[int]:
-        """Check the timeouts of these clients in slices. Thousands may be due at once, as after a network's failure."""
-        work_ns = 0
-        for client in clients:
-            if client.socket.fileno() >= 0:
-                self._check_timeouts(client)
-                work_ns += _CHECK_NS if client.socket.fileno() >= 0 else _CLOSE_NS
-            if work_ns >= SLICE_NS:
-                yield work_ns
-                work_ns = 0
-
-    def _check_timeouts(self, client: ClientSocket) -> None:
-        now_ms, connection, timeout_ms = self._replica.now_ms, client.connection, self._settings.handshake_timeout_ms
-        if client.interest & _OUT:
-            self._log_if_full_for_long(client)
-        if client.draining_until_ms is not None:
-            if now_ms >= client.draining_until_ms:
-                self._drop(client, None)
-        elif connection.state is _ENDED:
-            self._drop_if_stalled(client)
-        elif connection.state is _HANDSHAKE and client.accepted_ms + timeout_ms <= now_ms:
-            self.traffic.silent += 1
-            self._drop(client, f"no ConnectRequest within {timeout_ms} ms of connecting")
-        elif connection.paused and not connection.out:
-            # The replica keeps a delayed client's session alive, which must end if its machine has vanished.
-            tcp_state.fail_unless_acknowledged(client.socket, connection.timeout_ms)
-
-    def _drop_if_stalled(self, client: ClientSocket) -> None:
-        """Drop an ended connection whose client has stopped reading its last replies."""
-        now_ms = self._replica.now_ms
-        unread_bytes = tcp_state.unacknowledged_bytes(client.socket)
-        if client.give_up_ms is None or unread_bytes != client.unread_bytes:
-            client.give_up_ms, client.unread_bytes = now_ms + _DRAIN_MS, unread_bytes
-        elif now_ms >= client.give_up_ms:
-            connection = client.connection
-            self._log_end(
-                connection,
-                connection.end_reason or f"the client has not read {connection.out_bytes} bytes of replies",
-            )
-            self._drop(client, None)
 
     def listen_on(self, listeners: Sequence[Listener]) -> None:
         """Replace the set of listeners. Open connections are not affected."""
@@ -630,56 +579,9 @@ class ClientPort:
         """Close all sockets without notice. Clients fail over to another server, or wait for this one."""
         self.stop_accepting()
         for client in list(self.clients.values()):
-            _discard_input(client.socket)
+            client.discard_input()
             self._drop(client, None)
         if not self._epoll.closed:
             self._is_asleep = False
             self._wakeup.close()
         self._epoll.close()
-
-
-def _send_some(client: ClientSocket) -> tuple[int, bool]:
-    """Send the first queued frames. Return the bytes sent, and whether the socket is full. Raises OSError.
-
-    Large frames are neither joined nor sliced: many clients may share them, and a slow reader would cause repeated
-    copies.
-    """
-    connection, channel, before = client.connection, client.channel, client.sent_bytes
-    out = connection.out
-    if channel is not None:
-        connection.out_bytes += channel.encrypt_next(out)
-    elif not before and len(out) > 1 and connection.out_bytes <= _JOINED_BYTES_MAX:
-        out[:] = [b"".join(out)]
-    frames = out[: _FRAMES_AT_ONCE if channel is None else 1]
-    first = memoryview(frames[0])[before:]
-    sent = client.socket.send(first) if len(frames) == 1 else client.socket.sendmsg([first, *frames[1:]])
-    connection.out_bytes -= sent
-    connection.transferred_bytes += sent
-    if before + sent >= sum(map(len, frames)):
-        del out[: len(frames)]
-        client.sent_bytes = 0
-        if channel is not None:
-            channel.sent()
-        return sent, False
-    ends = [0, *accumulate(map(len, frames))]
-    count = bisect_right(ends, before + sent) - 1
-    del out[:count]
-    client.sent_bytes = before + sent - ends[count]
-    return sent, True
-
-
-def _has_pending_replies(connection: ClientConnection) -> bool:
-    """Return whether the client is still owed any replies."""
-    has_requests = connection.waiting or connection.state in (ConnectionState.CONNECTING, ConnectionState.REPORTING)
-    return bool(
-        connection.out
-        or connection.is_delayed
-        or ((has_requests or connection.is_queued) and connection.state is not _ENDED)
-    )
-
-
-def _discard_input(client: socket.socket) -> None:
-    """Read and discard pending input. Closing with unread bytes sends a reset, which can overtake the last replies."""
-    with contextlib.suppress(OSError):
-        for _ in range(_LAST_RECEIVES_MAX):
-            client.recv(limits.RECEIVE_BYTES)

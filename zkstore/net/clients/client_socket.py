@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import socket
 import ssl
+from bisect import bisect_right
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from itertools import accumulate
 from typing import Any, Final, final
 
 from zkstore import limits
@@ -20,6 +23,11 @@ Event = tuple[int, int]
 """A descriptor and its poller events."""
 
 _BATCHED_BYTES_MAX: Final = 64 << 10  # A whole batch is joined at once, and many clients may share a longer reply.
+_JOINED_BYTES_MAX: Final = 256 << 10
+_FRAMES_AT_ONCE: Final = 1024  # the most buffers that one sendmsg call accepts
+_LAST_RECEIVES_MAX: Final = 64  # enough to empty a socket's buffer; a client that sends even more is reset
+_BEFORE_REPLY: Final = (ConnectionState.CONNECTING, ConnectionState.REPORTING)
+_ENDED: Final = ConnectionState.ENDED
 _SERVING: Final = ConnectionState.SERVING
 _IN: Final[i64] = system.READABLE
 _OUT: Final[i64] = system.WRITABLE
@@ -60,6 +68,7 @@ class ClientSocket:
         has_postponed_output: a long reply waits for its turn to be sent.
         full_since_ms, full_bytes: when the socket was last found full, and how much output was waiting then.
         full_logged_ms: how much of that time the slow log already has.
+        has_tcp_timeout: TCP gives up on the client after its session timeout, because the server delays it.
     """
 
     socket: socket.socket
@@ -79,6 +88,49 @@ class ClientSocket:
     full_since_ms: int = 0
     full_bytes: int = 0
     full_logged_ms: int = 0
+    has_tcp_timeout: bool = False
+
+    @compiled
+    def send_some(self) -> tuple[int, bool]:
+        """Send the first queued frames. Return the bytes sent, and whether the socket is full. Raises OSError.
+
+        Large frames are neither joined nor sliced: many clients may share them, and a slow reader would cause repeated
+        copies.
+        """
+        connection, channel, before = self.connection, self.channel, self.sent_bytes
+        out = connection.out
+        if channel is not None:
+            connection.out_bytes += channel.encrypt_next(out)
+        elif not before and len(out) > 1 and connection.out_bytes <= _JOINED_BYTES_MAX:
+            out[:] = [b"".join(out)]
+        frames = out[: _FRAMES_AT_ONCE if channel is None else 1]
+        first = memoryview(frames[0])[before:] if before else frames[0]
+        sent: i64 = self.socket.send(first) if len(frames) == 1 else self.socket.sendmsg([first, *frames[1:]])
+        connection.out_bytes -= sent
+        connection.transferred_bytes += sent
+        if before + sent >= sum(map(len, frames)):
+            del out[: len(frames)]
+            self.sent_bytes = 0
+            if channel is not None:
+                channel.sent()
+            return sent, False
+        ends = [0, *accumulate(map(len, frames))]
+        count = bisect_right(ends, before + sent) - 1
+        del out[:count]
+        self.sent_bytes = before + sent - ends[count]
+        return sent, True
+
+    def is_owed_replies(self) -> bool:
+        """Return whether the client is still owed any replies."""
+        connection = self.connection
+        has_requests = connection.waiting or connection.is_queued or connection.state in _BEFORE_REPLY
+        return bool(connection.out or connection.is_delayed or (has_requests and connection.state is not _ENDED))
+
+    def discard_input(self) -> None:
+        """Discard pending input. Closing with unread bytes sends a reset, which can overtake the last replies."""
+        with suppress(OSError):
+            for _ in range(_LAST_RECEIVES_MAX):
+                self.socket.recv(limits.RECEIVE_BYTES)
 
 
 @compiled

@@ -62,15 +62,13 @@ class ClientTls(TlsChannel):
         return len(pending)
 
     def _encrypt_frames(self, out: list[bytes]) -> bytes:
-        """Encrypt all of `out`, putting the last frame in a TLS record of its own.
+        """Encrypt several frames, putting the last frame in a TLS record of its own.
 
         OpenSSL reads a whole record from the socket, but clients such as kazoo consume one frame and then poll the
         socket. Other frames of that record would stay buffered until the next reply, often the reply to a ping. While
         one more record is waiting in the socket, such clients keep reading. A record per frame would work too, but
         takes twice as long.
         """
-        if len(out) == 1:
-            return self.encrypt(out[0])
         last = -1 if _is_frame(out[-1]) else -2  # A reply's header and body may be separate items.
         return self.encrypt(b"".join(out[:last])) + self.encrypt(b"".join(out[last:]))
 
@@ -81,17 +79,16 @@ class ClientTls(TlsChannel):
         """
         if self._is_head_encrypted:
             return 0
-        if len(out) == 1 and (size := len(out[0])) <= _ENCRYPT_BYTES_MAX:  # by far the most common case
-            out[0] = self.encrypt(out[0])
-            self._is_head_encrypted = True
-            return len(out[0]) - size
         if len(first := out[0]) > _ENCRYPT_BYTES_MAX:
             out[:1] = [first[at : at + _ENCRYPT_BYTES_MAX] for at in range(0, len(first), _ENCRYPT_BYTES_MAX)]
-        ends = list(accumulate(map(len, out[:_ENCRYPT_FRAMES_MAX])))
-        count = bisect_right(ends, _ENCRYPT_BYTES_MAX)
-        out[:count] = [self._encrypt_frames(out[:count])]
+        count, size = 1, len(out[0])
+        if len(out) > 1:
+            ends = list(accumulate(map(len, out[:_ENCRYPT_FRAMES_MAX])))
+            count = bisect_right(ends, _ENCRYPT_BYTES_MAX)
+            size = ends[count - 1]
+        out[:count] = [self.encrypt(out[0]) if count == 1 else self._encrypt_frames(out[:count])]
         self._is_head_encrypted = True
-        return len(out[0]) - ends[count - 1]
+        return len(out[0]) - size
 
     def sent(self) -> None:
         """Record that the socket has accepted all encrypted bytes."""

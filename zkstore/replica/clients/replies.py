@@ -53,11 +53,12 @@ def serve_read(replica: ReplicaState, connection: ClientConnection, xid: i64, op
     except (RequestError, TruncatedRecordError) as error:
         _reply_with_error(replica, connection, xid, opcode, error)
         return
-    _send(replica, connection, xid, opcode, reply)
+    send_response(replica, connection, xid, opcode, reply)
 
 
 @compiled
-def _send(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode: int, reply: Response) -> None:
+def send_response(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode: int, reply: Response) -> None:
+    """Send what a read's handler has returned, or start its job."""
     if reply is None:
         connection.reply(xid, replica.tree.zxid, _NO_NODE, b"")
     elif isinstance(reply, bytes):
@@ -171,7 +172,7 @@ def _continue_in_slices(
             if read is not None and read.is_wanted:
                 read.unblock()
             if isinstance(end, StopIteration):
-                _send(replica, connection, xid, opcode, end.value)
+                send_response(replica, connection, xid, opcode, end.value)
             else:
                 _reply_with_error(replica, connection, xid, opcode, end)
 

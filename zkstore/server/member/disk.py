@@ -57,7 +57,9 @@ _SPIKE_MS: Final = 4.0  # The most that one commit counts for. Even a fast disk 
 _STANDSTILL_MS: Final = 20.0  # After a single commit this slow, the loop stops waiting.
 _ON_TRIAL_MS: Final = 0.8  # The initial average of a trial. One commit of 3 ms ends the trial.
 _COMMITS_UNTIL_TRIAL: Final = 50
-_STALL_MS: Final = 5.0  # Beside the loop, timings include waiting for the GIL. Only a commit this slow is a stall.
+# Beside the loop, timings include waiting for the GIL, which a long request holds for milliseconds. So a commit that is
+# slower than this does not count towards a trial, but it does not prevent one either.
+_SLOW_MS: Final = 5.0
 
 
 class _QueuedTask(NamedTuple):
@@ -278,7 +280,10 @@ class SyncLatency:
             self._average_ms += (min(commit_ms, _SPIKE_MS) - self._average_ms) * _WEIGHT
             self.is_fast = self._average_ms < _FAST_MS and commit_ms < _STANDSTILL_MS
             return
-        self._commits_until_trial = _COMMITS_UNTIL_TRIAL if commit_ms > _STALL_MS else self._commits_until_trial - 1
+        if commit_ms >= _STANDSTILL_MS:
+            self._commits_until_trial = _COMMITS_UNTIL_TRIAL
+        elif commit_ms <= _SLOW_MS:
+            self._commits_until_trial -= 1
         if not self._commits_until_trial:
             self.is_fast = True
             self._average_ms = _ON_TRIAL_MS

@@ -1,0 +1,93 @@
+"""Finds the clients that keep the port waiting for too long: for a handshake, for their reading, or for their close."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from zkstore.common import system
+from zkstore.net import tcp_state
+from zkstore.net.clients.client_socket import ClientSocket
+from zkstore.net.clients.traffic import Traffic
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.state import ReplicaState
+from zkstore.replica.turns import SLICE_NS
+from zkstore.replica.waiting import ConnectionState
+
+DRAIN_MS: Final = 2_000
+"""How long a client may take to read the last replies of an ended connection."""
+
+_CHECK_NS: Final = 400  # the work of checking one client's timeouts
+_CLOSE_NS: Final = 20_000
+
+# Looking up an enum member is slow, and a sweep needs these for each client.
+_HANDSHAKE: Final = ConnectionState.HANDSHAKE
+_ENDED: Final = ConnectionState.ENDED
+
+
+class Timeouts:
+    """The timeouts of one port. `drop` closes a socket, and `log_end` logs why an ended connection is closed."""
+
+    def __init__(
+        self,
+        replica: ReplicaState,
+        handshake_timeout_ms: int,
+        traffic: Traffic,
+        drop: Callable[[ClientSocket, str | None], None],
+        log_end: Callable[[ClientConnection, str], None],
+    ) -> None:
+        self._replica = replica
+        self._handshake_timeout_ms = handshake_timeout_ms
+        self._traffic = traffic
+        self._drop = drop
+        self._log_end = log_end
+
+    def sweep(self, clients: list[ClientSocket]) -> Iterator[int]:
+        """Check the timeouts of these clients in slices. Thousands may be due at once, as after a network's failure."""
+        work_ns = 0
+        for client in clients:
+            if client.socket.fileno() >= 0:
+                self._check(client)
+                work_ns += _CHECK_NS if client.socket.fileno() >= 0 else _CLOSE_NS
+            if work_ns >= SLICE_NS:
+                yield work_ns
+                work_ns = 0
+
+    def log_if_full_for_long(self, client: ClientSocket) -> None:
+        """Tell the slow log of a full socket. The client may never read, so do that whenever the wait has doubled."""
+        slow, now_ms = self._replica.load.slow, self._replica.now_ms
+        waited_ms = now_ms - client.full_since_ms
+        if waited_ms >= max(slow.threshold_ms, 2 * client.full_logged_ms):
+            client.full_logged_ms = waited_ms
+            slow.add_unsent(client.connection, max(client.full_bytes, client.connection.out_bytes), waited_ms, now_ms)
+
+    def _check(self, client: ClientSocket) -> None:
+        now_ms, connection = self._replica.now_ms, client.connection
+        if client.interest & system.WRITABLE:
+            self.log_if_full_for_long(client)
+        if client.draining_until_ms is not None:
+            if now_ms >= client.draining_until_ms:
+                self._drop(client, None)
+        elif connection.state is _ENDED:
+            self._drop_if_stalled(client)
+        elif connection.state is _HANDSHAKE and client.accepted_ms + self._handshake_timeout_ms <= now_ms:
+            self._traffic.silent += 1
+            self._drop(client, f"no ConnectRequest within {self._handshake_timeout_ms} ms of connecting")
+        elif connection.paused and not connection.out and not client.has_tcp_timeout:
+            # The replica keeps a delayed client's session alive, which must end if its machine has vanished.
+            client.has_tcp_timeout = True
+            tcp_state.fail_unless_acknowledged(client.socket, connection.timeout_ms)
+        elif client.has_tcp_timeout and not connection.paused:
+            client.has_tcp_timeout = False
+            tcp_state.fail_unless_acknowledged(client.socket, 0)
+
+    def _drop_if_stalled(self, client: ClientSocket) -> None:
+        """Drop an ended connection whose client has stopped reading its last replies."""
+        now_ms, connection = self._replica.now_ms, client.connection
+        unread_bytes = tcp_state.unacknowledged_bytes(client.socket)
+        if client.give_up_ms is None or unread_bytes != client.unread_bytes:
+            client.give_up_ms, client.unread_bytes = now_ms + DRAIN_MS, unread_bytes
+        elif now_ms >= client.give_up_ms:
+            unread = f"the client has not read {connection.out_bytes} bytes of replies"
+            self._log_end(connection, connection.end_reason or unread)
+            self._drop(client, None)
