@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from inspect import getmembers, isfunction
 from random import Random
-from types import ModuleType
+from types import MappingProxyType, ModuleType
 from typing import Any
 
 import pytest
@@ -27,6 +27,7 @@ COUNTS = st.sampled_from(EDGES) | st.integers(-3, 3)
 OFFSETS = st.integers(-20, 20) | WORDS
 BYTES = st.binary(max_size=20) | st.lists(st.sampled_from(b"/.\0\x1f a~\x7f\x80\xff"), max_size=9).map(bytes)
 DATA = st.none() | BYTES
+TABLES = st.dictionaries(st.sampled_from([b"", b"a"]), DATA)
 FIELDS = st.sampled_from([struct.pack(">I", word % (1 << 32)) for word in EDGES]) | st.binary(min_size=4, max_size=4)
 RECORDS = st.lists(FIELDS, min_size=16, max_size=21).map(b"".join)
 ENDS = st.sampled_from([68, 72, 76]) | st.integers(STAT_BYTES, 90) | st.just((1 << 63) - 1)  # An image has a Stat.
@@ -53,6 +54,8 @@ ARGUMENTS: dict[str, st.SearchStrategy[tuple[Any, ...]]] = {
     "with_data": st.tuples(RECORDS, ENDS, DATA, WORDS, WORDS, COUNTS),
     "with_children": st.tuples(RECORDS, ENDS, COUNTS, COUNTS, WORDS),
     "new_tuple": st.tuples(st.sampled_from([tuple, CreateTxn, DeleteTxn, list]), st.lists(DATA).map(tuple)),
+    "value_of": st.tuples(TABLES | TABLES.map(MappingProxyType), st.sampled_from([b"", b"a"])),
+    "item_at": st.tuples(st.none() | st.lists(DATA) | st.lists(DATA).map(tuple), st.integers(0, 3)),
 }
 ON_SOCKETS = {"receive_each", "send_each"}
 
@@ -60,7 +63,7 @@ ON_SOCKETS = {"receive_each", "send_each"}
 def outcome(function: Callable[..., object], arguments: tuple[Any, ...]) -> tuple[object, ...]:
     try:
         result = function(*arguments)
-    except (struct.error, TypeError) as error:
+    except (struct.error, TypeError, IndexError) as error:
         return (type(error),)
     return type(result), result, hash(result)  # C must leave a cached hash unset.
 

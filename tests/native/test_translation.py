@@ -13,7 +13,7 @@ from zkstore.native.translation import Source, Translated
 SAMPLE = """\
 from zkstore import limits
 from zkstore.model.tree import Tree
-from zkstore.model.txns import DeleteTxn
+from zkstore.model.txns import Change, DeleteTxn, SetAclTxn, SetDataTxn, Txn
 from zkstore.native.primitives import numbered
 
 SMALL: Final = 1 << 10
@@ -50,6 +50,10 @@ def pack(tree: Tree, paths: dict[bytes, None], number: int, *, is_new: bool = Fa
 @compiled
 def _txn(path: bytes) -> DeleteTxn:
     return DeleteTxn(4, 0, 0, 0, path)
+
+@compiled
+def _fields(change: Change, txn: Txn, either: SetAclTxn | SetDataTxn) -> None:
+    print(change.path, txn.path, either.time_ms, either.data, change.count)
 
 def cold() -> int:
     return UNUSED
@@ -113,3 +117,8 @@ def test_a_struct_is_unpacked_field_by_field_unless_c_cannot_or_an_argument_coul
     both, others = (re.sub("_s__|_native_primitives__", "", line_of(sample, each)) for each in ("first,", "print(L"))
     assert both == f"first, second = ({fields},)"
     assert others == "print(int32_at((path), (0) + 4), LITTLE.unpack_from(path, 0), LAYOUT.unpack_from(path, cold()))"
+
+
+def test_a_field_is_read_by_index_only_if_each_class_of_the_union_has_it_there(sample: Translated) -> None:
+    line = line_of(sample, "print(change").replace("_native_primitives__", "")
+    assert line == "print(item_at(change, 4), txn.path, item_at(either, 3), either.data, change.count)"

@@ -8,18 +8,21 @@ before the record is read.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, final
 
 from zkstore.common.checksum import crc32
 from zkstore.model.large_table import Table
 from zkstore.model.record import image_end
 from zkstore.model.stat import CVERSION_FROM_END
+from zkstore.native import compiled, use_compiled
 from zkstore.native.primitives import with_children
 
 LONG_BYTES: Final = 4096
 """The record size above which updates are deferred. Copying a smaller record costs no more than deferring."""
 
 
+@compiled
+@final
 class DeferredCounts:
     """The child changes that have not been written to their parents' records yet.
 
@@ -31,11 +34,12 @@ class DeferredCounts:
     __slots__ = ("_heads", "is_active", "owed")
 
     def __init__(self) -> None:
-        self.is_active = False
+        self.is_active: bool = False
         self.owed: dict[bytes, tuple[int, int, int]] = {}
         # For parents of which only the counts have changed: the cached CRC of the path and the record's prefix.
         self._heads: dict[bytes, int] = {}
 
+    @compiled
     def begin(self) -> None:
         """Start deferring updates, at the start of a segment."""
         self.is_active = True
@@ -56,6 +60,7 @@ class DeferredCounts:
             records[path] = with_children(before, image_end(before), *owed)
         self.owed = {}
 
+    @compiled
     def end(self, records: Table[bytes], touched: dict[bytes, bytes | None]) -> tuple[dict[bytes, bytes], int]:
         """Write the deferred updates at the end of a segment, and stop deferring.
 
@@ -71,8 +76,9 @@ class DeferredCounts:
         difference = 0
         for path, before in counted.items():
             end = image_end(before)
+            changes, by, zxid = self.owed.pop(path)
             at = end - CVERSION_FROM_END
-            after = records[path] = with_children(before, end, *self.owed.pop(path))
+            after = records[path] = with_children(before, end, changes, by, zxid)
             head = self._heads.get(path)
             if head is None:
                 head = self._heads[path] = crc32(memoryview(before)[:at], crc32(path))
@@ -80,3 +86,6 @@ class DeferredCounts:
         if self.owed:
             self.flush(records, touched)
         return counted, difference
+
+
+use_compiled(__name__)

@@ -121,7 +121,7 @@ class Tree:
         self.digest = 0
         self.data_bytes: i64 = 0
         self.touched: dict[bytes, bytes | None] = {}
-        self.deferred_counts = DeferredCounts()
+        self.deferred_counts: DeferredCounts = DeferredCounts()
         self.on_seal: list[Callable[[Mapping[bytes, bytes | None]], None]] = []
         self._dirty: Table[bytes | None] = {}  # the records that the next checkpoint must write
         self._capture: Capture | None = None

@@ -234,3 +234,17 @@ SHARED PyObject *new_tuple(PyObject *kind, PyObject *fields) {
         PyTuple_SET_ITEM(made, at, Py_NewRef(PyTuple_GET_ITEM(fields, at)));
     return made;
 }
+
+static inline PyObject *item_at(PyObject *fields, i64 index) {
+    if (PyTuple_Check(fields) && 0 <= index && index < PyTuple_GET_SIZE(fields))
+        return Py_NewRef(PyTuple_GET_ITEM(fields, index));
+    return PySequence_GetItem(fields, index);
+}
+
+SHARED PyObject *value_of(PyObject *table, PyObject *key) {
+    static PyObject *get;
+    if (!PyDict_CheckExact(table))
+        return get || (get = PyUnicode_InternFromString("get")) ? PyObject_CallMethodOneArg(table, get, key) : NULL;
+    PyObject *value = PyDict_GetItemWithError(table, key);
+    return value || !PyErr_Occurred() ? Py_NewRef(value ? value : Py_None) : NULL;
+}

@@ -7,6 +7,7 @@ Each has a second body in `primitives.h`, and `tests/native/test_primitives.py` 
 from __future__ import annotations
 
 import io
+from collections.abc import Mapping, Sequence
 from struct import Struct
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -115,6 +116,16 @@ def with_children(record: bytes, end: i64, changes: i64, difference: i64, zxid: 
 def new_tuple(kind: type[_Tuple], fields: tuple[object, ...]) -> _Tuple:
     """Return a NamedTuple with these fields, which must be complete. This skips its Python constructor."""
     return tuple.__new__(kind, fields)
+
+
+def item_at(fields: Sequence[object], index: i64) -> object:
+    """Return `fields[index]`, also of a NamedTuple. The index is not negative."""
+    return fields[index]
+
+
+def value_of(table: Mapping[bytes, object], key: bytes) -> object:
+    """Return `table.get(key)`."""
+    return table.get(key)
 
 
 def receive_each(sockets: list[socket], size: i64) -> list[bytes | int]:

@@ -9,6 +9,8 @@ The declarations come from the ordinary annotations, and these rules follow from
 - A call of a marked function, or of a marked method on a variable of a marked class, is a C call. Annotate a loop
   variable, or an item taken from a container, to give it such a type.
 - Unmarked code that calls a private function gets its Python body, even if it is marked. So mark the caller too.
+- A field of a variable that is annotated with NamedTuples is read by its index, if that is the same in all of them.
+- `get(key)` on an attribute named `records` is a C call if that is a dict. Cython cannot know, as it may not be one.
 - `LAYOUT.unpack_from(data, offset)` reads its fields in C, if `LAYOUT` is a constant big-endian `Struct` of `i`, `q`
   and `x`, and the arguments contain no call.
 - Marked code has no closures, lambdas or generators, and its parameters' defaults are literals.
@@ -147,11 +149,11 @@ def _arguments(node: ast.FunctionDef) -> list[tuple[ast.arg, ast.expr | None]]:
     return list(zip(given.args + given.kwonlyargs, defaults, strict=True))
 
 
-def _tuple_fields(node: ast.stmt) -> int:
-    """Return the number of fields if this defines a NamedTuple, or else 0."""
+def _tuple_fields(node: ast.stmt) -> list[str]:
+    """Return the names of the fields if this defines a NamedTuple, or else nothing."""
     if isinstance(node, ast.ClassDef) and "NamedTuple" in map(ast.unparse, node.bases):
-        return sum(isinstance(each, ast.AnnAssign) for each in node.body)
-    return 0
+        return [ast.unparse(each.target) for each in node.body if isinstance(each, ast.AnnAssign)]
+    return []
 
 
 class _Translator:
@@ -165,6 +167,7 @@ class _Translator:
         self._uses: set[tuple[str, str]] = set()
         self._primitives = {f"from {PRIMITIVES} cimport i64, new_tuple"}
         self._globals: dict[str, str] = {}
+        self._annotations: dict[str, ast.expr | None] = {}  # Those of the function that is being copied.
 
     def run(self) -> Translated:
         marked = [node for node in self._source.body if isinstance(node, ast.FunctionDef | ast.ClassDef)]
@@ -315,6 +318,9 @@ class _Translator:
             self._lines[end] = f"{indent}    return self"
         stored = (each for each in ast.walk(node) if isinstance(each, ast.Name) and isinstance(each.ctx, ast.Store))
         local = {each.id for each in stored} | {each.arg for each, _ in arguments}
+        annotated = (each for each in ast.walk(node) if isinstance(each, ast.AnnAssign))
+        self._annotations = {ast.unparse(each.target): each.annotation for each in annotated}
+        self._annotations |= {each.arg: each.annotation for each, _ in arguments}
         edits = [edit for part in node.body for edit in self._edits(part, local)]
         for line, start, stop, text in sorted(edits, reverse=True):
             self._lines[line - 1] = _replaced(self._lines[line - 1], start, stop, text)
@@ -325,6 +331,9 @@ class _Translator:
         if isinstance(node, ast.Call) and ast.unparse(node.func) == "cast":
             yield node.lineno, node.col_offset, node.args[1].col_offset, "("
             children = [node.args[1]]
+        elif isinstance(node, ast.Call) and ast.unparse(node.func).endswith(".records.get") and len(node.args) == 1:
+            yield node.lineno, node.col_offset, node.col_offset, f"{self._primitive('value_of')}("
+            yield node.lineno, (node.func.end_col_offset or 0) - len(".get"), node.args[0].col_offset, ", "
         elif isinstance(node, ast.Call) and (fields := self._unpacked_fields(node, local)):
             yield node.lineno, node.col_offset, node.end_col_offset or 0, f"({', '.join(fields)},)"
             children = []
@@ -341,11 +350,13 @@ class _Translator:
             elif name:
                 yield *where, name
                 children.remove(node.func)
-            elif len(node.args) == _tuple_fields(found.node) > 1 and ast.Starred not in map(type, node.args):
+            elif len(node.args) == len(_tuple_fields(found.node)) > 1 and ast.Starred not in map(type, node.args):
                 self._paths.add(found.source.path)
                 yield node.lineno, node.col_offset, node.col_offset, "new_tuple("
                 yield node.func.lineno, where[2], where[2], ", "
                 yield node.end_lineno or 0, node.end_col_offset or 0, node.end_col_offset or 0, ")"
+        elif isinstance(node, ast.Attribute) and (field := self._field_by_index(node)):
+            yield node.lineno, node.col_offset, node.end_col_offset or 0, field
         elif isinstance(node, ast.Name) and node.id not in local:
             found = self._resolve(node)
             # Cython wraps the module's own function where it is used as a value.
@@ -360,6 +371,30 @@ class _Translator:
                 yield node.lineno, start, stop, name
         for child in children:
             yield from self._edits(child, local)
+
+    def _field_by_index(self, node: ast.Attribute) -> str | None:
+        """Return an expression that reads a NamedTuple's field without looking up its name, if this is one."""
+        if not isinstance(node.value, ast.Name) or (annotation := self._annotations.get(node.value.id)) is None:
+            return None
+        classes = list(self._members(annotation, self._source))
+        fields = [_tuple_fields(each.node) if each else [] for each in classes]
+        indexes = {names.index(node.attr) if node.attr in names else None for names in fields}
+        if len(indexes) != 1 or None in indexes:
+            return None
+        self._paths |= {each.source.path for each in classes if each}
+        return f"{self._primitive('item_at')}({node.value.id}, {indexes.pop()})"
+
+    def _members(self, annotation: ast.expr, source: Source) -> Iterator[Definition | None]:
+        """Yield the definition of each class in a union, or None if it is unknown."""
+        if isinstance(annotation, ast.BinOp):
+            yield from self._members(annotation.left, source)
+            yield from self._members(annotation.right, source)
+        elif isinstance(annotation, ast.Subscript):
+            yield from self._members(annotation.value, source)
+        elif (found := self._resolve(annotation, source)) and (aliased := getattr(found.node, "value", None)):
+            yield from self._members(aliased, found.source)
+        else:
+            yield found
 
     def _unpacked_fields(self, call: ast.Call, local: set[str]) -> list[str]:
         """Return an expression for each field of an `unpack_from` that C can do, or else nothing."""

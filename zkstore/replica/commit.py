@@ -75,7 +75,7 @@ class Committer:
     def commit_all(self, segment: Segment, proposals: list[Proposal]) -> None:
         """Commit the proposals of the next segment, and complete the syncs that wait between them."""
         replica = self._replica
-        mirrors, syncs = replica.mirrors, replica.syncs
+        mirrors, syncs = replica.mirrors, replica.syncs.waiting
         publishes_each: bool = bool(mirrors.streams) and mirrors.publish_segment(segment, proposals)
         is_observed: bool = publishes_each or replica.apply_hook is not None
         if not is_observed:
@@ -86,7 +86,7 @@ class Committer:
             replica.outstanding_bytes -= proposal.size
             if proposal.size >= LONG_WRITE_BYTES and replica.ready and replica.send_early is not None:
                 replica.send_early()
-            if syncs.waiting:
+            if syncs:
                 self._complete_syncs(proposal, zxid)
             if is_observed:
                 self._commit_observed(proposal, zxid, publishes_each)
@@ -241,6 +241,7 @@ class Committer:
             if parent_acl is not OPEN_ACL:
                 withhold(replica, _CHILDREN_CHANGED, parent, parent_acl)
             events = watches.deleted(path, parent) if event_type is _DELETED else watches.created(path, parent)
+        event: Notification[ClientConnection]
         for event in events:
             self._send_event(event, parent_acl if event.event_type is _CHILDREN_CHANGED else acl, zxid)
 

@@ -10,7 +10,7 @@ from zkstore.native import compiled, i64, use_compiled
 
 OPERATION_BYTES: Final = 400
 """The memory of each operation of an outstanding multi, in addition to its bytes in the request."""
-LONG_WRITE_BYTES: Final = 256 * OPERATION_BYTES
+LONG_WRITE_BYTES: Final[i64] = 256 * OPERATION_BYTES
 """Writes of this `size` take about a millisecond. Each gets a segment, and earlier replies do not wait for them."""
 
 

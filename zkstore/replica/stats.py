@@ -11,6 +11,8 @@ from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.opcodes import WRITES, Opcode
 
 _UNKNOWN: Final = int(Opcode.ERROR)
+_FIRST: Final = int(min(Opcode))
+_LAST: Final = int(max(Opcode))
 
 
 class CountedClient(Protocol):
@@ -29,7 +31,6 @@ class Stats:
     Apache's server.
 
     Attributes:
-        operations: requests by opcode, with unknown opcodes under ERROR.
         handshake_packets: packets that precede requests: four-letter words, ConnectRequests and mandatory logins.
         updates_ms: the time from reading a write to replying to it.
         segment_txns: the number of txns in each segment that this server proposed or received.
@@ -57,6 +58,7 @@ class Stats:
     """
 
     __slots__ = (
+        "_by_opcode",
         "auth_failures",
         "batching_ms",
         "commits",
@@ -79,7 +81,6 @@ class Stats:
         "non_mtls_local",
         "non_mtls_remote",
         "old_servers",
-        "operations",
         "propagation_ms",
         "proposal_ms",
         "proposals",
@@ -123,7 +124,7 @@ class Stats:
         self.token_deficits = Summary()
         self.ensemble_auth_successes = self.ensemble_auth_failures = self.ensemble_auth_skips = 0
         self.ttl_created = self.ttl_reaped = 0
-        self.operations: dict[int, int] = dict.fromkeys(map(int, Opcode), 0)
+        self._by_opcode: list[int] = [0] * (_LAST - _FIRST + 1)  # Counting in a dict would cost a tenth of a read.
         self.handshake_packets = self.sent = 0
         self.received: i64 = 0
         self.proposals = self.commits = 0
@@ -144,6 +145,13 @@ class Stats:
         self.event_bytes = 0
 
     @property
+    def operations(self) -> dict[int, int]:
+        """The number of requests by opcode, with unknown opcodes under ERROR."""
+        counts = {int(opcode): self._by_opcode[opcode - _FIRST] for opcode in Opcode}
+        counts[_UNKNOWN] += sum(self._by_opcode) - sum(counts.values())
+        return counts
+
+    @property
     def requests(self) -> int:
         """The number of requests from clients that have a session."""
         return self.received - self.handshake_packets
@@ -151,7 +159,7 @@ class Stats:
     @property
     def reads(self) -> int:
         """The number of requests that are not writes."""
-        return self.requests - sum(map(self.operations.__getitem__, WRITES))
+        return self.requests - sum([self._by_opcode[opcode - _FIRST] for opcode in WRITES])
 
     @property
     def logged(self) -> int:
@@ -159,10 +167,11 @@ class Stats:
         return int(self.segment_txns.sum)
 
     @compiled
-    def note_request(self, opcode: int) -> None:
+    def note_request(self, opcode: i64) -> None:
         """Count a request of a client that has a session."""
         self.received += 1
-        self.operations[opcode if opcode in self.operations else _UNKNOWN] += 1
+        index: i64 = (opcode if _FIRST <= opcode <= _LAST else _UNKNOWN) - _FIRST
+        self._by_opcode[index] += 1
 
     @compiled
     def note_update(self, latency_ms: i64) -> None:

@@ -111,6 +111,7 @@ class Turns:
         else:
             self._entering.append((self._queue, first_ns, _Job(job, owner)))
 
+    @compiled
     def enqueue(self, connection: ClientConnection, next_ns: int, *, adds_backlog: bool) -> None:
         """Let a connection wait for its turn. Its next request takes about `next_ns`."""
         connection.is_queued = connection.paused = True
@@ -150,7 +151,8 @@ class Turns:
         if self._writers:
             self.backlog_ns_max = min(_BACKLOG_TURNS_MAX * self._turn_ns, self.backlog_ns_max + idle_ns)
 
-    def charge(self, connection: ClientConnection, work_ns: int) -> None:
+    @compiled
+    def charge(self, connection: ClientConnection, work_ns: i64) -> None:
         """Count work that a connection has caused outside its turn, so that its next turn comes later."""
         self.work_ns += work_ns
         connection.work_ns += work_ns
@@ -170,6 +172,7 @@ class Turns:
         self._is_for_queue, self.is_reading = self.is_busy, self._turn_ns != _UNLIMITED_NS
         self.end_ns = self.work_ns if self._is_for_queue else self.work_ns + self._turn_ns
 
+    @compiled
     def advance(self) -> None:
         """Finish a turn: serve the queue. It has the whole turn if it was waiting when that began, or else the rest."""
         end_ns = self.work_ns + self._turn_ns if self._is_for_queue else self.end_ns
@@ -187,6 +190,7 @@ class Turns:
             self._virtual_ns += (self.work_ns - began_ns) // sharing
         self.end_ns = end_ns
 
+    @compiled
     def _next_queue(self) -> _Queue | None:
         """Return the queue whose first entry is due, or None if nothing may run."""
         for queue, next_ns, entry in self._entering:
@@ -199,6 +203,7 @@ class Turns:
             return writers
         return queue or None
 
+    @compiled
     def _run_writer(self, entry: ClientConnection | _Job) -> None:
         usual_ns = self.backlog_ns_max
         if self.backlog_ns > usual_ns:
@@ -206,6 +211,7 @@ class Turns:
         self._run(entry)
         self.backlog_ns_max, self._ahead_ns = usual_ns, self.backlog_ns
 
+    @compiled
     def _run(self, entry: ClientConnection | _Job) -> None:
         if not isinstance(entry, _Job):
             entry.is_queued = False

@@ -23,12 +23,13 @@ ACTIVE_MS: Final = 100
 class ActiveClients:
     """The active ones among `clients`. If there are more than `count_max`, they are the herd, and none overtakes."""
 
-    __slots__ = ("_clients", "_count_max", "_descriptors")
+    __slots__ = ("_clients", "_count_max", "_descriptors", "_herd_until_ms")
 
     def __init__(self, clients: dict[int, ClientSocket], count_max: i64) -> None:
         self._clients = clients
         self._count_max = count_max
         self._descriptors: set[int] = set()
+        self._herd_until_ms: i64 = -1 << 60
 
     @compiled
     def note(self, events: Sequence[Event], now_ms: i64) -> None:
@@ -43,6 +44,8 @@ class ActiveClients:
     @compiled
     def overtaking(self, events: Sequence[Event], now_ms: i64) -> list[Event]:
         """Return an event for each active client that has sent something, and is not among `events`."""
+        if now_ms < self._herd_until_ms:
+            return []
         waiting: list[int] = []
         for descriptor in list(self._descriptors):
             client: ClientSocket | None = self._clients.get(descriptor)
@@ -51,6 +54,7 @@ class ActiveClients:
             elif client.interest & system.READABLE:
                 waiting.append(descriptor)
         if len(self._descriptors) > self._count_max:
+            self._herd_until_ms = now_ms + ACTIVE_MS  # Counting them in every turn would slow a busy server.
             return []
         reported = dict(events)
         found = system.readable([descriptor for descriptor in waiting if descriptor not in reported])

@@ -143,14 +143,16 @@ def receive_all(
     """
     readable, sockets, left = [], [], []
     client: ClientSocket | None
-    for event in events:
-        client = clients.get(event[0])
-        if client is not None and event[1] & ~_OUT:
+    flags: i64
+    for descriptor, flags in events:
+        client = clients.get(descriptor)
+        if client is not None and flags & ~_OUT:
             readable.append(client)
             sockets.append(client.socket)
-        if client is None or event[1] & _OUT:
-            left.append(event)
+        if client is None or flags & _OUT:
+            left.append((descriptor, flags))
     special, plain = [], []
+    index: i64
     for index, data in enumerate(receive_each(sockets, limits.RECEIVE_BYTES) if sockets else []):
         client = readable[index]
         if isinstance(data, bytes):
@@ -187,6 +189,7 @@ def send_all(
             sending.append(client)
             sockets.append(client.socket)
             outputs.append(connection.out[0] if len(connection.out) == 1 else b"".join(connection.out))
+    index: i64
     sent: i64
     for index, sent in enumerate(send_each(sockets, outputs) if sockets else []):
         client = sending[index]

@@ -67,7 +67,8 @@ _UNKNOWN_BYTES: Final[i64] = 2 * SLICE_NS  # This makes a read count as long.
 def write_ns(proposal: Proposal, each_event_ns: i64) -> i64:
     """Return the cost of a write that was submitted, given the result of `events_ns`."""
     count: i64 = len(proposal.operations)
-    walk_ns: i64 = SLICE_NS if proposal.opcode == _REMOVE_RECURSIVE or _REMOVE_RECURSIVE in proposal.operations else 0
+    walks: bool = _REMOVE_RECURSIVE in proposal.operations if count else proposal.opcode == _REMOVE_RECURSIVE
+    walk_ns: i64 = SLICE_NS if walks else 0
     return _WRITE_NS * (count + 1) + _WRITTEN_BYTE_NS * proposal.size + walk_ns + each_event_ns * (count or 1)
 
 

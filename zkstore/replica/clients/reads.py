@@ -29,6 +29,7 @@ from zkstore.errors import (
 from zkstore.model import acl as acls
 from zkstore.model import paths
 from zkstore.model.integers import pack_int32
+from zkstore.model.paths import ROOT
 from zkstore.model.record import image_end, stat_bytes_of
 from zkstore.model.stat import MZXID_FROM_END, PZXID_FROM_END, STAT_BYTES
 from zkstore.model.watches import WATCH_BYTES, EventType
@@ -398,7 +399,7 @@ def requested_path(path: bytes | None) -> bytes:
     """Reject a null path, and map the empty string to the root as ZooKeeper does."""
     if path is None:
         raise MarshallingError
-    return path or paths.ROOT
+    return path if len(path) else ROOT
 
 
 def _watch_path(path: bytes | None) -> bytes:
@@ -410,7 +411,7 @@ def _watch_path(path: bytes | None) -> bytes:
 def readable_record(replica: ReplicaState, connection: ClientConnection, path: bytes) -> bytes | None:
     """Return a znode's record, or None if there is none. Raise NoAuthError if the client may not read it."""
     record: bytes | None = replica.tree.records.get(path)
-    if record is not None and replica.tree.special and not _may_read(replica, connection, path):
+    if record is not None and not _may_read(replica, connection, path):
         raise NoAuthError(path)
     return record
 

@@ -71,7 +71,7 @@ def is_blocked(replica: ReplicaState, connection: ClientConnection) -> bool:
     connection.account_memory()  # Requests are queued without accounting for each.
     return (
         connection.out_bytes > SOFT_UNSENT_BYTES
-        or connection.is_queued
+        or (connection.is_queued and len(connection.inbox) > _LARGE_BYTES)  # Most get their turn before more comes.
         or (connection.is_delayed and len(connection.inbox) >= limits.RECEIVE_BYTES)
         or connection in replica.stalled
         or (connection.state is _ENDED and connection in replica.ready)
@@ -129,6 +129,8 @@ def receive(replica: ReplicaState, connection: ClientConnection, data: bytes, se
             data, connection.inbox = connection.inbox, b""
         if connection.is_queued or connection.is_delayed:
             connection.inbox = data
+            if has_arrived:
+                replica.ready[connection] = None  # The network layer then checks whether to stop reading it.
         else:
             serve(replica, connection, data)
         if connection.is_delayed and has_arrived:
@@ -234,7 +236,7 @@ def _waits_for_turn(replica: ReplicaState, connection: ClientConnection, opcode:
         return False
     connection.queued_at_ms = replica.now_ms
     turns.enqueue(connection, cost_ns, adds_backlog=adds_backlog)
-    replica.ready[connection] = None  # The network layer then stops reading it.
+    replica.ready[connection] = None  # The network layer then checks whether to stop reading it.
     return True
 
 
@@ -246,8 +248,9 @@ def _needs_backpressure(replica: ReplicaState, connection: ClientConnection, len
     queued = len(connection.waiting)
     if queued <= 1:
         return False
-    is_due = not queued % BACKPRESSURE_INTERVAL or length > _LARGE_BYTES
-    return (is_due or connection.deferred_bytes > limits.DEFERRED_BYTES_MAX) and is_blocked(replica, connection)
+    is_due: bool = not queued % BACKPRESSURE_INTERVAL or length > _LARGE_BYTES
+    is_due = is_due or (connection.deferred_bytes > 0 and connection.deferred_bytes > limits.DEFERRED_BYTES_MAX)
+    return is_due and is_blocked(replica, connection)
 
 
 def _stall_if_overloaded(replica: ReplicaState, connection: ClientConnection, opcode: int, length: int) -> bool:
@@ -288,8 +291,8 @@ def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode
             _read(replica, connection, xid, opcode, body)
             return
     elif (
-        replica.settings.eager_acl_check
-        and not connection.waiting
+        not connection.waiting
+        and replica.settings.eager_acl_check
         and eager_acl_check.reject_if_forbidden(replica, connection, xid, opcode, body.rest())
     ):
         return

@@ -229,6 +229,7 @@ class LeaderRole:
         return len(self._open) + self.replica.pending_count
 
     @property
+    @compiled
     def unsealed_count(self) -> int:
         """The number of proposals that are not yet in a segment."""
         return len(self._open)
@@ -239,6 +240,7 @@ class LeaderRole:
         return bool(self._open) and self._open[-1].size >= LONG_WRITE_BYTES
 
     @property
+    @compiled
     def is_overloaded(self) -> bool:
         """Whether to stop reading connections that have an outstanding write (globalOutstandingLimit)."""
         replica = self.replica
@@ -256,16 +258,18 @@ class LeaderRole:
         A local session is upgraded first if the request needs that. A closeSession may get its zxid later.
         """
         replica, session_id = self.replica, requester.session_id
+        is_local: bool = requester.is_local
         proposal = Proposal(UNKNOWN_TXN, requester, xid, opcode, replica.now_ms, body.end - body.offset)
         if opcode == _CLOSE_SESSION:
             self._closer.close(session_id, proposal)
             return proposal
-        if requester.is_local and isinstance(requester, ClientConnection):
+        if is_local and isinstance(requester, ClientConnection):
             self._upgrade_for(requester, opcode, body)
+            is_local = requester.is_local
         if replica.audit is not None:
             proposal.request = body.rest()
         zxid = self.proposed_zxid + 1
-        context = RequestContext(session_id, xid, replica.time_ms, zxid, requester.identities, requester.is_local)
+        context = RequestContext(session_id, xid, replica.time_ms, zxid, requester.identities, is_local)
         try:
             proposal.txn = self._prepare(requester, proposal, context, body)
         except (MultiFailedError, RequestError, TruncatedRecordError) as error:
@@ -296,7 +300,8 @@ class LeaderRole:
             if reserve is not None:
                 costs = reserve.check_costs(requester, parts)
         txn = self.prepare.single(context, opcode, request) if ops is None else self.prepare.multi(context, ops)
-        proposal.size += acls.MEMORY_PER_BYTE * context.acl_bytes
+        if context.acl_bytes:
+            proposal.size += acls.MEMORY_PER_BYTE * context.acl_bytes
         if context.outcomes:
             proposal.outcomes = context.outcomes
             proposal.size += OPERATION_BYTES * context.removed_count + context.removed_bytes

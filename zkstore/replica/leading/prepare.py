@@ -74,6 +74,11 @@ from zkstore.protocol.records import (
 from zkstore.replica.outcomes import encode_outcome
 from zkstore.replica.outstanding import ChangeRecord, Outstanding
 
+_READ: Final[i64] = acls.READ
+_WRITE: Final[i64] = acls.WRITE
+_CREATE: Final[i64] = acls.CREATE
+_DELETE: Final[i64] = acls.DELETE
+_ADMIN: Final[i64] = acls.ADMIN
 _MODES: Final = frozenset(CreateMode)
 _SEQUENTIAL: Final = frozenset(
     {CreateMode.PERSISTENT_SEQUENTIAL, CreateMode.EPHEMERAL_SEQUENTIAL, CreateMode.TTL_SEQUENTIAL}
@@ -202,7 +207,7 @@ class TxnPreparer:
         parent = self._outstanding.get(parent_path)
         if parent is None:
             raise NoNodeError(requested)
-        self._check_acl(acls.CREATE, parent.acl, context, requested)
+        self._check_acl(_CREATE, parent.acl, context, requested)
         path = paths.sequential(requested, parent.created) if flags in _SEQUENTIAL else requested
         paths.check(path)
         if self._outstanding.get(path) is not None:
@@ -246,7 +251,7 @@ class TxnPreparer:
         parent = self._outstanding.get(parent_path)
         if parent is None:
             raise NoNodeError(path)
-        self._check_acl(acls.DELETE, parent.acl, context, path)
+        self._check_acl(_DELETE, parent.acl, context, path)
         znode = self._outstanding.get(path)
         if znode is None:
             raise NoNodeError(path)
@@ -264,7 +269,7 @@ class TxnPreparer:
         if znode is None:
             paths.check(path)
             raise NoNodeError(path)
-        self._check_acl(acls.WRITE, znode.acl, context, path)
+        self._check_acl(_WRITE, znode.acl, context, path)
         if self._guards_config and path == CONFIG:
             raise NoAuthError(path)
         if self._enforce_quota:
@@ -285,7 +290,7 @@ class TxnPreparer:
         znode = self._outstanding.get(path)
         if znode is None:
             raise NoNodeError(path)
-        self._check_acl(acls.ADMIN, znode.acl, context, path)
+        self._check_acl(_ADMIN, znode.acl, context, path)
         _check_version(request.version, znode.aversion, path)
         self._outstanding.change(path, znode, context.zxid)
         znode.aversion, znode.acl = next_version(znode.aversion), acl
@@ -296,7 +301,7 @@ class TxnPreparer:
         """Return the change record of /zookeeper/config. Raise NoAuthError if the requester may not write it."""
         znode = self._outstanding.get(CONFIG)
         assert znode is not None, "every tree has this znode"
-        self._check_acl(acls.WRITE, znode.acl, context, CONFIG)
+        self._check_acl(_WRITE, znode.acl, context, CONFIG)
         return znode
 
     def reconfig(self, context: RequestContext, data: bytes) -> ReconfigTxn:
@@ -314,7 +319,7 @@ class TxnPreparer:
         znode = self._outstanding.get(path)
         if znode is None:
             raise NoNodeError(path)
-        self._check_acl(acls.READ, znode.acl, context, path)
+        self._check_acl(_READ, znode.acl, context, path)
         _check_version(request.version, znode.version, path)
         if type(request) is CheckStatRequest and not _matches(request.stat, self._outstanding.stat(path, znode)):
             raise BadVersionError(path)
@@ -327,7 +332,7 @@ class TxnPreparer:
         path = _valid_path(request.path)
         znode = self._outstanding.get(path)
         if znode is not None:
-            self._check_acl(acls.READ, znode.acl, context, path)
+            self._check_acl(_READ, znode.acl, context, path)
             if request.version in (-1, znode.version):
                 raise NodeExistsError(path)
 
@@ -355,7 +360,7 @@ class TxnPreparer:
         else:
             parent = self._outstanding.get(paths.parent_of(path))
             assert parent is not None, "every znode has a parent"
-            self._check_acl(acls.CREATE, parent.acl, context, path)
+            self._check_acl(_CREATE, parent.acl, context, path)
 
     def _try_remove(self, context: RequestContext, request: DeleteRequest, changes: list[Change]) -> None:
         with suppress(NoNodeError, BadVersionError, NotEmptyError):
@@ -370,7 +375,7 @@ class TxnPreparer:
         parent = self._outstanding.get(parent_path)
         if parent is None:
             return
-        self._check_acl(acls.DELETE, parent.acl, context, top)
+        self._check_acl(_DELETE, parent.acl, context, top)
         if self._outstanding.get(top) is None:
             return
         self._record_lost_child(context.zxid, parent_path, parent)
@@ -392,9 +397,9 @@ class TxnPreparer:
         for path in found:
             znode = self._outstanding.get(path)
             assert znode is not None, "only existing znodes are listed"
-            self._check_acl(acls.DELETE, znode.acl, context, path)
+            self._check_acl(_DELETE, znode.acl, context, path)
             if znode.num_children:
-                self._check_acl(acls.READ, znode.acl, context, path)
+                self._check_acl(_READ, znode.acl, context, path)
             # A child's path is longer than its parent's, so a huge parent is refused before it is listed.
             least_bytes: i64 = context.removed_bytes + znode.num_children * len(path)
             if len(found) + znode.num_children > znodes_max or least_bytes > bytes_max:
@@ -420,6 +425,7 @@ class TxnPreparer:
         outcomes: list[bytes] = []
         acl_bytes: i64 = 0
         self._outstanding.begin()
+        op: Op
         for index, op in enumerate(ops):
             request = op.request
             opcode: i64 = op.opcode
