@@ -207,19 +207,22 @@ class Checkpoint:
         sessions: dict[int, SessionRecord],
         counts: TreeCounts | None = None,
         urgency: Urgency | None = None,
-    ) -> None:
-        """Commit and sync all changes as the tree at `mark`. Raises GivenUpError if the deadline passes first.
+    ) -> bool:
+        """Commit and sync all changes as the tree at `mark`, and return whether that has an overflowed counter.
 
-        The sync is paced until `urgency` is set. Without an `urgency`, it runs at full speed.
+        The sync is paced until `urgency` is set. Without an `urgency`, it runs at full speed. Raises GivenUpError if
+        the deadline passes first.
         """
+        has_overflowed = False
         if urgency is None:
             urgency = Urgency()
             urgency.set()
 
         def commit(env: Environment) -> None:
             """Write the mark in the last batch, so that it never exists without the znodes."""
+            nonlocal has_overflowed
             failpoints.hit("checkpoint.finish.before_mark", lmdb_error)
-            tree_image.write_mark(env, self._batch, mark, sessions, counts)
+            has_overflowed = tree_image.write_mark(env, self._batch, mark, sessions, counts)
             failpoints.hit("checkpoint.finish.before_commit", lmdb_error)
             if not self._is_copy:
                 with PageFile(self._file) as pages:
@@ -231,6 +234,7 @@ class Checkpoint:
             self._sync(urgency)
         finally:
             self._close()
+        return has_overflowed
 
     def abandon(self) -> None:
         """Discard the update in progress, if there is one."""

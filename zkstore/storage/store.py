@@ -270,9 +270,9 @@ class Store:
         """Commit and sync the checkpoint at `zxid`, the end of a segment. Raises DiskFullError and GivenUpError."""
         crc = self.log.crc_at(zxid)
         assert crc is not None, f"no segment of the log ends at the checkpoint's zxid {zxid:#x}"
-        self.checkpoint.finish(ImageMark(zxid, digest, crc), sessions, counts, self.snapshots.urgency)
+        mark = ImageMark(zxid, digest, crc)
+        self._has_checkpoint_overflowed = self.checkpoint.finish(mark, sessions, counts, self.snapshots.urgency)
         self._checkpoint_zxid = zxid
-        self._has_checkpoint_overflowed = self.checkpoint.has_overflowed()
 
     def abandon_checkpoint(self) -> None:
         """Discard the update in progress, and keep the previous checkpoint."""

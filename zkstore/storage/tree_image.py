@@ -104,14 +104,15 @@ def write_znodes(env: Environment, batch: Any, znodes: Sequence[tuple[bytes, byt
 
 def write_mark(
     env: Environment, batch: Any, mark: ImageMark, sessions: dict[int, SessionRecord], counts: TreeCounts | None = None
-) -> None:
-    """Write the image's mark and sessions, and its counts if they are known."""
+) -> bool:
+    """Write the image's mark and sessions, and its counts if they are known. Return whether a counter overflowed."""
     meta = env.databases[b"meta"]
     batch.put(b"sessions", msgpack.packb(sessions), db=meta)
     version = FORMAT_VERSION if _has_overflowed(env, batch) else _WITHOUT_OVERFLOWS
     batch.put(b"mark", msgpack.packb({"format_version": version, **mark._asdict()}), db=meta)
     if counts is not None:
         batch.put(b"counts", msgpack.packb({"zxid": mark.zxid, **counts._asdict()}), db=meta)
+    return version != _WITHOUT_OVERFLOWS
 
 
 def _track_overflowed(env: Environment, batch: Any, znodes: Sequence[tuple[bytes, bytes | None]]) -> None:
