@@ -89,9 +89,9 @@ def test_two_users_who_edit_one_znode_are_notified_of_each_other(
         page.get_by_role("button", name="Edit").click()
         page.get_by_label("Data", exact=True).fill(f"mine {number}")
         page.get_by_role("button", name="Show the difference").click()
-    for page in pages:
-        page.get_by_role("button", name="Save").click()
+    pages[0].get_by_role("button", name="Save").click()
     expect(pages[0].locator("dialog")).to_have_count(0)
+    pages[1].get_by_role("button", name="Save").click()
     expect(pages[1].get_by_role("heading", name="Somebody else has changed")).to_be_visible()
     assert client.get("/app/database")[0] == b"mine 0"
     pages[1].get_by_role("button", name="Overwrite their change").click()
@@ -109,6 +109,7 @@ def test_a_znode_of_each_kind_is_made(browser: Browser, server: WebUiServer, cli
         expect(page.get_by_role("heading", name=kind)).to_be_visible()
         expect(page.locator(".tag")).to_contain_text(tag)
         page.get_by_role("navigation", name="Path").get_by_role("link", name="app").click()
+        expect(page.get_by_role("heading", name="app", exact=True)).to_be_visible()
     page.get_by_role("button", name="New").click()
     page.get_by_role("textbox", name="Name").fill("n-")
     page.get_by_role("checkbox").check()

@@ -6,7 +6,7 @@ import threading
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, expect
+from playwright.sync_api import Browser, Page, expect
 
 from tests.waiting import wait_until
 from tests.web.browsers import open_page
@@ -17,6 +17,12 @@ from zkstore.testing.servers.ensemble import Ensemble
 pytestmark = pytest.mark.heavy
 
 HOT = "/closed/<b>hot"
+
+
+def confirm(page: Page, button: str) -> None:
+    """Confirm the open dialog, and wait until it closes. Until then, the page below it ignores what is typed."""
+    page.get_by_role("dialog").get_by_role("button", name=button).click()
+    expect(page.locator("dialog")).to_have_count(0)
 
 
 def test_a_client_of_another_server_is_found_limited_and_ended(browser: Browser, tmp_path: Path) -> None:
@@ -54,24 +60,24 @@ def test_a_client_of_another_server_is_found_limited_and_ended(browser: Browser,
             expect(page.locator(".sessions tbody tr")).to_contain_text([session])
             page.get_by_title(f"Limit the rate of {session}").click()
             page.get_by_label("Requests per second").fill("7")
-            page.get_by_role("dialog").get_by_role("button", name="Limit").click()
+            confirm(page, "Limit")
             limits = page.get_by_role("region", name="Limits")
             expect(limits.get_by_role("row", name=session)).to_contain_text("7 requests/s")
             limits.get_by_role("button", name="Lift").click()
-            page.get_by_role("dialog").get_by_role("button", name="Lift").click()
+            confirm(page, "Lift")
             expect(limits).to_have_count(0)
             page.get_by_title(f"End session {session}").click()
-            page.get_by_role("dialog").get_by_role("button", name="End the session").click()
+            confirm(page, "End the session")
             with connect_blocking(here.address) as other:
                 wait_until(lambda: other.exists("/worker") is None)
 
         with connect_blocking(there.address) as client:
             page.get_by_role("searchbox", name="Filter").fill(f"{client.session_id:#x}")
             page.get_by_title(f"Refuse the address of {client.session_id:#x}").click()
-            page.get_by_role("dialog").get_by_role("button", name="Refuse").click()
+            confirm(page, "Refuse")
             wait_until(lambda: there.run(lambda it: it.replica.stats.connections_refused and not it.replica.by_session))
             limits.get_by_role("button", name="Lift").click()
-            page.get_by_role("dialog").get_by_role("button", name="Lift").click()
+            confirm(page, "Lift")
             wait_until(lambda: there.run(lambda it: len(it.replica.by_session)))
 
         there.crash()

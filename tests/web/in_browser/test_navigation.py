@@ -85,6 +85,7 @@ def test_a_phone_shows_the_tree_or_the_znode(browser: Browser, server: WebUiServ
     page.get_by_role("navigation", name="Path").get_by_role("link", name="/", exact=True).click()
     expect(page.get_by_role("tree")).to_be_visible()
     page.get_by_role("treeitem", name="/", exact=True).click()
+    expect(page.get_by_role("heading", name="/", exact=True)).to_be_visible()  # Until then, the tabs are those of /app.
     expect(page.get_by_role("button", name="New")).to_be_visible()  # else nothing could be made in an empty tree
     page.get_by_role("tab", name="Value").click()
     expect(page.get_by_role("heading", name="/", exact=True)).to_be_visible()
