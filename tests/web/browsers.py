@@ -12,7 +12,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-from playwright.sync_api import Browser, Page, sync_playwright
+from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_MS, wait_until
@@ -83,6 +83,12 @@ def open_page(browser: Browser, address: str, *, width: int = 1280, is_owner: bo
             page.request.get(server.link, max_redirects=0)
     page.goto(address)
     return page
+
+
+def confirm(page: Page, button: str) -> None:
+    """Confirm the open dialog, and wait until it closes. Until then, the page below it ignores what is typed."""
+    page.get_by_role("dialog").get_by_role("button", name=button).click()
+    expect(page.locator("dialog")).to_have_count(0)
 
 
 def record(page: Page, selector: str) -> Callable[[], list[dict[str, Any]]]:

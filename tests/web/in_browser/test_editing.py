@@ -9,7 +9,7 @@ import pytest
 from kazoo.client import KazooClient
 from playwright.sync_api import Browser, Page, expect
 
-from tests.web.browsers import WebUiServer, open_page, record
+from tests.web.browsers import WebUiServer, confirm, open_page, record
 
 pytestmark = pytest.mark.heavy
 
@@ -75,8 +75,7 @@ def test_an_edit_leaves_line_ends_and_a_byte_order_mark_as_they_were(
         page.get_by_label("Data", exact=True).fill(typed)
         page.get_by_role("button", name="Show the difference").click()
         expect(page.locator(".diff-line.new")).to_have_count(1)
-        page.get_by_role("button", name="Save").click()
-        expect(page.locator("dialog")).to_have_count(0)
+        confirm(page, "Save")
         assert client.get("/app/database")[0] == after
         page.context.close()
 
@@ -89,13 +88,11 @@ def test_two_users_who_edit_one_znode_are_notified_of_each_other(
         page.get_by_role("button", name="Edit").click()
         page.get_by_label("Data", exact=True).fill(f"mine {number}")
         page.get_by_role("button", name="Show the difference").click()
-    pages[0].get_by_role("button", name="Save").click()
-    expect(pages[0].locator("dialog")).to_have_count(0)
+    confirm(pages[0], "Save")
     pages[1].get_by_role("button", name="Save").click()
     expect(pages[1].get_by_role("heading", name="Somebody else has changed")).to_be_visible()
     assert client.get("/app/database")[0] == b"mine 0"
-    pages[1].get_by_role("button", name="Overwrite their change").click()
-    expect(pages[1].locator("dialog")).to_have_count(0)
+    confirm(pages[1], "Overwrite their change")
     assert client.get("/app/database")[0] == b"mine 1"
 
 
@@ -233,8 +230,7 @@ def test_a_change_is_announced_after_an_import_that_left_the_shown_znode_alone(
 ) -> None:
     page = open_page(browser, f"{server.address}#/tree/app/database")
     export_and_choose_for_import(page, tmp_path)
-    page.get_by_role("dialog").get_by_role("button", name="Import").click()
-    expect(page.locator("dialog")).to_have_count(0)
+    confirm(page, "Import")
     # By then the page no longer expects a notification of its own write.
     expect(page.locator(".note")).to_have_count(0)
     notes = record(page, ".note")

@@ -11,7 +11,7 @@ import pytest
 from kazoo.client import KazooClient
 from playwright.sync_api import Browser, expect
 
-from tests.web.browsers import WebUiServer, open_page, record
+from tests.web.browsers import WebUiServer, confirm, open_page, record
 from zkstore.web import assets
 
 pytestmark = pytest.mark.heavy
@@ -30,8 +30,7 @@ def test_the_last_hour_below_a_path_is_undone(browser: Browser, server: WebUiSer
     expect(page.locator(".event")).to_have_count(2)
     page.get_by_role("button", name="Undo all of this").click()
     expect(page.locator(".diff-line.old").first).to_contain_text("wrong")
-    page.get_by_role("button", name="Make 2 writes").click()
-    expect(page.locator("dialog")).to_have_count(0)
+    confirm(page, "Make 2 writes")
     assert json.loads(client.get("/app/database")[0]) == DATABASE
     assert client.get_children("/app") == ["database"]
     assert client.exists("/elsewhere")
@@ -81,8 +80,7 @@ def test_what_was_deleted_is_brought_back(browser: Browser, server: WebUiServer,
     page.get_by_role("link", name="Deleted").click()
     deleted = page.get_by_role("article").filter(has_text="/app with 1 znode below")
     deleted.get_by_role("button").first.click()
-    page.get_by_role("button", name="Make 2 writes").click()
-    expect(page.locator("dialog")).to_have_count(0)
+    confirm(page, "Make 2 writes")
     expect(deleted).to_have_count(0)
     assert json.loads(client.get("/app/database")[0]) == DATABASE
 

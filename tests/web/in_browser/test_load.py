@@ -6,10 +6,10 @@ import threading
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, expect
 
 from tests.waiting import wait_until
-from tests.web.browsers import open_page
+from tests.web.browsers import confirm, open_page
 from zkstore.client import connect_blocking
 from zkstore.model.acl import ALL, Acl
 from zkstore.testing.servers.ensemble import Ensemble
@@ -17,12 +17,6 @@ from zkstore.testing.servers.ensemble import Ensemble
 pytestmark = pytest.mark.heavy
 
 HOT = "/closed/<b>hot"
-
-
-def confirm(page: Page, button: str) -> None:
-    """Confirm the open dialog, and wait until it closes. Until then, the page below it ignores what is typed."""
-    page.get_by_role("dialog").get_by_role("button", name=button).click()
-    expect(page.locator("dialog")).to_have_count(0)
 
 
 def test_a_client_of_another_server_is_found_limited_and_ended(browser: Browser, tmp_path: Path) -> None:
