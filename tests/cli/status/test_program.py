@@ -185,6 +185,12 @@ def test_followers_without_their_leader_are_a_finding() -> None:
     assert compare(trio_of()[1:]) == ["none of these servers leads"]
 
 
+def test_nothing_is_claimed_about_the_leader_if_no_server_answers() -> None:
+    silent = [SurveyedServer("a:1", "no answer within 3 s"), SurveyedServer("b:2", ensemble_survey.ONLY_TLS)]
+    assert compare(silent) == [f"{each.address}: {each.trouble}" for each in silent]
+    assert compare([*silent, SurveyedServer("c:3", ensemble_survey.NOT_SERVING)])[-1] == "none of these servers leads"
+
+
 def test_an_observer_of_apache_is_healthy_without_its_leader() -> None:
     said = answers("observer", 0x200000009)
     stats = {"observes_apache": 1, "digests_compared": 7, "digests_differing": 0, "ensemble_version": 5}

@@ -307,7 +307,8 @@ def compare(servers: Sequence[SurveyedServer], *, may_lack_leader: bool = False)
         ("observer", "follower") if may_lack_leader else ("observer",)
     )  # These modes imply that a leader exists.
     has_unlisted_leader = bool(serving) and all(server.mode in learner_modes for server in serving)
-    if not leaders and not has_unlisted_leader and (not standalone or len(servers) > 1):
+    has_answers = any(server.trouble in (None, NOT_SERVING) for server in servers)  # A silent server may well lead.
+    if has_answers and not leaders and not has_unlisted_leader and (not standalone or len(servers) > 1):
         findings.append("none of these servers leads")
     findings += [
         f"{server.address}: has lost its leader, and serves only reads, which may be stale"
