@@ -133,7 +133,10 @@ def test_a_standalone_server_downgrades_once_no_counter_is_negative(tmp_path: Pa
             assert zkstore(["shell", *at, "create", "-s", f"{QUEUE}/n-", ""]) == 0
         assert format_of(server) == 2
         assert zkstore(["downgrade", server.address, "--timeout", "4000"]) == 1
-        assert f"sequence numbers below {QUEUE} have passed 2147483647" in capsys.readouterr().err
+        assert (
+            f"sequence numbers below {QUEUE} have passed 2147483647, and release 0.1.0 cannot"
+            in capsys.readouterr().err
+        )
         assert zkstore(["shell", *at, "deleteall", QUEUE]) == 0
         assert zkstore(["downgrade", server.address]) == 0
         assert format_of(server) == 2, "the log has what the first release does not know"

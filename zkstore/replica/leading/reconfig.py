@@ -175,7 +175,7 @@ class Reconfiguration:
     def downgrade_blockers(self) -> tuple[str, ...]:
         """Return the reasons that block a downgrade to 0.1.0. There are none if it is possible now or very soon."""
         reasons = [
-            f"sequence numbers below {path.decode()} have passed {COUNTER_MAX}, and the previous release cannot"
+            f"sequence numbers below {path.decode()} have passed {COUNTER_MAX}, and release 0.1.0 cannot"
             " count further: start the queue at another path, and delete this one"
             for path in sorted(self._replica.tree.overflowed)
         ]

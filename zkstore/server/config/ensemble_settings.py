@@ -52,7 +52,7 @@ class EnsembleSettings:
     ensemble_proof: bool = setting(False, "quorum.auth.enableSasl", parse.boolean,
         "refuse to start without an ensemble secret or sslQuorum")
     upgrade_hold: bool = setting(False, "zkstore.upgradeHold", parse.boolean,
-        "keep the ensemble on formats that the previous release reads; set on all servers, it goes back to them")
+        "keep the ensemble at its version of the formats; set on all servers, it goes back to that of release 0.1.0")
 
     # TLS between servers.
     quorum_tls: bool = setting(False, "sslQuorum", parse.boolean, "use TLS between servers")
