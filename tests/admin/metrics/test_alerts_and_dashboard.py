@@ -15,6 +15,7 @@ import yaml
 from tests.admin.metrics.official import OFFICIAL, OWN
 from tools.release import manual_tables
 from zkstore import manual
+from zkstore.server.health.kinds import WarningKind
 from zkstore.server.metrics.table import SECTIONS
 
 FILES = resources.files("zkstore.admin.metrics") / "files"
@@ -44,6 +45,15 @@ def test_alerts_query_existing_metrics() -> None:
     rules = (FILES / "alerts.yml").read_text()
     asked = set(re.findall(r"\b(?:zkstore|jvm|fsynctime|quorum|synced|looking|open|max|unrecoverable)_\w+", rules))
     assert {name for name in asked if "_" in name} - known() == set()
+
+
+def test_every_kind_of_warning_has_an_alert() -> None:
+    kinds = re.findall(r'zkstore_warnings\{kind="(\w+)"\}', (FILES / "alerts.yml").read_text())
+    assert sorted(kinds) == sorted(WarningKind)
+
+
+def test_no_summary_begins_with_a_count_that_may_be_one() -> None:
+    assert re.findall(r'summary: "\{\{ \$value.*', (FILES / "alerts.yml").read_text()) == []
 
 
 def test_the_manual_gets_the_meaning_and_the_remedy_of_every_alert() -> None:

@@ -37,7 +37,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} voters are not in sync with the leader"
+          summary: "Voters of {{ $labels.job }} that are not in sync with the leader: {{ $value }}"
           description: "Another failure may stop all writes."
           action: "Find the server with `zkstore status`. Start it, or replace it: `zkstore manual ensemble`."
 
@@ -147,7 +147,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} znodes of {{ $labels.job }} have a value near jute.maxbuffer"
+          summary: "Values near jute.maxbuffer in {{ $labels.job }}: {{ $value }}"
           description: "If the value grows further, writing it fails."
           action: "Find the znode with `zkstore status` on a server, or in its log. Split the value, or raise jute.maxbuffer on all servers and clients."
 
@@ -156,7 +156,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} znodes of {{ $labels.job }} have a list of children near jute.maxbuffer"
+          summary: "Lists of children near jute.maxbuffer in {{ $labels.job }}: {{ $value }}"
           description: "If the list grows further, Java clients that ask for it lose their connection."
           action: "Find the znode with `zkstore status` on a server, or in its log. Delete children, or spread them over several parents."
 
