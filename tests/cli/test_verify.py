@@ -116,6 +116,19 @@ def test_damage_names_the_repair_command_which_reports_what_it_left_out(
     assert value["left_out"]["damage"]
 
 
+def test_a_repair_counts_what_it_could_read_after_the_damage(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    store, history = Store.open(tmp_path / "data"), History()
+    store.recover()
+    store.append([history.add(create(path), epoch=0) for path in (b"/a", b"/damaged", b"/c")])
+    store.close()
+    log = tmp_path / "data" / "log" / "data.mdb"
+    log.write_bytes(log.read_bytes().replace(b"/damaged", b"/DAMAGED"))
+    assert verify.main([str(tmp_path / "data"), "--repair-to", str(tmp_path / "new")]) == 0
+    assert "; readable, but not applied: 1 segment with 1 txn\n" in capsys.readouterr().out
+
+
 def test_a_directory_in_use_is_not_repaired(
     directory: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

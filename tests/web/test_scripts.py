@@ -389,6 +389,21 @@ def test_an_undo_says_all_at_once_only_where_it_is(page: Page) -> None:
     assert page.evaluate(script) == [True, False]
 
 
+def test_one_line_and_one_znode_are_in_the_singular(page: Page) -> None:
+    script = f"""async () => {{{assets.script("diff")}
+      return $diff.difference("a", "b\\n".repeat(4999) + "b").lastChild.textContent;
+    }}"""
+    assert page.evaluate(script) == "1 more line"
+    script = f"""async () => {{{assets.script("search")}
+      window.fetch = async () => new Response(JSON.stringify({{ found: [{{ path: "/x" }}], looked_at: 1 }}) + "\\n");
+      const search = new $search.Search();
+      search.input.value = "x";
+      await search.look();
+      return search.found.textContent;
+    }}"""
+    assert page.evaluate(script).replace("/x", "").endswith("1 match in 1 znode")
+
+
 def test_data_that_differs_is_never_said_not_to(page: Page) -> None:
     script = f"""async () => {{{assets.script("versions")}
       const text = (value) => new TextEncoder().encode(value);

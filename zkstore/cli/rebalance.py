@@ -165,7 +165,7 @@ def _as_text(rows: Sequence[Row], findings: Sequence[str], *, is_dry_run: bool) 
     cells = [_HEADINGS, *((row.address, row.server_id, row.before, row.closed, row.after) for row in rows)]
     lines = [f"{name:<{width}}" + "".join(f"{number:>8}" for number in numbers) for name, *numbers in cells]
     closed = sum(row.closed for row in rows)
-    verb = "would reconnect; nothing was changed" if is_dry_run else "were made to reconnect"
+    verb = "would reconnect; nothing was changed" if is_dry_run else "had to reconnect"
     summary = f"{closed} of {sum(row.before for row in rows)} clients {verb}"
     return "\n".join([*lines, "", summary if closed or findings else "the clients are spread evenly", *findings])
 

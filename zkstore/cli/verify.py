@@ -95,7 +95,8 @@ def _repaired_text(done: RepairResult, options: argparse.Namespace) -> str:
     elif not left.first_zxid:
         lines.append("nothing was left out")
     else:
-        readable = f"{left.segments:,} segments with {left.txns:,} txns of it can be read, and were not applied"
+        log = f"{terminal.counted(left.segments, 'segment')} with {terminal.counted(left.txns, 'txn')}"
+        readable = f"readable, but not applied: {log}"
         lines.append(f"left out: everything after {landed.zxid:#x} up to {left.last_zxid:#x}; {readable}")
         if left.paths:
             shown = " ".join(path_text(path) for path in left.paths[:_PATHS_SHOWN])
@@ -128,7 +129,7 @@ def _repaired_json(done: RepairResult) -> str:
 def _as_text(checked: CheckResult) -> str:
     ahead = f" ({checked.awaiting} of them in the journal)" if checked.awaiting else ""
     log = f"{terminal.counted(checked.segments, 'segment')}{ahead} with {terminal.counted(checked.txns, 'txn')}"
-    walked = f"{log}, {'1 tree' if checked.images == 1 else f'{checked.images} checkpoints and snapshots'}"
+    walked = f"{log}, {terminal.counted(checked.images, 'tree', 'checkpoints and snapshots')}"
     if not checked.findings:
         return f"all is well: {walked}"
     lines = [f"{number}. {finding.message}" for number, finding in enumerate(checked.findings, 1)]

@@ -118,7 +118,7 @@ def test_without_a_log_only_the_znode_itself_is_known(made: Made) -> None:
         (b"a", b"b", ["- a", "+ b"]),
         (None, b"b", ["- null", "+ b"]),
         (b"a", b"a", ["  the same data again"]),
-        (b"\0\1", b"\xff", ["- 2 bytes  0x0001", "+ 1 bytes  0xff"]),
+        (b"\0\1", b"\xff", ["- 2 bytes  0x0001", "+ 1 byte  0xff"]),
         (b"x\na\ny\nz\n", b"x\nb\ny\nz\n", ["@@ -1,3 +1,3 @@", " x", "-a", "+b", " y"]),
         (b"a\r\n", b"a\n", ["  only line ends differ"]),
     ],

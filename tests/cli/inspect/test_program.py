@@ -184,6 +184,7 @@ def test_a_tree_is_drawn(made: Made) -> None:
     drawn = lines(made, "tree", "/new")
     assert drawn == ["/new", "└── deep", "    └── er"]
     assert lines(made, "tree", "/", "--depth", "1")[-1].startswith("└── zookeeper  (2 children)")
+    assert lines(made, "tree", "/new", "--depth", "1")[-1] == "└── deep  (1 child)"
     assert len(lines(made, "tree")) == len(made.states[made.end])
 
 
@@ -307,6 +308,12 @@ def test_the_log_shows_each_kind_of_txn(made: Made) -> None:
 def test_verify_says_that_all_is_well(made: Made) -> None:
     assert lines(made, "verify")[0].startswith(f"all is well: {len(made.history.segments)} segments")
     assert values(made, "verify")[0]["findings"] == []
+
+
+def test_verify_counts_one_of_a_kind_in_the_singular(made: Made, tmp_path: Path) -> None:
+    backup = tmp_path / "one.zkb"
+    assert zkstore(["backup", str(made.root), str(backup)]) == 0
+    assert ", 1 tree with " in lines(made._replace(root=backup), "verify")[0]
 
 
 @pytest.mark.parametrize("history", [[], ["--history"]])

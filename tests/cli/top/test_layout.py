@@ -57,6 +57,13 @@ def first_row(lines: list[str], heading: str) -> list[str]:
     return lines[1 + next(at for at, line in enumerate(lines) if line.startswith(heading))].split()
 
 
+def test_one_client_is_in_the_singular() -> None:
+    load = merged({"a": report(client(1, 5)), "b": report(client(2, 5), client(3, 5))}, None)
+    one, two = screen(load, Choices())[1:3]
+    assert " 1 client " in one
+    assert " 2 clients " in two
+
+
 def test_the_first_client_is_the_busiest_of_all_servers_and_a_server_that_is_down_is_a_line() -> None:
     light = [client(port, 1, kind="session") for port in range(100)]
     others = client(0, 500, kind="others")

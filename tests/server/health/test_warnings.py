@@ -72,6 +72,11 @@ def test_a_backup_is_missed_if_one_was_made_or_asked_for(
     assert warnings.counts()["backup"] == warns
 
 
+def test_a_backup_period_of_one_hour_is_in_the_singular(tmp_path: Path) -> None:
+    _, warnings = without_server(tmp_path, backup_warning_hours=1)
+    assert warnings.current(None)[0].message.endswith("expects one every 1 hour")
+
+
 def test_a_warning_is_logged_once_a_day_and_many_are_spread_out(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

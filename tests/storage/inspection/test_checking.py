@@ -123,10 +123,10 @@ def edit(root: Path, path: bytes, record: bytes | None) -> None:
 def test_an_inconsistent_tree_is_found(made: Made) -> None:
     records = made.history.tree.records
     edit(made.root, b"/many/010", None)
-    assert "of '/many', 1 children are missing" in only(made.root)
+    assert "'/many' lacks 1 child" in only(made.root)
     edit(made.root, b"/many/010", records[b"/many/010"])
     edit(made.root, b"/many/none/child", records[b"/many/010"])
-    assert "'/many/none' has 1 children more than it counts" in only(made.root)
+    assert "'/many/none' has 1 child more than it counts" in only(made.root)
     edit(made.root, b"/many/none/child", None)
     stat = records_.stat_of(records[b"/many/010"])
     edit(made.root, b"/many/010", records_.make(b"x", stat._replace(ephemeral_owner=99)))

@@ -121,9 +121,9 @@ def on_a_line(text: str, stream: IO[str] | None = None) -> str:
     return escaping.escape_line(text) if (stream or sys.stdout).isatty() else text
 
 
-def counted(number: int, what: str) -> str:
-    """Format a count with its noun: "1 znode", "2,000 znodes"."""
-    return f"{number:,} {what}{'' if number == 1 else 's'}"
+def counted(number: int, what: str, plural: str = "") -> str:
+    """Format a count with its noun: "1 znode", "2,000 znodes". Give `plural` unless it just adds an s."""
+    return f"{number:,} {what if number == 1 else plural or what + 's'}"
 
 
 # --- standard streams that are closed, or whose encoding lacks characters -----------------------------

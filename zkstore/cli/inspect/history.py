@@ -20,6 +20,7 @@ from zkstore.cli.common.screen import (
     table,
     time_text,
 )
+from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.cli.inspect.summary import forgotten_text
@@ -182,10 +183,10 @@ def data_difference(was: bytes | None, now: bytes | None) -> Iterator[str]:
             yield "  only line ends differ"
         yield from (line.replace("\r", "\\r") for line in lines[:_DIFF_LINES_MAX])
         if len(lines) > _DIFF_LINES_MAX:
-            yield f"  and {len(lines) - _DIFF_LINES_MAX} lines more"
+            yield f"  and {counted(len(lines) - _DIFF_LINES_MAX, 'line')} more"
     elif (was and not is_text(was)) or (now and not is_text(now)):
-        yield f"- {len(was or b'')} bytes  {preview(was, 40)}"
-        yield f"+ {len(now or b'')} bytes  {preview(now, 40)}"
+        yield f"- {counted(len(was or b''), 'byte')}  {preview(was, 40)}"
+        yield f"+ {counted(len(now or b''), 'byte')}  {preview(now, 40)}"
     else:
         yield f"- {preview(was)}"
         yield f"+ {preview(now)}"

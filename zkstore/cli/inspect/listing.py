@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from zkstore.cli.common import parsing
 from zkstore.cli.common.screen import Screen, data_value, path_text, preview, table, time_text
+from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import PATH_HELP, cursor_of, path_of, record_of, view_of
 from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.model import record as records_
@@ -100,7 +101,7 @@ def _tree(source: Source, options: argparse.Namespace, screen: Screen) -> int:
         if options.data and stat.data_length:
             text += "  " + screen.colour(preview(records_.data_of(record), 50), "dim")
         if options.depth is not None and stat.num_children and _level(each_path, path) >= options.depth:
-            text += screen.colour(f"  ({stat.num_children} children)", "dim")
+            text += screen.colour(f"  ({counted(stat.num_children, 'child', 'children')})", "dim")
         screen.line(text)
     return 0
 

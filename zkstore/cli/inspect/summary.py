@@ -126,7 +126,7 @@ def _history_rows(info: SourceInfo) -> list[tuple[str, str]]:
     elif span_ms is not None:
         rows.append(("history", duration_text(span_ms)))
     if info.has_segments:
-        waiting = f", {info.awaiting} segments more in the journal" if info.awaiting else ""
+        waiting = f", {counted(info.awaiting, 'segment')} more in the journal" if info.awaiting else ""
         rows.append(("log", f"txns after {zxids.text(info.start.zxid)}: {size_text(info.log_used_bytes)}{waiting}"))
     if info.epochs is not None:
         rows.append(("epochs", f"accepted {info.epochs.accepted}, current {info.epochs.current}"))

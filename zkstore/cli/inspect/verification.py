@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 
 from zkstore.cli.common.screen import Screen
+from zkstore.cli.common.terminal import counted
 from zkstore.storage.inspection.checking import check
 from zkstore.storage.inspection.source import Source
 
@@ -22,9 +23,10 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         del fields["awaiting"]
         screen.value({**fields, "findings": [finding.message for finding in checked.findings]})
         return 1 if checked.findings else 0
+    images = counted(checked.images, "tree", "checkpoints and snapshots")
     walked = (
-        f"{checked.segments:,} segments with {checked.txns:,} txns, {checked.images} checkpoints and snapshots with"
-        f" {checked.znodes:,} znodes, {checked.files} LMDB files"
+        f"{counted(checked.segments, 'segment')} with {counted(checked.txns, 'txn')}, {images} with"
+        f" {counted(checked.znodes, 'znode')}, {counted(checked.files, 'LMDB file')}"
     )
     if not checked.findings:
         screen.line(f"{screen.colour('all is well', 'green')}: {walked}")

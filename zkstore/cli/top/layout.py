@@ -86,7 +86,7 @@ def _servers(load: Row, width: int) -> list[Line]:
             each["name"],
             each["mode"],
             f"{each['cpu']:.0%} CPU",
-            f"{_number(each['connections'])} clients",
+            "1 client" if each["connections"] == 1 else f"{_number(each['connections'])} clients",
             f"{_number(each['requests'])} req/s",
             f"write {_milliseconds(each['write_latency_ms'])}",
         )

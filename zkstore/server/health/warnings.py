@@ -121,14 +121,14 @@ class Warnings:
     def _of_backups(self) -> Iterator[HealthWarning]:
         asked_hours, newest_ms = self._config().backup_warning_hours, self.backups.newest_ms()
         hours = _BACKUP_HOURS if asked_hours is None else asked_hours
+        period = "1 hour" if hours == 1 else f"{hours:g} hours"
         if newest_ms is None:
             if asked_hours:
-                text = f"no backup is recorded, and zkstore.backupWarningHours expects one every {hours:g} hours"
+                text = f"no backup is recorded, and zkstore.backupWarningHours expects one every {period}"
                 yield HealthWarning(WarningKind.BACKUP, text)
         elif hours and self._replica.time_ms - newest_ms > hours * _HOUR_MS:
             text = (
-                f"the newest backup is of {_time_text(newest_ms)}, more than {hours:g} hours ago"
-                " (zkstore.backupWarningHours)"
+                f"the newest backup is of {_time_text(newest_ms)}, more than {period} ago (zkstore.backupWarningHours)"
             )
             yield HealthWarning(WarningKind.BACKUP, text, time_ms=newest_ms)
 

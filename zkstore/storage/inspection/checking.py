@@ -314,10 +314,11 @@ def _check_znodes(view: View, add: Callable[[str], None], progress: ProgressCoun
         count += len(rows)
         progress(len(rows))
     for path, number in list(missing.items())[:_FINDINGS_MAX]:
+        children = "1 child" if abs(number) == 1 else f"{abs(number)} children"
         if number < 0:
-            add(f"{text_of(path)!r} has {-number} children more than it counts, or is missing itself")
+            add(f"{text_of(path)!r} has {children} more than it counts, or is missing itself")
         else:
-            add(f"of {text_of(path)!r}, {number} children are missing")
+            add(f"{text_of(path)!r} lacks {children}")
     return count
 
 

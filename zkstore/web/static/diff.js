@@ -1,3 +1,4 @@
+import { counted } from "./display.js";
 import { h } from "./dom.js";
 
 const LINES_MAX = 3000;
@@ -110,6 +111,6 @@ export function difference(before, after) {
     );
   });
   if (!pieces.some((piece) => piece.kind !== "same")) return h("p", { class: "quiet" }, "Nothing differs.");
-  if (beyond) lines.push(h("div", { class: "diff-gap" }, `${beyond} more lines`));
+  if (beyond) lines.push(h("div", { class: "diff-gap" }, counted(beyond, "more line")));
   return h("div", { class: "diff", tabindex: "0" }, lines);
 }

@@ -1,5 +1,5 @@
 import { stream } from "./api.js";
-import { counted, number } from "./display.js";
+import { counted } from "./display.js";
 import { fill, h, icon } from "./dom.js";
 import { go, here, link } from "./router.js";
 
@@ -54,7 +54,7 @@ export class Search {
         if (signal.aborted) return;
         count += piece.found.length;
         list.append(...piece.found.map((/** @type {any} */ each) => this.hit(each, text)));
-        fill(status, `${counted(count, "match", "matches")}${piece.is_cut ? " and more" : ""} in ${number(piece.looked_at)} znodes`);
+        fill(status, `${counted(count, "match", "matches")}${piece.is_cut ? " and more" : ""} in ${counted(piece.looked_at, "znode")}`);
       });
       if (!count) fill(status, "Nothing matches.");
     } catch (error) {
