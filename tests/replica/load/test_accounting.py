@@ -17,7 +17,7 @@ from zkstore.protocol.multi import MultiRequest
 from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.load import accounting
 from zkstore.replica.load.accounting import MINUTE_MS, MINUTES, PERIOD_MS
-from zkstore.replica.load.sampling import parts_of
+from zkstore.replica.load.sampling import SAMPLES_PER_S, parts_of
 from zkstore.replica.load.tables import COLUMNS, SHORT_SESSIONS, Period
 from zkstore.replica.turns import SLICE_NS
 
@@ -85,6 +85,20 @@ def test_a_periodic_flood_is_estimated_from_few_samples(world: World) -> None:
     assert of_client(period, client, "requests") == 4000
     assert {sender.session_id for sender, _ in period.senders.rows} == {client.session_id}
     assert world.replica.load.rates_of(client.connection)["requests"] == 2000
+
+
+def test_a_flood_of_multis_is_estimated_from_few_of_their_parts(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    client, added = world.client(), []
+    reads = [Ops.get_data(b"/cold"), *[Ops.get_data(b"/hot")] * 7]
+    monkeypatch.setattr(world.replica.load.namespaces, "add", lambda *arguments: added.append(arguments))
+    counts: Counter[bytes] = Counter()
+    for _ in range(10):
+        added.clear()
+        for _ in range(1000):
+            client.multi_read(*reads)
+        counts += by_pattern(close_period(world), "requests")
+    assert len(added) < 5 * SAMPLES_PER_S, "two seconds of whole samples would be 16 times as many"
+    assert counts == {b"/hot": pytest.approx(70_000, 0.1), b"/cold": pytest.approx(10_000, 0.2)}
 
 
 def test_a_sudden_flood_is_not_sampled_request_by_request(world: World) -> None:

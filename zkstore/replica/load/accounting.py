@@ -110,7 +110,7 @@ class Load:
         parts, client = parts_of(opcode, body), Client.of(connection)
         count = sum([part.times for part in parts])
         part_bytes = round((4 + connection.xid_bytes + size) / count), round(sent / count)
-        for part in parts:
+        for part in self.requests.thin(parts, weight):
             share = weight * part.times / count
             self._add(client, part, (share * work_ms, share * count, share * (size + sent), 0, 0))
             if part.path:

@@ -7,7 +7,7 @@ chance that it had. Under light load there is no distance between the marks, and
 
 from __future__ import annotations
 
-from math import expm1, log
+from math import ceil, expm1, log
 from typing import Final, NamedTuple, final
 
 from zkstore.errors import TruncatedRecordError
@@ -67,6 +67,17 @@ class Sampler:
         self.due = end + self._next_distance()
         return weight
 
+    def thin(self, parts: list[Part], weight: float) -> list[Part]:
+        """Return a random run of a sample's parts, which stands for all of them.
+
+        Accounting for a part costs more than executing it. The more requests a sample stands for, the fewer it needs.
+        """
+        count = ceil(len(parts) / weight)
+        if count >= len(parts):
+            return parts
+        start = int(self._next_random() * len(parts))
+        return [part._replace(times=part.times * len(parts) / count) for part in (parts + parts)[start : start + count]]
+
     def adapt(self, elapsed_s: float) -> None:
         """Set the distance between marks from the load since the last call."""
         wanted = SAMPLES_PER_S * elapsed_s
@@ -76,8 +87,11 @@ class Sampler:
 
     def _next_distance(self) -> int:
         """Return an exponentially distributed distance, so that no periodic load can stay between the marks."""
+        return round(-log(self._next_random()) * self._distance)
+
+    def _next_random(self) -> float:
         self._state = self._state * 48_271 % 0x7FFFFFFF  # Lehmer's generator keeps the simulator deterministic.
-        return round(-log(self._state / 0x7FFFFFFF) * self._distance)
+        return self._state / 0x7FFFFFFF
 
 
 class Part(NamedTuple):
