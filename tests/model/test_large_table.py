@@ -128,7 +128,7 @@ def test_a_tree_that_has_shrunk_has_plain_dicts_again() -> None:
     assert list(tree.children[b"/"]) == [b"/zookeeper"]
 
 
-def test_a_large_capture_has_each_changed_znode_once_in_order_of_change() -> None:
+def test_a_large_capture_has_each_changed_znode_once() -> None:
     tree = large_tree(2 * MOST)
     grow(tree, changed(b"/0", b"x"), deleted(b"/1/e"))
     capture, taken = tree.begin_capture(), []
@@ -136,9 +136,18 @@ def test_a_large_capture_has_each_changed_znode_once_in_order_of_change() -> Non
         taken += znodes
         capture.release(znodes)
     assert dict(taken) == {**tree.records, b"/1/e": None}
-    assert [path for path, _ in taken[4:]] == [path_of(n) + end for n in range(2 * MOST) for end in (b"", b"/e")]
+    assert len(taken) == len(tree.records) + 1
     tree.abandon_capture()
-    assert tree.begin_capture().take(len(taken) + 1) == taken
+    assert dict(tree.begin_capture().take(len(taken) + 1)) == dict(taken)
+
+
+def test_a_small_capture_is_in_order_of_change() -> None:
+    taken = large_tree(MOST // 4).begin_capture().take(MOST)
+    assert [path for path, _ in taken[4:]] == [path_of(n) + end for n in range(MOST // 4) for end in (b"", b"/e")]
+
+
+def test_the_changed_znodes_need_no_more_dicts_when_checkpoints_fall_further_behind() -> None:
+    assert len(parts_of(large_tree(MOST)._dirty)) == len(parts_of(large_tree(8 * MOST)._dirty)) > 1
 
 
 def test_a_reader_of_the_live_tree_gets_no_znode_twice_although_all_are_created_again() -> None:

@@ -17,7 +17,7 @@ class Capture:
 
     Attributes:
         zxid, digest, sessions: The tree's values when the capture began.
-        paths: The captured paths in order of change, with their records until `release`.
+        paths: The captured paths, with their records until `release`.
         count: The number of paths.
         tree_znodes, tree_data_bytes, tree_ephemerals: The totals of the whole tree at that zxid.
     """
@@ -39,7 +39,8 @@ class Capture:
     ) -> None:
         """Take ownership of `dirty`, which maps each changed path to its record, or to None if it was deleted."""
         self.paths = dirty
-        # Keep the order of change. Znodes created in path order then fill LMDB pages instead of splitting them.
+        # A plain dict has the order of change, so znodes created in path order fill LMDB pages instead of splitting
+        # them. A large table gives that up: in order, each change would be slower the further checkpoints fall behind.
         self._left = iter(dirty.items())
         self.zxid = zxid
         self.digest = digest

@@ -339,14 +339,14 @@ class Tree:
         self.special = fitted(self.special, is_ordered=False)
         self.children = fitted(self.children, is_ordered=False)
         self.reapable = fitted(self.reapable, is_ordered=False)
-        self._dirty = fitted(self._dirty, is_ordered=True)
+        self._dirty = fitted(self._dirty, is_ordered=False)
 
     @compiled
     def mark_dirty(self, paths: Iterable[bytes]) -> None:
         """Make the next capture include these znodes."""
         for path in paths:
             self._dirty[path] = self.records.get(path)
-        self._dirty = fitted(self._dirty, is_ordered=True)
+        self._dirty = fitted(self._dirty, is_ordered=False)
 
     def discard_znodes(self) -> None:
         """Free the znodes of a tree that is about to be replaced. Its ACLs and membership stay available."""
