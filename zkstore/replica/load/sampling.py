@@ -19,7 +19,7 @@ from zkstore.protocol.opcodes import PLAIN_CREATES, CreateMode, Opcode
 from zkstore.protocol.records import CreateRequest, CreateTtlRequest, decode_operation
 from zkstore.replica.load.patterns import PATH_BYTES_MAX, shortened
 
-SAMPLES_PER_S: Final = 100
+SAMPLES_PER_S: Final = 50
 
 _BURST_DIVISOR: Final = 16
 _PARTS_MAX: Final = 12  # Decoding all of a long multi would cost as much again as executing it.
