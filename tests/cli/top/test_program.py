@@ -97,9 +97,10 @@ def test_paths_are_hidden_from_callers_that_could_not_read_a_deleted_znode(serve
 @pytest.mark.parametrize("siblings", [0, SIBLINGS_MAX])
 def test_a_limit_hides_only_the_paths_below_zookeeper(server: Server, capsys: Capture, siblings: int) -> None:
     server.run(lambda service: setattr(service.replica.load.slow, "threshold_ms", 0))
-    with connect_blocking(server.address) as client:
+    # The slow log takes only a few requests of one client in a second, so another one creates the znode.
+    with connect_blocking(server.address) as reader, connect_blocking(server.address) as client:
         for number in range(siblings):
-            client.exists("/" + "x" * (number + 1))
+            reader.exists("/" + "x" * (number + 1))
         client.create("/open")
         assert any_command(["limit", "/other", "20", "--server", server.address]) == 0
         close_period(server)
