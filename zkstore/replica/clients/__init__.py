@@ -7,6 +7,7 @@ pending_connections   holds connecting clients during a leader election
 authentication        auth packets, SASL and certificates
 reads                 the requests that do not change the tree
 descendants           counts a subtree
+restored_watches      serves setWatches, after a client has reconnected
 costs                 estimates the work of a request, for fair turns
 replies               keeps replies in request order
 events                decides which clients receive a watch event

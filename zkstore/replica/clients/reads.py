@@ -10,7 +10,7 @@ the connection has no memory left is refused with SystemError.
 from __future__ import annotations
 
 import io
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator
 from functools import partial
 from typing import Final, final
 
@@ -31,10 +31,9 @@ from zkstore.model import paths
 from zkstore.model.integers import pack_int32
 from zkstore.model.paths import ROOT
 from zkstore.model.record import image_end, stat_bytes_of
-from zkstore.model.stat import MZXID_FROM_END, PZXID_FROM_END, STAT_BYTES
-from zkstore.model.watches import WATCH_BYTES, EventType
+from zkstore.model.stat import STAT_BYTES
+from zkstore.model.watches import WATCH_BYTES
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import int64_at
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.mirror import MIRROR, PROBE
@@ -49,7 +48,7 @@ from zkstore.protocol.records import (
 )
 from zkstore.protocol.responses import ClientInfo, WhoAmIResponse
 from zkstore.replica import children_cache
-from zkstore.replica.clients import descendants, events
+from zkstore.replica.clients import descendants, events, restored_watches
 from zkstore.replica.clients.costs import READ_NS, is_plain_listing
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.keeper_features import KEEPER_ZNODES
@@ -297,64 +296,17 @@ def _add_result(
 
 
 @compiled
-def set_watches(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
+def set_watches(replica: ReplicaState, connection: ClientConnection, body: Reader) -> Response:
     """Serve setWatches: restore a reconnected client's watches, and send the missed events that it may see."""
-    request = SetWatches.decode(body)
-    _reserve_watches(replica, connection, request[1:])
-    _set_watches(replica, connection, request)
-    return b""
+    size = body.remaining
+    return restored_watches.restore(replica, connection, SetWatches2(*SetWatches.decode(body), (), ()), size)
 
 
 @compiled
-def set_watches2(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
+def set_watches2(replica: ReplicaState, connection: ClientConnection, body: Reader) -> Response:
     """Serve setWatches2, which also restores persistent watches. These get no missed events."""
-    request = SetWatches2.decode(body)
-    # Persistent watches count twice: a plain one is in two tables, a recursive one in a table and an index.
-    _reserve_watches(replica, connection, (*request[1:], request.persistent, request.persistent_recursive))
-    for path in request.persistent:
-        replica.watches.add_persistent(path, connection, recursive=False)
-    for path in request.persistent_recursive:
-        replica.watches.add_persistent(path, connection, recursive=True)
-    _set_watches(replica, connection, SetWatches(request.relative_zxid, request.data, request.exist, request.child))
-    return b""
-
-
-@compiled
-def _set_watches(replica: ReplicaState, connection: ClientConnection, request: SetWatches) -> None:
-    records, watches, seen_zxid = replica.tree.records, replica.watches, request.relative_zxid
-    after_zxid, before_zxid = replica.settings.given_up_zxids
-    if after_zxid < seen_zxid < before_zxid:
-        seen_zxid = -1  # A restore has undone txns that the client saw, so any znode may differ from its view.
-    missed: list[tuple[EventType, bytes]] = []
-    record: bytes | None
-    for given in request.data:
-        path = requested_path(given)
-        record = records.get(path)
-        if record is None:
-            missed.append((EventType.NODE_DELETED, path))
-        elif int64_at(record, image_end(record) - MZXID_FROM_END) > seen_zxid:
-            missed.append((EventType.NODE_DATA_CHANGED, path))
-        else:
-            watches.watch_data(path, connection)
-    for given in request.exist:
-        path = requested_path(given)
-        if path in records:
-            missed.append((EventType.NODE_CREATED, path))
-        else:
-            watches.watch_data(path, connection)
-    for given in request.child:
-        path = requested_path(given)
-        record = records.get(path)
-        if record is None:
-            missed.append((EventType.NODE_DELETED, path))
-        elif int64_at(record, image_end(record) - PZXID_FROM_END) > seen_zxid:
-            missed.append((EventType.NODE_CHILDREN_CHANGED, path))
-        else:
-            watches.watch_children(path, connection)
-    replica.turns.work_ns += READ_NS * len(missed)
-    # Send events last: too many of them close the connection, which must not register watches afterwards.
-    for event_type, path in missed:
-        events.send_missed(replica, connection, event_type, path)
+    size = body.remaining
+    return restored_watches.restore(replica, connection, SetWatches2.decode(body), size)
 
 
 def add_watch(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
@@ -440,18 +392,6 @@ def _children(replica: ReplicaState, connection: ClientConnection, parent: bytes
 def reserve_watch(connection: ClientConnection, path: bytes) -> None:
     if not connection.try_reserve(WATCH_BYTES + len(path)):
         raise SystemFailureError(path)
-
-
-def _reserve_watches(replica: ReplicaState, connection: ClientConnection, lists: Sequence[Sequence[bytes]]) -> None:
-    """Count the work of restoring watches, and reserve memory for them, or close the connection.
-
-    An error reply would not do: clients ignore errors of setWatches, and would wait for events forever.
-    """
-    replica.turns.work_ns += READ_NS * sum(map(len, lists))
-    size = sum(WATCH_BYTES * len(each) + sum(map(len, filter(None, each))) for each in lists)
-    if not connection.try_reserve(size):
-        connection.end("the server has no memory to restore the client's watches")
-        raise SystemFailureError
 
 
 def reserve_reply(replica: ReplicaState, connection: ClientConnection, path: bytes, size: int) -> None:

@@ -1,0 +1,70 @@
+"""A long setWatches is served in slices, and restores what a short one would."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tests.replica.test_turns import TURN_NS, Frames, finish, plant, turn
+from tests.replica.world import World
+from zkstore.model.watches import EventType
+from zkstore.protocol.records import SetWatches, SetWatches2
+from zkstore.replica.clients import restored_watches
+from zkstore.replica.turns import SLICE_NS
+
+pytestmark = pytest.mark.request_path
+
+PATHS = st.lists(st.sampled_from([b"", b"/", b"/old", b"/new", b"/new/child", b"/gone"]), max_size=6).map(tuple)
+
+
+def test_other_clients_are_served_while_many_watches_are_restored() -> None:
+    world, paths = World(turn_ns=TURN_NS), tuple(b"/%d" % number for number in range(20_000))
+    returning, other = world.client(), world.client()
+    frames = Frames()
+    works_ns = [turn(world, (returning, frames.set_watches(SetWatches(0, (), paths, ())) + frames.exists(b"/")))]
+    while world.replica.turns.is_busy:
+        works_ns.append(turn(world, (other, Frames().exists(b"/"))))
+        assert len(other.replies()) == 1
+    assert max(works_ns) < 2 * SLICE_NS
+    assert [reply.xid for reply in finish(world, returning)[0]] == [1, 2]
+    assert world.replica.watches.held(returning.connection) == list(paths)
+
+
+def test_a_change_between_two_slices_fires_once_whether_its_watch_is_restored_yet_or_not() -> None:
+    world, paths = World(turn_ns=TURN_NS), tuple(b"/%d" % number for number in range(20_000))
+    returning, writer = world.client(), world.client()
+    turn(world, (returning, Frames().set_watches(SetWatches(world.tree.zxid, (), paths, ()))))
+    turn(world, (writer, Frames().create(paths[0]) + Frames().create(paths[-1])))
+    assert paths[-1] in world.tree.records and returning.is_blocked
+    assert [reply.code for reply in finish(world, returning)[0]] == [0]
+    assert returning.events() == [(EventType.NODE_CREATED, paths[0]), (EventType.NODE_CREATED, paths[-1])]
+
+
+def test_a_client_that_leaves_between_two_slices_leaves_no_watch() -> None:
+    world, paths = World(turn_ns=TURN_NS), tuple(b"/%d" % number for number in range(20_000))
+    returning = world.client()
+    turn(world, (returning, Frames().set_watches(SetWatches(0, (), paths, ()))))
+    assert world.replica.watches.watchers(paths[0])
+    returning.disconnect()
+    finish(world)
+    assert not any(map(world.replica.watches.watchers, paths))
+
+
+@pytest.mark.python_alone
+@given(st.tuples(PATHS, PATHS, PATHS, PATHS, PATHS), st.integers(1, 4))
+def test_slices_of_any_size_restore_the_same(lists: tuple[tuple[bytes, ...], ...], size: int) -> None:
+    outcomes = []
+    for slice_paths in (size, 100):
+        world = World(turn_ns=TURN_NS)
+        plant(world, [b"/old"])
+        seen_zxid = world.tree.zxid
+        plant(world, [b"/new", b"/new/child"])
+        client = world.client()
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(restored_watches, "_SLICE_PATHS", slice_paths)
+            turn(world, (client, Frames().set_watches(SetWatches2(seen_zxid, *lists))))
+            restored = finish(world, client)
+        plant(world, [b"/gone", b"/gone/child", b"/old/child"])
+        outcomes.append((restored, client.events()))
+    assert outcomes[0] == outcomes[1]
