@@ -16,6 +16,10 @@ _BATCH_SIZE: Final = 512
 _RUN_SIZE: Final = 4096
 
 
+def let_threads_run() -> None:
+    """Hand the GIL to a thread that waits for it. Entering a Python function does that, but compiled code does not."""
+
+
 def batches(items: Iterable[T], size: int = _BATCH_SIZE) -> Iterator[list[T]]:
     """Yield the items in lists of up to `size`."""
     rest = iter(items)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Final, cast, final
 
+from zkstore.common.slicing import let_threads_run
 from zkstore.errors import SessionMovedError
 from zkstore.model import apply
 from zkstore.model.acl import OPEN_ACL, Acl
@@ -49,6 +50,7 @@ from zkstore.replica.waiting import ConnectionState
 
 _CREATE: Final = int(Opcode.CREATE)
 _NO_REPLY: Final = -1  # Stands for the opcode where no client of this server waits for the response.
+_CHANGES_PER_YIELD: Final[i64] = 32
 _CREATED: Final = EventType.NODE_CREATED
 _DELETED: Final = EventType.NODE_DELETED
 _DATA_CHANGED: Final = EventType.NODE_DATA_CHANGED
@@ -61,7 +63,7 @@ _CHANGES: Final = (SetDataTxn, CreateTxn, DeleteTxn, SetAclTxn)
 class Committer:
     """Commits one replica's proposals in zxid order, like ZooKeeper's FinalRequestProcessor."""
 
-    __slots__ = ("_events_ns", "_fan_out", "_outstanding", "_replica", "_tree", "_watches")
+    __slots__ = ("_change_count", "_events_ns", "_fan_out", "_outstanding", "_replica", "_tree", "_watches")
 
     def __init__(self, replica: ReplicaState) -> None:
         self._replica = replica
@@ -69,6 +71,7 @@ class Committer:
         self._tree: Tree = replica.tree
         self._watches: Watches[ClientConnection] = replica.watches
         self._fan_out: FanOut = FanOut(replica)
+        self._change_count: i64 = 0
         self._events_ns: i64 = 0  # The work of the current txn's events.
 
     @compiled
@@ -183,6 +186,9 @@ class Committer:
     def _change(self, txn: Change, zxid: i64, opcode: i64) -> bytes:
         """Apply one change and fire its watches. Return the response to a request with this opcode."""
         path: bytes = txn.path
+        self._change_count += 1
+        if not self._change_count % _CHANGES_PER_YIELD:
+            let_threads_run()  # The log's writer can then sync the next segment during a long commit.
         if opcode == _NO_REPLY:
             self._replica.turns.work_ns += APPLY_NS  # A client's own writes were counted when they were read.
         if type(txn) is DeleteTxn:

@@ -13,6 +13,7 @@ import pytest
 
 from tests.waiting import DEADLINE_S
 from tools.harness.raw_client import Reply, connect_request, create
+from zkstore import limits
 from zkstore.errors import DiskFullError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.protocol.segment import Segment
@@ -21,6 +22,7 @@ from zkstore.replica.member import StateMachine
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.standalone import standalone_member
+from zkstore.replica.turns import Turns
 from zkstore.server.member import disk_tasks, host
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.disk_tasks import Probe, TaskReport
@@ -305,6 +307,7 @@ class FakeMember:
         self.replica = SimpleNamespace(
             role=SimpleNamespace(unsealed_count=0, has_long_unsealed=False), pending_count=0, outstanding_bytes=0
         )
+        self.replica.turns = Turns(limits.TURN_NS)
         self.peer = SimpleNamespace(in_flight_count=0)
         self.effects: list[str] = []
         self.forwards: list[str] = []
@@ -391,6 +394,25 @@ def test_a_small_batch_is_sealed_although_reads_keep_the_loop_busy(monkeypatch: 
     clock.perf_counter = lambda: 1.002
     leader.batching.gather()
     assert leader.sealed == [8, 1]
+
+
+def test_a_small_batch_does_not_wait_for_a_turn_of_heavy_work() -> None:
+    leader = FakeMember()
+    leader.replica.turns.start(iter([1]))
+    for count in (8, 1):
+        leader.answer()
+        leader.ask(count)
+        leader.batching.gather()
+    assert leader.sealed == [8, 1]
+
+
+def test_a_small_batch_does_not_wait_until_a_long_backlog_is_committed() -> None:
+    leader = FakeMember()
+    leader.replica.turns.backlog_ns = leader.replica.turns.backlog_ns_max + 1
+    for _ in range(6):
+        leader.ask(1)
+        leader.batching.gather()
+    assert leader.sealed == [1] * 4
 
 
 def test_a_pipelined_segment_waits_until_it_is_as_large_as_those_in_flight_or_large_enough() -> None:

@@ -271,6 +271,8 @@ class Batching:
     form many small segments, each of which costs every server a commit. Large segments are pipelined, without waiting
     for a quorum, once they have as many txns as are in flight. So many waiting clients form two groups: one is being
     committed while the other is prepared.
+
+    Beside heavy work, a batch is not held back. It would have to wait for a whole turn, or for all long commits.
     """
 
     def __init__(self, member: StateMachine, run_effects: Callable[[], None]) -> None:
@@ -291,11 +293,12 @@ class Batching:
             self._run_effects()
 
     def _is_due(self, open_count: int) -> bool:
-        in_flight = self._member.peer.in_flight_count
+        in_flight, turns = self._member.peer.in_flight_count, self._replica.turns
         if not in_flight:
-            return open_count >= self._batch_target or self._is_overdue()
+            return open_count >= self._batch_target or turns.is_busy or self._is_overdue()
         wanted = min(max(self._replica.pending_count, _PIPELINED_BATCH_MIN), _LARGE_BATCH)
-        return in_flight < _IN_FLIGHT_MAX and (open_count >= wanted or self._replica.role.has_long_unsealed)
+        is_full = open_count >= wanted or self._replica.role.has_long_unsealed
+        return in_flight < _IN_FLIGHT_MAX and (is_full or turns.backlog_ns > turns.backlog_ns_max)
 
     def _is_overdue(self) -> bool:
         now_s = time.perf_counter()
