@@ -34,6 +34,7 @@ class World:
 
     Attributes:
         now_ms: the time that the port reads at each turn.
+        timer_step_ns: how far the turns' timer advances each time it is read.
         holds_disk: segments wait for `finish_disk` instead of being durable at once.
         segment_sizes: how many txns each segment had.
     """
@@ -47,6 +48,7 @@ class World:
         certificates: Certificates | None = None,
     ) -> None:
         self.now_ms = 1_000_000
+        self.timer_step_ns = self._timer_ns = 0
         self.holds_disk = False
         self.segment_sizes: list[int] = []
         self.replica = Replica(
@@ -69,11 +71,16 @@ class World:
             after_input=self._hand_over,
             before_wait=self._hand_over_and_wait,
             certificates=certificates,
+            timer_ns=self._read_timer,
         )
         self.callers: list[Caller] = []
 
     def _read_clock(self) -> None:
         self.replica.now_ms = self.replica.time_ms = self.now_ms
+
+    def _read_timer(self) -> int:
+        self._timer_ns += self.timer_step_ns
+        return self._timer_ns
 
     def _hand_over_and_wait(self) -> float:
         self._hand_over()

@@ -243,6 +243,22 @@ def test_jobs_take_turns_slice_by_slice() -> None:
     assert ("".join(done), turns.waiting()) == ("ababab", [])
 
 
+def test_a_long_step_does_not_begin_late_in_a_turn() -> None:
+    turns, done = Turns(3 * SLICE_NS), []
+
+    def job(step_ns: int, count: int) -> Iterator[int]:
+        for _ in range(count):
+            done[-1].append(step_ns // SLICE_NS)
+            yield step_ns
+
+    turns.start(job(SLICE_NS, 4))
+    turns.start(job(5 * SLICE_NS, 1), first_ns=5 * SLICE_NS)
+    for _ in range(3):
+        done.append([])
+        turns.advance()
+    assert done == [[1, 1, 1], [1], [5]]
+
+
 def test_a_ping_is_not_held_up_by_the_backlog(world: World) -> None:
     heavy, other = world.client(), world.client()
     turn(world, (heavy, Frames().set_data(b"/", b"x") * 5_000), has_disk=False)

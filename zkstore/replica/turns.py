@@ -14,7 +14,7 @@ The backlog's limit falls while light clients write, and rises by the time that 
 lose at most a sixth of their speed that way, whatever the disk and the network.
 
 Work is counted, not timed, which keeps the simulator deterministic. Its unit is a nanosecond of the compiled build, as
-`clients.costs` estimates it.
+`clients.costs` estimates it. The client port also ends a turn when that much real time has passed.
 """
 
 from __future__ import annotations
@@ -173,11 +173,17 @@ class Turns:
         self.end_ns = self.work_ns if self._is_for_queue else self.work_ns + self._turn_ns
 
     @compiled
-    def advance(self) -> None:
-        """Finish a turn: serve the queue. It has the whole turn if it was waiting when that began, or else the rest."""
+    def advance(self, has_time: Callable[[], bool] | None = None) -> None:
+        """Finish a turn: serve the queue. It has the whole turn if it was waiting when that began, or else the rest.
+
+        `has_time` is asked after each slice, and may end the turn earlier.
+        """
         end_ns = self.work_ns + self._turn_ns if self._is_for_queue else self.end_ns
-        self._is_for_queue, self.is_reading = True, False
+        self._is_for_queue, self.is_reading, first_ns = True, False, self.work_ns
         while self.work_ns < end_ns and (queue := self._next_queue()) is not None:
+            next_ns = queue[0][0] - queue[0][2].finish_ns
+            if self.work_ns > first_ns and self.work_ns + next_ns > end_ns + SLICE_NS:
+                break  # A long step gets a turn of its own.
             sharing = len(self._queue) + len(self._writers)
             entry, began_ns = heappop(queue)[2], self.work_ns
             self.end_ns = min(end_ns, began_ns + SLICE_NS)
@@ -188,6 +194,8 @@ class Turns:
             self.work_ns = max(self.work_ns, began_ns + LIGHT_NS // 10)  # Switching is not free either.
             entry.finish_ns += self.work_ns - began_ns
             self._virtual_ns += (self.work_ns - began_ns) // sharing
+            if has_time is not None and not has_time():
+                break
         self.end_ns = end_ns
 
     @compiled

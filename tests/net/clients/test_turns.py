@@ -14,9 +14,12 @@ import trio.testing
 from tests.net.conftest import World
 from tests.waiting import wait_until
 from tools.harness.raw_client import connect_request, create, get_data, set_data
+from zkstore import limits
 from zkstore.common import system
 from zkstore.net.clients.active_clients import ACTIVE_MS
 from zkstore.net.clients.client_socket import PortSettings
+from zkstore.net.clients.turn_timer import EVENTS_MAX, EVENTS_MIN
+from zkstore.replica.turns import SLICE_NS
 
 pytestmark = pytest.mark.request_path
 
@@ -98,7 +101,7 @@ def test_the_disk_and_the_peers_are_heard_in_a_turn_that_many_clients_fill(
     port: tuple[World, Join], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world, join = port
-    monkeypatch.setattr("zkstore.net.clients.client_port._EVENTS_PER_TURN", 4)
+    monkeypatch.setattr(world.port._timer, "events_max", 4)
     clients, heard = [join() for _ in range(10)], []
     with closing(system.Wakeup()) as disk:
         world.port.add_source(disk.descriptor, lambda: heard.append(disk))
@@ -180,3 +183,44 @@ def test_an_active_client_overtakes_a_herd(port: tuple[World, Join], pause_ms: i
     assert (count_readable(herd), count_readable([active])) == (256, overtakes)
     world.turn()
     assert count_readable([*herd, active]) == 600
+
+
+@pytest.mark.parametrize(("slice_ns", "count"), [(0, 3), (limits.TURN_NS // 2, 2), (10 * limits.TURN_NS, 1)])
+def test_a_turn_has_fewer_slices_on_a_slow_core_but_at_least_one(world: World, slice_ns: int, count: int) -> None:
+    done = []
+
+    def job() -> Iterator[int]:
+        for number in range(10):
+            done.append(number)
+            yield SLICE_NS
+
+    world.timer_step_ns = slice_ns
+    world.replica.turns.start(job())
+    world.port.turn(may_wait=False)
+    assert len(done) == count
+    world.turn()
+    assert len(done) == 10
+
+
+def test_a_turn_serves_as_many_sockets_as_fit_at_the_speed_of_the_one_before(port: tuple[World, Join]) -> None:
+    world, join = port
+    system.raise_open_files_limit()
+    herd, served = [join() for _ in range(800)], [0]
+    world.now_ms += 1_000
+    for client in herd:
+        client.sendall(get_data(1, b"/"))
+    for world.timer_step_ns in (2 * limits.TURN_NS, 100 * limits.TURN_NS, 0, 0):
+        world.now_ms += ACTIVE_MS
+        world.port.turn(may_wait=False)
+        served.append(count_readable(herd) - sum(served))
+    assert served[1:] == [EVENTS_MAX, EVENTS_MAX // 2, EVENTS_MIN, EVENTS_MAX]
+
+
+def test_a_turn_accepts_fewer_connections_on_a_slow_core_and_loses_none() -> None:
+    with closing(World(PortSettings(connections_per_address_max=0))) as world, ExitStack() as stack:
+        for _ in range(20):
+            stack.enter_context(socket.create_connection(world.address))
+        world.timer_step_ns = limits.TURN_NS // 8
+        wait_until(lambda: world.port.turn(may_wait=False))
+        assert 1 <= len(world.port.clients) <= 4
+        wait_until(lambda: world.turn() or len(world.port.clients) == 20)

@@ -137,9 +137,9 @@ class ObservedReplica(Replica):
         with self._bounded("a client's input"):
             super().receive(connection, data)
 
-    def take_turn(self) -> None:
+    def take_turn(self, has_time: Callable[[], bool] | None = None) -> None:
         with self._bounded("a turn"):
-            super().take_turn()
+            super().take_turn(has_time)
 
     def tick(self) -> None:
         with self._bounded("a tick"):

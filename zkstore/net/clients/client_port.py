@@ -13,7 +13,7 @@ code than the CPU's innermost caches hold, so batching is faster than serving on
 The order within a turn (one iteration of the loop) matters. All input comes first, so that its writes share one group
 commit. Disk completions come next, through another descriptor in the same epoll set. Then heavy clients and jobs get
 their share (`replica.turns`), and `after_input` and the resulting replies come last. The port's own heavy work takes
-turns too: long replies, events for thousands of sockets, and TLS handshakes.
+turns too: long replies, events for thousands of sockets, and TLS handshakes. `turn_timer` times each part.
 """
 
 from __future__ import annotations
@@ -39,10 +39,11 @@ from zkstore.model.integers import hex_text
 from zkstore.net.acceptor import Acceptor
 from zkstore.net.clients.active_clients import ActiveClients
 from zkstore.net.clients.admission import Admission
-from zkstore.net.clients.client_socket import ClientSocket, PortSettings, receive_all, send_all
+from zkstore.net.clients.client_socket import ClientSocket, PortSettings, receive_all, send_all, split_off_replied
 from zkstore.net.clients.client_tls import ClientTls
 from zkstore.net.clients.timeouts import DRAIN_MS, Timeouts
 from zkstore.net.clients.traffic import Traffic
+from zkstore.net.clients.turn_timer import EVENTS_MAX, EVENTS_MIN, TurnTimer
 from zkstore.net.listeners import Encryption, Listener
 from zkstore.net.local_sockets import is_loopback
 from zkstore.net.log_throttle import LogThrottle
@@ -59,7 +60,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-_EVENTS_PER_TURN: Final = 256  # about a turn of work
 _BATCH_MAX: Final = 32  # connections per batch
 _BATCH_MIN: Final = 4
 _LONG_OUTPUT_BYTES: Final = 128 << 10  # Sending more than this takes turns.
@@ -92,6 +92,7 @@ class ClientPort:
         before_wait: called when there is no more input. It returns the seconds to wait, or 0 to poll again immediately.
         The result is reused while only reads arrive, which saves a call and a poll per synchronous read.
         certificates: the server's TLS certificates.
+        timer_ns: the clock that times the turns.
     """
 
     def __init__(
@@ -104,6 +105,7 @@ class ClientPort:
         after_input: Callable[[], None],
         before_wait: Callable[[], float],
         certificates: Certificates | None = None,
+        timer_ns: Callable[[], int] = time.perf_counter_ns,
     ) -> None:
         self.clients: dict[int, ClientSocket] = {}
         self._replica = replica
@@ -122,7 +124,8 @@ class ClientPort:
         self._sources: dict[int, Callable[[], None]] = {}
         self._by_connection: dict[ClientConnection, ClientSocket] = {}
         self._admission = Admission(settings, self._drop)
-        self._active = ActiveClients(self.clients, _EVENTS_PER_TURN)
+        self._active = ActiveClients(self.clients, EVENTS_MAX)
+        self._timer = TurnTimer(timer_ns)
         self._next_sweep_ms = 0
         self._refusal_log = LogThrottle()
         self._close_log = LogThrottle()
@@ -162,7 +165,7 @@ class ClientPort:
         turns = self._turns
         wait_s = self._wait_s if may_wait and not turns.is_busy else 0.0
         self._wait_s = 0.0
-        events = self._wait_after_reads(wait_s) if wait_s else self._epoll.poll(0, _EVENTS_PER_TURN)
+        events = self._wait_after_reads(wait_s) if wait_s else self._epoll.poll(0, self._timer.events_max)
         if wait_s and not events:
             return False
         while not events:
@@ -185,15 +188,15 @@ class ClientPort:
         if is_sampling:
             self.traffic.begin_turn(time.perf_counter())
         reports: list[Callable[[], None]] = []
-        if len(events) == _EVENTS_PER_TURN:  # The disk and the peers must not queue behind thousands of clients.
+        if len(events) == self._timer.events_max:  # The disk and the peers must not queue behind thousands of clients.
             reports += self._sources.values()
             events[:0] = self._active.overtaking(events, self._replica.now_ms)
-        if len(self.clients) >= _EVENTS_PER_TURN:
+        if len(self.clients) >= EVENTS_MAX:
             self._active.note(events, self._replica.now_ms)
-        while len(events) > _BATCH_MIN and len(events) > (batch_size := self._batch_size()):
-            self._serve(events[:batch_size], reports)
-            del events[:batch_size]
-        self._serve(events, reports)
+        if len(events) > _BATCH_MIN:
+            self._serve_in_batches(events, reports)
+        else:
+            self._serve(events, reports)
         if is_sampling:
             self._is_sampling = not self.traffic.end_turn(time.perf_counter())
         if wait_s and not (reports or self._replica.ready or self._replica.role.unsealed_count):
@@ -204,9 +207,20 @@ class ClientPort:
         if is_busy:
             self._wait_s = 0.0
             self.settle()  # The light clients' writes and replies need not wait for the heavy ones'.
-            self._replica.take_turn()
+            self._timer.start()
+            self._replica.take_turn(self._timer.has_time)
         self.settle()
         return True
+
+    def _serve_in_batches(self, events: list[tuple[int, int]], reports: list[Callable[[], None]]) -> None:
+        count = len(events)
+        self._timer.start()
+        while len(events) > (batch_size := self._batch_size()):
+            self._serve(events[:batch_size], reports)
+            del events[:batch_size]
+        self._serve(events, reports)
+        if count >= EVENTS_MIN:
+            self._timer.note_served(count)
 
     def _batch_size(self) -> int:
         """Return the batch size. Replies are accounted for only after a batch, so all of them must fit in memory."""
@@ -226,7 +240,7 @@ class ClientPort:
         else:
             until_s = time.perf_counter() + _BUSY_POLL_S
             while time.perf_counter() < until_s:
-                if events := self._epoll.poll(0, _EVENTS_PER_TURN):
+                if events := self._epoll.poll(0, self._timer.events_max):
                     self._sleeps = 0
                     return events
             self._sleeps = self._sleeps_left = min(2 * self._sleeps + 1, _SLEEPS_MAX)
@@ -234,7 +248,7 @@ class ClientPort:
 
     def _wait(self, wait_s: float) -> list[tuple[int, int]]:
         began_ns = time.perf_counter_ns()
-        events = self._epoll.poll(wait_s, _EVENTS_PER_TURN)
+        events = self._epoll.poll(wait_s, self._timer.events_max)
         self._turns.note_idle(time.perf_counter_ns() - began_ns)
         return events
 
@@ -252,9 +266,7 @@ class ClientPort:
 
     def _postpone_events(self, ready: list[ClientConnection]) -> list[ClientConnection]:
         """Return the connections that have just got a reply. Flush the others in slices, as a job."""
-        now_ms = self._replica.now_ms
-        others = [connection for connection in ready if connection.last_response_ms != now_ms]
-        replied = [connection for connection in ready if connection.last_response_ms == now_ms]
+        replied, others = split_off_replied(ready, self._replica.now_ms)
         self._turns.start(self._flush_in_slices(others))
         return replied
 
@@ -438,7 +450,8 @@ class ClientPort:
     # --- accepting ------------------------------------------------------------------------------
 
     def _accept(self, descriptor: int) -> None:
-        for accepted, address, encryption in self._acceptor.accept(descriptor, self._replica.now_ms):
+        waiting = self._acceptor.accept(descriptor, self._replica.now_ms)
+        for accepted, address, encryption in self._timer.limit_accepts(waiting):
             host, port = address[0].partition("%")[0], address[1]
             fixed_bytes = limits.CONNECTION_BYTES if encryption is _PLAIN else limits.TLS_CONNECTION_BYTES
             if (refusal := self._refusal(host, fixed_bytes)) is not None:

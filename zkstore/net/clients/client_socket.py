@@ -179,8 +179,7 @@ def send_all(
         client = clients.get(connection)
         if client is None:
             continue
-        is_steady = connection.state is _SERVING and not connection.paused and client.interest == _IN
-        if not is_steady or client.sent_bytes or connection.out_bytes > _BATCHED_BYTES_MAX:
+        if not _is_steady(client) or client.sent_bytes or connection.out_bytes > _BATCHED_BYTES_MAX:
             left.append((client, 0))
         elif connection.out:
             if client.channel is not None and not _encrypt(connection, client.channel):
@@ -208,6 +207,37 @@ def send_all(
             if client.channel is not None:
                 client.channel.sent()
     return left
+
+
+@compiled
+def split_off_replied(
+    connections: list[ClientConnection], now_ms: i64
+) -> tuple[list[ClientConnection], list[ClientConnection]]:
+    """Return the connections that have just got a reply, and the others, which have only events."""
+    replied, others = [], []
+    connection: ClientConnection
+    for connection in connections:
+        if connection.last_response_ms == now_ms:
+            replied.append(connection)
+        else:
+            others.append(connection)
+    return replied, others
+
+
+@compiled
+def with_timeouts(clients: list[ClientSocket]) -> list[ClientSocket]:
+    """Return the clients for which a timeout may run. That leaves out those that are simply being served."""
+    found = []
+    client: ClientSocket
+    for client in clients:
+        if not _is_steady(client) or client.has_tcp_timeout:
+            found.append(client)
+    return found
+
+
+@compiled
+def _is_steady(client: ClientSocket) -> bool:
+    return client.connection.state is _SERVING and not client.connection.paused and client.interest == _IN
 
 
 @compiled

@@ -6,8 +6,9 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from zkstore.common import system
+from zkstore.common.slicing import batches
 from zkstore.net import tcp_state
-from zkstore.net.clients.client_socket import ClientSocket
+from zkstore.net.clients.client_socket import ClientSocket, with_timeouts
 from zkstore.net.clients.traffic import Traffic
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
@@ -17,7 +18,8 @@ from zkstore.replica.waiting import ConnectionState
 DRAIN_MS: Final = 2_000
 """How long a client may take to read the last replies of an ended connection."""
 
-_CHECK_NS: Final = 400  # the work of checking one client's timeouts
+_SKIP_NS: Final = 200  # the work of seeing that a client has no timeout
+_CHECK_NS: Final = 1_000
 _CLOSE_NS: Final = 20_000
 
 # Looking up an enum member is slow, and a sweep needs these for each client.
@@ -45,13 +47,18 @@ class Timeouts:
     def sweep(self, clients: list[ClientSocket]) -> Iterator[int]:
         """Check the timeouts of these clients in slices. Thousands may be due at once, as after a network's failure."""
         work_ns = 0
-        for client in clients:
-            if client.socket.fileno() >= 0:
-                self._check(client)
-                work_ns += _CHECK_NS if client.socket.fileno() >= 0 else _CLOSE_NS
-            if work_ns >= SLICE_NS:
+        for step_ns in self._steps(clients):
+            if (work_ns := work_ns + step_ns) >= SLICE_NS:
                 yield work_ns
                 work_ns = 0
+
+    def _steps(self, clients: list[ClientSocket]) -> Iterator[int]:
+        for batch in batches(clients):
+            yield _SKIP_NS * len(batch)
+            for client in with_timeouts(batch):
+                if client.socket.fileno() >= 0:
+                    self._check(client)
+                    yield _CHECK_NS if client.socket.fileno() >= 0 else _CLOSE_NS
 
     def log_if_full_for_long(self, client: ClientSocket) -> None:
         """Tell the slow log of a full socket. The client may never read, so do that whenever the wait has doubled."""
