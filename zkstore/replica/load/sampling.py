@@ -50,7 +50,7 @@ class Sampler:
         self._distance_max = distance_max
         self._state = 1
         self._distance = self._items = self._length = 0.0
-        self._samples_left = 4 * SAMPLES_PER_S  # Whoever tries out a new server gets exact counts.
+        self._samples_left = 4 * SAMPLES_PER_S  # A short trial of a new server then gets exact counts.
 
     def weigh(self, begin: int, end: int) -> float:
         """Return how many items this one stands for, or 0 if it is not sampled."""
