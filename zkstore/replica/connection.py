@@ -91,6 +91,7 @@ class ClientConnection:
         identities_bytes: their size. A learner forwards them with every write.
         withheld: for each one-shot watch, an event that the client may not see, and the ACL (`clients.events`).
         withheld_bytes: their estimated memory.
+        postponed_events: new events that wait for the missed ones of a setWatches (`clients.restored_watches`).
         sasl: the SASL exchange, once one has started.
         inbox: bytes that were received but not yet consumed.
         long_request: a large request that is still arriving. `inbox` holds its start.
@@ -137,6 +138,7 @@ class ClientConnection:
         "out_bytes",
         "paused",
         "peer",
+        "postponed_events",
         "queued_at_ms",
         "queued_ms",
         "received",
@@ -213,6 +215,7 @@ class ClientConnection:
         self.identities_bytes: i64 = 0
         self.withheld: dict[tuple[WatchKind, bytes], tuple[EventType, tuple[Acl, ...]]] = {}
         self.withheld_bytes = 0
+        self.postponed_events: list[bytes] | None = None
         self.established_ms = established_ms
         self.reset_statistics()
 
@@ -301,6 +304,9 @@ class ClientConnection:
     @compiled
     def send_event(self, events: bytes) -> None:
         """Queue the frames of one or more watch events. All watchers may share them, so their xids have 32 bits."""
+        if self.postponed_events is not None:
+            self.postponed_events.append(events)
+            return
         self.send_frame(events if self.xid_bytes == 4 else _with_long_xids(events))
         if self.out_bytes > self.unsent_bytes_max:
             self.check_unsent_limit()

@@ -38,7 +38,22 @@ def test_a_change_between_two_slices_fires_once_whether_its_watch_is_restored_ye
     turn(world, (writer, Frames().create(paths[0]) + Frames().create(paths[-1])))
     assert paths[-1] in world.tree.records and returning.is_blocked
     assert [reply.code for reply in finish(world, returning)[0]] == [0]
-    assert returning.events() == [(EventType.NODE_CREATED, paths[0]), (EventType.NODE_CREATED, paths[-1])]
+    assert sorted(returning.events()) == [(EventType.NODE_CREATED, paths[0]), (EventType.NODE_CREATED, paths[-1])]
+
+
+def test_missed_events_come_before_those_of_changes_between_two_slices_and_the_reply_comes_last() -> None:
+    world, paths = World(turn_ns=TURN_NS), tuple(b"/%d" % number for number in range(20_000))
+    plant(world, [paths[-1]])
+    returning, writer = world.client(), world.client()
+    turn(world, (returning, Frames().set_watches(SetWatches(0, (), paths, ()))))
+    turn(world, (writer, Frames().create(paths[1]) + Frames().create(paths[0])))
+    assert len(writer.replies()) == 2 and not returning.connection.out
+    while returning.connection.waiting:
+        turn(world)
+    assert returning.connection.out[-1][4:8] == (1).to_bytes(4)
+    assert returning.events() == [(EventType.NODE_CREATED, path) for path in (paths[-1], paths[1], paths[0])]
+    plant(world, [paths[2]])
+    assert returning.events() == [(EventType.NODE_CREATED, paths[2])]
 
 
 def test_a_client_that_leaves_between_two_slices_leaves_no_watch() -> None:

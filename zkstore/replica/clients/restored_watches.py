@@ -1,7 +1,7 @@
 """Restores the watches of a client that has reconnected, and sends it the events that it has missed.
 
-A long request is served in slices. Each acts like a request of its own, as if the client had split it further: Java's
-client sends one for every 128 kB of paths.
+A long request is served in slices, and the tree may change between them. The connection's new events are postponed
+meanwhile, so that the client gets all missed ones first.
 """
 
 from __future__ import annotations
@@ -46,14 +46,22 @@ def restore(replica: ReplicaState, connection: ClientConnection, request: SetWat
 def _start_job(
     replica: ReplicaState, connection: ClientConnection, request: SetWatches2, held_bytes: int
 ) -> bytes | _Job:
+    postponed: list[bytes] = []
+
     def job() -> _Job:
         for part in _slices(request):
             if connection.state is ConnectionState.ENDED:
                 break
-            yield _restore(replica, connection, part)
+            work_ns = _restore(replica, connection, part)
+            connection.postponed_events = postponed
+            yield work_ns
+            connection.postponed_events = None
+        if postponed:
+            connection.sent += len(postponed) - 1
+            connection.send_event(b"".join(postponed))
         return b""
 
-    return start_now(replica, connection, job(), lambda: held_bytes)
+    return start_now(replica, connection, job(), lambda: held_bytes + sum(map(len, postponed)))
 
 
 def _slices(request: SetWatches2) -> Iterator[SetWatches2]:
@@ -67,7 +75,10 @@ def _slices(request: SetWatches2) -> Iterator[SetWatches2]:
 @compiled
 def _restore(replica: ReplicaState, connection: ClientConnection, request: SetWatches2) -> i64:
     """Restore all of a request's watches at once, and return the work."""
-    count: i64 = _reserve(connection, request)
+    # Persistent watches count twice: a plain one is in two tables, a recursive one in a table and an index.
+    lists = (*request[1:], request.persistent, request.persistent_recursive)
+    count: i64 = sum(map(len, lists))
+    _reserve(connection, WATCH_BYTES * count + sum([sum(map(len, paths)) for paths in lists]))
     for path in request.persistent:
         replica.watches.add_persistent(path, connection, recursive=False)
     for path in request.persistent_recursive:
@@ -79,18 +90,14 @@ def _restore(replica: ReplicaState, connection: ClientConnection, request: SetWa
     return READ_NS * (count + len(missed))
 
 
-def _reserve(connection: ClientConnection, request: SetWatches2) -> int:
-    """Reserve memory for the watches and return their number, or close the connection.
+def _reserve(connection: ClientConnection, size: int) -> None:
+    """Reserve memory for watches, or close the connection.
 
     An error reply would not do: clients ignore errors of setWatches, and would wait for events forever.
     """
-    # Persistent watches count twice: a plain one is in two tables, a recursive one in a table and an index.
-    lists = (*request[1:], request.persistent, request.persistent_recursive)
-    count = sum(map(len, lists))
-    if not connection.try_reserve(WATCH_BYTES * count + sum([sum(map(len, paths)) for paths in lists])):
+    if not connection.try_reserve(size):
         connection.end("the server has no memory to restore the client's watches")
         raise SystemFailureError
-    return count
 
 
 @compiled
