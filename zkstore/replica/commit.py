@@ -186,9 +186,7 @@ class Committer:
     def _change(self, txn: Change, zxid: i64, opcode: i64) -> bytes:
         """Apply one change and fire its watches. Return the response to a request with this opcode."""
         path: bytes = txn.path
-        self._change_count += 1
-        if not self._change_count % _CHANGES_PER_YIELD:
-            let_threads_run()  # The log's writer can then sync the next segment during a long commit.
+        self._count_change()
         if opcode == _NO_REPLY:
             self._replica.turns.work_ns += APPLY_NS  # A client's own writes were counted when they were read.
         if type(txn) is DeleteTxn:
@@ -208,6 +206,12 @@ class Committer:
         if type(txn) is not CreateTxn:
             return stat_bytes_of(record)
         return sized(path) if opcode == _CREATE else sized(path) + stat_bytes_of(record)
+
+    @compiled
+    def _count_change(self) -> None:
+        self._change_count += 1
+        if not self._change_count % _CHANGES_PER_YIELD:
+            let_threads_run()  # The log's writer can then sync the next segment during a long commit.
 
     @compiled
     def _create(self, txn: CreateTxn, path: bytes, zxid: i64) -> bytes:
@@ -318,6 +322,7 @@ class Committer:
     @compiled
     def _close_session(self, proposal: Proposal, txn: CloseSessionTxn, zxid: i64) -> None:
         for path in txn.paths:
+            self._count_change()
             self._delete(path, zxid)
         self._replica.turns.work_ns += APPLY_NS * len(txn.paths)
         self._tree.close_session(txn.session_id)

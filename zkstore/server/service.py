@@ -69,8 +69,8 @@ _PYTHON_SLOWDOWN: Final = 3  # Work is counted as the compiled build would take 
 _SWITCH_INTERVAL_S: Final = 0.0005
 
 # Nearly all long-lived objects are bytes and dicts of bytes, which the garbage collector does not track. All clients
-# wait while it scans the rest, so the two young generations stay small enough for a few milliseconds. The first
-# threshold still exceeds the objects of the writes in flight, and the last makes full collections rare.
+# wait while it scans the rest, so the two young generations stay small enough for a few milliseconds. The last
+# threshold makes full collections rare.
 _GC_THRESHOLDS: Final = (10_000, 1, 3_500)
 
 WordsFactory = Callable[[ServerView], Mapping[bytes, FourLetterWordHandler]]
