@@ -119,7 +119,7 @@ def test_the_backlog_of_writes_is_bounded_and_a_light_writer_passes_it(world: Wo
 
 def test_light_writers_shorten_the_backlog_and_idling_lengthens_it() -> None:
     world = World(turn_ns=2 * SLICE_NS)
-    heavy, light, turns = world.client(), world.client(), world.replica.turns
+    heavy, light, other, turns = world.client(), world.client(), world.client(), world.replica.turns
     turn(world, (heavy, Frames().set_data(b"/", b"x") * 20_000), has_disk=False)
     for _ in range(20):
         turn(world)
@@ -127,10 +127,26 @@ def test_light_writers_shorten_the_backlog_and_idling_lengthens_it() -> None:
     turn(world, has_disk=False)
     turn(world, (light, Frames().set_data(b"/", b"y")), has_disk=False)
     assert turns.backlog_ns_max == 2 * SLICE_NS
-    turns.note_idle(SLICE_NS)
-    assert turns.backlog_ns_max == 3 * SLICE_NS
+    turns.note_idle(8 * SLICE_NS)
+    assert turns.backlog_ns_max == 3 * SLICE_NS, "one slow sync changes little"
+    world.replica.now_ms += 6 * 8
+    turn(world, (other, Frames().set_data(b"/", b"y")), has_disk=False)
+    assert turns.backlog_ns_max == pytest.approx(2 * SLICE_NS, abs=10), "idling a sixth of the time changes nothing"
     turns.note_idle(100 * SLICE_NS)
     assert turns.backlog_ns_max == 8 * SLICE_NS
+
+
+def test_new_input_is_read_between_a_long_commit_and_the_next_long_write(world: World) -> None:
+    heavy, replica = world.client(), world.replica
+    turn(world, (heavy, Frames().multi(*[Ops.set_data(b"/", b"x")] * 2_000) * 2), has_disk=False)
+    while replica.turns.is_busy:
+        turn(world, has_disk=False)
+    replica.turns.begin()
+    world.run_disk()
+    replica.take_turn()
+    assert (len(heavy.replies()), world.leading.outstanding_count) == (1, 0)
+    turn(world, has_disk=False)
+    assert world.leading.outstanding_count == 1
 
 
 def test_a_long_request_waits_for_the_light_ones_that_arrive_with_it(world: World) -> None:

@@ -10,11 +10,11 @@ One thread serves everybody, in turns. A turn ends after `turn_ns` of work, and 
 
 Writes also cost work later, when they commit, and every other write waits behind them. So heavy connections wait while
 this backlog is long. If light connections alone keep it long, the heavy ones get a slice each time it has turned over.
-The backlog's limit falls while light clients write, and rises by the time that the server then idles. Heavy writers
-lose at most a sixth of their speed that way, whatever the disk and the network.
+The backlog's limit falls while light clients write, and rises while the server then idles. It settles where the server
+idles for at most a sixth of the time, so that is all that heavy writers lose.
 
 Work is counted, not timed, which keeps the simulator deterministic. Its unit is a nanosecond of the compiled build, as
-`clients.costs` estimates it. The client port also ends a turn when that much real time has passed.
+`clients.costs` estimates it. The client port also ends each part after `limits.TURN_NS` of real time.
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ LIGHT_NS: Final[i64] = 50_000
 """The work that a connection may do in any turn without queuing. It is about that of a few system calls."""
 
 _BACKLOG_TURNS_MAX: Final = 4  # Enough to keep a slow disk and a quorum busy while the next writes are prepared.
-_WORK_PER_IDLE: Final = 6
+_IDLE_NS_PER_MS: Final = 1_000_000 // 6  # The idle time at which the backlog's limit holds steady.
+_DAMPING: Final = 8  # One slow sync must not lengthen the backlog much.
 _UNLIMITED_NS: Final = 1 << 59
 _ENDED: Final = ConnectionState.ENDED
 
@@ -68,9 +69,9 @@ class Turns:
     """
 
     __slots__ = (
-        "_ahead_ns", "_blocked", "_count", "_entering", "_is_for_queue", "_lowered_at_ns", "_queue", "_turn_ns",
-        "_virtual_ns", "_writers", "backlog_ns", "backlog_ns_max", "end_ns", "is_reading", "light_end_ns", "resume",
-        "work_ns",
+        "_ahead_ns", "_blocked", "_committed_ns", "_count", "_entering", "_is_for_queue", "_lowered_at_ms", "_queue",
+        "_turn_ns", "_virtual_ns", "_writers", "backlog_ns", "backlog_ns_max", "end_ns", "is_reading", "light_end_ns",
+        "resume", "work_ns",
     )  # fmt: skip
 
     def __init__(self, turn_ns: int | None) -> None:
@@ -83,7 +84,7 @@ class Turns:
         self.is_reading: bool = False
         self.backlog_ns: i64 = 0
         self.backlog_ns_max: i64 = _BACKLOG_TURNS_MAX * self._turn_ns
-        self._lowered_at_ns: i64 = 0
+        self._lowered_at_ms: i64 = 0
         self.resume: Callable[[ClientConnection], None] = lambda connection: None
         self._virtual_ns = self._count = 0
         # An entry gets its place only when the work that it has just done is known.
@@ -91,6 +92,7 @@ class Turns:
         self._queue: _Queue = []
         self._writers: _Queue = []  # These also wait for a shorter backlog.
         self._ahead_ns: i64 = 0  # What is left of the backlog that the first writer began to wait behind.
+        self._committed_ns: i64 = 0  # How much of that this turn has committed.
         self._blocked: dict[ClientConnection, None] = {}
 
     @property
@@ -135,21 +137,24 @@ class Turns:
     def remove_backlog(self, connection: ClientConnection, work_ns: i64) -> None:
         """Stop counting requests that are done."""
         self.backlog_ns -= work_ns
+        if self._ahead_ns > 0:
+            self._committed_ns += work_ns
         self._ahead_ns -= work_ns
         connection.backlog_ns -= work_ns
 
     @compiled
-    def note_light_write(self) -> None:
+    def note_light_write(self, now_ms: i64) -> None:
         """Lower the backlog's limit, because a light client has to wait behind it."""
         if self.is_reading:
-            lowered_ns = self.backlog_ns_max - (self.work_ns - self._lowered_at_ns) // _WORK_PER_IDLE
-            self.backlog_ns_max, self._lowered_at_ns = max(self._turn_ns, lowered_ns), self.work_ns
+            lowered_ns = self.backlog_ns_max - (now_ms - self._lowered_at_ms) * _IDLE_NS_PER_MS // _DAMPING
+            self.backlog_ns_max, self._lowered_at_ms = max(self._turn_ns, lowered_ns), now_ms
 
     @compiled
     def note_idle(self, idle_ns: i64) -> None:
         """Raise the backlog's limit if that is why the server had nothing to do."""
         if self._writers:
-            self.backlog_ns_max = min(_BACKLOG_TURNS_MAX * self._turn_ns, self.backlog_ns_max + idle_ns)
+            raised_ns = self.backlog_ns_max + idle_ns // _DAMPING
+            self.backlog_ns_max = min(_BACKLOG_TURNS_MAX * self._turn_ns, raised_ns)
 
     @compiled
     def charge(self, connection: ClientConnection, work_ns: i64) -> None:
@@ -170,6 +175,7 @@ class Turns:
     def begin(self) -> None:
         """Begin a turn, before its input is processed."""
         self._is_for_queue, self.is_reading = self.is_busy, self._turn_ns != _UNLIMITED_NS
+        self._committed_ns = 0
         self.end_ns = self.work_ns if self._is_for_queue else self.work_ns + self._turn_ns
 
     @compiled
@@ -179,7 +185,9 @@ class Turns:
         `has_time` is asked after each slice, and may end the turn earlier.
         """
         end_ns = self.work_ns + self._turn_ns if self._is_for_queue else self.end_ns
-        self._is_for_queue, self.is_reading, first_ns = True, False, self.work_ns
+        if self._committed_ns >= self._turn_ns:  # New input goes between a long commit and the next long write.
+            end_ns = self.work_ns
+        self._is_for_queue, self.is_reading, self._committed_ns, first_ns = True, False, 0, self.work_ns
         while self.work_ns < end_ns and (queue := self._next_queue()) is not None:
             next_ns = queue[0][0] - queue[0][2].finish_ns
             if self.work_ns > first_ns and self.work_ns + next_ns > end_ns + SLICE_NS:

@@ -112,6 +112,22 @@ def test_the_disk_and_the_peers_are_heard_in_a_turn_that_many_clients_fill(
     assert (count_readable(clients) <= 4, disk in heard) == (True, True)
 
 
+@pytest.mark.parametrize(("backlog_ns_max", "handed_over"), [(0, 1), (limits.TURN_NS, 0)])
+def test_a_new_write_goes_to_the_disk_before_a_commit_only_if_that_may_be_long(
+    port: tuple[World, Join], backlog_ns_max: int, handed_over: int
+) -> None:
+    world, join = port
+    writer, seen = join(), []
+    world.segment_sizes.clear()
+    world.replica.turns.backlog_ns_max = backlog_ns_max
+    with closing(system.Wakeup()) as disk:
+        world.port.add_source(disk.descriptor, lambda: seen.append(len(world.segment_sizes)))
+        writer.sendall(set_data(1, b"/", b"x"))
+        disk.set()
+        world.port.turn(may_wait=False)
+    assert (seen, count_readable([writer])) == ([handed_over], 1)
+
+
 def test_requests_that_wait_for_their_turn_are_executed_although_the_client_has_left(port: tuple[World, Join]) -> None:
     world, join = port
     client = join()
@@ -209,7 +225,8 @@ def test_a_turn_serves_as_many_sockets_as_fit_at_the_speed_of_the_one_before(por
     world.now_ms += 1_000
     for client in herd:
         client.sendall(get_data(1, b"/"))
-    for world.timer_step_ns in (2 * limits.TURN_NS, 100 * limits.TURN_NS, 0, 0):
+    for step_ns in (2 * limits.TURN_NS, 100 * limits.TURN_NS, 0, 0):
+        world.timer_step_ns = step_ns
         world.now_ms += ACTIVE_MS
         world.port.turn(may_wait=False)
         served.append(count_readable(herd) - sum(served))

@@ -39,7 +39,14 @@ from zkstore.model.integers import hex_text
 from zkstore.net.acceptor import Acceptor
 from zkstore.net.clients.active_clients import ActiveClients
 from zkstore.net.clients.admission import Admission
-from zkstore.net.clients.client_socket import ClientSocket, PortSettings, receive_all, send_all, split_off_replied
+from zkstore.net.clients.client_socket import (
+    ClientSocket,
+    PortSettings,
+    is_steady,
+    receive_all,
+    send_all,
+    split_off_replied,
+)
 from zkstore.net.clients.client_tls import ClientTls
 from zkstore.net.clients.timeouts import DRAIN_MS, Timeouts
 from zkstore.net.clients.traffic import Traffic
@@ -148,8 +155,9 @@ class ClientPort:
         """Serve until cancelled. Errors that clients cause are handled here, and all others propagate."""
         while True:
             if not self._turns.is_busy:
-                self._is_asleep = True
+                self._is_asleep, began_ns = True, time.perf_counter_ns()
                 await trio.lowlevel.wait_readable(self._epoll.fileno())
+                self._turns.note_idle(time.perf_counter_ns() - began_ns)
                 self._is_asleep = False
             busy = True
             while busy:
@@ -202,6 +210,8 @@ class ClientPort:
         if wait_s and not (reports or self._replica.ready or self._replica.role.unsealed_count):
             self._wait_s = wait_s
         is_busy = turns.is_busy  # Work that only a commit admits can wait until new input has been read.
+        if reports and turns.backlog_ns > turns.backlog_ns_max:
+            self._after_input()  # The disk can then sync new writes during a long commit.
         for report in reports:
             report()
         if is_busy:
@@ -367,7 +377,7 @@ class ClientPort:
             client = self._by_connection.get(connection)
             if client is None or not connection.out or not self._send(client):
                 continue
-            if client.interest == _IN and connection.state is _SERVING and not connection.paused:
+            if is_steady(client):
                 del ready[connection]
 
     def _flush_all(self, connections: Iterable[ClientConnection]) -> None:

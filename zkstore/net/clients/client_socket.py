@@ -179,7 +179,7 @@ def send_all(
         client = clients.get(connection)
         if client is None:
             continue
-        if not _is_steady(client) or client.sent_bytes or connection.out_bytes > _BATCHED_BYTES_MAX:
+        if not is_steady(client) or client.sent_bytes or connection.out_bytes > _BATCHED_BYTES_MAX:
             left.append((client, 0))
         elif connection.out:
             if client.channel is not None and not _encrypt(connection, client.channel):
@@ -230,13 +230,14 @@ def with_timeouts(clients: list[ClientSocket]) -> list[ClientSocket]:
     found = []
     client: ClientSocket
     for client in clients:
-        if not _is_steady(client) or client.has_tcp_timeout:
+        if not is_steady(client) or client.has_tcp_timeout:
             found.append(client)
     return found
 
 
 @compiled
-def _is_steady(client: ClientSocket) -> bool:
+def is_steady(client: ClientSocket) -> bool:
+    """Return whether a client needs no more attention once its output is sent."""
     return client.connection.state is _SERVING and not client.connection.paused and client.interest == _IN
 
 

@@ -304,7 +304,7 @@ def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode
     proposal.xid, proposal.queued_ms = xid, connection.queued_ms
     is_alone: bool = not connection.waiting and body.end == len(body.data)
     if is_alone and replica.turns.backlog_ns > SLICE_NS and proposal.work_ns <= LIGHT_NS:
-        replica.turns.note_light_write()
+        replica.turns.note_light_write(replica.now_ms)
     connection.waiting.append(proposal)
     proposal.work_ns = costs.write_ns(proposal, events_ns)
     replica.turns.add_backlog(connection, proposal.work_ns)
