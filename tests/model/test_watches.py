@@ -193,7 +193,7 @@ def test_dropping_a_watcher_leaves_the_others(watches: Watches[str]) -> None:
     watches.drop("w")
     watches.drop("nobody")
     assert watches.changed(b"/a") == [(DATA_CHANGED, b"/a", ["v"], [])]
-    assert dict(watches.by_watcher()) == {"v": [b"/"]}
+    assert [(watcher, *paths) for watcher, paths in watches.by_watcher()] == [("v", b"/")]
     assert watches.connections_watching == 1
 
 
@@ -235,6 +235,17 @@ def test_a_watcher_that_keeps_reconnecting_frees_as_many_watches_as_it_adds(watc
         watches.drop(watcher)
 
 
+def test_the_paths_of_a_large_watcher_are_copied_bit_by_bit_while_its_watches_change(watches: Watches[str]) -> None:
+    for number in range(21_000):
+        watches.watch_data(b"/%d" % number, "w")
+    ((_, paths),) = watches.by_watcher()
+    next(paths)
+    for number in range(21_000):
+        watches.remove(b"/%d" % number, "w", WatchKind.DATA)
+    assert len(list(paths)) < 1_000
+    assert not list(watches.by_watcher())
+
+
 def test_all_watches_work_after_the_tables_were_split(watches: Watches[str]) -> None:
     many = [b"/%d" % number for number in range(21_000)]
     for path in many:
@@ -257,7 +268,7 @@ def test_stats_describe_the_data_table(watches: Watches[str]) -> None:
     watches.watch_children(b"/c", "u")
     assert (watches.connections_watching, watches.paths_watched, watches.total) == (2, 2, 3)
     assert watches.watch_count == 4
-    assert dict(watches.by_watcher()) == {"w": [b"/a", b"/b"], "v": [b"/a"]}
+    assert [(watcher, *paths) for watcher, paths in watches.by_watcher()] == [("w", b"/a", b"/b"), ("v", b"/a")]
     assert dict(watches.by_path()) == {b"/a": ["w", "v"], b"/b": ["w"]}
 
 

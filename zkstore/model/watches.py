@@ -454,9 +454,9 @@ class Watches(Generic[W]):
         """The number of (path, watcher) pairs in both tables."""
         return self._data.pairs + self._child.pairs
 
-    def by_watcher(self) -> Iterator[tuple[W, list[bytes]]]:
-        """Yield each watcher with its paths. The lists are built lazily, because they may be huge."""
-        return ((watcher, list(paths.paths())) for watcher, paths in list(self._data.of.items()))
+    def by_watcher(self) -> Iterator[tuple[W, Iterator[bytes]]]:
+        """Yield each watcher that has watches, with their paths. These are read lazily, because they may be many."""
+        return ((watcher, paths.paths()) for watcher, paths in list(self._data.of.items()) if paths.count())
 
     def by_path(self) -> Iterator[tuple[bytes, list[W]]]:
         """Yield each path with its watchers, also lazily."""

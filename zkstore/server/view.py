@@ -318,9 +318,9 @@ class ServerView:
             for path, watchers in self._replica.watches.by_path()
         )
 
-    def watched_paths(self) -> Iterable[tuple[int, Collection[bytes]]]:
+    def watched_paths(self) -> Iterable[tuple[int, Iterable[bytes]]]:
         """Return each session that has data watches, with their paths."""
-        return ((connection.session_id, paths) for connection, paths in self._replica.watches.by_watcher() if paths)
+        return ((connection.session_id, paths) for connection, paths in self._replica.watches.by_watcher())
 
     def digests(self) -> Iterable[tuple[int, int]]:
         """Return recent (zxid, digest) pairs, oldest first. The current one is included, to compare idle servers."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple, TypeAlias
 
 from zkstore.admin import java_format, server_info
@@ -112,16 +112,16 @@ def _dirs(view: ServerView, _: CommandCall) -> Fields:
 
 def _dump(view: ServerView, call: CommandCall) -> Fields:
     buckets = [*view.expiry_buckets(), *(view.local_expiry_buckets() or ())]
-    ephemerals = list(view.ephemerals().items())
+    ephemerals = ((session_id, list(paths)) for session_id, paths in list(view.ephemerals().items()))
     return {
         "expiry_time_to_session_ids": Entries((str(each.expires_ms), list(each.session_ids)) for each in buckets),
         "session_id_to_ephemeral_paths": _paths_by_session(ephemerals, call.visible),
     }
 
 
-def _paths_by_session(sessions: Iterable[tuple[int, Collection[bytes]]], sees: PathFilter) -> Entries:
-    def texts(paths: Collection[bytes]) -> Batches:
-        return Batches([path.decode("utf-8", "replace") for path in sees(batch)] for batch in batches(list(paths)))
+def _paths_by_session(sessions: Iterable[tuple[int, Iterable[bytes]]], sees: PathFilter) -> Entries:
+    def texts(paths: Iterable[bytes]) -> Batches:
+        return Batches([path.decode("utf-8", "replace") for path in sees(batch)] for batch in batches(paths))
 
     return Entries((str(session_id), texts(paths)) for session_id, paths in sessions)
 
@@ -223,7 +223,7 @@ def _watches(view: ServerView, call: CommandCall) -> Fields:
 def _watches_by_path(view: ServerView, call: CommandCall) -> Fields:
     return {
         "path_to_session_ids": Entries(
-            (path.decode("utf-8", "replace"), Batches([list(watchers)] if call.visible([path]) else ()))
+            (path.decode("utf-8", "replace"), list(watchers) if call.visible([path]) else Batches(()))
             for path, watchers in view.data_watches()
         )
     }
