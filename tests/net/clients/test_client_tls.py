@@ -153,19 +153,62 @@ def secure_world(make_secure_world: MakeSecureWorld) -> World:
 # --- requests and replies -------------------------------------------------------------------------
 
 
-def test_a_storm_of_handshakes_takes_several_turns(secure_world: World, alice: ssl.SSLContext) -> None:
-    callers = [SecureCaller(secure_world, alice) for _ in range(30)]
-    wait_until(lambda: secure_world.turn() or len(secure_world.port.clients) == 30)
+def begin_storm(world: World, context: ssl.SSLContext) -> list[SecureCaller]:
+    """Let 30 clients begin a handshake at once, and give the port one turn."""
+    callers = [SecureCaller(world, context) for _ in range(30)]
+    wait_until(lambda: world.turn() or len(world.port.clients) == 30)
     for caller in callers:
         caller.send_hello()
-    sockets = [client.socket for client in secure_world.port.clients.values()]
-    wait_until(lambda: len(select.select(sockets, [], [], 0)[0]) == 30)
-    secure_world.port.turn(may_wait=False)
-    assert sum(client.postponed_input is not None for client in secure_world.port.clients.values()) > 15
+    wait_for_input(world, 30)
+    world.port.turn(may_wait=False)
+    return callers
+
+
+def wait_for_input(world: World, count: int) -> None:
+    sockets = [client.socket for client in world.port.clients.values()]
+    wait_until(lambda: len(select.select(sockets, [], [], 0)[0]) == count)
+
+
+def test_a_storm_of_handshakes_takes_several_turns_which_do_not_count_towards_the_timeout(
+    secure_world: World, alice: ssl.SSLContext
+) -> None:
+    callers = begin_storm(secure_world, alice)
+    queued = secure_world.port.traffic.queued_handshakes
+    assert queued > 15
+    secure_world.now_ms = secure_world.replica.now_ms = secure_world.now_ms + 60_000
+    secure_world.port.tick()
     secure_world.turn()
-    for caller in callers:
+    secure_world.pass_time(5_000)
+    assert (len(secure_world.port.clients), secure_world.port.traffic.queued_handshakes) == (queued, 0)
+    ports = {client.socket.getpeername() for client in secure_world.port.clients.values()}
+    for caller in [caller for caller in callers if caller.socket.getsockname() in ports]:
         wait_until(caller._listen)
         assert caller.join().identities()
+
+
+def test_a_handshake_that_has_begun_goes_before_those_that_have_not(secure_world: World, alice: ssl.SSLContext) -> None:
+    sockets = {caller.socket: caller for caller in begin_storm(secure_world, alice)}
+    wait_until(lambda: select.select(sockets, [], [], 0)[0])
+    first = sockets[select.select(sockets, [], [], 0)[0][0]]
+    first._incoming.write(first.socket.recv(1 << 20))
+    first._tls.do_handshake()
+    first.socket.sendall(first._outgoing.read())
+    wait_for_input(secure_world, 1)
+    secure_world.port.turn(may_wait=False)
+    assert sum(client.channel.is_established for client in secure_world.port.clients.values()) == 1
+    assert secure_world.port.traffic.queued_handshakes > 10
+
+
+def test_the_queued_handshake_of_a_client_that_has_given_up_costs_no_signature(
+    secure_world: World, alice: ssl.SSLContext
+) -> None:
+    for caller in begin_storm(secure_world, alice):
+        caller.socket.close()
+    wait_for_input(secure_world, 30)
+    secure_world.port.turn(may_wait=False)
+    assert secure_world.port.traffic.queued_handshakes == 0
+    secure_world.turn()
+    assert not secure_world.port.clients
 
 
 def test_a_request_is_answered_in_the_turn_in_which_it_comes(secure_world: World, alice: ssl.SSLContext) -> None:

@@ -36,6 +36,7 @@ from zkstore.common import failpoints, system
 from zkstore.errors import ProtocolError
 from zkstore.model.acl import Identity
 from zkstore.model.integers import hex_text
+from zkstore.net import tcp_state
 from zkstore.net.acceptor import Acceptor
 from zkstore.net.clients.active_clients import ActiveClients
 from zkstore.net.clients.admission import Admission
@@ -325,20 +326,31 @@ class ClientPort:
         """Return whether the turn has room for a step of a TLS handshake. Otherwise queue that step."""
         if client.postponed_input is None and self._turns.work_ns < self._turns.end_ns:
             self._turns.work_ns += _TLS_HANDSHAKE_NS
+            client.has_begun_handshake = True
             return True
         if client.postponed_input is None:
-            self._turns.start(self._shake_hands_later(client))
+            # A handshake that has begun goes first. Otherwise no client of a crowd would finish before the last begins.
+            first_ns = 0 if client.has_begun_handshake else SLICE_NS
+            self._turns.start(self._shake_hands_later(client, self._replica.now_ms), first_ns=first_ns)
+            self.traffic.queued_handshakes += 1
             self._set_interest(client, 0)
         client.postponed_input = (client.postponed_input or b"") + data
         return False
 
-    def _shake_hands_later(self, client: ClientSocket) -> Iterator[int]:
+    def _shake_hands_later(self, client: ClientSocket, queued_ms: int) -> Iterator[int]:
         data, client.postponed_input = client.postponed_input, None
-        if data and (channel := client.channel) is not None and client.socket.fileno() >= 0:
-            self._turns.work_ns += _TLS_HANDSHAKE_NS
-            self._process([(client.connection, self._decrypt(client, channel, data))])
-            if channel.is_closed:
-                self._handle_eof(client)
+        client.accepted_ms += self._replica.now_ms - queued_ms
+        self.traffic.queued_handshakes -= 1
+        if not data or (channel := client.channel) is None or client.socket.fileno() < 0:
+            return
+        if not client.has_begun_handshake and data[0] == TLS_FIRST_BYTE and not tcp_state.is_open(client.socket):
+            self._lose(client, None)  # It has given up, and signing for it would only delay the others.
+            return
+        client.has_begun_handshake = True
+        self._turns.work_ns += _TLS_HANDSHAKE_NS
+        self._process([(client.connection, self._decrypt(client, channel, data))])
+        if channel.is_closed:
+            self._handle_eof(client)
         yield from ()
 
     def _handle_eof(self, client: ClientSocket) -> None:

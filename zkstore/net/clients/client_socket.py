@@ -54,7 +54,7 @@ class ClientSocket:
 
     Attributes:
         interest: the poller events that the socket is registered for.
-        accepted_ms: when the socket was accepted.
+        accepted_ms: when the socket was accepted, plus the time that its TLS handshake has waited for its turn.
         ready_ms: when the poller last reported it. It is kept only on a port with many clients (`active_clients`).
         channel: the TLS state, or None for plaintext.
         may_be_plain: the first byte will show whether the client uses TLS.
@@ -65,6 +65,7 @@ class ClientSocket:
         sent_bytes: how much of the first queued frame has been sent.
         is_half_closed: the client has shut down its side, and is waiting for outstanding replies.
         postponed_input: bytes of a TLS handshake that wait for their turn.
+        has_begun_handshake: the server has worked on the TLS handshake.
         has_postponed_output: a long reply waits for its turn to be sent.
         full_since_ms, full_bytes: when the socket was last found full, and how much output was waiting then.
         full_logged_ms: how much of that time the slow log already has.
@@ -84,6 +85,7 @@ class ClientSocket:
     sent_bytes: i64 = 0
     is_half_closed: bool = False
     postponed_input: bytes | None = None
+    has_begun_handshake: bool = False
     has_postponed_output: bool = False
     full_since_ms: int = 0
     full_bytes: int = 0

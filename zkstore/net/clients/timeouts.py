@@ -78,8 +78,9 @@ class Timeouts:
         elif connection.state is _ENDED:
             self._drop_if_stalled(client)
         elif connection.state is _HANDSHAKE and client.accepted_ms + self._handshake_timeout_ms <= now_ms:
-            self._traffic.silent += 1
-            self._drop(client, f"no ConnectRequest within {self._handshake_timeout_ms} ms of connecting")
+            if client.postponed_input is None:  # Otherwise it is the server that is late.
+                self._traffic.silent += 1
+                self._drop(client, f"no ConnectRequest within {self._handshake_timeout_ms} ms of connecting")
         elif connection.paused and not connection.out and not client.has_tcp_timeout:
             # The replica keeps a delayed client's session alive, which must end if its machine has vanished.
             client.has_tcp_timeout = True

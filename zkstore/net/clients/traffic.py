@@ -25,6 +25,7 @@ class Traffic:
         reads_ms: the time from the start of a turn until the replies to its reads were sent.
         reply_bytes: the bytes sent to a client in one go. `last_reply_bytes` is the latest value, or -1 if none.
         failed_handshakes: the number of failed TLS handshakes.
+        queued_handshakes: the number of TLS handshakes that wait for their turn.
         silent: the number of connections that were closed because they never requested a session.
     """
 
@@ -37,7 +38,7 @@ class Traffic:
     def reset(self) -> None:
         """Reset the counters, for the `srst` command. The replica's stats are reset at the same time."""
         self.received_bytes = self.replied_bytes = 0
-        self.failed_handshakes = self.silent = 0
+        self.failed_handshakes = self.queued_handshakes = self.silent = 0
         self.reads_ms = Summary()
         self.reply_bytes = Summary()
         self.last_reply_bytes = -1
