@@ -169,7 +169,16 @@ def wait_for_input(world: World, count: int) -> None:
     wait_until(lambda: len(select.select(sockets, [], [], 0)[0]) == count)
 
 
-def test_a_storm_of_handshakes_takes_several_turns_which_do_not_count_towards_the_timeout(
+def test_a_storm_of_handshakes_takes_several_turns(secure_world: World, alice: ssl.SSLContext) -> None:
+    callers = begin_storm(secure_world, alice)
+    assert sum(client.postponed_input is not None for client in secure_world.port.clients.values()) > 15
+    secure_world.turn()
+    for caller in callers:
+        wait_until(caller._listen)
+        assert caller.join().identities()
+
+
+def test_the_time_that_a_handshake_waits_for_its_turn_does_not_count_towards_the_timeout(
     secure_world: World, alice: ssl.SSLContext
 ) -> None:
     callers = begin_storm(secure_world, alice)

@@ -38,7 +38,7 @@ def test_a_change_between_two_slices_fires_once_whether_its_watch_is_restored_ye
     turn(world, (writer, Frames().create(paths[0]) + Frames().create(paths[-1])))
     assert paths[-1] in world.tree.records and returning.is_blocked
     assert [reply.code for reply in finish(world, returning)[0]] == [0]
-    assert sorted(returning.events()) == [(EventType.NODE_CREATED, paths[0]), (EventType.NODE_CREATED, paths[-1])]
+    assert returning.events() == [(EventType.NODE_CREATED, paths[-1]), (EventType.NODE_CREATED, paths[0])]
 
 
 def test_missed_events_come_before_those_of_changes_between_two_slices_and_the_reply_comes_last() -> None:
