@@ -22,6 +22,16 @@ EVERY_SCHEME = {"digest", "ip", "x509", "sasl"}
 # --- allows ---------------------------------------------------------------------------------------
 
 
+def test_an_index_in_use_survives_a_stream_of_other_long_acls() -> None:
+    cache = acls._IndexCache()
+    used, *others = [tuple(Acl(READ, "digest", f"{k}-{n}:{'x' * 500}") for n in range(100)) for k in range(100)]
+    index, first = cache.of(used), cache.of(others[0])
+    for acl in others:
+        cache.of(acl)
+        assert cache.of(used) is index
+    assert cache.of(others[0]) is not first, "the cache is bounded"
+
+
 def test_the_open_acl_allows_everything_to_anybody() -> None:
     for perm in (READ, WRITE, CREATE, DELETE, ADMIN):
         assert acls.allows(OPEN_ACL, perm, [])

@@ -62,7 +62,7 @@ MEMORY_PER_BYTE: Final = 8
 _ENTRY_BYTES: Final = 12  # an entry's fixed wire size: the permissions and two lengths
 _IP_TEXTS_CACHED: Final = 4096  # distinct ACL ids and client addresses; a miss is cheap
 _SCANNED_ENTRIES_MAX: Final = 8  # A longer ACL is checked through an index.
-_INDEXED_BYTES_MAX: Final = 1 << 20  # The wire size of the ACLs whose indexes are cached.
+_INDEXED_BYTES_MAX: Final = 1 << 20  # The wire size of the ACLs in one generation of cached indexes.
 _SASL_SUPER: Final = "super"  # This SASL user matches every sasl entry, but no entry of another scheme.
 
 DIGEST_ALGORITHM: Final = "sha1"
@@ -94,6 +94,13 @@ def allows(acl: tuple[Acl, ...], perm: i64, identities: Collection[Identity], an
         if entry.perms & perm and _concerns(entry, identities, any_sasl_user):
             return True
     return has_super(identities)
+
+
+@compiled
+def build_index(acl: tuple[Acl, ...]) -> None:
+    """Do the slow part of a later `allows` now."""
+    if len(acl) > _SCANNED_ENTRIES_MAX:
+        _indexes.of(acl)
 
 
 @compiled
@@ -160,10 +167,14 @@ class _Index:
 
 
 class _IndexCache:
-    """Recent indexes by the `id` of their ACL, since hashing one visits every entry. An index keeps its ACL alive."""
+    """Recent indexes by the `id` of their ACL, since hashing one visits every entry. An index keeps its ACL alive.
+
+    There are two generations, so that an overflow does not drop the indexes that have just been used.
+    """
 
     def __init__(self) -> None:
         self._by_id: dict[int, _Index] = {}
+        self._older: dict[int, _Index] = {}
         self._bytes = 0
 
     def of(self, acl: tuple[Acl, ...]) -> _Index:
@@ -171,8 +182,8 @@ class _IndexCache:
         index = self._by_id.get(id(acl))
         if index is None:
             if self._bytes > _INDEXED_BYTES_MAX:
-                self._by_id, self._bytes = {}, 0
-            index = self._by_id[id(acl)] = _Index(acl)
+                self._by_id, self._older, self._bytes = {}, self._by_id, 0
+            index = self._by_id[id(acl)] = self._older.get(id(acl)) or _Index(acl)
             self._bytes += expanded_bytes(acl)
         return index
 
@@ -266,7 +277,8 @@ def _checked(perms: int, scheme: str | None, acl_id: str | None, schemes: Collec
 def redact(acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
     """Return `acl` with digests replaced by `x`, for a caller that may read the znode but not administer it."""
     return tuple(
-        entry._replace(id=entry.id.partition(":")[0] + ":x") if entry.scheme == "digest" else entry for entry in acl
+        Acl(entry.perms, "digest", entry.id.partition(":")[0] + ":x") if entry.scheme == "digest" else entry
+        for entry in acl
     )
 
 
@@ -360,6 +372,7 @@ class _Network(NamedTuple):
 
 
 _DECIMAL: Final = re.compile(r"\+?[0-9]{1,9}")  # Java accepts a leading plus sign.
+_IPV4: Final = re.compile(r"\.".join([_DECIMAL.pattern] * 4))
 _IP_LETTERS_MAX: Final = 100  # No address is this long. The check keeps long invalid ids out of the cache.
 
 
@@ -378,10 +391,10 @@ def _network(text: str) -> _Network | None:
 
 def _ipv4_number(address: str) -> int | None:
     # `ipaddress` rejects leading zeros, but Apache reads them as decimal, and stored ACLs may contain them.
-    parts = address.split(".")
-    if len(parts) != 4 or not all(_DECIMAL.fullmatch(part) and int(part) <= 255 for part in parts):
+    if not _IPV4.fullmatch(address):
         return None
-    return int.from_bytes(bytes(map(int, parts)), "big")
+    first, second, third, last = map(int, address.split("."))
+    return first << 24 | second << 16 | third << 8 | last if first | second | third | last <= 255 else None
 
 
 def _ipv6_number(address: str) -> int | None:

@@ -195,9 +195,9 @@ class Replica(ReplicaState):
         """Return whether to apply backpressure, by leaving the client's bytes in the socket until replies are sent."""
         return requests.is_blocked(self, connection)
 
-    def take_turn(self, has_time: Callable[[], bool] | None = None) -> None:
+    def take_turn(self) -> None:
         """Do a turn's worth of the queued work: heavy clients' requests, and jobs. See `Turns.advance`."""
-        self.turns.advance(has_time)
+        self.turns.advance()
 
     def _resume(self, connection: ClientConnection) -> None:
         if connection.state is ConnectionState.SERVING and not self.is_blocked(connection):

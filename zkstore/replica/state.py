@@ -40,6 +40,7 @@ _DIGEST_EVERY_TXNS: Final = 128
 _DIGESTS_KEPT: Final = 1024
 _SWEEP_NS: Final = 400  # The work of freeing one watch of a closed connection.
 _ACL_ENTRY_NS: Final[i64] = 100  # A long ACL costs far less once it has an index, but more until then.
+_IDENTITY_NS: Final[i64] = 400
 _NOTICES_MAX: Final = 20  # Bounds the messages that wait to be logged.
 
 
@@ -257,8 +258,15 @@ class ReplicaState:
         settings = self.settings
         if acl is OPEN_ACL or settings.skip_acl:
             return True
-        self.turns.work_ns += _ACL_ENTRY_NS * (len(acl) + len(identities))
+        self.turns.work_ns += self.check_ns(acl, identities)
         return acls.allows(acl, permission, identities, settings.any_sasl_user)
+
+    @compiled
+    def check_ns(self, acl: tuple[Acl, ...], identities: tuple[Identity, ...]) -> i64:
+        """Return the work of checking an ACL (`turns`)."""
+        if acl is OPEN_ACL or self.settings.skip_acl:
+            return 0
+        return _ACL_ENTRY_NS * len(acl) + _IDENTITY_NS * len(identities)
 
     def make_nonce(self) -> str:
         """Return an unguessable string of letters and digits."""

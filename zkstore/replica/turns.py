@@ -14,7 +14,7 @@ The backlog's limit falls while light clients write, and rises while the server 
 idles for at most a sixth of the time, so that is all that heavy writers lose.
 
 Work is counted, not timed, which keeps the simulator deterministic. Its unit is a nanosecond of the compiled build, as
-`clients.costs` estimates it. The client port also ends each part after `limits.TURN_NS` of real time.
+`clients.costs` estimates it. An estimate can be too low, so the client port may end each part earlier (`has_time`).
 """
 
 from __future__ import annotations
@@ -66,12 +66,14 @@ class Turns:
         backlog_ns: the work of the requests that this server's clients have in flight.
         backlog_ns_max: above this, only light connections may add to the backlog.
         resume: continues with a connection's buffered requests. The replica sets it.
+        has_time: returns whether the current part of the turn may go on. The client port sets it.
+        check_at_ns: the value of `work_ns` at which code that executes requests should call `check_time`.
     """
 
     __slots__ = (
         "_ahead_ns", "_blocked", "_committed_ns", "_count", "_entering", "_is_for_queue", "_lowered_at_ms", "_queue",
-        "_turn_ns", "_virtual_ns", "_writers", "backlog_ns", "backlog_ns_max", "end_ns", "is_reading", "light_end_ns",
-        "resume", "work_ns",
+        "_turn_ns", "_virtual_ns", "_writers", "backlog_ns", "backlog_ns_max", "check_at_ns", "end_ns", "has_time",
+        "is_reading", "light_end_ns", "resume", "work_ns",
     )  # fmt: skip
 
     def __init__(self, turn_ns: int | None) -> None:
@@ -86,6 +88,8 @@ class Turns:
         self.backlog_ns_max: i64 = _BACKLOG_TURNS_MAX * self._turn_ns
         self._lowered_at_ms: i64 = 0
         self.resume: Callable[[ClientConnection], None] = lambda connection: None
+        self.has_time: Callable[[], bool] = lambda: True
+        self.check_at_ns: i64 = self._turn_ns
         self._virtual_ns = self._count = 0
         # An entry gets its place only when the work that it has just done is known.
         self._entering: list[tuple[_Queue, int, ClientConnection | _Job]] = []
@@ -177,13 +181,19 @@ class Turns:
         self._is_for_queue, self.is_reading = self.is_busy, self._turn_ns != _UNLIMITED_NS
         self._committed_ns = 0
         self.end_ns = self.work_ns if self._is_for_queue else self.work_ns + self._turn_ns
+        if self.is_reading:
+            self.check_at_ns = self.work_ns + LIGHT_NS
 
     @compiled
-    def advance(self, has_time: Callable[[], bool] | None = None) -> None:
-        """Finish a turn: serve the queue. It has the whole turn if it was waiting when that began, or else the rest.
+    def check_time(self) -> None:
+        """Use up the current part of the turn if its real time is over."""
+        self.check_at_ns = self.work_ns + LIGHT_NS
+        if self.work_ns < self.end_ns and not self.has_time():
+            self.end_ns = self.work_ns
 
-        `has_time` is asked after each slice, and may end the turn earlier.
-        """
+    @compiled
+    def advance(self) -> None:
+        """Finish a turn: serve the queue. It has the whole turn if it was waiting when that began, or else the rest."""
         end_ns = self.work_ns + self._turn_ns if self._is_for_queue else self.end_ns
         if self._committed_ns >= self._turn_ns:  # New input goes between a long commit and the next long write.
             end_ns = self.work_ns
@@ -202,7 +212,7 @@ class Turns:
             self.work_ns = max(self.work_ns, began_ns + LIGHT_NS // 10)  # Switching is not free either.
             entry.finish_ns += self.work_ns - began_ns
             self._virtual_ns += (self.work_ns - began_ns) // sharing
-            if has_time is not None and not has_time():
+            if not self.has_time():
                 break
         self.end_ns = end_ns
 

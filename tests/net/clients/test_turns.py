@@ -218,6 +218,24 @@ def test_a_turn_has_fewer_slices_on_a_slow_core_but_at_least_one(world: World, s
     assert len(done) == 10
 
 
+@pytest.mark.parametrize(("step_ns", "counts"), [(0, range(1_000, 1_001)), (limits.TURN_NS // 2, range(50, 200))])
+def test_requests_that_take_longer_than_estimated_end_the_turn(
+    port: tuple[World, Join], step_ns: int, counts: range
+) -> None:
+    world, join = port
+    heavy, light = join(), join()
+    first, _ = [client.connection for client in world.port.clients.values()]
+    before = first.received
+    heavy.sendall(get_data(1, b"/") * 1_000)
+    light.sendall(get_data(1, b"/"))
+    world.timer_step_ns = step_ns
+    world.port.turn(may_wait=False)
+    assert first.received - before in counts
+    assert count_readable([light]) == 1
+    world.turn()
+    assert first.received - before == 1_000
+
+
 def test_a_turn_serves_as_many_sockets_as_fit_at_the_speed_of_the_one_before(port: tuple[World, Join]) -> None:
     world, join = port
     system.raise_open_files_limit()
@@ -225,6 +243,7 @@ def test_a_turn_serves_as_many_sockets_as_fit_at_the_speed_of_the_one_before(por
     world.now_ms += 1_000
     for client in herd:
         client.sendall(get_data(1, b"/"))
+    world.replica.turns.has_time = lambda: True  # So the timer is read twice, and one step is the whole turn.
     for step_ns in (2 * limits.TURN_NS, 100 * limits.TURN_NS, 0, 0):
         world.timer_step_ns = step_ns
         world.now_ms += ACTIVE_MS

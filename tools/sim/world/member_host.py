@@ -137,9 +137,9 @@ class ObservedReplica(Replica):
         with self._bounded("a client's input"):
             super().receive(connection, data)
 
-    def take_turn(self, has_time: Callable[[], bool] | None = None) -> None:
+    def take_turn(self) -> None:
         with self._bounded("a turn"):
-            super().take_turn(has_time)
+            super().take_turn()
 
     def tick(self) -> None:
         with self._bounded("a tick"):

@@ -143,6 +143,7 @@ class ClientPort:
         self._wait_s = 0.0  # the result of `before_wait`, while it is still valid
         self._sleeps = self._sleeps_left = 0
         self._turns = replica.turns
+        self._turns.has_time = self._timer.has_time
         self._is_asleep = False
         self._wakeup = system.Wakeup()
         self.add_source(self._wakeup.descriptor, self._wakeup.clear)
@@ -193,6 +194,7 @@ class ClientPort:
                 return False
         self._clock()
         turns.begin()
+        self._timer.start()
         is_sampling = self._is_sampling and not self.clients.keys().isdisjoint(dict(events))
         if is_sampling:
             self.traffic.begin_turn(time.perf_counter())
@@ -219,13 +221,12 @@ class ClientPort:
             self._wait_s = 0.0
             self.settle()  # The light clients' writes and replies need not wait for the heavy ones'.
             self._timer.start()
-            self._replica.take_turn(self._timer.has_time)
+            self._replica.take_turn()
         self.settle()
         return True
 
     def _serve_in_batches(self, events: list[tuple[int, int]], reports: list[Callable[[], None]]) -> None:
         count = len(events)
-        self._timer.start()
         while len(events) > (batch_size := self._batch_size()):
             self._serve(events[:batch_size], reports)
             del events[:batch_size]

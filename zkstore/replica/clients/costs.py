@@ -7,7 +7,11 @@ from __future__ import annotations
 
 from typing import Final
 
+from zkstore import limits
 from zkstore.errors import RequestError, TruncatedRecordError
+from zkstore.model.acl import build_index
+from zkstore.model.paths import parent_of
+from zkstore.model.record import image_end
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import int32_at
 from zkstore.protocol.jute import Reader
@@ -35,16 +39,31 @@ EVENT_NS: Final[i64] = 500
 """Queuing an event for one watcher."""
 CROWD_EVENT_NS: Final[i64] = 25
 """The same for a watcher in a crowd. Nearly all of it is the later copy into its socket."""
+ENTRY_NS: Final[i64] = 600
+"""Encoding one entry of an ACL, or one identity."""
+EPHEMERAL_NS: Final[i64] = 120
+"""Looking at one znode for getEphemerals."""
 _WRITE_NS: Final[i64] = 4_000  # A short write, or one part of a multi, from its request to its reply.
-_WRITTEN_BYTE_NS: Final[i64] = 2
+_WRITTEN_BYTE_NS: Final[i64] = 5  # This includes the disk's time, because later writes wait for that too.
+_NEW_ENTRY_NS: Final[i64] = 2_000  # Validating and storing one entry of an ACL.
+_ANCESTOR_NS: Final[i64] = 200  # Quotas and recursive watches are looked for at each ancestor.
 
 _OPERATION_HEAD_BYTES: Final = 9
+_SHALLOW_PATH_BYTES: Final[i64] = 128
+_ACL_ENTRIES_MAX: Final[i64] = limits.ACL_ENTRIES_MAX
 
 _MULTI: Final = int(Opcode.MULTI)
 _GET_DATA: Final = int(Opcode.GET_DATA)
+_GET_ACL: Final = int(Opcode.GET_ACL)
+_SET_ACL: Final = int(Opcode.SET_ACL)
+_WHO_AM_I: Final = int(Opcode.WHO_AM_I)
 _MULTI_READ: Final = int(Opcode.MULTI_READ)
 _GET_EPHEMERALS: Final = int(Opcode.GET_EPHEMERALS)
 _REMOVE_RECURSIVE: Final = int(Opcode.REMOVE_RECURSIVE)
+_CHECKING_OWN_ACL: Final = frozenset({Opcode.SET_DATA, Opcode.SET_ACL, Opcode.CHECK})  # The others check the parent's.
+_WITH_ACL: Final = frozenset(
+    {Opcode.CREATE, Opcode.CREATE2, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL, Opcode.CREATE_IF_NOT_EXISTS, _SET_ACL}
+)
 _LISTINGS: Final = frozenset({Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2})
 _KEEPER_LISTINGS: Final = frozenset({Opcode.FILTERED_LIST, Opcode.LIST_WITH_STAT_AND_DATA})
 _WALKS: Final = frozenset({Opcode.GET_ALL_CHILDREN_NUMBER, Opcode.GET_CHILDREN_RECURSIVE})
@@ -64,49 +83,100 @@ _UNKNOWN_BYTES: Final[i64] = 2 * SLICE_NS  # This makes a read count as long.
 
 
 @compiled
-def write_ns(proposal: Proposal, each_event_ns: i64) -> i64:
-    """Return the cost of a write that was submitted, given the result of `events_ns`."""
+def write_ns(proposal: Proposal, each_ns: i64) -> i64:
+    """Return the cost of a write that was submitted, given the result of `operation_ns`."""
     count: i64 = len(proposal.operations)
     walks: bool = _REMOVE_RECURSIVE in proposal.operations if count else proposal.opcode == _REMOVE_RECURSIVE
     walk_ns: i64 = SLICE_NS if walks else 0
-    return _WRITE_NS * (count + 1) + _WRITTEN_BYTE_NS * proposal.size + walk_ns + each_event_ns * (count or 1)
+    return _WRITE_NS * (count + 1) + _WRITTEN_BYTE_NS * proposal.size + walk_ns + each_ns * (count or 1)
 
 
 @compiled
-def events_ns(replica: ReplicaState, opcode: int, body: Reader) -> i64:
-    """Return the cost of the events of a write that has not been decoded yet, or of a multi's first operation.
+def operation_ns(replica: ReplicaState, connection: ClientConnection, opcode: i64, body: Reader) -> i64:
+    """Return what ACLs, watchers and depth add to a write that is not decoded yet, or to a multi's first operation.
 
-    Crowds are left out, because they add little to a commit. Their cost is charged to the writer afterwards.
+    Neither a commit nor the leader can make a write wait, so its own server has to foresee this work. Crowds are left
+    out, because they add little to a commit. Their cost is charged to the writer afterwards.
     """
-    at: i64 = body.offset + (_OPERATION_HEAD_BYTES if opcode == _MULTI else 0) + 4
-    length: i64 = int32_at(body.data, at - 4) if at <= body.end else 0
-    if not 0 < length <= body.end - at:
+    data, end = body.data, body.end
+    at: i64 = body.offset
+    if opcode == _MULTI:
+        opcode = _number_at(data, at, end)
+        at += _OPERATION_HEAD_BYTES
+    length: i64 = _number_at(data, at, end)
+    if not 0 < length <= end - at - 4:
         return 0
-    return EVENT_NS * replica.watches.count_listed(body.data[at : at + length])
+    cost_ns: i64 = 0
+    if length > _SHALLOW_PATH_BYTES or replica.tree.special or replica.watches.has_many():
+        path: bytes = data[at + 4 : at + 4 + length]
+        cost_ns += EVENT_NS * replica.watches.count_listed(path)
+        cost_ns += _check_ns(replica, connection, path if opcode in _CHECKING_OWN_ACL else parent_of(path))
+        if length > _SHALLOW_PATH_BYTES:
+            cost_ns += _ANCESTOR_NS * path.count(b"/")
+    if opcode in _WITH_ACL:
+        at += 4 + length
+        if opcode != _SET_ACL:
+            at += 4 + _number_at(data, at, end)
+        cost_ns += _NEW_ENTRY_NS * max(0, min(_number_at(data, at, end), _ACL_ENTRIES_MAX) - 1)
+    return cost_ns
 
 
 @compiled
-def read_ns(opcode: int, size: i64, reply_size: i64) -> i64:
-    """Return the cost of a read of `size` bytes that has not been served yet."""
+def _number_at(data: bytes, at: i64, end: i64) -> i64:
+    """Return a length, count or opcode of a request that may be malformed, or 0 if it is missing or negative."""
+    return max(0, int32_at(data, at)) if at + 4 <= end else 0
+
+
+@compiled
+def _check_ns(replica: ReplicaState, connection: ClientConnection, path: bytes) -> i64:
+    """Return the cost of checking a znode's ACL later.
+
+    A long ACL is indexed now. That can take milliseconds, and a turn can end after it, which a commit cannot.
+    """
+    acl = replica.tree.acl(path)
+    build_index(acl)
+    return replica.check_ns(acl, connection.identities)
+
+
+@compiled
+def read_ns(replica: ReplicaState, connection: ClientConnection, opcode: int, body: bytes, reply_size: i64) -> i64:
+    """Return the cost of a read that has not been served yet. A multiRead's first part stands for all."""
     if opcode in _WALKS:
         return SLICE_NS
+    cost_ns: i64 = _sized_ns(opcode, len(body)) + reply_size // 2
+    if opcode == _WHO_AM_I:
+        return cost_ns + ENTRY_NS * len(connection.identities)
+    if opcode == _GET_EPHEMERALS:
+        return cost_ns + EPHEMERAL_NS * len(replica.tree.ephemerals.get(connection.session_id, ()))
+    if not replica.tree.special:
+        return cost_ns
+    at: i64 = _OPERATION_HEAD_BYTES if opcode == _MULTI_READ else 0
+    path: bytes = body[at + 4 : at + 4 + _number_at(body, at, len(body))]
+    if opcode == _GET_ACL:
+        cost_ns += ENTRY_NS * len(replica.tree.acl(path))
+    return cost_ns + _check_ns(replica, connection, path) * (len(body) // (at + 4 + len(path)))
+
+
+@compiled
+def _sized_ns(opcode: int, size: i64) -> i64:
     byte_ns: i64 = _BYTE_NS.get(opcode, 1)
-    return READ_NS + byte_ns * size + reply_size // 2
+    return READ_NS + byte_ns * size
 
 
 @compiled
 def request_ns(replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader) -> i64:
     """Return the cost of any request that has not been executed yet."""
     size: i64 = body.end - body.offset
-    if opcode == _REMOVE_RECURSIVE:
+    if opcode == _REMOVE_RECURSIVE or opcode in _WALKS:
         return SLICE_NS
     if opcode in WRITES:
         byte_ns: i64 = _BYTE_NS.get(opcode, _WRITTEN_BYTE_NS)
         return _WRITE_NS + byte_ns * size
-    cost_ns = read_ns(opcode, size, 0)
+    cost_ns = _sized_ns(opcode, size)
     if cost_ns > LIGHT_NS:
         return cost_ns  # Looking at all its parts would be heavy work too.
-    return read_ns(opcode, size, reply_bytes(replica, connection, opcode, body.rest()))
+    rest = body.rest()
+    return read_ns(replica, connection, opcode, rest, reply_bytes(replica, connection, opcode, rest))
 
 
 @compiled
@@ -126,6 +196,10 @@ def reply_bytes(replica: ReplicaState, connection: ClientConnection, opcode: int
             size = _part_bytes(replica, opcode, decode_operation(opcode, Reader(body)), _average_write_bytes(replica))
         except TruncatedRecordError:
             size = 0
+    elif opcode == _GET_ACL and (record := replica.tree.records.get(body[4:])):
+        size = len(record) - image_end(record)
+    elif opcode == _WHO_AM_I:
+        size = connection.identities_bytes
     elif opcode == _GET_EPHEMERALS and (owned := replica.tree.ephemerals.get(connection.session_id)):
         size = len(owned) * (len(next(reversed(owned))) + 4)
     return size

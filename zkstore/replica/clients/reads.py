@@ -49,7 +49,7 @@ from zkstore.protocol.records import (
 from zkstore.protocol.responses import ClientInfo, WhoAmIResponse
 from zkstore.replica import children_cache
 from zkstore.replica.clients import descendants, events, restored_watches
-from zkstore.replica.clients.costs import READ_NS, is_plain_listing
+from zkstore.replica.clients.costs import ENTRY_NS, EPHEMERAL_NS, READ_NS, is_plain_listing
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.keeper_features import KEEPER_ZNODES
 from zkstore.replica.state import ReplicaState
@@ -201,6 +201,7 @@ def get_acl(replica: ReplicaState, connection: ClientConnection, body: Reader) -
         raise NoAuthError(path)
     if not replica.allows(acl, acls.ADMIN, connection.identities):
         acl = acls.redact(acl)
+    replica.turns.work_ns += ENTRY_NS * len(acl)
     reply = jute.acl(acl) + stat_bytes_of(record)
     check_reply_size(replica, path, len(reply))
     return reply
@@ -225,13 +226,14 @@ def get_ephemerals(replica: ReplicaState, connection: ClientConnection, body: Re
     """Serve getEphemerals: list this session's ephemeral znodes that match a plain string prefix."""
     prefix = PathRequest.decode(body).path or b""
     owned = replica.tree.ephemerals.get(connection.session_id, {})
-    replica.turns.work_ns += READ_NS // 20 * len(owned)
+    replica.turns.work_ns += EPHEMERAL_NS * len(owned)
     found = owned if prefix.strip() in (b"", b"/") else {path: None for path in owned if path.startswith(prefix)}
     return children_cache.encode(found, 0, partial(reserve_reply, replica, connection, prefix))
 
 
 def who_am_i(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve whoAmI: list the identities of this connection."""
+    replica.turns.work_ns += ENTRY_NS * len(connection.identities)
     infos = [ClientInfo(identity.scheme, acls.user_name(identity)) for identity in connection.identities]
     return WhoAmIResponse(tuple(infos)).encode()
 

@@ -137,7 +137,7 @@ def reply_to_syncs(replica: ReplicaState, connection: ClientConnection) -> None:
 def defer(replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, body: bytes) -> None:
     """Queue a read behind this connection's outstanding writes, and estimate the size of its reply."""
     size = costs.reply_bytes(replica, connection, opcode, body)
-    cost_ns = costs.read_ns(opcode, len(body), size)
+    cost_ns = costs.read_ns(replica, connection, opcode, body, size)
     if cost_ns >= SLICE_NS and replica.settings.turn_ns is not None:
         _defer_long_read(replica, connection, xid, opcode, body, cost_ns)
         return

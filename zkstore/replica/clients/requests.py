@@ -201,6 +201,8 @@ def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: byt
         _execute(replica, connection, xid, opcode, body)
         sent = connection.out_bytes - out_bytes if connection.out_bytes > out_bytes else 0
         turns.work_ns += READ_NS + sent // 4
+        if turns.work_ns >= turns.check_at_ns:
+            turns.check_time()
         if turns.work_ns >= sampler.due:
             request = Reader(data, offset + 8 + connection.xid_bytes, stop)
             replica.load.sample_request(connection, opcode, request, began_ns, sent)
@@ -298,15 +300,14 @@ def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode
         return
     # The xid in a txn and in a forwarded request has 32 bits. Only the reply needs all 64.
     cxid: i64 = xid if connection.xid_bytes == 4 else xid & 0x7FFFFFFF
-    # A commit cannot pause, so the backlog must include the events that it will have to send.
-    events_ns: i64 = costs.events_ns(replica, opcode, body) if replica.watches.has_many() else 0
+    operation_ns: i64 = costs.operation_ns(replica, connection, opcode, body)
     proposal: Proposal = replica.role.propose_request(connection, cxid, opcode, body)
     proposal.xid, proposal.queued_ms = xid, connection.queued_ms
     is_alone: bool = not connection.waiting and body.end == len(body.data)
     if is_alone and replica.turns.backlog_ns > SLICE_NS and proposal.work_ns <= LIGHT_NS:
         replica.turns.note_light_write(replica.now_ms)
     connection.waiting.append(proposal)
-    proposal.work_ns = costs.write_ns(proposal, events_ns)
+    proposal.work_ns = costs.write_ns(proposal, operation_ns)
     replica.turns.add_backlog(connection, proposal.work_ns)
 
 
