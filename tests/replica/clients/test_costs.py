@@ -60,6 +60,17 @@ def test_few_costly_requests_wait_for_one_commit_and_all_get_their_replies(frame
     assert len(finish(world, client)[0]) == 151
 
 
+def test_syncs_that_wait_count_as_backlog() -> None:
+    world = World(turn_ns=limits.TURN_NS)
+    client = world.client()
+    turn(world, (client, FRAMES.set_data(b"/") + FRAMES.sync() * 5_000), has_disk=False)
+    while world.replica.turns.is_busy:
+        turn(world, has_disk=False)
+    assert 1_000 < len(client.connection.waiting) < 2_500
+    assert len(finish(world, client)[0]) == 5_001
+    assert world.replica.turns.backlog_ns == 0
+
+
 def test_long_acls_that_are_read_behind_a_write_count_as_memory() -> None:
     world = World()
     plant(world, [b"/long"], LONG_ACL)

@@ -33,6 +33,8 @@ READ_NS: Final[i64] = 1_200
 """A short read, or one part of a multiRead or setWatches."""
 HANDSHAKE_NS: Final[i64] = 60_000
 """Accepting a connection, and opening its session."""
+SYNC_NS: Final[i64] = 6_000
+"""Confirming and completing a sync that has to wait."""
 APPLY_NS: Final[i64] = 1_500
 """Applying one change for which no client of this server waits."""
 EVENT_NS: Final[i64] = 500

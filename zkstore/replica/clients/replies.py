@@ -120,6 +120,7 @@ def reply_to_sync(replica: ReplicaState, connection: ClientConnection, sync: Pen
     first = connection.waiting.popleft()
     assert first is sync, f"{connection!r} expected a reply to {first}, not to {sync}"
     connection.deferred_bytes -= len(sync.body)
+    replica.turns.remove_backlog(connection, costs.SYNC_NS)
     if replica.now_ms - sync.started_ms >= replica.load.slow.threshold_ms:
         replica.load.slow.add_sync(connection, sync.body, sync.started_ms, replica.now_ms)
     serve_read(replica, connection, sync.xid, Opcode.SYNC, Reader(sync.body))

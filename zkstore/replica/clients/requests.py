@@ -329,6 +329,7 @@ def _execute_other(replica: ReplicaState, connection: ClientConnection, xid: int
         sync.started_ms = replica.now_ms
         connection.waiting.append(sync)
         connection.deferred_bytes += len(sync.body)
+        replica.turns.add_backlog(connection, costs.SYNC_NS)
     elif opcode == HISTORY and replica.read_history is not None:
         blocking_reads.enqueue(replica, connection, xid, body.rest(), replica.read_history)
     else:
