@@ -36,7 +36,6 @@ from zkstore.common import failpoints, system
 from zkstore.errors import ProtocolError
 from zkstore.model.acl import Identity
 from zkstore.model.integers import hex_text
-from zkstore.net import tcp_state
 from zkstore.net.acceptor import Acceptor
 from zkstore.net.clients.active_clients import ActiveClients
 from zkstore.net.clients.admission import Admission
@@ -49,6 +48,7 @@ from zkstore.net.clients.client_socket import (
     split_off_replied,
 )
 from zkstore.net.clients.client_tls import ClientTls
+from zkstore.net.clients.handshake_queue import HandshakeQueue
 from zkstore.net.clients.timeouts import DRAIN_MS, Timeouts
 from zkstore.net.clients.traffic import Traffic
 from zkstore.net.clients.turn_timer import EVENTS_MAX, EVENTS_MIN, TurnTimer
@@ -74,7 +74,6 @@ _LONG_OUTPUT_BYTES: Final = 128 << 10  # Sending more than this takes turns.
 _SEND_NS: Final = 8_000  # the work of a short send
 _SENDS_PER_SLICE: Final = SLICE_NS // _SEND_NS
 _SENDS_AT_ONCE: Final = 4 * _SENDS_PER_SLICE
-_TLS_HANDSHAKE_NS: Final = 700_000  # the work of one of a handshake's two steps
 _TURN_BEFORE_TRIO_S: Final = 0.004  # the longest that other trio tasks wait while the port is busy
 _BUSY_POLL_S: Final = 0.00006
 _SLEEPS_MAX: Final = 255  # the most blocking waits between two attempts at busy polling
@@ -139,6 +138,7 @@ class ClientPort:
         self._close_log = LogThrottle()
         self.traffic = Traffic(replica)
         self._timeouts = Timeouts(replica, settings.handshake_timeout_ms, self.traffic, self._drop, self._log_end)
+        self._handshakes = HandshakeQueue(replica, self.traffic, self._resume_handshake, self._lose)
         self._is_sampling = False
         self._wait_s = 0.0  # the result of `before_wait`, while it is still valid
         self._sleeps = self._sleeps_left = 0
@@ -299,7 +299,8 @@ class ClientPort:
             elif not data:
                 self._handle_eof(client)
             elif client.channel is not None and client.draining_until_ms is None:
-                if not client.channel.is_established and not self._may_shake_hands(client, data):
+                if not client.channel.is_established and not self._handshakes.admits(client, data):
+                    self._set_interest(client, 0)
                     continue
                 arrived.append((client.connection, self._decrypt(client, client.channel, data)))
                 if client.channel is not None and client.channel.is_closed:
@@ -323,41 +324,15 @@ class ClientPort:
         # A queued connection is flushed at the end of the turn, in which it may well be served.
         self._flush_all([connection for connection, _ in arrived if not connection.is_queued])
 
-    def _may_shake_hands(self, client: ClientSocket, data: bytes) -> bool:
-        """Return whether the turn has room for a step of a TLS handshake. Otherwise queue that step."""
-        if client.postponed_input is None and self._turns.work_ns < self._turns.end_ns:
-            self._turns.work_ns += _TLS_HANDSHAKE_NS
-            client.has_begun_handshake = True
-            return True
-        if client.postponed_input is None:
-            # A handshake that has begun goes first. Otherwise no client of a crowd would finish before the last begins.
-            first_ns = 0 if client.has_begun_handshake else SLICE_NS
-            self._turns.start(self._shake_hands_later(client, self._replica.now_ms), first_ns=first_ns)
-            self.traffic.queued_handshakes += 1
-            self._set_interest(client, 0)
-        client.postponed_input = (client.postponed_input or b"") + data
-        return False
-
-    def _shake_hands_later(self, client: ClientSocket, queued_ms: int) -> Iterator[int]:
-        data, client.postponed_input = client.postponed_input, None
-        client.accepted_ms += self._replica.now_ms - queued_ms
-        self.traffic.queued_handshakes -= 1
-        if not data or (channel := client.channel) is None or client.socket.fileno() < 0:
-            return
-        if not client.has_begun_handshake and data[0] == TLS_FIRST_BYTE and not tcp_state.is_open(client.socket):
-            self._lose(client, None)  # It has given up, and signing for it would only delay the others.
-            return
-        client.has_begun_handshake = True
-        self._turns.work_ns += _TLS_HANDSHAKE_NS
+    def _resume_handshake(self, client: ClientSocket, channel: ClientTls, data: bytes) -> None:
         self._process([(client.connection, self._decrypt(client, channel, data))])
         if channel.is_closed:
             self._handle_eof(client)
-        yield from ()
 
     def _handle_eof(self, client: ClientSocket) -> None:
         """Handle the client's end of file. The client may be gone, or may still be waiting for its replies."""
         if client.is_half_closed or client.draining_until_ms is not None or not client.is_owed_replies():
-            self._lose(client, None)
+            self._lose(client)
         else:
             client.is_half_closed = True
             self._set_interest(client, 0)
@@ -421,7 +396,7 @@ class ClientPort:
             self._finish(client)
             return
         if client.is_half_closed and not client.is_owed_replies():
-            self._lose(client, None)
+            self._lose(client)
             return
         is_reading = not (self._replica.is_blocked(connection) or client.is_half_closed)
         is_writing = connection.out and not client.has_postponed_output
@@ -558,7 +533,7 @@ class ClientPort:
     def _handle_error(self, client: ClientSocket, error: OSError) -> None:
         self._lose(client, f"connection lost: {error.strerror or error}")
 
-    def _lose(self, client: ClientSocket, reason: str | None) -> None:
+    def _lose(self, client: ClientSocket, reason: str | None = None) -> None:
         """Drop a connection whose client is gone, and count it as lost unless it was already ending."""
         if client.connection.state not in (_CLOSING, ConnectionState.REPORTING, _ENDED):
             self._replica.stats.connections_lost += 1

@@ -1,0 +1,68 @@
+"""Lets TLS handshakes take turns (`replica.turns`), because a crowd of them would take seconds."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from zkstore.net import tcp_state
+from zkstore.net.clients.client_socket import ClientSocket
+from zkstore.net.clients.client_tls import ClientTls
+from zkstore.net.clients.traffic import Traffic
+from zkstore.net.tls.channel import TLS_FIRST_BYTE
+from zkstore.replica.replica import Replica
+from zkstore.replica.turns import SLICE_NS
+
+_STEP_NS: Final = 700_000  # the work of one of a handshake's two steps
+
+
+class HandshakeQueue:
+    """The steps of TLS handshakes that wait for their turn.
+
+    Args:
+        resume: processes the bytes of a step whose turn has come.
+        lose: drops a client that has left meanwhile.
+    """
+
+    def __init__(
+        self,
+        replica: Replica,
+        traffic: Traffic,
+        resume: Callable[[ClientSocket, ClientTls, bytes], None],
+        lose: Callable[[ClientSocket], None],
+    ) -> None:
+        self._replica = replica
+        self._traffic = traffic
+        self._resume = resume
+        self._lose = lose
+
+    def admits(self, client: ClientSocket, data: bytes) -> bool:
+        """Return whether the turn has room for a step. Otherwise queue it; the caller should then stop reading."""
+        turns = self._replica.turns
+        if client.postponed_input is None:
+            if turns.work_ns < turns.end_ns:
+                self._count_step(client)
+                return True
+            # A handshake that has begun goes first. Otherwise no client of a crowd would finish before the last begins.
+            first_ns = 0 if client.has_begun_handshake else SLICE_NS
+            turns.start(self._step_later(client, self._replica.now_ms), first_ns=first_ns)
+            self._traffic.queued_handshakes += 1
+        client.postponed_input = (client.postponed_input or b"") + data
+        return False
+
+    def _step_later(self, client: ClientSocket, queued_ms: int) -> Iterator[int]:
+        data, client.postponed_input = client.postponed_input, None
+        client.accepted_ms += self._replica.now_ms - queued_ms
+        self._traffic.queued_handshakes -= 1
+        if not data or client.channel is None or client.socket.fileno() < 0:
+            return
+        if not client.has_begun_handshake and data[0] == TLS_FIRST_BYTE and not tcp_state.is_open(client.socket):
+            self._lose(client)  # It has given up, and signing for it would only delay the others.
+            return
+        self._count_step(client)
+        self._resume(client, client.channel, data)
+        yield from ()
+
+    def _count_step(self, client: ClientSocket) -> None:
+        client.has_begun_handshake = True
+        self._replica.turns.work_ns += _STEP_NS
