@@ -6,13 +6,16 @@ import http.client
 import json
 import logging
 import shutil
+import socket
+from collections import Counter
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 import trio
+import trio.testing
 
 from tests.authority import Authority
 from tests.waiting import DEADLINE_S
@@ -246,3 +249,31 @@ async def test_a_handshake_that_times_out_is_closed_without_a_warning(
         with trio.fail_after(DEADLINE_S), suppress(trio.BrokenResourceError):
             assert await caller.receive_some() == b""
     assert caplog.messages == []
+
+
+async def test_other_tasks_run_between_any_two_handlers() -> None:
+    rounds, seen = [0], []
+
+    async def note(_: Request) -> Response:
+        seen.append(rounds[0])
+        return Response()
+
+    async def count_rounds() -> None:
+        while True:
+            rounds[0] += 1
+            await trio.lowlevel.checkpoint()
+
+    async with serving(routes=Routes([Route("GET", "/", note, is_same_for_all=True)])) as port:
+        with ExitStack() as stack:
+            callers = [stack.enter_context(socket.create_connection(("127.0.0.1", port))) for _ in range(30)]
+            await trio.testing.wait_all_tasks_blocked()
+            for caller in callers:
+                caller.sendall(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(count_rounds)
+                with trio.fail_after(DEADLINE_S):
+                    while len(seen) < len(callers):
+                        await trio.lowlevel.checkpoint()
+                nursery.cancel_scope.cancel()
+    # Within a round, trio runs its tasks in any order. So two neighbours may see the same count.
+    assert max(Counter(seen).values()) <= 2

@@ -62,6 +62,7 @@ class HttpServer:
         self._bounds = bounds or ConnectionLimits()
         self._slots = Slots(connections_max)
         self._locality_threads = trio.CapacityLimiter(_LOCALITY_THREADS_MAX)
+        self._pace = trio.Lock()
         self._log_throttle = LogThrottle(_LOG_INTERVAL_MS)
 
     async def run(self, listeners: Sequence[Listener]) -> None:
@@ -111,6 +112,7 @@ class HttpServer:
             stream = secure = trio.SSLStream(
                 socket_stream, self._certificates.context, server_side=True, https_compatible=True
             )
+            await self._let_clients_go_first()
             with trio.move_on_after(self._bounds.idle_s) as handshake:
                 try:
                     await secure.do_handshake()
@@ -134,6 +136,14 @@ class HttpServer:
         with trio.move_on_after(self._bounds.idle_s):
             return await stream.socket.recv(1, socket.MSG_PEEK) == bytes([TLS_FIRST_BYTE])
         return False
+
+    async def _let_clients_go_first(self) -> None:
+        """Let one caller go on in each round of trio's scheduler, so that the client port runs between any two.
+
+        Otherwise a hundred handshakes or handlers would run in a row, at some milliseconds each.
+        """
+        async with self._pace:
+            pass
 
     # --- responding -------------------------------------------------------------------------------
 
@@ -162,6 +172,8 @@ class HttpServer:
         try:
             if route.is_stream:
                 slot.begin_stream(is_local=request.is_local)
+            if not route.takes_any_host:
+                await self._let_clients_go_first()
             response = await self._dispatch(route, request)
             is_kept = is_kept or response.is_endless
         finally:
