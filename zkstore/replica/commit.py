@@ -36,7 +36,7 @@ from zkstore.protocol.multi import TERMINATOR, encode_result
 from zkstore.protocol.opcodes import CHECKS, CONDITIONAL_WRITES, Opcode
 from zkstore.protocol.responses import event_frame
 from zkstore.protocol.segment import Segment
-from zkstore.replica.clients.costs import APPLY_NS, CROWD_EVENT_NS, EVENT_NS
+from zkstore.replica.clients.costs import APPLY_NS, AVERAGED_WRITES, CROWD_EVENT_NS, EVENT_NS, NOTIFY_NS
 from zkstore.replica.clients.events import may_receive, withhold
 from zkstore.replica.clients.replies import reply_to_syncs, reply_to_write
 from zkstore.replica.clients.sessions import admit
@@ -63,7 +63,16 @@ _CHANGES: Final = (SetDataTxn, CreateTxn, DeleteTxn, SetAclTxn)
 class Committer:
     """Commits one replica's proposals in zxid order, like ZooKeeper's FinalRequestProcessor."""
 
-    __slots__ = ("_change_count", "_events_ns", "_fan_out", "_outstanding", "_replica", "_tree", "_watches")
+    __slots__ = (
+        "_change_count",
+        "_events_ns",
+        "_fan_out",
+        "_listed_ns",
+        "_outstanding",
+        "_replica",
+        "_tree",
+        "_watches",
+    )
 
     def __init__(self, replica: ReplicaState) -> None:
         self._replica = replica
@@ -73,6 +82,7 @@ class Committer:
         self._fan_out: FanOut = FanOut(replica)
         self._change_count: i64 = 0
         self._events_ns: i64 = 0  # The work of the current txn's events.
+        self._listed_ns: i64 = 0  # The part of it that is not for crowds.
 
     @compiled
     def commit_all(self, segment: Segment, proposals: list[Proposal]) -> None:
@@ -96,7 +106,7 @@ class Committer:
             else:
                 self.commit(proposal, zxid)
             if self._events_ns:
-                self._charge_events(proposal.connection)
+                self._charge_events(proposal)
             zxid += 1
         self._fan_out.flush()
         if publishes_each:
@@ -114,12 +124,14 @@ class Committer:
             reply_to_syncs(self._replica, proposal.connection)
 
     @compiled
-    def _charge_events(self, writer: Requester | None) -> None:
+    def _charge_events(self, proposal: Proposal) -> None:
+        writer = proposal.connection
         if isinstance(writer, ClientConnection):
+            writer.events_ns += self._listed_ns // (len(proposal.operations) or 1) // AVERAGED_WRITES
             self._replica.turns.charge(writer, self._events_ns)
         else:
             self._replica.turns.work_ns += self._events_ns
-        self._events_ns = 0
+        self._events_ns = self._listed_ns = 0
 
     def _commit_observed(self, proposal: Proposal, zxid: int, is_published: bool) -> None:
         """Commit a proposal for mirrors or a hook that read the tree before and after each txn."""
@@ -263,7 +275,9 @@ class Committer:
         in_crowds: i64 = self._fan_out.hold(frame, event.crowds, acl) if event.crowds else 0
         self._replica.stats.note_event(event.event_type, len(watchers) + in_crowds, len(frame))
         self._replica.load.on_event(event.path, len(watchers) + in_crowds, len(frame))
-        self._events_ns += EVENT_NS * len(watchers) + CROWD_EVENT_NS * in_crowds
+        listed_ns: i64 = NOTIFY_NS + EVENT_NS * len(watchers) if watchers else 0
+        self._listed_ns += listed_ns
+        self._events_ns += listed_ns + CROWD_EVENT_NS * in_crowds
         watcher: ClientConnection
         for watcher in watchers:
             if acl is OPEN_ACL or may_receive(self._replica, watcher, acl):

@@ -78,6 +78,7 @@ class ClientConnection:
         is_queued: whether they are waiting for the connection's turn (`turns`).
         is_delayed: whether they are waiting because of a rate limit (`limiter`).
         work_ns: the work that the connection has caused. `backlog_ns` is the part that is still in flight.
+        events_ns: the work of sending the events of one of its changes, as a moving average over its writes.
         queued_at_ms, queued_ms: when it was last queued, and for how long. The latter is 0 outside of that turn.
         transferred_bytes, events: the bytes that its socket has received and sent, and its watch events.
         counted, usage: its counters when `load` last read them, and their growth in that period.
@@ -115,6 +116,7 @@ class ClientConnection:
         "end_reason",
         "established_ms",
         "events",
+        "events_ns",
         "finish_ns",
         "fixed_bytes",
         "has_keeper_flags",
@@ -195,6 +197,7 @@ class ClientConnection:
         self.is_delayed: bool = False
         self.work_ns: i64 = 0
         self.backlog_ns: i64 = 0
+        self.events_ns: i64 = 0
         self.finish_ns: i64 = 0
         self.queued_at_ms: i64 = 0
         self.queued_ms: i64 = 0

@@ -12,7 +12,7 @@ from tests.replica.world import World
 from zkstore import limits
 from zkstore.model.acl import ALL, OPEN_ACL, Acl, Identity
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.opcodes import AddWatchMode, Opcode
 from zkstore.replica.clients import costs
 from zkstore.replica.clients.authentication import add_identities
 
@@ -58,6 +58,31 @@ def test_few_costly_requests_wait_for_one_commit_and_all_get_their_replies(frame
         turn(world, has_disk=False)
     assert 1 < len(client.connection.waiting) <= in_flight_max
     assert len(finish(world, client)[0]) == 151
+
+
+@pytest.mark.parametrize(
+    ("path", "mode"), [(b"/q", AddWatchMode.PERSISTENT), (b"/", AddWatchMode.PERSISTENT_RECURSIVE)]
+)
+def test_a_writer_is_expected_to_cause_as_many_events_as_it_has_just_caused(path: bytes, mode: int) -> None:
+    def in_flight(client: Client) -> int:
+        turn(world, (client, FRAMES.create(b"/q/item", flags=2) * 3_000), has_disk=False)
+        while world.replica.turns.is_busy:
+            turn(world, has_disk=False)
+        count = len(client.connection.waiting)
+        finish(world, client)
+        return count
+
+    world = World(turn_ns=limits.TURN_NS)
+    plant(world, [b"/q"])
+    writer, *watchers = [world.client() for _ in range(limits.CROWD_WATCHERS_MIN)]
+    for watcher in watchers:
+        watcher.add_watch(path, mode)
+    unwatched = in_flight(writer)
+    assert in_flight(writer) < unwatched / 3
+    for watcher in watchers:
+        watcher.disconnect()
+    in_flight(writer)
+    assert in_flight(writer) == pytest.approx(unwatched, rel=0.1)
 
 
 def test_syncs_that_wait_count_as_backlog() -> None:

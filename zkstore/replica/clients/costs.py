@@ -37,6 +37,8 @@ SYNC_NS: Final[i64] = 6_000
 """Confirming and completing a sync that has to wait."""
 APPLY_NS: Final[i64] = 1_500
 """Applying one change for which no client of this server waits."""
+NOTIFY_NS: Final[i64] = 3_000
+"""Finding the watchers of a change, and encoding their event."""
 EVENT_NS: Final[i64] = 500
 """Queuing an event for one watcher."""
 CROWD_EVENT_NS: Final[i64] = 25
@@ -45,6 +47,8 @@ ENTRY_NS: Final[i64] = 600
 """Encoding one entry of an ACL, or one identity."""
 EPHEMERAL_NS: Final[i64] = 120
 """Looking at one znode for getEphemerals."""
+AVERAGED_WRITES: Final[i64] = 4
+"""The length of the moving average in `ClientConnection.events_ns`."""
 _WRITE_NS: Final[i64] = 4_000  # A short write, or one part of a multi, from its request to its reply.
 _WRITTEN_BYTE_NS: Final[i64] = 5  # This includes the disk's time, because later writes wait for that too.
 _NEW_ENTRY_NS: Final[i64] = 2_000  # Validating and storing one entry of an ACL.
@@ -97,8 +101,9 @@ def write_ns(proposal: Proposal, each_ns: i64) -> i64:
 def operation_ns(replica: ReplicaState, connection: ClientConnection, opcode: i64, body: Reader) -> i64:
     """Return what ACLs, watchers and depth add to a write that is not decoded yet, or to a multi's first operation.
 
-    Neither a commit nor the leader can make a write wait, so its own server has to foresee this work. Crowds are left
-    out, because they add little to a commit. Their cost is charged to the writer afterwards.
+    Neither a commit nor the leader can make a write wait, so its own server has to foresee this work. It counts a
+    znode's own watchers if they are many, and otherwise expects as many events as the client's last writes caused.
+    Crowds are left out: their cost is mostly one send for each member and commit, which shorter commits would multiply.
     """
     data, end = body.data, body.end
     at: i64 = body.offset
@@ -108,10 +113,10 @@ def operation_ns(replica: ReplicaState, connection: ClientConnection, opcode: i6
     length: i64 = _number_at(data, at, end)
     if not 0 < length <= end - at - 4:
         return 0
-    cost_ns: i64 = 0
+    cost_ns: i64 = connection.events_ns
     if length > _SHALLOW_PATH_BYTES or replica.tree.special or replica.watches.has_many():
         path: bytes = data[at + 4 : at + 4 + length]
-        cost_ns += EVENT_NS * replica.watches.count_listed(path)
+        cost_ns = max(cost_ns, EVENT_NS * replica.watches.count_listed(path))
         cost_ns += _check_ns(replica, connection, path if opcode in _CHECKING_OWN_ACL else parent_of(path))
         if length > _SHALLOW_PATH_BYTES:
             cost_ns += _ANCESTOR_NS * path.count(b"/")

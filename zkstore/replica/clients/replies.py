@@ -98,6 +98,7 @@ def reply_to_write(
     first = connection.waiting.popleft()
     assert first is proposal, f"{connection!r} expected a reply to {first}, not to {proposal}"
     replica.turns.remove_backlog(connection, proposal.work_ns)
+    connection.events_ns -= connection.events_ns // costs.AVERAGED_WRITES
     latency_ms = replica.now_ms - proposal.started_ms
     connection.last_zxid, connection.last_response_ms, connection.last_latency_ms = zxid, replica.now_ms, latency_ms
     connection.latency_total_ms += latency_ms
