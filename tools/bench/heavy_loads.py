@@ -18,12 +18,13 @@ from tools.harness import load
 from tools.harness.load import Address, LoadError, UnmeasuredSession, setup_session
 from tools.harness.load_requests import SEQUENTIAL, create_request, read_request, request, set_request, text
 from tools.harness.servers.under_test import four_letter_word
+from zkstore import limits
 from zkstore.common.slicing import batches
-from zkstore.model.acl import OPEN_ACL
+from zkstore.model.acl import ALL, OPEN_ACL, Acl
 from zkstore.protocol.mirror import HEAD, MIRROR, XID_MIRROR, MirrorRequest, Status, Verb
 from zkstore.protocol.multi import MultiRequest, Op
 from zkstore.protocol.opcodes import Opcode
-from zkstore.protocol.records import CreateRequest, DeleteRequest, SetWatches
+from zkstore.protocol.records import CreateRequest, DeleteRequest, SetAclRequest, SetWatches
 
 Job = Callable[[], object]
 
@@ -31,6 +32,7 @@ _VALUE = b"x" * 100
 _EPHEMERAL = 1
 _LISTERS = 50
 _MIRRORS = 200
+_WRITERS = 30
 _FAILED_MULTI = b"\xff\xff\xff\xff\x00"  # The header of a first result that is an error.
 
 
@@ -184,6 +186,22 @@ def _large_gets(address: Address, top: bytes, count: int) -> Iterator[Job]:
         yield partial(pipeline, session, [read_request(1, Opcode.GET_DATA, top)] * count)
 
 
+@contextmanager
+def _large_sets(address: Address, top: bytes, count: int) -> Iterator[Job]:
+    work = partial(pipeline, frames=[set_request(1, top, bytes(1_000_000))] * count)
+    with filled(address, top, 0), crowd(address, _WRITERS, work) as job:
+        yield job
+
+
+@contextmanager
+def _long_acl(address: Address, top: bytes, count: int) -> Iterator[Job]:
+    networks = [Acl(ALL, "ip", f"10.{number >> 8}.{number & 255}.0/24") for number in range(limits.ACL_ENTRIES_MAX - 1)]
+    cycle = [set_request(1, top, _VALUE), request(1, Opcode.GET_ACL, text(top))]
+    with filled(address, top, 0) as session:
+        in_sequence(session, [request(1, Opcode.SET_ACL, SetAclRequest(top, (*networks, *OPEN_ACL), -1).encode())])
+        yield partial(pipeline, session, cycle * count)
+
+
 def _copy(top: bytes, session: UnmeasuredSession) -> None:
     """Read a mirror until it is current, and close it."""
     unanswered, status = 1, Status.PARTIAL
@@ -219,5 +237,7 @@ LOADS = {
     "deletes": HeavyLoad("pipelined multis delete {:,} znodes, 1,000 each", 200_000, _deletes),
     "sets": HeavyLoad("{:,} pipelined sets", 100_000, _sets),
     "gets": HeavyLoad("{:,} pipelined gets of 1 MB", 1_000, _large_gets),
+    "values": HeavyLoad(f"{_WRITERS} clients pipeline {{:,}} sets of 1 MB each", 10, _large_sets),
+    "acl": HeavyLoad(f"{{:,}} pipelined sets and getACLs, with {limits.ACL_ENTRIES_MAX:,} entries", 2_000, _long_acl),
     "mirrors": HeavyLoad(f"{_MIRRORS} mirrors copy {{:,}} znodes", 10_000, _mirrors, is_ours_only=True),
 }
