@@ -244,3 +244,17 @@ def test_a_full_disk_under_the_copy_leaves_the_checkpoint_before(tmp_path: Path,
     assert list(tmp_path.iterdir()) == [checkpoint.path]
     write(checkpoint, tree, changes)
     assert loaded(checkpoint).records == tree.records
+
+
+def test_a_finished_checkpoint_frees_its_znodes_a_step_at_a_time(tmp_path: Path) -> None:
+    class Znodes(list):
+        def __del__(self) -> None:
+            steps_left.append(len(checkpoint._steps))
+
+    tree, checkpoint, steps_left = Tree.new(), Checkpoint(tmp_path / "checkpoint"), []
+    znodes = changed(tree, {b"/a": make(b"", STAT)}, 1)
+    checkpoint.begin()
+    for _ in range(3):
+        checkpoint.put(Znodes(znodes))
+    checkpoint.finish(ImageMark(tree.zxid, tree.digest, crc=7), tree.sessions)
+    assert steps_left == [2, 1, 0]

@@ -146,7 +146,7 @@ class Checkpoint:
 
     def _continue_in_copy(self) -> None:
         """Leave the checkpoint unchanged, and replay the steps so far in a copy of its file."""
-        steps = self._steps
+        steps, self._steps = self._steps, []
         self.abandon()
         self._is_copy = True
         try:
@@ -199,7 +199,12 @@ class Checkpoint:
         except StorageError:
             self._close()
             raise
-        self._steps = []
+        self._drop_steps()
+
+    def _drop_steps(self) -> None:
+        """Free the steps one by one. Freeing millions of znodes in one statement would keep the GIL all that time."""
+        while self._steps:
+            self._steps.pop()
 
     def finish(
         self,
@@ -377,7 +382,7 @@ class Checkpoint:
         if self._env is not None:
             self._env.close()
         self._env = self._batch = None
-        self._steps = []
+        self._drop_steps()
         if self._is_copy:
             self._is_copy = False
             shutil.rmtree(self._copy, ignore_errors=True)

@@ -242,6 +242,8 @@ class Checkpoints:
         took_ms = (time.perf_counter() - started_s) * 1000
         self.duration_ms.add(took_ms)
         logger.info("checkpoint at zxid %#x: %d changed znodes in %.0f ms", capture.zxid, capture.count, took_ms)
+        if capture.count >= _MANY_ZNODES:
+            await in_thread(capture.paths.clear)  # That frees one dict at a time, where a return would free them all.
         if with_snapshot or await self._is_snapshot_due():
             self._snapshot_s = trio.current_time()
             await self._snapshot_and_purge()
