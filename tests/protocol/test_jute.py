@@ -83,3 +83,8 @@ def test_garbage_is_read_or_refused_and_nothing_else(data: bytes, read: str) -> 
     except TruncatedRecordError:
         return
     assert 0 <= reader.offset <= len(data)
+
+
+def test_a_buffer_may_be_any_bytes_like_value() -> None:
+    """Compiled code would accept only bytes, but programs pass these to the client."""
+    assert jute.buffer(bytearray(b"ab")) == jute.buffer(memoryview(b"ab")) == jute.buffer(b"ab")

@@ -166,13 +166,11 @@ def boolean(value: bool) -> bytes:
     return b"\x01" if value else b"\x00"
 
 
-@compiled
 def buffer(value: bytes | None) -> bytes:
     """Encode bytes with a length prefix. A frame has the same format: `buffer(payload)`."""
     return NULL if value is None else pack_int32(len(value)) + value
 
 
-@compiled
 def string(value: str | None) -> bytes:
     """Encode a string as UTF-8 with a length prefix."""
     return NULL if value is None else buffer(value.encode("utf-8", "replace"))
@@ -191,12 +189,11 @@ def buffers(items: Iterable[bytes | None] | None) -> bytes:
     return NULL if items is None else vector([buffer(item) for item in items])
 
 
-@compiled
 def acl(entries: Iterable[tuple[int, str | None, str | None]] | None) -> bytes:
     """Encode a vector of ACL entries: permissions, scheme and id."""
     if entries is None:
         return NULL
-    return vector([pack_int32(perms) + string(scheme) + string(identity) for perms, scheme, identity in entries])
+    return vector([int32(perms) + string(scheme) + string(identity) for perms, scheme, identity in entries])
 
 
 use_compiled(__name__)
