@@ -16,7 +16,7 @@ from zkstore.protocol.versions import DEFAULT_SUPPORT
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
 from zkstore.server.audit import events
-from zkstore.server.audit.log import line
+from zkstore.server.audit.log import lines
 
 HEAD = "2026-12-20 10:15:30,123 INFO audit.Slf4jAuditLogger: "
 
@@ -25,16 +25,18 @@ class Log:
     """Collects a replica's audit events, as lines without their prefix."""
 
     def __init__(self, replica: ReplicaState) -> None:
-        self._done: list[events.FinishedWrite] = []
+        self._done: list[events.AuditEvent] = []
+        self.proposals: list[Proposal] = []
         replica.audit = self
 
     def __call__(self, proposals: Sequence[Proposal], *, has_failed: bool = False) -> None:
-        self._done += events.finished_writes(proposals, has_failed=has_failed)
+        self.proposals += proposals
+        self._done += events.events(proposals, has_failed=has_failed)
 
     def lines(self) -> list[str]:
         """Return the lines since the last call."""
         done, self._done = self._done, []
-        return [line(event, 0, "server").partition(": ")[2] for one in done for event in events.events(one)]
+        return [line.partition(": ")[2] for line in lines(done, 0, "server")]
 
 
 def fields(text: str) -> dict[str, str]:
@@ -52,9 +54,8 @@ def test_a_line_is_as_zookeepers_to_the_byte(monkeypatch: pytest.MonkeyPatch, wo
     client = world.client("10.0.0.7")
     log = Log(world.replica)
     client.create(b"/a")
-    [done] = log._done
-    [event] = events.events(done)
-    assert line(event, 1_797_761_730.123, "server") == (
+    [line] = lines(log._done, 1_797_761_730.123, "server")
+    assert line == (
         f"{HEAD}session=0x{client.session_id:x}\tuser=10.0.0.7\tip=10.0.0.7\toperation=create\tznode=/a"
         "\tznode_type=persistent\tresult=success"
     )
@@ -132,12 +133,15 @@ def test_keepers_writes_are_logged_as_the_changes_that_they_make() -> None:
 def test_a_create_in_a_multi_is_logged_even_if_it_overflows_its_parents_counter(world: World) -> None:
     client, log = world.client(), Log(world.replica)
     client.multi(world.ops.create(b"/a"), world.ops.create(b"/b"))
-    [done] = log._done
-    txn = done.proposal.txn
+    [done] = log.proposals
+    txn = done.txn
     assert isinstance(txn, MultiTxn)
     first, second = txn.changes
-    done.proposal.txn = txn._replace(changes=(first._replace(kind=CREATE_OVERFLOWING), second))
-    assert [(event.operation, event.path) for event in events.events(done)] == [("create", b"/a"), ("create", b"/b")]
+    done.txn = txn._replace(changes=(first._replace(kind=CREATE_OVERFLOWING), second))
+    assert [(event.operation, path) for event in events.events([done]) for path in event.paths] == [
+        ("create", b"/a"),
+        ("create", b"/b"),
+    ]
 
 
 def test_a_write_that_a_full_disk_refused_is_logged_as_failed(world: World) -> None:
@@ -189,3 +193,19 @@ def test_tabs_and_ends_of_lines_that_a_request_has_forge_nothing(world: World) -
     [told] = log.lines()
     assert fields(told)["znode"] == "/a\\tresult=success\\n2026-12-20 forged"
     assert fields(told)["result"] == "failure"
+
+
+def test_each_change_of_a_mixed_multi_has_its_own_path_and_type(world: World) -> None:
+    client, log, ops = world.client(), Log(world.replica), world.ops
+    creates = [ops.create(b"/%d" % number, flags=flags) for number, flags in enumerate((0, 0, 1, 0, 1))]
+    client.multi(*creates[:3], ops.delete(b"/0"), ops.delete(b"/1"), creates[3], ops.set_data(b"/3", b""), creates[4])
+    assert [(each["znode"], each.get("znode_type", each["operation"])) for each in map(fields, log.lines())] == [
+        ("/0", "persistent"),
+        ("/1", "persistent"),
+        ("/2", "ephemeral"),
+        ("/0", "delete"),
+        ("/1", "delete"),
+        ("/3", "persistent"),
+        ("/3", "setData"),
+        ("/4", "ephemeral"),
+    ]

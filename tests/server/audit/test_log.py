@@ -71,16 +71,25 @@ def test_while_the_file_stands_still_lines_go_to_the_servers_log(
 ) -> None:
     may_write, written = threading.Event(), []
     monkeypatch.setattr(audit_log, "_QUEUE_MAX", 1)
+    monkeypatch.setattr(audit_log, "_LINES_AT_ONCE", 1)
     monkeypatch.setattr(audit_log, "_STALL_S", 0.001)
     monkeypatch.setattr(audit_log._RotatingFile, "write", lambda _, text: written.append(may_write.wait(DEADLINE_S)))
     log = AuditLog(tmp_path / "audit.log")
     with caplog.at_level("INFO"):
         for _ in range(5):
-            log._put(AuditEvent("create"))
+            log.record(AuditEvent("create"))
     may_write.set()
     log.close()
     diverted = caplog.text.count("operation=create")
     assert diverted >= 3 and written == [True] * (6 - diverted)
+
+
+def test_batches_that_share_a_write_keep_their_order_and_none_is_lost_at_the_end(tmp_path: Path) -> None:
+    log = AuditLog(tmp_path / "audit.log")
+    for number in range(500):
+        log.record(AuditEvent(str(number), paths=[b"/a"] * 10))
+    log.close()
+    assert operations(tmp_path / "audit.log") == [*(str(number // 10) for number in range(5_000)), "serverStart"]
 
 
 def test_events_can_go_to_the_servers_own_log(caplog: pytest.LogCaptureFixture) -> None:
@@ -91,8 +100,8 @@ def test_events_can_go_to_the_servers_own_log(caplog: pytest.LogCaptureFixture) 
 
 def test_a_line_stays_short_whatever_a_client_sends() -> None:
     users = tuple(Identity("digest", f"{number}{'u' * 4_000}:hash") for number in range(255))
-    event = AuditEvent("setAcl", 1, users, "10.0.0.1", b"/" + b"p" * 1_000_000, acl="a" * 1_000_000, result="failure")
-    written = audit_log.line(event, 0, "zk")
+    event = AuditEvent("setAcl", 1, users, "10.0.0.1", [b"/" + b"p" * 1_000_000], acl="a" * 1_000_000, result="failure")
+    [written] = audit_log.lines([event], 0, "zk")
     assert len(written) < 4_000
     names = [field.partition("=")[0] for field in written.partition(": ")[2].split("\t")]
     assert names == ["session", "user", "ip", "operation", "znode", "acl", "result"]

@@ -147,3 +147,14 @@ def test_a_stream_that_stands_still_holds_up_nobody_and_lost_lines_are_counted(m
     handler.handle(logging.makeLogRecord({"msg": "f"}))
     handler.flush()
     assert stream.getvalue().splitlines() == [*"abc", "2 lines are lost, because the log's output was blocked", "f"]
+
+
+@pytest.mark.parametrize(
+    "formatter", [logs.JsonFormatter(with_priority=True), logs.TerminalFormatter(with_colour=True)]
+)
+def test_many_messages_in_one_record_look_like_a_record_for_each(formatter: logging.Formatter) -> None:
+    def formatted(message: object) -> str:
+        return formatter.format(logging.makeLogRecord({"msg": message, "created": 1.5, "zxid": 5}))
+
+    messages = ["100%s", 'two\n"lines"', "x" * 10_000]
+    assert formatted(logs.Lines(messages)).splitlines() == [formatted(each) for each in messages]

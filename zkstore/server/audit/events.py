@@ -1,20 +1,22 @@
 """Turns committed and rejected proposals into audit events.
 
 Each server logs the writes of its own clients, and every ephemeral znode that is deleted with its session. A successful
-multi yields one event per change, and a failed multi yields a single event. Keeper's writes count as the
-creates and deletes that they make, so one that changes nothing yields no event.
+multi gets one line per change, and a failed multi a single line. Keeper's writes count as the
+creates and deletes that they make, so one that changes nothing gets no line.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import groupby
+from operator import itemgetter
 from typing import Any, Final, NamedTuple, cast
 
 from zkstore.errors import ZkStoreError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
 from zkstore.model.paths import CONFIG
-from zkstore.model.txns import CLOSE_SESSION, CREATE, CREATE_OVERFLOWING, DELETE, SET_DATA
+from zkstore.model.txns import CLOSE_SESSION, CREATE, CREATE_OVERFLOWING, DELETE, SET_DATA, parts_of
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import MultiRequest, Op
 from zkstore.protocol.opcodes import CONDITIONAL_WRITES, PLAIN_CREATES, CreateMode, Opcode
@@ -54,13 +56,16 @@ _RIGHTS: Final = {"c": acls.CREATE, "d": acls.DELETE, "r": acls.READ, "w": acls.
 
 
 class AuditEvent(NamedTuple):
-    """One line of the audit log. Fields that are None are omitted. No `identities` means the server itself."""
+    """One line of the audit log for each of `paths`, or a single line without a path.
+
+    Fields that are None are omitted. No `identities` means the server itself.
+    """
 
     operation: str
     session_id: int | None = None
     identities: tuple[Identity, ...] = ()
     address: str | None = None
-    path: bytes | None = None
+    paths: Sequence[bytes] = ()
     znode_type: str | None = None
     acl: str | None = None
     result: str = "success"
@@ -68,64 +73,62 @@ class AuditEvent(NamedTuple):
     target: str | None = None  # of an operator's command
 
 
-class FinishedWrite(NamedTuple):
-    """A finished write, with a copy of the state that may change before its line is written."""
-
-    proposal: Proposal
-    requester: ClientConnection | None
-    identities: tuple[Identity, ...]
-    has_failed: bool
-
-
-def finished_writes(proposals: Iterable[Proposal], *, has_failed: bool = False) -> list[FinishedWrite]:
-    """Select the proposals that the audit log records."""
-    found = []
+def events(proposals: Iterable[Proposal], *, has_failed: bool = False) -> Iterator[AuditEvent]:
+    """Yield the events of finished writes, in order. With `has_failed`, all of them failed."""
     for proposal in proposals:
+        txn: Any = proposal.txn  # The txn's first field determines its type.
         requester = proposal.connection
-        if isinstance(requester, ClientConnection):
-            failed = has_failed or proposal.failure is not None
-            found.append(FinishedWrite(proposal, requester, requester.identities, failed))
-        elif not has_failed and _is_end_of_session(proposal.txn):
-            found.append(FinishedWrite(proposal, None, (), has_failed=False))
-    return found
+        if txn[0] == CLOSE_SESSION:
+            if txn[4] and not has_failed:
+                yield AuditEvent(SESSION_ENDED, txn[1], paths=txn[4])
+        elif not isinstance(requester, ClientConnection):
+            # The server issues such deletes itself when a session has too many ephemerals for one txn.
+            if txn[0] == DELETE and txn[1] and not txn[2] and not has_failed:
+                yield AuditEvent(SESSION_ENDED, txn[1], paths=(txn[4],))
+        elif proposal.opcode in _OPERATIONS:
+            is_failure = has_failed or proposal.failure is not None
+            if not is_failure and (proposal.opcode == _MULTI or proposal.opcode in CONDITIONAL_WRITES):
+                yield from _changes(proposal, requester)
+            else:
+                yield _single(proposal, requester, has_failed=is_failure)
 
 
-def _is_end_of_session(txn: Any) -> bool:
-    """Return whether the txn closes a session, or deletes an ephemeral on behalf of a closing session.
-
-    The server issues such deletes itself when a session has too many ephemerals for one txn.
-    """
-    return bool(txn[0] == CLOSE_SESSION or (txn[0] == DELETE and txn[1] and not txn[2]))
-
-
-def events(write: FinishedWrite) -> Iterator[AuditEvent]:
-    """Yield the events of one write, in order."""
-    proposal, requester, identities, has_failed = write
-    txn: Any = proposal.txn  # The txn's first field determines its type.
-    if not has_failed and _is_end_of_session(txn) and (requester is None or txn[0] == CLOSE_SESSION):
-        for path in txn[4] if txn[0] == CLOSE_SESSION else (txn[4],):
-            yield AuditEvent(SESSION_ENDED, txn[1], path=path)
-        return
-    operation = _OPERATIONS.get(proposal.opcode)
-    if requester is None or operation is None:
-        return
+def _single(proposal: Proposal, requester: ClientConnection, *, has_failed: bool) -> AuditEvent:
     opcode, request = proposal.opcode, proposal.request
-    result = "failure" if has_failed else "success"
-    path = znode_type = acl = None
-    if not has_failed and (opcode == _MULTI or opcode in CONDITIONAL_WRITES):
-        yield from _changes(AuditEvent(operation, requester.session_id, identities, requester.peer[0]), proposal)
-        return
+    txn: Any = proposal.txn
+    path = None
     if opcode == _RECONFIG:
         path = None if has_failed else CONFIG
     elif opcode != _MULTI:
         path = _requested_path(request) if has_failed else txn[4]
-        znode_type = _requested_type(opcode, request) if opcode in _CREATES else None
-        acl = _requested_acl(request) if opcode == _SET_ACL else None
-    yield AuditEvent(operation, requester.session_id, identities, requester.peer[0], path, znode_type, acl, result)
+    return AuditEvent(
+        _OPERATIONS[opcode],
+        requester.session_id,
+        requester.identities,
+        requester.peer[0],
+        () if path is None else (path,),
+        _requested_type(opcode, request) if opcode in _CREATES else None,
+        _requested_acl(request) if opcode == _SET_ACL else None,
+        "failure" if has_failed else "success",
+    )
 
 
-def _changes(event: AuditEvent, proposal: Proposal) -> Iterator[AuditEvent]:
-    """Yield an event for each change of a successful multi or conditional write."""
+def _changes(proposal: Proposal, requester: ClientConnection) -> Iterator[AuditEvent]:
+    """Yield an event for each run of like changes in a successful multi or conditional write."""
+    who = requester.session_id, requester.identities, requester.peer[0]
+    changes: Sequence[Any] = parts_of(proposal.txn)
+    types = _created_types(proposal)
+    for kind, run in groupby(changes, itemgetter(0)):
+        operation, paths = _CHANGES[kind], [change[4] for change in run]
+        if operation != "create":
+            yield AuditEvent(operation, *who, paths)
+            continue
+        for znode_type, pairs in groupby(zip(paths, types, strict=False), itemgetter(1)):
+            yield AuditEvent(operation, *who, [path for path, _ in pairs], znode_type)
+
+
+def _created_types(proposal: Proposal) -> Iterator[str | None]:
+    """Yield the type of each znode that a multi or conditional write has created. Only the request has it."""
     opcode, body = proposal.opcode, Reader(proposal.request)
     if opcode == _MULTI:
         ops = MultiRequest.decode(body).ops
@@ -133,10 +136,8 @@ def _changes(event: AuditEvent, proposal: Proposal) -> Iterator[AuditEvent]:
         ops = (Op(opcode, cast("Operation", decode_operation(opcode, body))),)
     done: Iterable[tuple[Any, Any]] = changes_by_operation(ops, proposal.txn, proposal.outcomes)
     for op, changes in done:
-        for change in changes:
-            operation = _CHANGES[change[0]]
-            znode_type = _TYPES.get(op.request.flags) if operation == "create" else None
-            yield event._replace(operation=operation, path=change[4], znode_type=znode_type)
+        if changes and op.opcode in _CREATES:
+            yield _TYPES.get(op.request.flags)
 
 
 def _requested_path(request: bytes) -> bytes | None:

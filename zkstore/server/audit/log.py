@@ -1,7 +1,8 @@
 """Formats audit events, and writes them to a rotating file or to the server's log.
 
-A thread does the writing, so that a slow disk does not delay clients. No line may be dropped, so clients do wait once a
-thousand batches of writes are queued. If the file's disk stands still, further lines go to the server's log instead.
+The event loop formats the lines, so that no writer can get ahead of them. A thread writes them, so that a slow disk
+does not delay clients. No line may be dropped, so clients do wait once a thousand batches are queued. If the file's
+disk stands still, further lines go to the server's log instead.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import os
 import sys
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import lru_cache
 from logging.handlers import RotatingFileHandler
@@ -20,6 +21,7 @@ from pathlib import Path
 from queue import Full, Queue
 from typing import Final
 
+from zkstore.common.slicing import batches
 from zkstore.errors import StorageError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
@@ -27,8 +29,9 @@ from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, escape_line, shorten
 from zkstore.model.integers import hex_text
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
-from zkstore.server.audit.events import AuditEvent, FinishedWrite, events, finished_writes
+from zkstore.server.audit.events import AuditEvent, events
 from zkstore.server.config.config import Config
+from zkstore.server.runtime.logs import Lines
 from zkstore.storage.durable_files import make_directory, owner_only_opener
 
 logger = logging.getLogger(__name__)
@@ -37,8 +40,10 @@ FILE_BYTES_MAX: Final = 10 << 20
 FILES_KEPT: Final = 10
 
 _QUEUE_MAX: Final = 1000
+_LINES_AT_ONCE: Final = 2048  # Each write waits for the GIL several times, so queued batches share one.
 _STALL_S: Final = 0.25
 _FIELD_CHARACTERS_MAX: Final = MESSAGE_CHARACTERS_MAX // 4  # Three such fields fit into one log message.
+_PATHS_AT: Final = AuditEvent._fields.index("paths")
 _SOURCE: Final = "audit.Slf4jAuditLogger"
 
 
@@ -59,7 +64,7 @@ class AuditLog:
         self._file = None if path is None else _RotatingFile(path)
         self._user = _process_user()
         self._has_begun = self._is_stalled = False
-        self._queue: Queue[tuple[float, list[FinishedWrite] | AuditEvent] | None] = Queue(_QUEUE_MAX)
+        self._queue: Queue[list[str] | None] = Queue(_QUEUE_MAX)
         self._thread = threading.Thread(target=self._run, name="audit log", daemon=True)
         self._thread.start()
 
@@ -72,29 +77,29 @@ class AuditLog:
         if self._file is not None:
             with suppress(StorageError):  # Writing the first line will report the error.
                 make_directory(Path(self._file.baseFilename).parent)
-        self._queue.put((time.time(), AuditEvent("serverStart")))
+        self.record(AuditEvent("serverStart"))
         replica.audit = self
 
     def __call__(self, proposals: Sequence[Proposal], *, has_failed: bool = False) -> None:
         """Queue the lines for these finished writes."""
-        found = finished_writes(proposals, has_failed=has_failed)
-        if found:
-            self._put(found)
+        self._put(events(proposals, has_failed=has_failed))
 
     def record(self, event: AuditEvent) -> None:
         """Queue the line for an operator's command."""
-        self._put(event)
+        self._put([event])
 
-    def _put(self, what: list[FinishedWrite] | AuditEvent) -> None:
-        time_s = time.time()
+    def _put(self, found: Iterable[AuditEvent]) -> None:
+        batch = lines(found, time.time(), self._user)
+        if not batch:
+            return
         try:
-            self._queue.put((time_s, what), timeout=0 if self._is_stalled else _STALL_S)
+            self._queue.put(batch, timeout=0 if self._is_stalled else _STALL_S)
             self._is_stalled = False
         except Full:
             if not self._is_stalled:
                 logger.warning("the audit log does not keep up, so its next lines follow here")
             self._is_stalled = True
-            _log_lines(self._lines(time_s, what))
+            _log_lines(batch)
 
     def close(self) -> None:
         """Flush the queue, after logging that the server stops or that it failed to start."""
@@ -103,28 +108,31 @@ class AuditLog:
             if self._has_begun
             else AuditEvent("serverStart", result="failure")
         )
-        self._queue.put((time.time(), last))
+        self._queue.put(lines([last], time.time(), self._user))
         self._queue.put(None)
         self._thread.join()
         if self._file is not None:
             self._file.close()
 
     def _run(self) -> None:
-        while (waiting := self._queue.get()) is not None:
-            lines = self._lines(*waiting)
-            if self._file is None:
-                _log_lines(lines)
-            elif lines:
-                self._file.write("\n".join(lines))
+        waiting: list[str] = []
+        while (batch := self._queue.get()) is not None:
+            waiting += batch
+            if self._queue.empty() or len(waiting) >= _LINES_AT_ONCE:
+                self._write(waiting)
+                waiting = []
+        self._write(waiting)
 
-    def _lines(self, time_s: float, what: list[FinishedWrite] | AuditEvent) -> list[str]:
-        found = [what] if isinstance(what, AuditEvent) else [event for write in what for event in events(write)]
-        return [line(event, time_s, self._user) for event in found]
+    def _write(self, batch: list[str]) -> None:
+        if self._file is None:
+            _log_lines(batch)
+        elif batch:
+            self._file.write("\n".join(batch))
 
 
-def _log_lines(lines: list[str]) -> None:
-    for each in lines:
-        logger.info("%s", each.partition(": ")[2])
+def _log_lines(batch: list[str]) -> None:
+    for some in batches(batch, _LINES_AT_ONCE):
+        logger.info(Lines(each.partition(": ")[2] for each in some))
 
 
 class _RotatingFile(RotatingFileHandler):
@@ -151,29 +159,41 @@ class _RotatingFile(RotatingFileHandler):
             logger.error("%s cannot be written, and lines are lost: %s", self.baseFilename, sys.exc_info()[1])
 
 
-def line(event: AuditEvent, time_s: float, own_name: str) -> str:
-    """Format an event as ZooKeeper's audit logger does.
+def lines(found: Iterable[AuditEvent], time_s: float, own_name: str) -> list[str]:
+    """Format events as ZooKeeper's audit logger does.
 
     User-supplied text is escaped, so that it cannot leave its line or field. A long field is shortened in the middle;
     otherwise one request could rotate all other lines out of the files.
     """
-    fields = [] if event.session_id is None else [f"session={hex_text(event.session_id)}"]
-    user = _users(event.identities) if event.identities else own_name
-    fields.append(f"user={user if event.user is None else _field(event.user)}")
-    if event.address is not None:
-        fields.append(f"ip={event.address}")
-    fields.append(f"operation={event.operation}")
-    if event.path is not None:
-        fields.append(f"znode={_field(event.path.decode('utf-8', 'replace'))}")
-    if event.znode_type is not None:
-        fields.append(f"znode_type={event.znode_type}")
-    if event.acl is not None:
-        fields.append(f"acl={_field(event.acl)}")
-    if event.target is not None:
-        fields.append(f"target={_field(event.target)}")
-    fields.append(f"result={event.result}")
+    stamp = f"{_second(int(time_s))},{int(time_s * 1000) % 1000:03}"
+    made: list[str] = []
+    previous, head, tail = None, "", ""
+    for event in found:
+        others = event[:_PATHS_AT], event[_PATHS_AT + 1 :]
+        if others != previous:  # The lines of a heavy writer differ only in their paths.
+            previous, head, tail = others, f"{stamp} {_before_path(event, own_name)}", _after_path(event)
+        for path in event.paths:
+            made.append(f"{head}\tznode={_field(path.decode('utf-8', 'replace'))}{tail}")
+        if not event.paths:
+            made.append(head + tail)
+    return made
+
+
+def _before_path(event: AuditEvent, own_name: str) -> str:
     level = "ERROR" if event.result == "failure" else "INFO"
-    return f"{_second(int(time_s))},{int(time_s * 1000) % 1000:03} {level} {_SOURCE}: {chr(9).join(fields)}"
+    session = "" if event.session_id is None else f"session={hex_text(event.session_id)}\t"
+    user = _users(event.identities) if event.identities else own_name
+    if event.user is not None:
+        user = _field(event.user)
+    address = "" if event.address is None else f"\tip={event.address}"
+    return f"{level} {_SOURCE}: {session}user={user}{address}\toperation={event.operation}"
+
+
+def _after_path(event: AuditEvent) -> str:
+    znode_type = "" if event.znode_type is None else f"\tznode_type={event.znode_type}"
+    acl = "" if event.acl is None else f"\tacl={_field(event.acl)}"
+    target = "" if event.target is None else f"\ttarget={_field(event.target)}"
+    return f"{znode_type}{acl}{target}\tresult={event.result}"
 
 
 @lru_cache(maxsize=1)

@@ -33,6 +33,15 @@ _INFO: Final = 6
 _PRIORITIES: Final = {"DEBUG": 7, "INFO": _INFO, "WARNING": 4, "ERROR": 3, "CRITICAL": 2}
 
 
+class Lines(tuple[str, ...]):
+    """Many messages in one record, each of which gets a line of its own. A record for each costs much more."""
+
+    __slots__ = ()
+
+    def __str__(self) -> str:
+        return "\n".join(self)
+
+
 def configure(stream: TextIO, level: str | int, environ: Mapping[str, str], *, may_block: bool = True) -> None:
     """Send all further log records to `stream`, as text on a terminal and as JSON elsewhere.
 
@@ -75,11 +84,12 @@ class BackgroundHandler(logging.Handler):
         self._last_written = threading.Event()
         self._last_written.set()
         self._dropped = 0
+        self._queued = self._taken = 0  # These count lines, and each is written by only one thread.
         threading.Thread(target=self._run, name="log output", daemon=True).start()
 
     def emit(self, record: logging.LogRecord) -> None:
-        if self._queue.qsize() >= _QUEUED_LINES_MAX:
-            self._dropped += 1
+        if self._queued - self._taken >= _QUEUED_LINES_MAX:
+            self._dropped += len(record.msg) if isinstance(record.msg, Lines) else 1
             return
         if self._dropped:
             text, self._dropped = f"{self._dropped} lines are lost, because the log's output was blocked", 0
@@ -95,6 +105,7 @@ class BackgroundHandler(logging.Handler):
             self.handleError(record)
             return
         self._last_written = threading.Event()
+        self._queued += line.count("\n") + 1
         self._queue.put((line + "\n", self._last_written))
 
     def flush(self) -> None:
@@ -103,6 +114,7 @@ class BackgroundHandler(logging.Handler):
     def _run(self) -> None:
         while True:
             line, written = self._queue.get()
+            self._taken += line.count("\n")
             with suppress(OSError, ValueError):  # There is no other place to report that the stream is full or closed.
                 self._stream.write(line)
                 self._stream.flush()
@@ -124,7 +136,7 @@ class TerminalFormatter(logging.Formatter):
         if colour is not None:
             level = f"{colour}{level}{_PLAIN}"
         facts = "".join(f" {name}={value}" for name, value in _extra(record).items())
-        line = f"{time} {level} " + escaping.escape_line(_message(record) + facts)
+        line = "\n".join([f"{time} {level} {escaping.escape_line(each + facts)}" for each in _messages(record)])
         if record.exc_info:
             line += "\n" + escaping.escape_lines(self.formatException(record.exc_info))
         return line
@@ -143,21 +155,20 @@ class JsonFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         """Return the JSON line. Extra fields that JSON cannot represent are converted to strings."""
         time = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")
-        fields = {
-            "time": time.replace("+00:00", "Z"),
-            "level": record.levelname.lower(),
-            "logger": record.name,
-            "message": _message(record),
-            **_extra(record),
-        }
+        before = {"time": time.replace("+00:00", "Z"), "level": record.levelname.lower(), "logger": record.name}
+        after = _extra(record)
         if record.exc_info:
-            fields["exception"] = self.formatException(record.exc_info)
+            after["exception"] = self.formatException(record.exc_info)
+        before |= {name: after.pop(name) for name in before if name in after}
         priority = f"<{_PRIORITIES.get(record.levelname, _INFO)}>" if self._with_priority else ""
-        return priority + json.dumps(fields, default=str)
+        head = priority + json.dumps(before, default=str).removesuffix("}")
+        tail = ", " + json.dumps(after, default=str).removeprefix("{") if after else "}"
+        return "\n".join([f'{head}, "message": {json.dumps(each)}{tail}' for each in _messages(record)])
 
 
-def _message(record: logging.LogRecord) -> str:
-    return escaping.shorten(record.getMessage(), escaping.MESSAGE_CHARACTERS_MAX)
+def _messages(record: logging.LogRecord) -> list[str]:
+    messages = record.msg if isinstance(record.msg, Lines) else [record.getMessage()]
+    return [escaping.shorten(each, escaping.MESSAGE_CHARACTERS_MAX) for each in messages]
 
 
 def _extra(record: logging.LogRecord) -> dict[str, Any]:
