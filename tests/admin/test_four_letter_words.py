@@ -47,6 +47,17 @@ def utc(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     time.tzset()
 
 
+@pytest.mark.parametrize("word", [b"conf", b"dirs"])
+def test_a_word_looks_at_the_disk_only_in_its_turn(word: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    view = RecordedServer()
+    unread = [view.directory_sizes()]
+    monkeypatch.setattr(view, "directory_sizes", unread.pop)
+    pieces = FourLetterWords(view, {"*"}).run(word)
+    assert unread
+    assert b"".join(pieces).decode() == ask(word)
+    assert not unread
+
+
 SRVR_FIGURES = """\
 Latency min/avg/max: 0/3.75/14
 Received: 32

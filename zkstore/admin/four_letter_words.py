@@ -64,8 +64,8 @@ class FourLetterWords:
             return _ALWAYS_AVAILABLE[word](self._view).encode()
         if not self._view.is_serving():
             return f"{server_info.NOT_SERVING}\n".encode()
-        if word in _LISTS:
-            return _pieces(_LISTS[word](self._view))
+        if word in _IN_TURNS:
+            return _pieces(_IN_TURNS[word](self._view))
         return _WHILE_SERVING[word](self._view).encode("utf-8", "replace")
 
     def _set_trace_mask(self, following: bytes) -> bytes | None:
@@ -140,15 +140,14 @@ def _envi(_: ServerView) -> str:
 # --- words that need a serving server -------------------------------------------------------------
 
 
-def _conf(view: ServerView) -> str:
+def _conf(view: ServerView) -> Iterator[str]:
     values, sizes = server_info.settings(view), view.directory_sizes()
     has_size = {"dataDir": ("dataDirSize", sizes.data_bytes), "dataLogDir": ("dataLogSize", sizes.log_bytes)}
-    lines = []
     for key, value in values.items():
-        lines.append(f"{key}={value}\n")
+        yield f"{key}={value}\n"
         if key in has_size:
-            lines.append("{}={}\n".format(*has_size[key]))
-    return "".join(lines) + _ensemble_conf(view)
+            yield "{}={}\n".format(*has_size[key])
+    yield _ensemble_conf(view)
 
 
 def _ensemble_conf(view: ServerView) -> str:
@@ -169,9 +168,9 @@ def _ensemble_conf(view: ServerView) -> str:
     return lines if ensemble is None else f"{lines}membership: \n{ensemble.members.format()}"
 
 
-def _dirs(view: ServerView) -> str:
+def _dirs(view: ServerView) -> Iterator[str]:
     sizes = view.directory_sizes()
-    return f"datadir_size: {sizes.data_bytes}\nlogdir_size: {sizes.log_bytes}\n"
+    yield f"datadir_size: {sizes.data_bytes}\nlogdir_size: {sizes.log_bytes}\n"
 
 
 def _srvr(view: ServerView) -> str:
@@ -339,16 +338,17 @@ def _path(path: bytes) -> str:
 _ALWAYS_AVAILABLE: Final[dict[bytes, Callable[[ServerView], str]]] = {b"envi": _envi, b"isro": _isro, b"ruok": _ruok}
 
 _WHILE_SERVING: Final[dict[bytes, Callable[[ServerView], str]]] = {
-    b"conf": _conf,
     b"crst": _crst,
-    b"dirs": _dirs,
     b"srst": _srst,
     b"srvr": _srvr,
     b"wchs": _wchs,
 }
 
-_LISTS: Final[dict[bytes, Callable[[ServerView], Iterator[str]]]] = {
+# These are long, or look at the disk. So they run in slices, and take turns with other work.
+_IN_TURNS: Final[dict[bytes, Callable[[ServerView], Iterator[str]]]] = {
+    b"conf": _conf,
     b"cons": _cons,
+    b"dirs": _dirs,
     b"dump": _dump,
     b"hash": _hash,
     b"mntr": _mntr,
@@ -357,5 +357,5 @@ _LISTS: Final[dict[bytes, Callable[[ServerView], Iterator[str]]]] = {
     b"wchp": _wchp,
 }
 
-WORDS: Final = frozenset({b"gtmk", b"stmk", *_ALWAYS_AVAILABLE, *_WHILE_SERVING, *_LISTS})
+WORDS: Final = frozenset({b"gtmk", b"stmk", *_ALWAYS_AVAILABLE, *_WHILE_SERVING, *_IN_TURNS})
 """Every word that is recognised in the first four bytes of a connection, whether whitelisted or not."""

@@ -19,6 +19,7 @@ from zkstore.model.acl import SUPER, Identity
 from zkstore.net.http.messages import Request
 from zkstore.server.cluster.cluster import Cluster
 from zkstore.server.http_rights import HttpRights
+from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
 
 Fields: TypeAlias = dict[str, Any]
@@ -80,7 +81,7 @@ class EnsembleReports:
         bodies = (json.dumps([name, parameters, some]).encode() for some in logins)
         try:
             reply = await queries.ask(server_id, next(each for each in bodies if len(each) <= PEER_QUERY_BYTES_MAX))
-            return await trio.to_thread.run_sync(lambda: dict(json.loads(zlib.decompress(reply))))
+            return await report_thread.run(lambda: dict(json.loads(zlib.decompress(reply))))
         except QueryError as error:
             return {"trouble": str(error)}
         except (ValueError, TypeError, zlib.error):
@@ -91,7 +92,7 @@ class EnsembleReports:
         address, *logged_in = (Identity(*each) for each in identities)
         rights = HttpRights(self._view, Request("GET", "/", {}, {}, _no_body(), address.id), logged_in)
         report = await self._reporters[name](self._view, rights, parameters)
-        return await trio.to_thread.run_sync(lambda: zlib.compress(json.dumps(report).encode(), 1))
+        return await report_thread.run(lambda: zlib.compress(json.dumps(report).encode(), 1))
 
 
 async def _no_body() -> AsyncIterator[bytes]:

@@ -12,8 +12,6 @@ from collections.abc import Iterable, Mapping
 from functools import reduce
 from typing import Any, Final, TypeVar
 
-import trio
-
 from zkstore.consensus.membership import host_and_port
 from zkstore.model.integers import hex_text
 from zkstore.model.paths import is_reserved
@@ -22,6 +20,7 @@ from zkstore.replica.load.accounting import MINUTE_MS, per_second
 from zkstore.replica.load.slow_log import CAUSES, SlowRequest
 from zkstore.replica.load.tables import NO_USAGE, OTHER_SESSIONS, SHORT_SESSIONS, Client, Period, Target, Usage, plus
 from zkstore.server.http_rights import HttpRights
+from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
 
 K = TypeVar("K")
@@ -50,7 +49,7 @@ async def report(view: ServerView, rights: HttpRights, query: Mapping[str, str])
         "slow_ms": config.slow_request_ms,
         "warnings": warnings(view, rights),
     }
-    return about_server | await trio.to_thread.run_sync(_Report(view, rights).fields, minute_ms)
+    return about_server | await report_thread.run(_Report(view, rights).fields, minute_ms)
 
 
 def warnings(view: ServerView, rights: HttpRights) -> list[Fields]:

@@ -38,6 +38,7 @@ from zkstore.net.locality import HOW_TO_PROVE
 from zkstore.replica.replica import Replica
 from zkstore.server.ensemble_reports import EnsembleReports
 from zkstore.server.http_rights import HttpRights
+from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
 from zkstore.web import parameters
 from zkstore.web.change_stream import ChangeStream
@@ -190,6 +191,10 @@ class WebApp:
         """Run `work` in a thread. Only one thread at a time reads files."""
         return await trio.to_thread.run_sync(self._locked, work, is_past or self.live is None, limiter=self._readers)
 
+    async def read_slice(self, work: Callable[[], T], *, is_past: bool) -> T:
+        """Like `read`, for one short step of a scan. Scans of the live tree take turns in one thread."""
+        return await (self.read(work, is_past=is_past) if is_past or self.live is None else report_thread.run(work))
+
     def _locked(self, work: Callable[[], T], reads_files: bool) -> T:
         with self.trees.file_lock if reads_files else nullcontext():
             if reads_files:
@@ -209,7 +214,7 @@ class WebApp:
         end = object()
         while True:
             begin_s = trio.current_time()
-            piece: Any = await self.read(lambda: next(made, end), is_past=is_past)
+            piece: Any = await self.read_slice(lambda: next(made, end), is_past=is_past)
             if piece is end:
                 return
             yield piece

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import trio
-
 from zkstore.server import load_merging, load_report
 from zkstore.server.ensemble_reports import EnsembleReports, Fields
 from zkstore.server.http_rights import HttpRights
+from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
 from zkstore.web import server_status
 
@@ -28,7 +27,7 @@ async def overview(view: ServerView, reports: EnsembleReports, rights: HttpRight
             warnings.setdefault(warning["message"], warning | {"server": None if each is own else name})
     return found | {
         "warnings": list(warnings.values()),
-        "load": await trio.to_thread.run_sync(load_merging.merged, by_server, own["minute_ms"]),
+        "load": await report_thread.run(load_merging.merged, by_server, own["minute_ms"]),
         "data_bytes": replica.tree.data_bytes,
         "disk_bytes": sum(view.directory_sizes()),
         "backup_ms": view.warnings.backups.newest_ms(),

@@ -142,7 +142,7 @@ class ReadApi:
             raise ValueError("the text to search for is missing; add text=...")
         found = reading.search(reader, wanted, path, at, in_values=in_values)
         # Compute the first item now, to report an invalid request. Once streaming has begun, an error can only abort.
-        first = await self._app.read(lambda: list(islice(found, 1)), is_past=bool(at))
+        first = await self._app.read_slice(lambda: list(islice(found, 1)), is_past=bool(at))
 
         async def send_all(send: Send) -> None:
             looked_at = 0

@@ -6,8 +6,6 @@ from collections.abc import Callable, Mapping
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-import trio
-
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.consensus.membership import host_and_port
 from zkstore.model.integers import hex_text, parse_long
@@ -16,6 +14,7 @@ from zkstore.replica.replica import Replica
 from zkstore.server.ensemble_reports import EnsembleReports, Fields
 from zkstore.server.http_rights import HttpRights, PathFilter
 from zkstore.server.load_merging import USAGE
+from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
 from zkstore.web import parameters, values
 
@@ -111,7 +110,7 @@ async def table(view: ServerView, reports: EnsembleReports, rights: HttpRights, 
             "troubles": [f"Server {name} {each['trouble']}" for name, each in by_server.items() if "trouble" in each],
         }
 
-    return await trio.to_thread.run_sync(page)
+    return await report_thread.run(page)
 
 
 def _by_figure(at: int) -> Callable[[_Session], float]:
@@ -160,4 +159,4 @@ async def report(view: ServerView, rights: HttpRights, query: Mapping[str, str])
         busiest = sorted_in_steps(rows, key=_by_figure(0))[-_REPORTED_MAX:]
         return {"rows": busiest, "selected": _watches(replica, _selected(query), rights.path_filter())}
 
-    return await trio.to_thread.run_sync(fields)
+    return await report_thread.run(fields)

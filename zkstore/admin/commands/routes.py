@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-import trio
-
 from zkstore.admin import server_info
 from zkstore.admin.commands import operator, top, transfers, warnings
 from zkstore.admin.commands.responses import access_denied, command_response
@@ -14,6 +12,7 @@ from zkstore.model.escaping import shorten
 from zkstore.net.http.messages import HTML, Handler, Request, Response
 from zkstore.net.http.routes import Route
 from zkstore.server.http_rights import HttpRights
+from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
 
 
@@ -66,7 +65,7 @@ def _handler(view: ServerView, command: AdminCommand) -> Handler:
                 await rights.check_host_name()
             call = CommandCall(request.query, rights.path_filter())
         if command.is_slow:
-            return command_response(name, await trio.to_thread.run_sync(command.run, view, call))
+            return command_response(name, await report_thread.run(command.run, view, call))
         return command_response(name, command.run(view, call))
 
     return handle

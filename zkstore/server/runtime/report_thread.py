@@ -1,0 +1,24 @@
+"""Runs the computations of reports beside the event loop, one at a time.
+
+Threads share the GIL, so several are no faster than one. But after each system call, the loop may have to wait for
+every one of them, and all clients wait with it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, TypeVar, TypeVarTuple
+
+import trio
+
+T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
+
+_LIMITER: Final = trio.lowlevel.RunVar[trio.CapacityLimiter]("report thread")
+
+
+async def run(work: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
+    """Call `work` in a thread, after all earlier calls have ended. It must not wait for the disk or the network."""
+    limiter = _LIMITER.get(trio.CapacityLimiter(1))
+    _LIMITER.set(limiter)
+    return await trio.to_thread.run_sync(work, *arguments, limiter=limiter)
