@@ -31,7 +31,7 @@ def begin(client: Client, length: int) -> None:
     client.receive(jute.int32(length) + jute.int32(1) + jute.int32(Opcode.CREATE) + bytes(100))
 
 
-@pytest.mark.parametrize("piece", [1 << 16, 99_991])
+@pytest.mark.parametrize("piece", [700, 1 << 16, 99_991])
 def test_a_long_request_is_whole_in_the_end_and_so_is_what_follows(world: World, piece: int) -> None:
     client = world.client()
     sent = frame(b"/a", 3 * MIB) + frame(b"/b", 5, xid=2) + frame(b"/c", 2 * MIB, xid=3)

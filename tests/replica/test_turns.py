@@ -10,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.replica.client import Client, Ops, Reply, Verbs
+from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
 from zkstore import limits
 from zkstore.model.acl import CREATE, OPEN_ACL, Acl
@@ -119,7 +120,7 @@ def test_the_backlog_of_writes_is_bounded_and_a_light_writer_passes_it(world: Wo
 
 def test_light_writers_shorten_the_backlog_and_idling_lengthens_it() -> None:
     world = World(turn_ns=2 * SLICE_NS)
-    heavy, light, other, turns = world.client(), world.client(), world.client(), world.replica.turns
+    heavy, light, turns = world.client(), world.client(), world.replica.turns
     turn(world, (heavy, Frames().set_data(b"/", b"x") * 20_000), has_disk=False)
     for _ in range(20):
         turn(world)
@@ -128,12 +129,59 @@ def test_light_writers_shorten_the_backlog_and_idling_lengthens_it() -> None:
     turn(world, (light, Frames().set_data(b"/", b"y")), has_disk=False)
     assert turns.backlog_ns_max == 2 * SLICE_NS
     turns.note_idle(8 * SLICE_NS)
-    assert turns.backlog_ns_max == 3 * SLICE_NS, "one slow sync changes little"
-    world.replica.now_ms += 6 * 8
-    turn(world, (other, Frames().set_data(b"/", b"y")), has_disk=False)
-    assert turns.backlog_ns_max == pytest.approx(2 * SLICE_NS, abs=10), "idling a sixth of the time changes nothing"
-    turns.note_idle(100 * SLICE_NS)
-    assert turns.backlog_ns_max == 8 * SLICE_NS
+    turn(world)
+    assert turns.backlog_ns_max == 3 * SLICE_NS
+
+
+@pytest.mark.parametrize("is_heavy_at_leader", [True, False])
+def test_a_writer_at_another_server_shortens_the_backlog(is_heavy_at_leader: bool) -> None:
+    ensemble = Ensemble(1, 2, 3, turn_ns=limits.TURN_NS)
+    other, follower = ensemble.followers()
+    host = ensemble.leader() if is_heavy_at_leader else follower
+    heavy, light, turns = host.client(), other.client(), host.replica.turns
+    seen = []
+    for light_write in (b"", Frames().set_data(b"/", b"y")):
+        light.receive(light_write)
+        ensemble.flush()
+        turns.begin()
+        heavy.receive(Frames().set_data(b"/", b"x") * 400)
+        ensemble.deliver()
+        ensemble.settle()
+        seen.append(turns.backlog_ns_max // limits.TURN_NS)
+    assert seen == [4, 1]
+
+
+def test_a_herd_of_light_writers_keeps_to_the_backlogs_limit_and_a_lighter_one_passes_it() -> None:
+    world = World(turn_ns=SLICE_NS)
+    *herd, light = [world.client() for _ in range(301)]
+    turns, write = world.replica.turns, Frames().set_data(b"/", bytes(8_000))
+    for _ in range(2):
+        turn(world, *((client, write) for client in herd), has_disk=False)
+        assert turns.backlog_ns_max == 4 * SLICE_NS, "equal writers do not shorten the backlog for each other"
+        assert 5 * SLICE_NS < turns.backlog_ns < 5.2 * SLICE_NS
+        turn(world, (light, Frames().set_data(b"/", b"y")), has_disk=False)
+        assert (len(light.connection.waiting), turns.backlog_ns_max) == (1, SLICE_NS)
+        assert [len(replies) for replies in finish(world, *herd, light)] == [1] * 301
+        world.replica.now_ms += 1_000
+        light.set_data(b"/")
+
+
+@pytest.mark.parametrize("requests", [None, RequestLimits(1, 0)])
+def test_long_requests_of_many_clients_are_received_and_joined_in_turns(requests: RequestLimits | None) -> None:
+    world = World(turn_ns=TURN_NS, requests=requests)
+    frames = Frames()
+    sent = frames.set_data(b"/", bytes(400_000)) + frames.exists(b"/")
+    clients = [world.client() for _ in range(20)]
+    turn(world, *((client, sent[:100]) for client in clients))
+    for piece, xids in ((sent[100:399_000], []), (sent[399_000:], [1, 2])):
+        turn(world, *((client, piece) for client in clients))
+        assert sum(client.is_blocked and client.connection.long_request is not None for client in clients) >= 18
+        assert clients[-1].connection.queued_bytes() >= 399_000
+        for _ in range(100):
+            turn(world)
+        got = [[(reply.xid, reply.code) for reply in client.replies()] for client in clients]
+        assert got == [[(xid, 0) for xid in xids]] * 20
+        assert not any(client.is_blocked for client in clients)
 
 
 def test_new_input_is_read_between_a_long_commit_and_the_next_long_write(world: World) -> None:

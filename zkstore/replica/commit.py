@@ -93,6 +93,7 @@ class Committer:
         is_observed: bool = publishes_each or replica.apply_hook is not None
         if not is_observed:
             self._tree.deferred_counts.begin()
+        self._adjust_backlog(proposals)
         zxid: i64 = segment.first_zxid
         proposal: Proposal
         for proposal in proposals:
@@ -111,6 +112,19 @@ class Committer:
         self._fan_out.flush()
         if publishes_each:
             mirrors.finish_segment()
+
+    @compiled
+    def _adjust_backlog(self, proposals: list[Proposal]) -> None:
+        """Report how long this server's oldest write in a segment has taken, and whether others write too."""
+        turns, now_ms = self._replica.turns, self._replica.now_ms
+        is_first: bool = True
+        proposal: Proposal
+        for proposal in proposals:
+            if not proposal.work_ns:
+                turns.note_other_writer(now_ms, 0)
+            elif is_first:
+                is_first = False
+                turns.note_commit(now_ms, now_ms - proposal.started_ms, proposal.work_ns)
 
     @compiled
     def _complete_syncs(self, proposal: Proposal, zxid: i64) -> None:

@@ -255,6 +255,8 @@ class ClientConnection:
     def queued_bytes(self) -> i64:
         """Return the estimated memory of the queued requests and unsent replies."""
         waiting_bytes = _WAITING_BYTES * (len(self.waiting) + len(self.throttled))
+        if self.long_request is not None:
+            waiting_bytes += self.long_request.unreserved_bytes
         return self.out_bytes + self.deferred_bytes + self.throttled_bytes + len(self.inbox) + waiting_bytes
 
     @compiled

@@ -10,8 +10,7 @@ One thread serves everybody, in turns. A turn ends after `turn_ns` of work, and 
 
 Writes also cost work later, when they commit, and every other write waits behind them. So heavy connections wait while
 this backlog is long. If light connections alone keep it long, the heavy ones get a slice each time it has turned over.
-The backlog's limit falls while light clients write, and rises while the server then idles. It settles where the server
-idles for at most a sixth of the time, so that is all that heavy writers lose.
+`backlog_limit` decides how long it may be.
 
 Work is counted, not timed, which keeps the simulator deterministic. Its unit is a nanosecond of the compiled build, as
 `clients.costs` estimates it. An estimate can be too low, so the client port may end each part earlier (`has_time`).
@@ -24,6 +23,7 @@ from heapq import heappop, heappush
 from typing import Final, final
 
 from zkstore.native import compiled, i64, use_compiled
+from zkstore.replica.backlog_limit import BacklogLimit
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.waiting import ConnectionState
 
@@ -32,9 +32,7 @@ SLICE_NS: Final[i64] = 1_000_000
 LIGHT_NS: Final[i64] = 50_000
 """The work that a connection may do in any turn without queuing. It is about that of a few system calls."""
 
-_BACKLOG_TURNS_MAX: Final = 4  # Enough to keep a slow disk and a quorum busy while the next writes are prepared.
-_IDLE_NS_PER_MS: Final = 1_000_000 // 6  # The idle time at which the backlog's limit holds steady.
-_DAMPING: Final = 8  # One slow sync must not lengthen the backlog much.
+_TINY_NS: Final[i64] = 10_000  # Such a request costs less than its system calls, so queuing it would gain nothing.
 _UNLIMITED_NS: Final = 1 << 59
 _ENDED: Final = ConnectionState.ENDED
 
@@ -71,9 +69,9 @@ class Turns:
     """
 
     __slots__ = (
-        "_ahead_ns", "_blocked", "_committed_ns", "_count", "_entering", "_is_for_queue", "_lowered_at_ms", "_queue",
-        "_turn_ns", "_virtual_ns", "_writers", "backlog_ns", "backlog_ns_max", "check_at_ns", "end_ns", "has_time",
-        "is_reading", "light_end_ns", "resume", "work_ns",
+        "_ahead_ns", "_backlogged_count", "_blocked", "_committed_ns", "_count", "_entering", "_is_for_queue", "_limit",
+        "_passed_ns", "_queue", "_turn_ns", "_virtual_ns", "_writers", "backlog_ns", "backlog_ns_max", "check_at_ns",
+        "end_ns", "has_time", "is_reading", "light_end_ns", "resume", "work_ns",
     )  # fmt: skip
 
     def __init__(self, turn_ns: int | None) -> None:
@@ -85,8 +83,9 @@ class Turns:
         self._is_for_queue: bool = True
         self.is_reading: bool = False
         self.backlog_ns: i64 = 0
-        self.backlog_ns_max: i64 = _BACKLOG_TURNS_MAX * self._turn_ns
-        self._lowered_at_ms: i64 = 0
+        self._backlogged_count: i64 = 0  # The connections that have a part of the backlog.
+        self._limit: BacklogLimit = BacklogLimit(self._turn_ns)
+        self.backlog_ns_max: i64 = self._limit.current_ns(0)
         self.resume: Callable[[ClientConnection], None] = lambda connection: None
         self.has_time: Callable[[], bool] = lambda: True
         self.check_at_ns: i64 = self._turn_ns
@@ -97,6 +96,7 @@ class Turns:
         self._writers: _Queue = []  # These also wait for a shorter backlog.
         self._ahead_ns: i64 = 0  # What is left of the backlog that the first writer began to wait behind.
         self._committed_ns: i64 = 0  # How much of that this turn has committed.
+        self._passed_ns: i64 = 0  # The part of the backlog's excess that `lets_pass` has allowed.
         self._blocked: dict[ClientConnection, None] = {}
 
     @property
@@ -130,10 +130,22 @@ class Turns:
         self._blocked[connection] = None
 
     @compiled
+    def lets_pass(self, connection: ClientConnection, cost_ns: i64) -> bool:
+        """Decide whether a light request may join a full backlog. A herd of them is heavy, so they share one slice."""
+        if connection.backlog_ns > LIGHT_NS:
+            return False
+        if cost_ns > _TINY_NS:
+            if self._passed_ns >= SLICE_NS:
+                return False
+            self._passed_ns += cost_ns
+        return True
+
+    @compiled
     def add_backlog(self, connection: ClientConnection, work_ns: i64) -> None:
         """Count a request that stays in flight. Its work counts at once, so that a turn cannot take on too much."""
         self.work_ns += work_ns
         if connection.state is not _ENDED:
+            self._backlogged_count += not connection.backlog_ns
             self.backlog_ns += work_ns
             connection.backlog_ns += work_ns
 
@@ -144,21 +156,33 @@ class Turns:
         if self._ahead_ns > 0:
             self._committed_ns += work_ns
         self._ahead_ns -= work_ns
+        if self._passed_ns:
+            self._passed_ns = max(0, min(self._passed_ns, self.backlog_ns - self.backlog_ns_max))
         connection.backlog_ns -= work_ns
+        if work_ns and not connection.backlog_ns:
+            self._backlogged_count -= 1
 
     @compiled
-    def note_light_write(self, now_ms: i64) -> None:
-        """Lower the backlog's limit, because a light client has to wait behind it."""
-        if self.is_reading:
-            lowered_ns = self.backlog_ns_max - (now_ms - self._lowered_at_ms) * _IDLE_NS_PER_MS // _DAMPING
-            self.backlog_ns_max, self._lowered_at_ms = max(self._turn_ns, lowered_ns), now_ms
+    def note_other_writer(self, now_ms: i64, work_ns: i64) -> None:
+        """Shorten the backlog for a client with one write of `work_ns` here, or with none if it is at another server.
+
+        The client must be lighter than those that fill the backlog. Equals would only wait in the queue instead.
+        """
+        if self.backlog_ns > max(SLICE_NS, 2 * work_ns * self._backlogged_count):
+            self._limit.note_other_writer(now_ms)
+            self.backlog_ns_max = self._limit.current_ns(now_ms)
 
     @compiled
     def note_idle(self, idle_ns: i64) -> None:
-        """Raise the backlog's limit if that is why the server had nothing to do."""
+        """Allow a longer backlog, if its limit is why the server had nothing to do."""
         if self._writers:
-            raised_ns = self.backlog_ns_max + idle_ns // _DAMPING
-            self.backlog_ns_max = min(_BACKLOG_TURNS_MAX * self._turn_ns, raised_ns)
+            self._limit.note_idle(idle_ns)
+
+    @compiled
+    def note_commit(self, now_ms: i64, latency_ms: i64, work_ns: i64) -> None:
+        """Adjust the backlog's limit, before its oldest write is committed."""
+        self._limit.note_commit(now_ms, latency_ms, work_ns, self.backlog_ns)
+        self.backlog_ns_max = self._limit.current_ns(now_ms)
 
     @compiled
     def charge(self, connection: ClientConnection, work_ns: i64) -> None:

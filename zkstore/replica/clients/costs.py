@@ -33,6 +33,8 @@ READ_NS: Final[i64] = 1_200
 """A short read, or one part of a multiRead or setWatches."""
 HANDSHAKE_NS: Final[i64] = 60_000
 """Accepting a connection, and opening its session."""
+PIECE_NS: Final[i64] = 100_000
+"""Receiving one piece of a long request into new memory."""
 SYNC_NS: Final[i64] = 6_000
 """Confirming and completing a sync that has to wait."""
 APPLY_NS: Final[i64] = 1_500
@@ -140,6 +142,8 @@ def _check_ns(replica: ReplicaState, connection: ClientConnection, path: bytes) 
 
     A long ACL is indexed now. That can take milliseconds, and a turn can end after it, which a commit cannot.
     """
+    if replica.settings.skip_acl:
+        return 0
     acl = replica.tree.acl(path)
     build_index(acl)
     return replica.check_ns(acl, connection.identities)
@@ -174,7 +178,7 @@ def _sized_ns(opcode: int, size: i64) -> i64:
 def request_ns(replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader) -> i64:
     """Return the cost of any request that has not been executed yet."""
     size: i64 = body.end - body.offset
-    if opcode == _REMOVE_RECURSIVE or opcode in _WALKS:
+    if opcode == _REMOVE_RECURSIVE:
         return SLICE_NS
     if opcode in WRITES:
         byte_ns: i64 = _BYTE_NS.get(opcode, _WRITTEN_BYTE_NS)

@@ -143,6 +143,7 @@ def defer(replica: ReplicaState, connection: ClientConnection, xid: int, opcode:
     if cost_ns >= SLICE_NS and replica.settings.turn_ns is not None:
         _defer_long_read(replica, connection, xid, opcode, body, cost_ns)
         return
+    cost_ns += size // 2  # The reply is also sent with the commit, outside the connection's turn.
     size += len(body)
     connection.deferred_bytes += size
     connection.waiting.append(Deferred(xid, opcode, body, connection.identities, size, cost_ns))

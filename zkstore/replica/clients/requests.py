@@ -43,6 +43,7 @@ BACKPRESSURE_INTERVAL: Final = 16
 # Check for backpressure after every request larger than this, unless it is the only one queued: pings must still be
 # read behind a single large request.
 _LARGE_BYTES: Final = 1 << 13
+_JOINED_BYTES_MAX: Final = 256 << 10  # The pieces of a longer request are joined only when all have arrived.
 _REMEMBERED_BYTES: Final = 256  # Enough of a request for its opcode and its path.
 
 _HEADER: Final = Struct(">4xii")  # A frame's xid and opcode.
@@ -72,6 +73,7 @@ def is_blocked(replica: ReplicaState, connection: ClientConnection) -> bool:
     return (
         connection.out_bytes > SOFT_UNSENT_BYTES
         or (connection.is_queued and len(connection.inbox) > _LARGE_BYTES)  # Most get their turn before more comes.
+        or (connection.is_queued and connection.long_request is not None)
         or (connection.is_delayed and len(connection.inbox) >= limits.RECEIVE_BYTES)
         or connection in replica.stalled
         or (connection.state is _ENDED and connection in replica.ready)
@@ -97,15 +99,9 @@ def receive(replica: ReplicaState, connection: ClientConnection, data: bytes, se
     """Dispatch a client's bytes according to the connection's state. See `Replica.receive`."""
     has_arrived: bool = len(data) > 0
     if connection.inbox:
-        if connection.long_request is not None:
-            replica.role.touch(connection.session_id)
-            pieces = connection.long_request.feed(data)
-            if not pieces:
-                return
-            connection.drop_long_request()
-            data = b"".join((connection.inbox, *pieces))
-        else:
-            data = connection.inbox + data
+        data = connection.inbox + data if connection.long_request is None else _assemble(replica, connection, data)
+        if not data:
+            return
         connection.inbox = b""
     turns = replica.turns
     began_ns = turns.work_ns
@@ -138,6 +134,24 @@ def receive(replica: ReplicaState, connection: ClientConnection, data: bytes, se
     except ProtocolError as error:
         connection.end(str(error))
     connection.work_ns += turns.work_ns - began_ns
+
+
+def _assemble(replica: ReplicaState, connection: ClientConnection, data: bytes) -> bytes:
+    """Add a piece to a long request. Return all buffered input once that is complete and has its turn, or else b""."""
+    assert connection.long_request is not None, "no long request is arriving"
+    replica.role.touch(connection.session_id)
+    pieces, turns = connection.long_request.feed(data), replica.turns
+    # When the connection has its turn, count the piece that it may send next. Otherwise all would resume at once.
+    turns.work_ns += costs.PIECE_NS
+    next_ns = sum(map(len, pieces)) // 2 or costs.PIECE_NS
+    if data and turns.is_reading and turns.work_ns >= turns.end_ns and not connection.is_queued:
+        _enqueue(replica, connection, next_ns, adds_backlog=False)
+    if not pieces or connection.is_queued:
+        connection.account_memory()
+        return b""
+    turns.charge(connection, next_ns)
+    connection.drop_long_request()
+    return b"".join((connection.inbox, *pieces))
 
 
 @compiled
@@ -177,7 +191,7 @@ def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: byt
             raise ProtocolError(frame_length_error(length, replica.frame_bytes_max))
         stop = offset + 4 + length
         if stop > len(data):
-            if length > limits.FRAME_BYTES_MAX:
+            if length > _JOINED_BYTES_MAX:
                 connection.long_request = replica.long_requests.begin(length, stop - len(data))
             break
         if connection.xid_bytes == 4:
@@ -234,12 +248,17 @@ def _waits_for_turn(replica: ReplicaState, connection: ClientConnection, opcode:
     cost_ns = costs.request_ns(replica, connection, opcode, body)
     if has_room and cost_ns < SLICE_NS:
         return False
-    if turns.work_ns + cost_ns <= turns.light_end_ns and not (is_backlogged and connection.backlog_ns > LIGHT_NS):
+    if turns.work_ns + cost_ns <= turns.light_end_ns and (not is_backlogged or turns.lets_pass(connection, cost_ns)):
         return False
-    connection.queued_at_ms = replica.now_ms
-    turns.enqueue(connection, cost_ns, adds_backlog=adds_backlog)
-    replica.ready[connection] = None  # The network layer then checks whether to stop reading it.
+    _enqueue(replica, connection, cost_ns, adds_backlog=adds_backlog)
     return True
+
+
+@compiled
+def _enqueue(replica: ReplicaState, connection: ClientConnection, cost_ns: i64, *, adds_backlog: bool) -> None:
+    connection.queued_at_ms = replica.now_ms
+    replica.turns.enqueue(connection, cost_ns, adds_backlog=adds_backlog)
+    replica.ready[connection] = None  # The network layer then checks whether to stop reading it.
 
 
 @compiled
@@ -303,11 +322,10 @@ def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode
     operation_ns: i64 = costs.operation_ns(replica, connection, opcode, body)
     proposal: Proposal = replica.role.propose_request(connection, cxid, opcode, body)
     proposal.xid, proposal.queued_ms = xid, connection.queued_ms
-    is_alone: bool = not connection.waiting and body.end == len(body.data)
-    if is_alone and replica.turns.backlog_ns > SLICE_NS and proposal.work_ns <= LIGHT_NS:
-        replica.turns.note_light_write(replica.now_ms)
-    connection.waiting.append(proposal)
     proposal.work_ns = costs.write_ns(proposal, operation_ns)
+    if not connection.waiting and body.end == len(body.data):
+        replica.turns.note_other_writer(replica.now_ms, proposal.work_ns)
+    connection.waiting.append(proposal)
     replica.turns.add_backlog(connection, proposal.work_ns)
 
 
