@@ -409,10 +409,10 @@ def test_a_small_batch_does_not_wait_for_a_turn_of_heavy_work() -> None:
 def test_a_small_batch_does_not_wait_until_a_long_backlog_is_committed() -> None:
     leader = FakeMember()
     leader.replica.turns.backlog_ns = leader.replica.turns.backlog_ns_max + 1
-    for _ in range(6):
+    for _ in range(14):
         leader.ask(1)
         leader.batching.gather()
-    assert leader.sealed == [1] * 4
+    assert leader.sealed == [1] * 12
 
 
 def test_a_pipelined_segment_waits_until_it_is_as_large_as_those_in_flight_or_large_enough() -> None:

@@ -66,6 +66,8 @@ _BATCH_TARGET_MAX: Final = 64  # The largest batch to wait for. A sync costs as 
 _PIPELINED_BATCH_MIN: Final = 16  # The smallest batch to propose while another is in flight.
 _LARGE_BATCH: Final = 64  # A segment's fixed cost is small beside the cost of this many txns.
 _IN_FLIGHT_MAX: Final = 4  # Segments in flight. The disk merges queued segments, so more would only mean smaller ones.
+# The same beside a full backlog, whose own segments must not make a light write miss the next sync.
+_BACKLOGGED_IN_FLIGHT_MAX: Final = 12
 
 
 class Host:
@@ -296,9 +298,10 @@ class Batching:
         in_flight, turns = self._member.peer.in_flight_count, self._replica.turns
         if not in_flight:
             return open_count >= self._batch_target or turns.is_busy or self._is_overdue()
+        if turns.backlog_ns > turns.backlog_ns_max:
+            return in_flight < _BACKLOGGED_IN_FLIGHT_MAX
         wanted = min(max(self._replica.pending_count, _PIPELINED_BATCH_MIN), _LARGE_BATCH)
-        is_full = open_count >= wanted or self._replica.role.has_long_unsealed
-        return in_flight < _IN_FLIGHT_MAX and (is_full or turns.backlog_ns > turns.backlog_ns_max)
+        return in_flight < _IN_FLIGHT_MAX and (open_count >= wanted or self._replica.role.has_long_unsealed)
 
     def _is_overdue(self) -> bool:
         now_s = time.perf_counter()
