@@ -18,7 +18,7 @@ from zkstore import limits
 from zkstore.common import system
 from zkstore.net.clients.active_clients import ACTIVE_MS
 from zkstore.net.clients.client_socket import PortSettings
-from zkstore.net.clients.turn_timer import EVENTS_MAX, EVENTS_MIN
+from zkstore.net.clients.turn_timer import EFFICIENT_EVENTS, EVENTS_MAX, EVENTS_MIN
 from zkstore.replica.turns import SLICE_NS
 
 pytestmark = pytest.mark.request_path
@@ -196,7 +196,7 @@ def test_an_active_client_overtakes_a_herd(port: tuple[World, Join], pause_ms: i
     for client in (*herd, active):
         client.sendall(get_data(3, b"/"))
     world.port.turn(may_wait=False)
-    assert (count_readable(herd), count_readable([active])) == (256, overtakes)
+    assert (count_readable(herd), count_readable([active])) == (EFFICIENT_EVENTS, overtakes)
     world.turn()
     assert count_readable([*herd, active]) == 600
 
@@ -244,12 +244,29 @@ def test_a_turn_serves_as_many_sockets_as_fit_at_the_speed_of_the_one_before(por
     for client in herd:
         client.sendall(get_data(1, b"/"))
     world.replica.turns.has_time = lambda: True  # So the timer is read twice, and one step is the whole turn.
-    for step_ns in (2 * limits.TURN_NS, 100 * limits.TURN_NS, 0, 0):
+    for step_ns in (0, 2 * limits.TURN_NS, 100 * limits.TURN_NS, 0, 0):
         world.timer_step_ns = step_ns
         world.now_ms += ACTIVE_MS
         world.port.turn(may_wait=False)
         served.append(count_readable(herd) - sum(served))
-    assert served[1:] == [EVENTS_MAX, EVENTS_MAX // 2, EVENTS_MIN, EVENTS_MAX]
+    assert served[1:] == [EFFICIENT_EVENTS, EVENTS_MAX, EVENTS_MAX // 2, EFFICIENT_EVENTS, EVENTS_MAX]
+
+
+def test_beside_an_active_client_a_herds_turns_shrink_further_and_grow_slowly(port: tuple[World, Join]) -> None:
+    world, join = port
+    system.raise_open_files_limit()
+    *herd, active = [join() for _ in range(300)]
+    world.now_ms += 1_000
+    for xid in (1, 2):
+        ask(world, active, get_data(xid, b"/"))
+    for client in herd:
+        client.sendall(get_data(1, b"/"))
+    served = [0]
+    for step_ns in (100 * limits.TURN_NS, 0, 0, 0):
+        world.timer_step_ns = step_ns
+        world.port.turn(may_wait=False)
+        served.append(count_readable(herd) - sum(served))
+    assert served[1:] == [EFFICIENT_EVENTS, EVENTS_MIN, 40, 50]
 
 
 def test_a_turn_accepts_fewer_connections_on_a_slow_core_and_loses_none() -> None:

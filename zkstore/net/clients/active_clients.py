@@ -13,9 +13,12 @@ from typing import Final, final
 from zkstore.common import system
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.net.clients.client_socket import ClientSocket, Event
+from zkstore.replica.waiting import ConnectionState
 
 ACTIVE_MS: Final = 100
 """A client is active while its socket keeps becoming ready at shorter intervals than this."""
+
+_SERVING: Final = ConnectionState.SERVING
 
 
 @compiled
@@ -23,13 +26,14 @@ ACTIVE_MS: Final = 100
 class ActiveClients:
     """The active ones among `clients`. If there are more than `count_max`, they are the herd, and none overtakes."""
 
-    __slots__ = ("_clients", "_count_max", "_descriptors", "_herd_until_ms")
+    __slots__ = ("_clients", "_count_max", "_descriptors", "_herd_until_ms", "_overtaking_until_ms")
 
     def __init__(self, clients: dict[int, ClientSocket], count_max: i64) -> None:
         self._clients = clients
         self._count_max = count_max
         self._descriptors: set[int] = set()
         self._herd_until_ms: i64 = -1 << 60
+        self._overtaking_until_ms: i64 = -1 << 60
 
     @compiled
     def note(self, events: Sequence[Event], now_ms: i64) -> None:
@@ -42,6 +46,11 @@ class ActiveClients:
                 client.ready_ms = now_ms
 
     @compiled
+    def are_overtaking(self, now_ms: i64) -> bool:
+        """Return whether a few clients are active beside a herd, so that shorter turns shorten their waits."""
+        return self._herd_until_ms <= now_ms < self._overtaking_until_ms
+
+    @compiled
     def overtaking(self, events: Sequence[Event], now_ms: i64) -> list[Event]:
         """Return an event for each active client that has sent something, and is not among `events`."""
         if now_ms < self._herd_until_ms:
@@ -49,13 +58,15 @@ class ActiveClients:
         waiting: list[int] = []
         for descriptor in list(self._descriptors):
             client: ClientSocket | None = self._clients.get(descriptor)
-            if client is None or now_ms - client.ready_ms >= ACTIVE_MS:
+            if client is None or now_ms - client.ready_ms >= ACTIVE_MS or client.connection.state is not _SERVING:
                 self._descriptors.remove(descriptor)
             elif client.interest & system.READABLE:
                 waiting.append(descriptor)
         if len(self._descriptors) > self._count_max:
             self._herd_until_ms = now_ms + ACTIVE_MS  # Counting them in every turn would slow a busy server.
             return []
+        if waiting:
+            self._overtaking_until_ms = now_ms + ACTIVE_MS
         reported = dict(events)
         found = system.readable([descriptor for descriptor in waiting if descriptor not in reported])
         return [(descriptor, system.READABLE) for descriptor in found]

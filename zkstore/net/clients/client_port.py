@@ -72,8 +72,8 @@ _BATCH_MAX: Final = 32  # connections per batch
 _BATCH_MIN: Final = 4
 _LONG_OUTPUT_BYTES: Final = 128 << 10  # Sending more than this takes turns.
 _SEND_NS: Final = 8_000  # the work of a short send
-_SENDS_PER_SLICE: Final = SLICE_NS // _SEND_NS
-_SENDS_AT_ONCE: Final = 4 * _SENDS_PER_SLICE
+_SENDS_PER_SLICE: Final = 32  # Few, because a send of many events takes ten times as long.
+_SENDS_AT_ONCE: Final = 500
 _TURN_BEFORE_TRIO_S: Final = 0.004  # the longest that other trio tasks wait while the port is busy
 _BUSY_POLL_S: Final = 0.00006
 _SLEEPS_MAX: Final = 255  # the most blocking waits between two attempts at busy polling
@@ -201,9 +201,11 @@ class ClientPort:
         reports: list[Callable[[], None]] = []
         if len(events) == self._timer.events_max:  # The disk and the peers must not queue behind thousands of clients.
             reports += self._sources.values()
-            events[:0] = self._active.overtaking(events, self._replica.now_ms)
-        if len(self.clients) >= EVENTS_MAX:
-            self._active.note(events, self._replica.now_ms)
+            if len(self.clients) >= EVENTS_MAX:
+                events[:0] = self._active.overtaking(events, self._replica.now_ms)
+        elif len(self.clients) >= EVENTS_MAX and len(events) <= _BATCH_MIN:
+            self._timer.note_quiet()
+        self._active.note(events, self._replica.now_ms)
         if len(events) > _BATCH_MIN:
             self._serve_in_batches(events, reports)
         else:
@@ -217,20 +219,21 @@ class ClientPort:
             self._after_input()  # The disk can then sync new writes during a long commit.
         for report in reports:
             report()
+        self.settle()  # The light clients' writes and replies need not wait for the heavy ones'.
+        if len(events) >= EVENTS_MIN and self._active.are_overtaking(self._replica.now_ms):
+            self._timer.note_replied(len(events))
         if is_busy:
             self._wait_s = 0.0
-            self.settle()  # The light clients' writes and replies need not wait for the heavy ones'.
             self._timer.start()
             self._replica.take_turn()
-        self.settle()
+            self.settle()
         return True
 
     def _serve_in_batches(self, events: list[tuple[int, int]], reports: list[Callable[[], None]]) -> None:
-        count = len(events)
-        while len(events) > (batch_size := self._batch_size()):
-            self._serve(events[:batch_size], reports)
-            del events[:batch_size]
-        self._serve(events, reports)
+        count = 0
+        while batch := events[count : count + self._batch_size()]:
+            self._serve(batch, reports)
+            count += len(batch)
         if count >= EVENTS_MIN:
             self._timer.note_served(count)
 

@@ -55,7 +55,7 @@ class ClientSocket:
     Attributes:
         interest: the poller events that the socket is registered for.
         accepted_ms: when the socket was accepted, plus the time that its TLS handshake has waited for its turn.
-        ready_ms: when the poller last reported it. It is kept only on a port with many clients (`active_clients`).
+        ready_ms: when the poller last reported it (`active_clients`).
         channel: the TLS state, or None for plaintext.
         may_be_plain: the first byte will show whether the client uses TLS.
         draining_until_ms: set once everything is sent and our side is shut down. Input is discarded until the client

@@ -14,7 +14,9 @@ from zkstore import limits
 T = TypeVar("T")
 
 EVENTS_MAX: Final = 256
-EVENTS_MIN: Final = 64  # With fewer, the fixed cost of a turn would lower the throughput.
+EVENTS_MIN: Final = 32
+EFFICIENT_EVENTS: Final = 64  # With fewer, the fixed cost of a turn lowers the throughput.
+_REPLIED_NS: Final = 4 * limits.TURN_NS // 3  # A write waits for up to three such turns.
 _ACCEPTING_NS: Final = limits.TURN_NS // 2  # The other half is for the handshakes of those accepted a turn before.
 
 
@@ -42,8 +44,19 @@ class TurnTimer:
 
     def note_served(self, event_count: int) -> None:
         """Record that this part has served so many sockets."""
-        fitting = event_count * limits.TURN_NS // max(1, self._clock_ns() - self._began_ns)
-        self.events_max = max(EVENTS_MIN, min(EVENTS_MAX, fitting))
+        self.events_max = max(EFFICIENT_EVENTS, min(EVENTS_MAX, self._fitting(event_count, limits.TURN_NS)))
+
+    def note_replied(self, event_count: int) -> None:
+        """Count this part's commits and replies too. That costs throughput, so call it only if a client gains by it."""
+        grown = event_count + event_count // 4  # Grow slowly, because these sockets' writes may commit only later.
+        self.events_max = max(EVENTS_MIN, min(self.events_max, grown, self._fitting(event_count, _REPLIED_NS)))
+
+    def note_quiet(self) -> None:
+        """Record that few of many clients are busy. The next herd begins with a short turn, as its cost is unknown."""
+        self.events_max = EFFICIENT_EVENTS
+
+    def _fitting(self, event_count: int, duration_ns: int) -> int:
+        return event_count * duration_ns // max(1, self._clock_ns() - self._began_ns)
 
     def limit_accepts(self, connections: Iterator[T]) -> Iterator[T]:
         """Yield as many new connections as the caller can open within their share of a turn, but at least one."""
