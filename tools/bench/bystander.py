@@ -5,6 +5,7 @@
 
 Each of the `heavy_loads` gets a new server, and first runs at a fraction of its size to warm that up. The bystander is
 a process of its own, which sends a get and a set every few milliseconds. The result is a Markdown table.
+With `--servers 3`, the load is at the leader, and the bystander at a follower.
 """
 
 from __future__ import annotations
@@ -14,7 +15,8 @@ import multiprocessing
 import sys
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import NamedTuple
@@ -25,6 +27,7 @@ from tools.harness import load, report
 from tools.harness.load import Address, LoadError
 from tools.harness.load_requests import GET_DATA, read_request, set_request
 from tools.harness.servers import apache_ensemble, under_test
+from tools.harness.servers.ensemble_under_test import EnsembleUnderTest
 from tools.harness.servers.under_test import RunningServer, ServerUnderTest, ServerUnderTestError
 
 PATH = b"/bystander"
@@ -89,18 +92,33 @@ def beside_bystander(address: Address, job: Job) -> Waits:
     return Waits(load.percentile(waits, 0.99) / 1000, max(waits) / 1000, job_s)
 
 
-def measure(
-    program: ServerUnderTest, heavy: HeavyLoad, size: int, work_dir: Path | None, *, is_alone: bool = False
-) -> Waits | None:
-    """Run one load on a new server, with a bystander unless it `is_alone`. If it fails, say why and return None."""
-    try:
-        with under_test.scratch(work_dir) as home, RunningServer(program, home) as server:
+@contextmanager
+def started(
+    program: ServerUnderTest, home: Path, count: int
+) -> Iterator[tuple[RunningServer | EnsembleUnderTest, Address, Address]]:
+    """Start one server or three. Yield them, the address for the load, and that for the bystander."""
+    if count == 1:
+        with RunningServer(program, home) as server:
             server.wait_until_serving()
-            with heavy.prepare(server.address, b"/warm", max(1, size // WARM_UP_PARTS)) as job:
+            yield server, server.address, server.address
+    else:
+        with EnsembleUnderTest(program, home) as ensemble:
+            leader = ensemble.wait_until_serving()
+            yield ensemble, ensemble.addresses[leader], ensemble.addresses[leader - 1]
+
+
+def measure(
+    program: ServerUnderTest, heavy: HeavyLoad, size: int, options: argparse.Namespace, *, is_alone: bool = False
+) -> Waits | None:
+    """Run one load on new servers, with a bystander unless it `is_alone`. If it fails, say why and return None."""
+    try:
+        with under_test.scratch(options.work_dir) as home, started(program, home, options.servers) as running:
+            servers, address, bystanders_address = running
+            with heavy.prepare(address, b"/warm", max(1, size // WARM_UP_PARTS)) as job:
                 job()
-            with heavy.prepare(server.address, b"/load", size) as job:
-                server.wait_until_idle()
-                return Waits(0, 0, duration_s(job)) if is_alone else beside_bystander(server.address, job)
+            with heavy.prepare(address, b"/load", size) as job:
+                servers.wait_until_idle()
+                return Waits(0, 0, duration_s(job)) if is_alone else beside_bystander(bystanders_address, job)
     except (ServerUnderTestError, LoadError, OSError) as error:
         print(f"bystander: {program.name}, {heavy.title.format(size)}: {error}", file=sys.stderr)
         return None
@@ -119,6 +137,7 @@ def parser() -> argparse.ArgumentParser:
     )
     arguments.add_argument("--only", type=subset_parser(list(LOADS)), default=LOADS, help=f"any of {','.join(LOADS)}")
     arguments.add_argument("--scale", type=float, default=1.0, help="multiply each load's size by this (default 1)")
+    arguments.add_argument("--servers", type=int, choices=(1, 3), default=1, help="the number of servers (default 1)")
     arguments.add_argument("--alone", action="store_true", help="also time zkstore's jobs without a bystander")
     arguments.add_argument("--pure", action="store_true", help="disable this checkout's C extension")
     arguments.add_argument("--no-apache", action="store_true", help="measure only zkstore")
@@ -139,13 +158,13 @@ def main(arguments: Sequence[str]) -> int:
     for name in options.only:
         heavy = LOADS[name]
         size = max(1, round(heavy.size * options.scale))
-        waits = measure(ours, heavy, size, options.work_dir)
+        waits = measure(ours, heavy, size, options)
         has_failed |= waits is None
         row = [heavy.title.format(size), *cells(waits)]
         if theirs is not None:
-            row += ["", "", ""] if heavy.is_ours_only else cells(measure(theirs, heavy, size, options.work_dir))
+            row += ["", "", ""] if heavy.is_ours_only else cells(measure(theirs, heavy, size, options))
         if options.alone:
-            alone = measure(ours, heavy, size, options.work_dir, is_alone=True)
+            alone = measure(ours, heavy, size, options, is_alone=True)
             has_failed |= alone is None
             row.append("failed" if alone is None else f"{alone.job_s:.2f}")
         print(" ".join(row), file=sys.stderr)

@@ -45,6 +45,13 @@ class HeavyLoad(NamedTuple):
     is_ours_only: bool = False
 
 
+def receive_success(session: UnmeasuredSession) -> None:
+    """Read one reply. Raise LoadError if its request has failed."""
+    _, error, body = session.receive()
+    if error or body.startswith(_FAILED_MULTI):
+        raise LoadError(f"a request failed with error {error}")
+
+
 def pipeline(session: UnmeasuredSession, frames: Sequence[bytes]) -> None:
     """Send all requests without waiting, and read their replies meanwhile. Raise LoadError if one fails."""
 
@@ -55,9 +62,7 @@ def pipeline(session: UnmeasuredSession, frames: Sequence[bytes]) -> None:
     with ThreadPoolExecutor(1) as sender:
         sending = sender.submit(send)
         for _ in frames:
-            _, error, body = session.receive()
-            if error or body.startswith(_FAILED_MULTI):
-                raise LoadError(f"a request failed with error {error}")
+            receive_success(session)
         sending.result()
 
 
@@ -159,6 +164,23 @@ def _watchers(address: Address, _: bytes, count: int) -> Iterator[Job]:
 
 
 @contextmanager
+def _herd(address: Address, top: bytes, count: int) -> Iterator[Job]:
+    load.raise_open_files_limit(count)
+    frame = create_request(1, top + b"/member-", _VALUE, SEQUENTIAL)
+    with filled(address, top, 0), load.sessions([address], count) as socks, ExitStack() as files:
+        sessions = [UnmeasuredSession(sock, files.enter_context(sock.makefile("rb"))) for sock in socks]
+
+        def job() -> None:
+            for _ in range(5):
+                for sock in socks:
+                    sock.sendall(frame)
+                for session in sessions:
+                    receive_success(session)
+
+        yield job
+
+
+@contextmanager
 def _multis(address: Address, top: bytes, count: int) -> Iterator[Job]:
     paths = [b"%b/%d" % (top, number) for number in range(count)]
     frames = [creates(paths), multi(Op(Opcode.DELETE, DeleteRequest(path, -1)) for path in paths)]
@@ -233,6 +255,7 @@ LOADS = {
     "watches": HeavyLoad("{:,} watches are set and dropped, twice", 500_000, _watches),
     "report": HeavyLoad("`wchp` lists {:,} watches", 500_000, _watch_report),
     "watchers": HeavyLoad("{:,} clients watch five sets", 5_000, _watchers),
+    "herd": HeavyLoad("{:,} clients create a znode at once, five times", 5_000, _herd),
     "multis": HeavyLoad("ten multis of {:,} operations", 10_000, _multis),
     "deletes": HeavyLoad("pipelined multis delete {:,} znodes, 1,000 each", 200_000, _deletes),
     "sets": HeavyLoad("{:,} pipelined sets", 100_000, _sets),

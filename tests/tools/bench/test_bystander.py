@@ -39,8 +39,9 @@ def test_a_request_that_fails_ends_the_load(server: RunningServer, frame: bytes)
         heavy_loads.pipeline(session, [frame])
 
 
-def test_the_table_has_the_waits_of_each_chosen_load(capsys: pytest.CaptureFixture[str]) -> None:
-    assert bystander.main(["--only", "sets", "--scale", "0.001", "--no-apache"]) == 0
+@pytest.mark.parametrize("servers", ["1", pytest.param("3", marks=pytest.mark.heavy)])
+def test_the_table_has_the_waits_of_each_chosen_load(servers: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert bystander.main(["--only", "sets", "--scale", "0.001", "--no-apache", "--servers", servers]) == 0
     head, _, row = ([cell.strip() for cell in line.split("|")[1:-1]] for line in capsys.readouterr().out.splitlines())
     assert head == ["meanwhile", "zkstore: p99, ms", "longest, ms", "job, s"]
     assert row[0] == "100 pipelined sets"
