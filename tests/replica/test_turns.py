@@ -181,7 +181,7 @@ def test_long_requests_of_many_clients_are_received_and_joined_in_turns(requests
             turn(world)
         got = [[(reply.xid, reply.code) for reply in client.replies()] for client in clients]
         assert got == [[(xid, 0) for xid in xids]] * 20
-        assert not any(client.is_blocked for client in clients)
+        assert not any(client.is_blocked or client.connection.paused for client in clients)
 
 
 def test_new_input_is_read_between_a_long_commit_and_the_next_long_write(world: World) -> None:

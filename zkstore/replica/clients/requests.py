@@ -147,6 +147,8 @@ def _assemble(replica: ReplicaState, connection: ClientConnection, data: bytes) 
     if data and turns.is_reading and turns.work_ns >= turns.end_ns and not connection.is_queued:
         _enqueue(replica, connection, next_ns, adds_backlog=False)
     if not pieces or connection.is_queued:
+        if not data:
+            connection.paused = connection.is_queued  # Otherwise every event for it would resume it, and touch it.
         connection.account_memory()
         return b""
     turns.charge(connection, next_ns)
