@@ -1,4 +1,4 @@
-"""Random requests give the same replies, segments and digests compiled, in Python alone and in release 735a9d00.
+"""Random requests give the same replies, segments and digests compiled, in Python alone and in earlier releases.
 
 This process runs each scenario, and a process of the other build or release replays its script. No request
 of these scenarios has been corrected since that release, so the comparison leaves out only Keeper's, which it lacks.
@@ -53,6 +53,11 @@ def test_release_735a9d00_did_the_same(runs: Runs, released_code: Callable[[str]
     assert_replays(
         {name: run for name, run in runs.items() if name[0] != scenario.WITH_KEEPER}, released_code("735a9d00")
     )
+
+
+def test_release_74e34755_did_the_same_with_keepers_requests(runs: Runs, released_code: Callable[[str], Path]) -> None:
+    with_keeper = {name: run for name, run in runs.items() if name[0] == scenario.WITH_KEEPER}
+    assert_replays(with_keeper, released_code("74e34755"))
 
 
 def reply_codes(run: Replicas) -> Iterator[int]:

@@ -72,5 +72,5 @@ def test_the_primitives_compile_without_a_warning_and_stay_within_bounds(runtime
 @pytest.mark.long
 def test_scenarios_edges_sockets_and_the_fuzzer_stay_within_bounds(runtime: str, tmp_path: Path) -> None:
     tests = "native/test_differential", "native/test_integers", "net/clients/test_batches", "tools/fuzz/test_cli"
-    in_this_process = "-k", "not 735a9d00 and not two_seconds"
+    in_this_process = "-k", "not test_release_ and not two_seconds"
     run_sanitized(tmp_path, runtime, *in_this_process, *(f"tests/{name}.py" for name in tests), is_whole=True)
