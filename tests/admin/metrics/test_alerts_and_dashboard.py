@@ -63,8 +63,8 @@ def test_the_manual_gets_the_meaning_and_the_remedy_of_every_alert() -> None:
     assert manual_tables.table(("alert", "what it means", "what to do"), rows) in manual.page("monitoring")
 
 
-def check(tmp_path: Path, rules: str, causes: dict[str, dict[str, str]]) -> None:
-    """Check that each alert fires on its cause. Only names are compared, because labels and texts may change."""
+def check(tmp_path: Path, rules: str, causes: dict[str, dict[str, str]], *, fires: bool = True) -> None:
+    """Check whether each alert fires on its cause. Only names are compared, because labels and texts may change."""
     (tmp_path / "rules.yml").write_text(rules)
     tests = [
         {
@@ -74,7 +74,7 @@ def check(tmp_path: Path, rules: str, causes: dict[str, dict[str, str]]) -> None
                 {
                     "expr": f'count(ALERTS{{alertname="{name}",alertstate="firing"}}) > bool 0',
                     "eval_time": "50m" if name in OWN else "9m",
-                    "exp_samples": [{"labels": "{}", "value": 1}],
+                    "exp_samples": [{"labels": "{}", "value": 1}] * fires,
                 }
             ],
         }
@@ -95,15 +95,38 @@ def check(tmp_path: Path, rules: str, causes: dict[str, dict[str, str]]) -> None
 def test_each_of_our_alerts_fires_on_its_cause(tmp_path: Path) -> None:
     rules = (FILES / "alerts.yml").read_text()
     assert set(OWN) == set(re.findall(r"alert: (\w+)", rules))
-    check(tmp_path, rules, OWN)
+    check(tmp_path, rules, {name: {"zkstore_serving": "1x60", **cause} for name, cause in OWN.items()})
+
+
+@needs_promtool
+def test_no_alert_fires_for_another_program_with_metrics_of_the_same_names(tmp_path: Path) -> None:
+    ours = {'zkstore_serving{job="zkstore",instance="1"}': "1x60"}
+    borrowed = {name: {key: cause[key] for key in cause if "zkstore" not in key} | ours for name, cause in OWN.items()}
+    check(tmp_path, (FILES / "alerts.yml").read_text(), borrowed, fires=False)
+
+
+@needs_promtool
+@pytest.mark.parametrize(
+    ("job", "earlier", "fires"),
+    [
+        ("azkaban", (), False),
+        ("prod-zk1", (), True),
+        ("zookeeper", ("znode_count",), False),
+        ("locks", ("znode_count", "zkstore_serving"), True),
+    ],
+)
+def test_a_silent_target_is_known_by_its_earlier_metrics_or_else_by_its_job(
+    tmp_path: Path, job: str, earlier: tuple[str, ...], fires: bool
+) -> None:
+    cause = {f'up{{job="{job}"}}': "1x5 0x55"} | {f'{name}{{job="{job}"}}': "1x5" for name in earlier}
+    check(tmp_path, (FILES / "alerts.yml").read_text(), {"ZkstoreServerDown": cause}, fires=fires)
 
 
 @needs_promtool
 def test_an_observer_of_an_apache_ensemble_raises_no_missing_leader_alert(tmp_path: Path) -> None:
     rules = (FILES / "alerts.yml").read_text()
     causes = {"zkstore_leader": "0x60", "zkstore_observes_apache": "1x60"}
-    with pytest.raises(AssertionError, match=r"got:\s*nil"):
-        check(tmp_path, rules, {"ZkstoreNoLeader": causes})
+    check(tmp_path, rules, {"ZkstoreNoLeader": causes}, fires=False)
 
 
 @needs_promtool

@@ -1,11 +1,16 @@
 # Alerts for zkstore. They expect one Prometheus job per ensemble. Change the thresholds to suit your servers.
 # `zkstore manual monitoring` shows each alert's description and action, so keep each of these on one line.
+# Other programs have metrics of the same names, so a rule without one of zkstore's own also asks for zkstore_serving.
 
 groups:
   - name: zkstore
     rules:
       - alert: ZkstoreServerDown
-        expr: up{job=~".*(zkstore|zookeeper|zk).*"} == 0
+        # A target is zkstore's if it said so within a day. If it has said nothing, the name of its job decides.
+        expr: >-
+          (up == 0 and on (job, instance) count_over_time(zkstore_serving[1d]))
+          or (up{job=~".*(zkstore|zookeeper).*|(.*[^A-Za-z])?zk([^A-Za-z].*)?"} == 0
+          unless on (job, instance) count_over_time(znode_count[1d]))
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -33,7 +38,7 @@ groups:
           action: "Ask its /readyz for the reason. Check that it reaches the other servers."
 
       - alert: ZkstoreVoterMissing
-        expr: quorum_size - synced_followers - 1 > 0
+        expr: quorum_size - synced_followers - 1 > 0 and on (job, instance) zkstore_serving
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -62,7 +67,7 @@ groups:
           action: "Find it with `zkstore status`. Stop it, keep its data directory for a bug report, and replace it: `zkstore manual ensemble`."
 
       - alert: ZkstoreDiffersFromApache
-        expr: increase(digest_mismatches_count[1h]) > 0 and on (instance) zkstore_observes_apache == 1
+        expr: increase(digest_mismatches_count[1h]) > 0 and on (job, instance) zkstore_observes_apache == 1
         labels: {severity: critical}
         annotations:
           summary: "The tree of {{ $labels.instance }} differed from that of the leader it observes"
@@ -70,7 +75,7 @@ groups:
           action: "Find the first differing txn in the observer's log. Do not take over until you know the cause."
 
       - alert: ZkstoreEndedBroken
-        expr: unrecoverable_error_count > 0
+        expr: unrecoverable_error_count > 0 and on (job, instance) zkstore_serving
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} stopped because an invariant was broken"
@@ -107,7 +112,7 @@ groups:
           action: "Give the server a core of its own. Check for CPU limits and swapping."
 
       - alert: ZkstoreSlowDisk
-        expr: rate(fsynctime_sum[5m]) / rate(fsynctime_count[5m]) > 50
+        expr: rate(fsynctime_sum[5m]) / rate(fsynctime_count[5m]) > 50 and on (job, instance) zkstore_serving
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -116,7 +121,7 @@ groups:
           action: "Move other load off that disk, or put dataLogDir on a faster one."
 
       - alert: ZkstoreManyElections
-        expr: increase(looking_count[30m]) > 3
+        expr: increase(looking_count[30m]) > 3 and on (job, instance) zkstore_serving
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has entered {{ $value | humanize }} elections in half an hour"
@@ -124,7 +129,7 @@ groups:
           action: "Look for restarts, stalls and network faults in the logs. On a slow network, raise syncLimit."
 
       - alert: ZkstoreMemoryTight
-        expr: jvm_memory_bytes_used{area="heap"} / jvm_memory_bytes_max{area="heap"} > 0.7
+        expr: jvm_memory_bytes_used{area="heap"} / jvm_memory_bytes_max{area="heap"} > 0.7 and on (job, instance) zkstore_serving
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -133,7 +138,7 @@ groups:
           action: "Delete znodes that you do not need, or raise the container's limit or zkstore.memoryBytesMax."
 
       - alert: ZkstoreDescriptorsShort
-        expr: open_file_descriptor_count / max_file_descriptor_count > 0.85
+        expr: open_file_descriptor_count / max_file_descriptor_count > 0.85 and on (job, instance) zkstore_serving
         for: 5m
         labels: {severity: warning}
         annotations:
