@@ -2,7 +2,12 @@
 
 I1 to I10 are the properties of Zab's published models: leadership, prefix consistency, integrity, agreement, total
 order, local and global primary order, and primary integrity. The other invariants cover disks, sessions,
-reconfigurations and restarts. R2 to R17 are rules that each server follows to uphold them.
+reconfigurations and restarts. R2, R3, R6, R14 and R17 are rules that each server follows to uphold them. Names appear
+in logs, so they keep their numbers, and there are no rules between these five.
+
+They assume that a disk keeps what it has synced. One that was wiped, or set aside as damaged, starts anew: until it is
+enrolled again, it counts for no new quorum, and still counts for those that it was part of. A restore, or a forced
+change of members, begins a new history. A sole voter may use an epoch or a zxid again that no disk has and no peer saw.
 
 A single server can check only a few. In the simulator, `tools/harness/checkers` sees all servers and checks the rest.
 """
@@ -22,20 +27,23 @@ INVARIANTS: Final = {
     "I8": "within an epoch, transactions are applied in the order proposed, without gaps",
     "I9": "no transaction of a lower epoch is applied after one of a higher epoch",
     "I10": "before it proposes, a leader has applied all that any server has applied from earlier epochs",
-    "I11": "acknowledged transactions, and the state reported in an EpochAck, are on disk",
-    "I12": "a new leader's history and its epoch are on disk before they are acknowledged",
+    "I11": "what an Ack, LeaderAck, Position or EpochAck reports is on disk, except in an EpochAck that counts for"
+    " nothing, because it follows a Join as LOST and names no adopted epoch",
+    "I12": "a learner has its leader's history and epoch on disk before it acknowledges them or serves; one that has"
+    " joined as LOST need only have queued them, and its acknowledgement completes no quorum",
     "I13": "no server serves before a quorum has adopted the epoch, except a sole voter, whose learners wait",
     "I14": "truncated transactions were never committed",
     "I15": "trees at the same zxid have the same digest",
-    "I16": "a restart recovers everything that was acknowledged, and reapplies the same transactions as before",
+    "I16": "a restart recovers all that the server's Acks covered, and applies only committed transactions",
     "I17": "an ephemeral znode lives exactly as long as its session",
-    "I18": "committed transactions are on the disks of a quorum, or of both quorums during a reconfiguration",
+    "I18": "committed transactions are on the disks of a quorum, or of both quorums during a reconfiguration; a"
+    " server that applies them has them on its own disk, or queued for it",
     "I19": "a session's replies come in the order of its requests, and the zxids that it sees never decrease",
     "I20": "a watch event comes before any reply that shows its cause",
     "I21": "once all faults have ended, the ensemble serves and converges within a bounded time",
-    "R2": "an epoch is promised on disk before any other server is told of it",
+    "R2": "an epoch is promised on disk before its NewEpoch or EpochAck is sent, with the exception of I11",
     "R3": "a candidate whose log has an epoch's transactions has adopted that epoch",
-    "R6": "a candidate's vote describes the log on its disk",
+    "R6": "a candidate's vote claims no more than its disk has, or had before it was wiped",
     "R14": "no session expires while its client stays in contact, whatever the clocks do",
-    "R17": "a leader is confirmed only if it has everything that was reported to anyone before",
+    "R17": "a leader is confirmed only if it has applied or proposed everything that any client has seen before",
 }

@@ -190,8 +190,8 @@ class InvariantChecker:
         elif isinstance(message, Join):
             self._without_vote -= {server_id}
             self._without_vote |= {server_id} if message.enrolment == LOST else set()
-        elif server_id in self._without_vote and isinstance(message, EpochAck | NewLeaderAck):
-            pass  # It may have joined ahead of its disk. If the leader counts these anyway, I1 or I18 fails.
+        elif server_id in self._without_vote and _may_precede_disk(message):
+            pass  # If the leader counts it anyway, I1 or I18 fails.
         elif isinstance(message, NewEpoch):
             text = f"epoch {message.epoch} is announced, {disk.promised_epoch} is promised"
             self._check("R2", disk.promised_epoch >= message.epoch, server_id, 0, text)
@@ -346,6 +346,11 @@ class InvariantChecker:
         """Discard a server's pending confirmations when its role ends."""
         for key in [key for key in self._pending_confirms if key[0] == server_id]:
             del self._pending_confirms[key]
+
+
+def _may_precede_disk(message: LinkMessage | Vote) -> bool:
+    """Return whether I11 or I12 lets a learner that has joined as LOST send this ahead of its disk."""
+    return isinstance(message, NewLeaderAck) or (isinstance(message, EpochAck) and message.adopted_epoch < 0)
 
 
 def _holds(log: SegmentChain, point: LogPosition) -> bool:

@@ -2,8 +2,8 @@
 
 Every enabled action is tried in every state: a message arrives; a disk completes its oldest write; a server decides to
 lead or follow; a leader proposes, reconfigures or gives up; a link breaks at one end, with or without losing messages
-in flight; a server crashes or starts. Decisions and faults are bounded, while deliveries and disk writes are not.
-Because the search is breadth first, the trace to a violation is as short as possible.
+in flight; a server crashes, starts or ticks; a disk gets slow or fast. Decisions and faults are bounded, while
+deliveries and disk writes are not. Because the search is breadth first, the trace to a violation is a shortest one.
 """
 
 from __future__ import annotations
@@ -111,10 +111,10 @@ class Exploration:
         return report
 
     def play(self, state: WorldState, *script: Action) -> WorldState:
-        """Apply `script`, finishing all I/O after each action. The script does not count against the bounds."""
+        """Apply `script`, outside the bounds. After each action all I/O finishes, except on slow disks."""
         for action in script:
             state = self.after(state, action)
-            while (step := next(self._work(state), None)) is not None:
+            while (step := next(self._work(state, with_slow_disks=False), None)) is not None:
                 state = self.after(state, step)
         return state._replace(spent=EventCounts())
 
@@ -126,7 +126,7 @@ class Exploration:
         yield from self._decisions(state)
         yield from self._faults(state)
 
-    def _work(self, state: WorldState) -> Iterator[Action]:
+    def _work(self, state: WorldState, *, with_slow_disks: bool = True) -> Iterator[Action]:
         """Yield the pending message deliveries and disk writes."""
         for place, link in enumerate(state.links):
             if link.leader_link and link.up:
@@ -134,7 +134,8 @@ class Exploration:
             if link.learner_link and link.down:
                 yield Action("receives from", link.learner, link.leader, place, message=link.down[0])
         for server, number in enumerate(state.servers, 1):
-            if self.servers.summaries[number].has_disk_work:
+            summary = self.servers.summaries[number]
+            if summary.has_disk_work and (with_slow_disks or not summary.is_disk_slow):
                 yield Action("disk finishes", server)
 
     def _decisions(self, state: WorldState) -> Iterator[Action]:
@@ -144,8 +145,10 @@ class Exploration:
             if not summary.is_up:
                 yield Action("starts", server)
                 continue
-            if summary.may_decide:
-                if spent.leads < bounds.leads:
+            if summary.has_role and spent.ticks < bounds.ticks:
+                yield Action("ticks", server)
+            if summary.may_decide or summary.may_join_ahead:
+                if summary.may_decide and spent.leads < bounds.leads:
                     yield Action("leads", server)
                 leaders = [
                     n for n, other in enumerate(state.servers, 1) if self.servers.summaries[other].wishes_to_lead
@@ -167,6 +170,8 @@ class Exploration:
                     yield Action("crashes", server, is_lossy=True)
             if summary.wishes_to_lead and spent.give_ups < bounds.give_ups:
                 yield Action("gives up", server)
+            if summary.is_up and spent.speed_changes < bounds.speed_changes:
+                yield Action("disk gets fast" if summary.is_disk_slow else "disk gets slow", server)
             if summary.can_purge and spent.purges < bounds.purges:
                 yield Action("purges", server)
         if spent.breaks < bounds.breaks:

@@ -21,6 +21,7 @@ models (zookeeper-specifications), to our invariant, and to the `ModelObserver` 
     deliver only after COMMIT of H     -                       I13        `followed`
     TRUNC removes nothing committed    -                       I14        `dropped`
     (reconfiguration, ATC 2012)        -                       I18        `check_durability`, `led`
+    (running ahead of a slow disk)     -                       I12, I18   `joined_ahead`, `applied_ahead`
 
 The simulator checks these and more on whole servers, with `invariants.InvariantChecker`. A point is the (zxid, CRC) of
 a segment's end, and the CRC covers everything before it. Every history here begins with (0, 0).
@@ -138,6 +139,16 @@ class ModelObserver:
         """Check the disk when NewLeaderAck is sent. `initial` is the end of the history named in NewLeader."""
         if disk.adopted_epoch != epoch or initial not in disk.points:
             _violate("I12", f"server {server} acknowledged epoch {epoch} and {_text([initial])}; on its disk: {disk}")
+
+    def joined_ahead(self, server: int, epoch: int, queued_epochs: tuple[int, ...]) -> None:
+        """Check a NewLeaderAck that precedes the disk. If the leader counts it, `led` or `check_durability` fails."""
+        if epoch not in queued_epochs:
+            _violate("I12", f"server {server} acknowledged epoch {epoch}, which is not even queued for its disk")
+
+    def applied_ahead(self, server: int, zxid: int, queued_zxids: tuple[int, ...]) -> None:
+        """Check a server that applies what its disk lacks. `check_durability` finds the quorum that has it."""
+        if zxid not in queued_zxids:
+            _violate("I18", f"server {server} applied {zxid:#x}, which is not even queued for its disk")
 
     # --- roles ------------------------------------------------------------------------------------
 

@@ -100,6 +100,27 @@ SCENARIOS: Final = {
         _LEFT_BEHIND,
         EventCounts(proposals=2, follows=2, breaks=1, purges=1),
     ),
+    "slow disk": Scenario(
+        "any disk gets slow during a proposal, its server applies that ahead of the disk, and a server crashes",
+        _ESTABLISHED,
+        EventCounts(proposals=1, speed_changes=1, ticks=1, crashes=1),
+    ),
+    "slow follower": Scenario(
+        "a follower joins again ahead of its disk, with a proposal that only the leader has written",
+        (
+            *_ESTABLISHED,
+            Action("disk gets slow", 1),
+            Action("disk gets slow", 2),
+            Action("proposes", 3),
+            Action("loses its link to", 1, 3, 0),
+        ),
+        EventCounts(proposals=1, follows=1, crashes=1),
+    ),
+    "slow leader": Scenario(
+        "a leader has applied a txn ahead of its disk, steps down, and joins the next epoch ahead of it",
+        (*_ESTABLISHED, Action("disk gets slow", 3), Action("proposes", 3), Action("gives up", 3), Action("leads", 2)),
+        EventCounts(follows=2, proposals=1, crashes=1),
+    ),
     "one remains": Scenario(
         "the leader becomes the only voter",
         _ESTABLISHED,
@@ -124,7 +145,18 @@ SCENARIOS: Final = {
 WALK: Final = Scenario(
     "every kind of event may happen several times",
     _UP,
-    EventCounts(leads=30, follows=60, proposals=20, crashes=8, breaks=8, give_ups=8, purges=2, reconfigurations=4),
+    EventCounts(
+        leads=30,
+        follows=60,
+        proposals=20,
+        crashes=8,
+        breaks=8,
+        give_ups=8,
+        purges=2,
+        reconfigurations=4,
+        speed_changes=12,
+        ticks=20,
+    ),
     reconfigurations=((1, 2), (2, 3), (3,), (1, 2, 3)),
 )
 """The scenario for random walks. It is far too large to search exhaustively."""

@@ -2,6 +2,9 @@
 
 The election is not modelled. Its result is only a hint, so any server may be given any result. The model forces a
 decision by feeding the server the votes that would lead to it.
+
+Time is not modelled either. Whether a disk counts as slow is part of the state, and an event changes it. The server
+then applies txns and joins leaders ahead of its disk. Slow or not, a disk may finish a write at any step.
 """
 
 from __future__ import annotations
@@ -14,21 +17,24 @@ from tools.sim.exploration.disk import SIZE_MAX, ModelDisk, new_config, new_segm
 from tools.sim.exploration.observer import DiskView
 from zkstore import limits
 from zkstore.consensus import effects as fx
+from zkstore.consensus.core import Core
 from zkstore.consensus.log_reader import BEGINNING, LogPosition
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.peer import Peer
-from zkstore.consensus.settings import PeerSettings
+from zkstore.consensus.settings import SLOW_DISK_MS, PeerSettings
 from zkstore.model.zxid import epoch_of, make
 from zkstore.protocol.messages import (
     FOLLOWING,
     LEADING,
     LOOKING,
+    LOST,
     SNAPSHOT_BEGIN,
     SNAPSHOT_END,
     SNAPSHOT_ROWS,
     VOTE,
     Ack,
     EpochAck,
+    Join,
     LeaderAck,
     LinkMessage,
     NewEpoch,
@@ -47,6 +53,16 @@ _PAUSE_MS: Final = 3_000
 
 _LONG_MS: Final = 600_000
 """Longer than any timeout."""
+
+
+class _ModelCore(Core):
+    """States that differ only in their times count as equal, so the disk's latency must not come from the clock."""
+
+    is_disk_slow: bool
+
+    @property
+    def disk_latency_ms(self) -> int:
+        return SLOW_DISK_MS if self.is_disk_slow else 0
 
 
 class ServerEvent(NamedTuple):
@@ -88,6 +104,9 @@ class ServerSummary(NamedTuple):
 
     is_up: bool
     may_decide: bool
+    may_join_ahead: bool
+    is_disk_slow: bool
+    has_role: bool
     wishes_to_lead: bool
     has_disk_work: bool
     can_propose: bool
@@ -112,14 +131,14 @@ class ModelServer:
     leading: int | None = None
     initial: LogPosition = BEGINNING
     configs: tuple[Membership, ...] = ()
+    joined_as_lost: bool = False
     out: list[Output] = field(default_factory=list)
 
     # --- events -----------------------------------------------------------------------------------
 
     def boot(self, event: ServerEvent) -> None:
         """Start the server from its disk."""
-        # States that differ only in their times count as equal here, so a disk's speed must decide nothing.
-        settings = PeerSettings(self.server_id, bytes([self.server_id]) * 16, runs_ahead_of_disk=False)
+        settings = PeerSettings(self.server_id, bytes([self.server_id]) * 16)
         state = self.disk.durable_state()
         config, pending = self.disk.config or self.config, []
         for segment in self.disk.log:
@@ -130,6 +149,8 @@ class ModelServer:
                 pending.append(changed)
         self.configs = tuple(pending)
         self.peer = Peer(settings, config, state, self.disk, 0)
+        self.peer._core.__class__ = _ModelCore
+        self._core.is_disk_slow = False
         self.peer.abilities = dict.fromkeys(self._others(), DEFAULT_SUPPORT)
         self.history = self.disk.points
         self._observe("applied", self.server_id, self._applied())
@@ -139,7 +160,7 @@ class ModelServer:
 
     def crash(self, event: ServerEvent) -> None:
         """Lose everything that is not on disk."""
-        self.peer, self.leading = None, None
+        self.peer, self.leading, self.joined_as_lost = None, None, False
         self.work.clear()
         self.history, self.initial, self.configs, self.links, self.round = (BEGINNING,), BEGINNING, (), 0, 0
 
@@ -159,11 +180,22 @@ class ModelServer:
             self._peer.on_vote(Vote(VOTE, other, LOOKING, self.round, self.server_id, limits.EPOCH_MAX, 0, 0))
 
     def follow(self, event: ServerEvent) -> None:
-        """End an election with `event.server_id` as the leader."""
+        """End an election with `event.server_id` as the leader. A busy disk allows no election, only joining ahead."""
+        if self.work:
+            self._peer.on_vote(Vote(VOTE, event.server_id, LEADING, 1, event.server_id, limits.EPOCH_MAX, 0, 0))
+            return
         self._begin_to_look()
         for other in self._others():
             state = LEADING if other == event.server_id else FOLLOWING
             self._peer.on_vote(Vote(VOTE, other, state, 1, event.server_id, limits.EPOCH_MAX, 0, 0))
+
+    def change_speed(self, event: ServerEvent) -> None:
+        """Make a fast disk slow, or a slow one fast."""
+        self._core.is_disk_slow = not self._core.is_disk_slow
+
+    def tick(self, event: ServerEvent) -> None:
+        """Run the periodic work before any timeout expires. It passes on the commits that wait for a slow disk."""
+        self._peer.tick()
 
     def give_up(self, event: ServerEvent) -> None:
         """Let all timeouts expire without a message from any peer."""
@@ -209,7 +241,7 @@ class ModelServer:
 
     def purge(self, event: ServerEvent) -> None:
         """Move the committed segments from the log into the checkpoint."""
-        self.disk.purge(self._peer.committed_zxid)
+        self.disk.purge(min(self._peer.committed_zxid, self._peer.logged_zxid))
 
     # --- effects --------------------------------------------------------------------------------------
 
@@ -217,6 +249,11 @@ class ModelServer:
     def _peer(self) -> Peer:
         assert self.peer is not None
         return self.peer
+
+    @property
+    def _core(self) -> _ModelCore:
+        assert isinstance(self._peer._core, _ModelCore)
+        return self._peer._core
 
     def _others(self) -> list[int]:
         """Return every other possible server id. The peer knows which of them vote."""
@@ -285,6 +322,9 @@ class ModelServer:
                     self._peer.config_logged(config, segment.last_zxid)
             case fx.Committed(zxid):
                 self._observe("applied", self.server_id, self._applied())
+                if zxid > self.disk.end[0]:
+                    queued = tuple(each.segment.last_zxid for each in self.work if isinstance(each, fx.Append))
+                    self._observe("applied_ahead", self.server_id, zxid, queued)
                 for config in [config for config in self.configs if config.version <= zxid]:
                     self._peer.config_committed(config)
                 self.configs = tuple(config for config in self.configs if config.version > zxid)
@@ -302,15 +342,25 @@ class ModelServer:
             case fx.Follow(epoch, leader):
                 self._observe("followed", self.server_id, epoch, leader)
             case fx.Look():
-                self.leading = None
+                self.leading, self.joined_as_lost = None, False
             case fx.Stop(invariant, _, text):
                 self._observe("stopped", self.server_id, invariant, text)
 
     def _check(self, message: LinkMessage) -> None:
-        """Have the observer check that whatever a message claims is already on disk (R2)."""
+        """Have the observer check that whatever a message claims is already on disk (R2, I11, I12)."""
         disk = self.disk.seen()
         match message:
-            case NewEpoch(_, epoch) | EpochAck(_, epoch):
+            case Join():
+                self.joined_as_lost = message.enrolment == LOST
+            case EpochAck(adopted_epoch=-1) if self.joined_as_lost:
+                pass  # I11 allows this one before the disk.
+            case NewLeaderAck(_, epoch) if self.joined_as_lost and self.work:
+                queued = tuple(each.epoch for each in self.work if isinstance(each, fx.Adopt))
+                self._observe("joined_ahead", self.server_id, epoch, queued)
+            case EpochAck(_, epoch, _, zxid):
+                self._observe("promise_acknowledged", self.server_id, epoch, disk)
+                self._observe("acknowledged", self.server_id, zxid, disk)
+            case NewEpoch(_, epoch):
                 self._observe("promise_acknowledged", self.server_id, epoch, disk)
             case Ack(_, zxid) | LeaderAck(_, zxid):
                 self._observe("acknowledged", self.server_id, zxid, disk)
@@ -331,10 +381,13 @@ class ModelServer:
         return ServerSummary(
             is_up=peer is not None,
             may_decide=peer is not None and peer.leader_id is None and not self.work,
+            may_join_ahead=peer is not None and peer.leader_id is None and peer._can_join_ahead_of_disk(),
+            is_disk_slow=peer is not None and self._core.is_disk_slow,
+            has_role=peer is not None and peer.leader_id is not None,
             wishes_to_lead=peer is not None and peer.leader_id == self.server_id,
             has_disk_work=bool(self.work),
             can_propose=peer is not None and self.leading is not None and peer.can_propose,
-            can_purge=peer is not None and peer.committed_zxid > self.disk.start[0],
+            can_purge=peer is not None and min(peer.committed_zxid, peer.logged_zxid) > self.disk.start[0],
             can_reconfigure=peer is not None and self.leading is not None and peer.can_propose and not self.configs,
             links=self.links,
             disk=self.disk.seen(),

@@ -36,6 +36,8 @@ class EventCounts(NamedTuple):
     give_ups: int = 0
     purges: int = 0
     reconfigurations: int = 0
+    speed_changes: int = 0
+    ticks: int = 0
 
 
 class WorldState(NamedTuple):
@@ -78,6 +80,9 @@ _METHODS: Final = {
     "proposes": "propose",
     "crashes": "crash",
     "gives up": "give_up",
+    "disk gets slow": "change_speed",
+    "disk gets fast": "change_speed",
+    "ticks": "tick",
     "purges": "purge",
     "makes voters of": "reconfigure",
     "loses its link to": "lose",
@@ -164,6 +169,16 @@ class Transition:
         """Make a server purge its log."""
         self.spent = self.spent._replace(purges=self.spent.purges + 1)
         self._do(action.server, ServerEvent("purge"))
+
+    def change_speed(self, action: Action) -> None:
+        """Make a disk slow, or fast again."""
+        self.spent = self.spent._replace(speed_changes=self.spent.speed_changes + 1)
+        self._do(action.server, ServerEvent("change_speed"))
+
+    def tick(self, action: Action) -> None:
+        """Make a server do its periodic work."""
+        self.spent = self.spent._replace(ticks=self.spent.ticks + 1)
+        self._do(action.server, ServerEvent("tick"))
 
     def crash(self, action: Action) -> None:
         """Crash a server. Its peers see their links to it close."""

@@ -235,6 +235,15 @@ def test_a_message_that_claims_more_than_is_on_disk_is_detected(
     assert stage.broken() == [invariant]
 
 
+def test_a_lost_learner_may_precede_its_disk_only_with_replies_that_do_not_count(stage: Stage) -> None:
+    stage.observer.sent(3, messages.Join(messages.JOIN, messages.VERSION, 3, b"", 1, 0, messages.LOST))
+    stage.observer.sent(3, EpochAck(messages.EPOCH_ACK, 2, -1, make(1, 9), 3))
+    stage.observer.sent(3, NewLeaderAck(messages.NEW_LEADER_ACK, 2))
+    assert stage.broken() == []
+    stage.observer.sent(3, EpochAck(messages.EPOCH_ACK, 1, 1, make(1, 9), 3))
+    assert stage.broken() == ["I11"]
+
+
 def test_an_epoch_that_is_acknowledged_twice_is_detected(stage: Stage) -> None:
     reply = EpochAck(messages.EPOCH_ACK, 1, 1, 0, 0)
     stage.observer.sent(3, reply)

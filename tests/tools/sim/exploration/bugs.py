@@ -8,6 +8,7 @@ import pytest
 
 from tools.sim.exploration.disk import ModelDisk
 from tools.sim.exploration.explorer import Exploration, ExplorationReport
+from tools.sim.exploration.scenarios import SCENARIOS
 from tools.sim.exploration.server import ModelServer, ServerEvent
 from tools.sim.exploration.world import Action, EventCounts, WorldState
 from zkstore.consensus import effects as fx
@@ -15,9 +16,9 @@ from zkstore.consensus.core import Core
 from zkstore.consensus.leading.broadcast import Broadcast
 from zkstore.consensus.leading.discovery import ASKING, Discovery
 from zkstore.consensus.leading.leader import Leader
-from zkstore.consensus.leading.learner_handler import PLACED, LearnerHandler
+from zkstore.consensus.leading.learner_handler import BEFORE_ALL, PLACED, LearnerHandler
 from zkstore.consensus.learning.learner import Learner
-from zkstore.protocol.messages import ACK, Ack, EpochAck, Join, Propose
+from zkstore.protocol.messages import ACK, ENROLLED, Ack, EpochAck, Join, Propose
 
 Patch = pytest.MonkeyPatch
 
@@ -180,7 +181,60 @@ def a_pending_configuration_decides_alone(patch: Patch) -> None:
     patch.setattr(Broadcast, "agreed_zxid", agreed)
 
 
+def a_slow_server_applies_all_that_it_has_queued(patch: Patch) -> None:
+    def report(self: Core, once: Callable[[Core], None] = Core.report_committed) -> None:
+        once(self)
+        if self.durable[0] < self.committed_zxid < self.end[0]:
+            self.commit_to(self.end[0])
+
+    patch.setattr(Core, "report_committed", report)
+
+
+def a_learner_acknowledges_what_it_has_applied(patch: Patch) -> None:
+    def committed(self: Learner, zxid: int, once: Callable[..., str | None] = Learner._committed) -> str | None:
+        wrong = once(self, zxid)
+        self._reply(Ack(ACK, self.core.committed_zxid))
+        return wrong
+
+    patch.setattr(Learner, "_committed", committed)
+
+
+def a_learner_keeps_its_vote_ahead_of_its_disk(patch: Patch) -> None:
+    patch.setattr("zkstore.consensus.learning.learner.LOST", ENROLLED)
+
+
+def the_leader_counts_a_learner_that_joins_ahead(patch: Patch) -> None:
+    def joined(self: LearnerHandler, join: Join, once: Callable[..., None] = LearnerHandler.joined) -> None:
+        once(self, join._replace(enrolment=ENROLLED))
+
+    patch.setattr(LearnerHandler, "joined", joined)
+
+
+def the_leader_enrols_without_a_later_commit(patch: Patch) -> None:
+    def enrol(self: Leader, handle: LearnerHandler, once: Callable[..., None] = Leader._enrol) -> None:
+        handle.enrol_above = BEFORE_ALL
+        once(self, handle)
+
+    patch.setattr(Leader, "_enrol", enrol)
+
+
+SLOW_FOLLOWER, SLOW_LEADER = SCENARIOS["slow follower"].script, SCENARIOS["slow leader"].script
+SLOW_DISK_BUGS = [
+    (a_slow_server_applies_all_that_it_has_queued, ESTABLISHED, EventCounts(proposals=2, speed_changes=1), {"I4"}),
+    (
+        a_learner_acknowledges_what_it_has_applied,
+        ESTABLISHED,
+        EventCounts(proposals=1, speed_changes=1, ticks=1),
+        {"I11"},
+    ),
+    (a_learner_keeps_its_vote_ahead_of_its_disk, SLOW_FOLLOWER, EventCounts(follows=1), {"I11"}),
+    (the_leader_counts_a_learner_that_joins_ahead, SLOW_LEADER, EventCounts(follows=2), {"I1"}),
+    (the_leader_enrols_without_a_later_commit, SLOW_FOLLOWER, EventCounts(follows=1, proposals=1), {"I4"}),
+]
+"""These do harm only where a server runs ahead of its disk."""
+
 BUGS = [
+    *SLOW_DISK_BUGS,
     (everybody_is_a_quorum, UP, EventCounts(leads=1, follows=1), {"I1"}),
     (one_acknowledgement_commits, ESTABLISHED, EventCounts(proposals=1), {"I4"}),
     (the_leader_counts_itself_before_its_disk, ESTABLISHED, EventCounts(proposals=1), {"I4"}),

@@ -34,6 +34,15 @@ def test_a_server_that_needs_a_snapshot_is_explored_to_the_end() -> None:
     )
 
 
+def test_the_search_reaches_servers_that_apply_and_join_ahead_of_their_disks() -> None:
+    exploration, start = SCENARIOS["slow follower"].begin()
+    exploration.bounds = exploration.bounds._replace(crashes=0, proposals=1)
+    exploration.checks.clear()
+    report = exploration.explore(start, states_max=30_000)
+    assert report.is_complete, report.violation
+    assert {"applied_ahead", "joined_ahead"} <= set(report.checks)
+
+
 def test_the_state_space_of_two_proposals_keeps_its_size() -> None:
     report = explored(ESTABLISHED, EventCounts(proposals=2), 10_000)
     assert report.is_complete

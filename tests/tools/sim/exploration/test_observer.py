@@ -48,6 +48,8 @@ DISK = DiskView(2, 1, (ZERO, A1))
         ("I9", lambda seen: seen.applied(1, (ZERO, A1, B1, A2))),
         ("I10", lambda seen: seen.proposed(2, 2, B1, (ZERO,))),
         ("I11", lambda seen: seen.acknowledged(1, A2[0], DISK)),
+        ("I12", lambda seen: seen.joined_ahead(1, 2, (1,))),
+        ("I18", lambda seen: seen.applied_ahead(1, 2, (1,))),
         ("I12", lambda seen: seen.adoption_acknowledged(1, 1, A2, DISK)),
         ("I12", lambda seen: seen.adoption_acknowledged(1, 2, A1, DISK)),
         ("I13", lambda seen: seen.followed(1, 2, 3)),
