@@ -8,18 +8,29 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from typing import get_args
 
 import pytest
 
 from tests import documented
 from tests.storage.backup.apache_server import require_apache
 from tools.release import command_tables, manual_tables
+from tools.sim.exploration.scenarios import SCENARIOS
 from zkstore import client, manual
 from zkstore.admin.four_letter_words import WORDS
 from zkstore.cli.main import COMMANDS
 from zkstore.cli.manual import program
 from zkstore.cli.manual.layout import laid_out
 from zkstore.cli.manual.program import contents, main
+from zkstore.consensus.invariants import INVARIANTS
+from zkstore.consensus.leading.discovery import Discovery
+from zkstore.consensus.leading.leader import Leader
+from zkstore.consensus.leading.synchronisation import Synchronisation
+from zkstore.consensus.learning.learner import Learner
+from zkstore.consensus.peer import Peer
+from zkstore.protocol.messages import Message
+from zkstore.replica.leading.leader import LeaderRole
+from zkstore.replica.learning import LearnerRole
 from zkstore.server.config.settings import SETTINGS
 
 README = Path(__file__).parents[1] / "README.md"
@@ -124,7 +135,18 @@ def test_every_message_of_the_page_on_troubleshooting_is_one_that_the_program_sa
     assert [message for message in quoted if message not in everything] == []
 
 
-@pytest.mark.parametrize("topic", ["architecture", "hacking", "verification"])
+def test_the_page_on_consensus_has_every_message_and_names_only_what_exists() -> None:
+    page = manual.source("consensus")
+    assert [kind for kind in get_args(Message) if f"`{kind.__name__}`" not in page] == []
+    classes = {
+        each.__name__: each for each in (Peer, Leader, Learner, Discovery, Synchronisation, LeaderRole, LearnerRole)
+    }
+    assert all(hasattr(classes[owner], name) for owner, name in re.findall(r"`([A-Z]\w+)\.(\w+)` \|", page))
+    assert set(re.findall(r"\b[IR]\d+\b", page)) <= INVARIANTS.keys()
+    assert set(re.findall(r"scenario `(.+?)`", page)) <= SCENARIOS.keys()
+
+
+@pytest.mark.parametrize("topic", ["architecture", "consensus", "formats", "hacking", "verification"])
 def test_the_source_files_that_a_page_names_are_there(topic: str) -> None:
     roots = [README.parent / folder for folder in (".", "zkstore", "tools")]
     named = re.findall(r"[` ]([\w/]+(?:\.py|/))[` ]", manual.source(topic))

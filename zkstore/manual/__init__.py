@@ -52,6 +52,8 @@ PARTS: Final = {
         "performance": "speed and memory beside Apache ZooKeeper",
         "verification": "the simulator, crash tests and other fault tests",
         "architecture": "the packages of the source, and the path of a write",
+        "consensus": "the protocol between servers: what is on disk, each message, each departure from Zab",
+        "formats": "the layout of every file; the digest; which release reads what",
         "hacking": "change the code and run its tests",
     },
 }

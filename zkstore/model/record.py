@@ -1,11 +1,7 @@
 """A znode's record: its complete state as one immutable bytes object.
 
-    | data length, int32, -1 for null | data | Stat, 68 bytes | extras |
-    |<------ the record image: the body of a getData reply -->|
-
-Nearly all znodes are persistent or ephemeral with the open ACL, and have no extras. Otherwise the extras are the
-msgpack of [stored owner, [[perms, scheme, id], ...]]. The stored owner identifies containers and TTL znodes, whose Stat
-shows owner 0. A third item, true, is present only if the sequence counter has passed 2147483647 and is negative.
+It is the *record image*, which is the body of a getData reply, followed by *extras*, which few znodes have.
+`zkstore manual formats` has the layout.
 
 A record is immutable, so a reader can keep it while the tree changes. It starts with the wire format, so a getData is
 one dict lookup. It is self-contained, so a znode's digest is one CRC and a checkpoint stores it unchanged.

@@ -1,21 +1,7 @@
 """A segment holds the txns of one group commit. The same bytes are stored in the log and sent to learners.
 
-    magic "zkS"   3 bytes     format version   1 byte
-    prev_zxid     8           zxid of the last txn before this segment, 0 at the very start
-    first_zxid    8           zxid of the first txn; the others follow consecutively
-    digest_zxid   8           the end of an earlier segment, at or before prev_zxid
-    digest        8           the tree's digest at digest_zxid
-    prev_crc      4           crc of the previous segment, 0 at the very start
-    count         4           number of txns
-    body_bytes    4           length of what follows the header
-    crc           4           CRC-32 of the header before this field, then of the body
-    notes_bytes   4           only in format 2: length of the notes
-    notes                     only in format 2: a msgpack array of origin notes (`model.origins`)
-    txns                      a msgpack array of txns (`model.txns`)
-
-All integers are big-endian. Each segment contains the zxid and CRC of its predecessor, so a reader detects any gap or
-fork in the log. The digest lets every server compare its tree with the leader's. A segment without notes is written in
-format 1.
+Each segment contains the zxid and CRC of its predecessor, so a reader detects any gap or fork in the log. The digest
+lets every server compare its tree with the leader's. `zkstore manual formats` has the layout.
 """
 
 from __future__ import annotations

@@ -1,13 +1,7 @@
 """The header that the log puts before each segment, both in the journal and in the segment table.
 
-    key          16 bytes   the journal's generation at the time of writing (`journal_generation`)
-    prev_zxid     8         copied from the segment
-    crc           4         copied from the segment
-    bytes         4         the length of the segment, which follows the envelope
-    check         4         CRC-32 of the preceding fields
-
-All integers are big-endian. Only the length is ever read, to find the next row in a journal record. The segment has its
-own checksum.
+Only the length is ever read, to find the next row in a journal record. The segment has its own checksum.
+`zkstore manual formats` has the layout.
 """
 
 from __future__ import annotations

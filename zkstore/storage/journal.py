@@ -9,17 +9,9 @@ The file consists of 512-byte sectors, which disks write atomically. Each sector
 seeded with the sector's number. A crash therefore leaves valid sectors, old or new, while corruption leaves invalid
 ones. So corruption is never mistaken for a torn write.
 
-The first sector holds the generation number (8 bytes; see `journal_generation`) and the file's length (4 bytes). Each
-record starts on a new 4 KiB page, so that it shares no physical sector with an acknowledged record. It spans as many
-sectors as it needs:
-
-    key      16 bytes   the generation's key
-    length    4         the length of the rows
-    crc       4         CRC-32 of the rows
-    rows                segments in their envelopes, as the table stores them
-
-All integers are big-endian. A record is written only after the previous one is synced, so a crash can tear only the
-newest record, which was not acknowledged.
+Each record starts on a new 4 KiB page, so that it shares no physical sector with an acknowledged record. It is written
+only after the previous one is synced, so a crash can tear only the newest record, which was not acknowledged.
+`zkstore manual formats` has the layout.
 
 Short records bypass the page cache (O_DIRECT) if the file system allows it, which is faster. The fsync follows either
 way, so durability does not depend on how a file system treats that flag.

@@ -7,13 +7,7 @@ The file has two slots, each in its own disk block, which are overwritten altern
 being written, and the other one remains valid. The file never grows, so a new generation needs no free space, except on
 a copy-on-write file system. There, a failed attempt is retried before the next append.
 
-    magic "zkG1"  4 bytes
-    number        8        the higher number is the newer one; its parity selects the slot
-    is_closed     1        the log was closed cleanly, so the segment table has everything
-    key          16        random
-    crc           4        CRC-32 of the preceding fields
-
-All integers are big-endian.
+`zkstore manual formats` has the layout.
 """
 
 from __future__ import annotations

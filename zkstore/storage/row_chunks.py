@@ -4,10 +4,7 @@ LMDB stores a long value on contiguous pages. If history is purged as fast as it
 scattered, and the search for contiguous runs dominates the cost of a write. With chunks of two or four pages, the free
 list keeps growing, and each commit has to rewrite it.
 
-    key     zxid, 8 bytes; from the second chunk on, followed by the chunk's number, 4 bytes
-    value   the next part of the row
-
-The segment's checksum detects a missing chunk.
+The segment's checksum detects a missing chunk. `zkstore manual formats` has the layout.
 """
 
 from __future__ import annotations

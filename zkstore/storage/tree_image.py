@@ -1,15 +1,7 @@
 """The tree image: the format in which the checkpoint and every snapshot store a whole tree in LMDB.
 
-    znodes  path -> record, for paths of up to 511 bytes, which is LMDB's limit for keys
-    long    SHA-256 of the path -> length of the path, path, record; for longer paths
-    meta    "mark" -> the zxid, digest and log CRC of the image (`ImageMark`)
-            "sessions" -> all sessions
-            "counts" -> `TreeCounts` and their zxid, because an older zkstore may update the mark without them
-            "overflowed" + SHA-256 of a path -> empty, for each znode whose sequence counter is negative
-
-An image with an overflowed counter has format 2, which release 0.1.0 rejects. Every other image has format 1. The mark
-is written in the same batch as the znodes. So an image is the tree at exactly one zxid, unlike ZooKeeper's fuzzy
-snapshots, and its digest verifies that.
+The mark is written in the same batch as the znodes. So an image is the tree at exactly one zxid, unlike ZooKeeper's
+fuzzy snapshots, and its digest verifies that. `zkstore manual formats` has the layout.
 """
 
 from __future__ import annotations

@@ -15,9 +15,7 @@ Messages arrive in order, and the disk works in order. So a segment appended aft
 epoch that it belongs to.
 
 A server with a slow disk may join an established leader *ahead of its disk*, so that it can serve clients meanwhile. It
-queues the same disk effects, but replies without waiting for them. That is safe because it joins as LOST, so the leader
-counts none of these replies, and gives it a vote only once a quorum has committed more than they claimed (see
-`enrolment`). Its Acks always describe the disk.
+queues the same disk effects, but replies without waiting for them. `zkstore manual consensus` says why that is safe.
 """
 
 from __future__ import annotations

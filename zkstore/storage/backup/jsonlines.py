@@ -1,16 +1,7 @@
 """The JSON lines format for a tree, which any program can read and write, and its writer.
 
-    {"format": "zkstore tree", "version": 1, "zxid": "0x2a", "digest": "...", "epochs": [1, 1]}   the first line
-    {"session": "0x...", "timeout_ms": 30000, "password": "..."}                  one for each session
-    {"path": "/a", "data": "text", "stat": {...}, "acl": [...], "owner": "0x0"}    one for each znode, parents first
-
-- Zxids, session ids and passwords are hex strings, because many JSON parsers keep only 53 bits. A zxid or session id
-  without 0x is read as decimal.
-- Data that is not UTF-8 is stored as "data_base64", and such a path as "path_base64". Null data is null.
-- A session with the timeout 0 is a tombstone (`model.sessions`). It stays, so that an import finishes that close.
-- Each entry of "acl" is [permissions, scheme, id].
-- "owner" also marks containers and TTL znodes, which the Stat does not show.
-- A znode whose sequence numbers have passed 2147483647 has "overflowed": true. The file then has version 2.
+`zkstore manual formats` has the layout. Zxids and session ids are strings, because many JSON parsers keep only 53 bits.
+A tombstone (`model.sessions`) stays, so that an import finishes that close.
 
 An exported file is read back to the same digest. An edited file is accepted if the digest is removed from the first
 line. A znode then needs only its path. Its data may also be any JSON value, which is stored exactly as written.

@@ -1,17 +1,7 @@
-r"""The file format of a backup.
+"""The file format of a backup. `zkstore manual formats` has the layout.
 
-    magic      "zkstore backup 2\n"; version 3 if a znode's sequence numbers have passed 2147483647
-    blocks     kind 1 byte, length 4, CRC-32 of kind and content 4, content: msgpack, compressed with zlib
-    end        offset of the index block 8, CRC-32 of that offset 4, "zkstore end\n"
-
-There are three kinds of block:
-
-    ZNODES     [[path, record], ...], sorted by path across all blocks of a tree image
-    SEGMENTS   [segment, ...], byte for byte, oldest first
-    INDEX      the backup's metadata and the offsets of the other blocks; see `Index`
-
-All integers are big-endian. The file is written sequentially, so it may be a pipe. Only version 3 is patched in at the
-end, if the file is seekable. A reader starts at the end, so it detects a truncated file before it uses any data.
+The file is written sequentially, so it may be a pipe. Only version 3 is patched in at the end, if the file is seekable.
+A reader starts at the end, so it detects a truncated file before it uses any data.
 """
 
 from __future__ import annotations
