@@ -210,6 +210,11 @@ class StorageError(ZkStoreError):
         self.where = where
         self.advice = advice
 
+    @property
+    def problem(self) -> str:
+        """The message without the advice."""
+        return str(self).removesuffix(f". {self.advice}")
+
 
 class DirectoryInUseError(StorageError):
     """Another server owns the data directory."""
@@ -243,6 +248,10 @@ class MovedOnError(StorageError):
 
 class DiskFullError(StorageError):
     """The disk is full. The failed write left nothing behind, and all earlier writes are intact."""
+
+
+class LogRepairError(DiskFullError):
+    """The log takes no writes until it is repaired. As on a full disk, the failed write left nothing behind."""
 
 
 class GivenUpError(StorageError):

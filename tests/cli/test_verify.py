@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import json
 import os
+import re
+import shutil
 from pathlib import Path
 
 import pytest
 
 from tests.storage.histories import History, create
+from tools.crash.corruption.sample_store import checkpoint
 from zkstore.cli import verify
-from zkstore.errors import DirectoryUnusableError
+from zkstore.errors import DamageError, DirectoryUnusableError
 from zkstore.storage.backup import backup_writer
 from zkstore.storage.inspection.source import open_source
 from zkstore.storage.store import Store
@@ -95,7 +98,7 @@ def test_intact_data_is_saved_into_a_new_directory(
     assert verify.main([str(directory), "--repair-to", str(new)]) == 0
     out = capsys.readouterr().out
     assert f"saved into {new}: " in out
-    assert out.endswith(f"nothing was left out\nstart it with: zkstore serve --data-dir {new}\n")
+    assert f"nothing was left out\nto use it, make {new} the server's data directory" in out
     assert verify.main([str(new)]) == 0
     capsys.readouterr()
     assert verify.main([str(directory), "--repair-to", str(new)]) == 1
@@ -137,3 +140,27 @@ def test_a_directory_in_use_is_not_repaired(
     assert "Stop the server first" in capsys.readouterr().err
     assert not (tmp_path / "new").exists()
     store.close()
+
+
+@pytest.mark.parametrize("has_log", [True, False])
+def test_a_member_is_told_to_start_empty_and_nothing_else(
+    directory: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], has_log: bool
+) -> None:
+    store = Store.open(directory)
+    checkpoint(store.recover().tree, store)
+    store.take_snapshot()
+    store.log.set_ensemble_id(bytes(range(16)))
+    store.close()
+    if has_log:
+        (directory / "log" / "generation").unlink()
+    else:
+        shutil.rmtree(directory / "log")
+    with pytest.raises(DamageError) as refused:
+        Store.open(directory, has_peers=True)
+    texts = [str(refused.value)]
+    for flags, code in (([], 1), (["--repair-to", str(tmp_path / "new")], 0)):
+        assert verify.main([str(directory), *flags]) == code
+        texts.append(capsys.readouterr().out)
+    for text in texts:
+        assert "move everything but myid" in text
+        assert not re.search("restore|backup|--repair-to|--data-dir", text, re.IGNORECASE)

@@ -42,6 +42,8 @@ MEANINGS: Final = {
     "rebalance": 'sends clients beyond a share on for 10 s; the body is like `{"server_id": 2, "share": 40}`',
     "restore": "makes the tree equal to the snapshot in the body; sessions stay",
     "ruok": "replies if the server runs",
+    "scrub": "starts a scrub of this server's files, and returns its `number`",
+    "scrub_status": "how many scrubs have `begun` and `ended`, what they have `found`, and what is `unrepaired`",
     "server_stats": "the role, the zxid, the number of znodes, counters and latencies",
     "set_trace_mask": "sets the trace mask, which has no effect",
     "share": "each member's number of connected sessions, and of those that could move",

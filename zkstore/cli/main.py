@@ -44,6 +44,7 @@ _BY_TASK: Final = {
     "Back up and repair": {
         "backup": ("zkstore.cli.backup.program", "write a backup file while the server runs"),
         "restore": ("zkstore.cli.restore", "restore a tree or a subtree from a backup or from history"),
+        "scrub": ("zkstore.cli.scrub", "have running servers check their files now, and repair them"),
         "verify": ("zkstore.cli.verify", "check a stopped server's data directory, or a backup"),
     },
     "Move from or to Apache ZooKeeper": {

@@ -6,6 +6,7 @@ import argparse
 import json
 import os
 import sys
+from contextlib import suppress
 from pathlib import Path
 from shlex import quote
 
@@ -18,14 +19,16 @@ from zkstore.model.paths import text_of
 from zkstore.storage.backup.restore import RepairResult, repair
 from zkstore.storage.inspection.checking import CheckResult, verify
 from zkstore.storage.inspection.source import open_source
+from zkstore.storage.segment_chain import MEMBER_ADVICE
 
 _EPILOG = """\
 SOURCE is a data directory that no server is using, a folder below its snapshots/, or a backup. It is never changed.
 Exit code 0: all is well; 1: damage was found, or SOURCE is in use or cannot be read.
 
 --repair-to makes a new data directory with the newest tree that is provably correct: an intact checkpoint or snapshot,
-plus the intact part of the log. The command reports what it leaves out. In an ensemble, repair only if no other server
-has the data, because the others send everything to a server that starts with an empty directory.
+plus the intact part of the log. If a damaged one is newer than that, every readable znode of it is saved instead. The
+command lists what it leaves out. Never repair one member of an ensemble: while the others serve, start it with a data
+directory that has only its myid. For a running server, use `zkstore scrub`.
 Exit code 0: NEWDIR was made, with all or part of the data; 1: nothing could be saved.
 
 examples:
@@ -55,9 +58,21 @@ def main(arguments: list[str]) -> int:
         return 1
     terminal.print_text(_as_json(checked) if options.json else _as_text(checked), is_json=options.json)
     if checked.findings and not options.json:
-        command = f"zkstore verify {quote(str(options.directory))} --repair-to NEWDIR"
-        terminal.print_text(f"to save the intact data into a new directory: {command}")
+        log = f" --log-directory {quote(str(options.log_directory))}" if options.log_directory else ""
+        command = f"zkstore verify {quote(str(options.directory))}{log} --repair-to NEWDIR"
+        terminal.print_text(_advice(options, f"to save the intact data into a new directory: {command}"))
     return 1 if checked.findings else 0
+
+
+def _advice(options: argparse.Namespace, for_standalone: str) -> str:
+    """Return what to do next. What helps a standalone server would split a member from its ensemble."""
+    with suppress(StorageError), open_source(options.directory, log_directory=options.log_directory) as source:
+        info = source.info
+        if info.kind == "data directory" and info.epochs is not None and not info.ensemble_id:
+            return for_standalone
+        if not options.directory.is_dir() and options.repair_to is None:  # Saving from a backup starts no server.
+            return for_standalone
+    return f"{MEMBER_ADVICE}.\nFor a standalone server, or if no member has the data, see `zkstore manual durability`."
 
 
 def _repair(options: argparse.Namespace) -> int:
@@ -81,19 +96,24 @@ def _repair(options: argparse.Namespace) -> int:
 
 
 def _repaired_text(done: RepairResult, options: argparse.Namespace) -> str:
-    landed, left = done
+    landed, left = done.landed, done.left_out
     lines = [f"{number}. {message}" for number, message in enumerate(left.damage, 1)]
     if lines:
         lines.insert(0, "Damage found:")
     counts = f"{terminal.counted(landed.znodes, 'znode')}, {terminal.counted(landed.sessions, 'session')}"
     lines.append(f"saved into {options.repair_to}: {counts}, as of zxid {landed.zxid:#x}")
+    lines += [f"  {path_text(note.path)}: {note.text}" for note in done.notes]
+    if not done.is_verified:
+        lines.append(
+            "the saved tree fails its digest, so other znodes may be wrong too; compare it with a backup (zkstore diff)"
+        )
     if not left.is_all:
         lines.append(
             f"left out: everything after {landed.zxid:#x}; how much is not known, because the log cannot be read"
             + (f"; there was something up to {left.last_zxid:#x}" if left.first_zxid else "")
         )
     elif not left.first_zxid:
-        lines.append("nothing was left out")
+        lines.append("nothing was left out" if done.is_verified else "the log was read to its end")
     else:
         log = f"{terminal.counted(left.segments, 'segment')} with {terminal.counted(left.txns, 'txn')}"
         readable = f"readable, but not applied: {log}"
@@ -105,17 +125,21 @@ def _repaired_text(done: RepairResult, options: argparse.Namespace) -> str:
             lines.append(
                 f"see them with: zkstore inspect {quote(str(options.directory))} log --from {landed.zxid + 1:#x}"
             )
-    lines.append(f"start it with: zkstore serve --data-dir {quote(str(options.repair_to))}")
+    lines.append(
+        _advice(options, f"to use it, make {options.repair_to} the server's data directory, without a dataLogDir")
+    )
     return "\n".join(lines)
 
 
 def _repaired_json(done: RepairResult) -> str:
-    landed, left = done
+    landed, left = done.landed, done.left_out
     value = {
         "zxid": f"{landed.zxid:#x}",
         "digest": f"{landed.digest:016x}",
         "znodes": landed.znodes,
         "sessions": landed.sessions,
+        "is_verified": done.is_verified,
+        "notes": [{"path": text_of(note.path), "text": note.text} for note in done.notes],
         "left_out": {
             **left._asdict(),
             "first_zxid": f"{left.first_zxid:#x}" if left.first_zxid else None,

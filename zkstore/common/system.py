@@ -256,11 +256,18 @@ def _c_function(name: str) -> Callable[..., int] | None:
         return None
 
 
-def open_direct(path: Path) -> int | None:
-    """Open a file for writes that bypass the page cache. Return None if the system or file system cannot."""
+def drop_cache(descriptor: int) -> None:
+    """Ask the system to forget a file's cached pages, if it can, so that the next reads reach the disk."""
+    if (advise := getattr(os, "posix_fadvise", None)) is not None:
+        with suppress(OSError):
+            advise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def open_direct(path: Path, mode: int = os.O_WRONLY) -> int | None:
+    """Open a file for I/O that bypasses the page cache. Return None if the system or file system cannot."""
     if (direct := getattr(os, "O_DIRECT", None)) is not None:
         with suppress(OSError):
-            return os.open(path, os.O_WRONLY | os.O_CLOEXEC | direct)
+            return os.open(path, mode | os.O_CLOEXEC | direct)
     return None
 
 

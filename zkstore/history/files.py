@@ -30,9 +30,19 @@ class HistoryFiles:
     """The open sources and views of one data directory, snapshot or backup."""
 
     def __init__(
-        self, data_dir: Path, log_directory: Path | None, guard: Guard | None = None, *, stays_open: bool = False
+        self,
+        data_dir: Path,
+        log_directory: Path | None,
+        guard: Guard | None = None,
+        *,
+        stays_open: bool = False,
+        on_damage: Callable[[], None] = lambda: None,
     ) -> None:
-        """With `stays_open`, a source that was replaced by a newer one remains readable until `close_replaced`."""
+        """With `stays_open`, a source that was replaced by a newer one remains readable until `close_replaced`.
+
+        `on_damage` is called when a read fails in a way that may mean damage.
+        """
+        self._on_damage = on_damage
         self._guard = guard
         self._data_dir = data_dir
         self._log_directory = log_directory
@@ -61,6 +71,8 @@ class HistoryFiles:
     def source_up_to(self, end_zxid: int) -> Source:
         """Return a source that reaches at least `end_zxid`."""
         source, now_s = self._source, time.monotonic()
+        if source is not None and source.damage:  # Some readers skip what is damaged.
+            self._on_damage()
         if source is not None and (source.info.end.zxid < end_zxid or now_s - self._opened_s > _SOURCE_S_MAX):
             self._replaced.append(source)
             source = self._source = None
@@ -83,6 +95,7 @@ class HistoryFiles:
             if source.info.end.zxid >= zxid:
                 return source
             source.close()
+        self._on_damage()
         raise DamageError(f"the log cannot be read up to {zxid:#x}")
 
     def view(self, zxid: int) -> View:
@@ -91,7 +104,7 @@ class HistoryFiles:
         self._views[found[1].zxid] = found  # Reinserting keeps the dict in LRU order.
         while len(self._views) > _VIEWS_MAX:
             self._views.pop(next(iter(self._views)))[0].close()
-        _check_intact(found[0])
+        self._check_intact(found[0])
         return found[1]
 
     def _open_view(self, zxid: int) -> tuple[Source, View]:
@@ -99,7 +112,7 @@ class HistoryFiles:
         source = self._open_source(zxid)
         try:
             view = copy_context().run(self._guarded_view, source, zxid)
-            _check_intact(source)
+            self._check_intact(source)
             if view.zxid != zxid and _last_zxid_up_to(source, zxid) > view.zxid:
                 raise DamageError(f"the log only reaches {view.zxid:#x}")
         except BaseException:
@@ -119,7 +132,7 @@ class HistoryFiles:
 
     def check_intact(self, view: View) -> None:
         """Raise DamageError if what was read from the view may be incomplete."""
-        _check_intact(self._views[view.zxid][0])
+        self._check_intact(self._views[view.zxid][0])
 
     def crc_at(self, view: View) -> int:
         """Return the CRC of the segment that ends at the view's zxid, or 0 if no such segment is known."""
@@ -143,18 +156,18 @@ class HistoryFiles:
         previous: int | None = None
         for segment in source.segments(after_zxid, end_zxid):
             if segment.prev_zxid != previous and (previous is not None or segment.prev_zxid > after_zxid):
-                _check_intact(source)
+                self._check_intact(source)
                 raise StorageError(f"the log after {after_zxid:#x} is not kept any more")
             previous = segment.last_zxid
             yield segment
-        _check_intact(source)
+        self._check_intact(source)
         if (after_zxid if previous is None else previous) < _last_zxid_up_to(source, end_zxid):
             raise StorageError(f"the log after {after_zxid:#x} was dropped while it was read")
 
-
-def _check_intact(source: Source) -> None:
-    if source.damage:
-        raise source.damage[0]
+    def _check_intact(self, source: Source) -> None:
+        if source.damage:
+            self._on_damage()
+            raise source.damage[0]
 
 
 def _last_zxid_up_to(source: Source, zxid: int) -> int:

@@ -141,7 +141,12 @@ class TreeHistory:
     """
 
     def __init__(
-        self, place: Path, log_directory: Path | None, today: Callable[[], Tree] | None, guard: Guard | None = None
+        self,
+        place: Path,
+        log_directory: Path | None,
+        today: Callable[[], Tree] | None,
+        guard: Guard | None = None,
+        on_damage: Callable[[], None] = lambda: None,
     ) -> None:
         """`current_record` returns the running server's in-memory tree, and is None if there is no server."""
         self.file_lock = threading.Lock()
@@ -150,7 +155,8 @@ class TreeHistory:
         self.origins = RecentOrigins()
         self.place = place
         self._today = today
-        self._files = HistoryFiles(place, log_directory, guard, stays_open=True)  # A long query can outlive its source.
+        # A long query can outlive its source.
+        self._files = HistoryFiles(place, log_directory, guard, stays_open=True, on_damage=on_damage)
         self._is_stale = False
         self._forgotten: list[ErasureRecord] = []
         self._names_now: dict[bytes, tuple[tuple[int, ...], list[bytes]]] = {}

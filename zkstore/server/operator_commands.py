@@ -56,8 +56,9 @@ class Command(NamedTuple):
 
     Attributes:
         kind, perform: the class of its calls, and the method of that class which runs it.
-        fields: those that its JSON body may have. Without any, it changes nothing and is a GET.
-        operation: its name in the audit log.
+        fields: those that its JSON body may have.
+        operation: its name in the audit log. Without one, it changes nothing and is a GET.
+        needs_leader: whether it can change something only while the server serves clients.
     """
 
     name: str
@@ -65,11 +66,12 @@ class Command(NamedTuple):
     perform: Callable[[Any, Fields], Awaitable[Fields]]
     fields: tuple[str, ...] = ()
     operation: str = ""
+    needs_leader: bool = True
 
     @property
     def method(self) -> str:
         """Its HTTP method."""
-        return "POST" if self.fields else "GET"
+        return "POST" if self.operation else "GET"
 
     async def run(self, view: ServerView, request: Request, rights: HttpRights) -> Mapping[str, object]:
         """Return the fields of the response. Raises NoAuthError, CommandError and HttpError."""
@@ -77,7 +79,7 @@ class Command(NamedTuple):
         try:
             if not rights.access.is_super:
                 raise NoAuthError
-            if not self.fields:
+            if not self.operation:
                 return await self.perform(call, {})
             await rights.check_host_name()
             response = await self._change(call, view, await request.read())
@@ -92,7 +94,7 @@ class Command(NamedTuple):
     async def _change(self, call: Call, view: ServerView, body: bytes) -> Fields:
         try:
             given = self._parse(body)
-            if not view.is_serving():
+            if self.needs_leader and not view.is_serving():
                 raise CommandError(503, "this server has no leader, so it cannot change anything")
             with trio.fail_after(TIMEOUT_S):
                 return await self.perform(call, given)
@@ -104,6 +106,10 @@ class Command(NamedTuple):
             raise CommandError(503, call.explain(error)) from None
 
     def _parse(self, body: bytes) -> Fields:
+        if not self.fields:
+            if body.strip() not in (b"", b"{}"):
+                raise ValueError("this command takes no body")
+            return {}
         given = None
         with suppress(ValueError):
             given = json_text.parsed(body)

@@ -47,6 +47,7 @@ from zkstore.server.load_monitor import LoadMonitor
 from zkstore.server.member import boot
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.host import Host
+from zkstore.server.member.scrubber import Scrubber
 from zkstore.server.runtime import descriptors, memory
 from zkstore.server.view import ServerView
 from zkstore.storage.checked_json import ShutdownMarker
@@ -117,6 +118,7 @@ class Service:
         self._history = HistoryWorkers(self.replica, config, store, self.checkpoints, self.port.settle)
         self.forget_worker = self._history.forget_worker
         self.view: ServerView = self._make_view(auth)
+        self._scrubber = Scrubber(store, self.checkpoints, self.view.warnings.scrubs, config.scrub_interval_hours)
         self.view.recovered_txns.add(recovered.report.txns)
         self.replica.words.update(words_of(self.view))
 
@@ -202,6 +204,7 @@ class Service:
                 nursery.start_soon(self.port.run)
                 nursery.start_soon(self._tick)
                 nursery.start_soon(self.checkpoints.run)
+                nursery.start_soon(self._scrubber.run)
                 nursery.start_soon(self._limit_worker.run)
                 nursery.start_soon(self._history.run)
                 nursery.start_soon(self.view.warnings.run)

@@ -105,11 +105,10 @@ class CatchUpLog:
             return []
 
     def _report_damage(self, error: DamageError) -> None:
-        damaged_zxid = error.zxid or 0
+        damaged_zxid = error.zxid or self._log.end.zxid  # A damaged page does not say which segments it held.
         if damaged_zxid > self._damaged_zxid:
             self._damaged_zxid = damaged_zxid
             self._on_damage(
                 f"{error.where}: the history is damaged at zxid {damaged_zxid:#x}. The served data is intact; servers"
-                " that need this part get a snapshot. `zkstore verify` lists all damage. It disappears when"
-                " the history is purged, or when this server starts with an empty directory and syncs from the others"
+                " that need this part get a snapshot"
             )

@@ -109,6 +109,15 @@ class Checkpoint:
         self._open(self.path)
         self._cost = _BatchMemory(self._leaf_bytes())
 
+    def begin_afresh(self) -> None:
+        """Like `begin`, but in an empty file, which `finish` renames over the old one. The caller puts all znodes."""
+        assert self._env is None, "a checkpoint is already in progress"
+        shutil.rmtree(self._copy, ignore_errors=True)
+        make_directory(self.path)
+        self._open(self._copy)
+        self._is_copy = True
+        self._cost = _BatchMemory(0)
+
     def _open(self, path: Path) -> None:
         env = Environment(path, tree_image.DATABASES, map_bytes=self._map_bytes, syncs_batches=False)
         try:

@@ -13,6 +13,7 @@
     clean           the clean-shutdown marker
     opening         exists during startup and recovery; if it is left behind, that start crashed
     committed, last-backup   what the server and `zkstore backup` tell each other, see `backup_markers`
+    last-scrub      when the server last read all its files back, and how far the next scrub is
     myid            the server's id in its ensemble; written by the operator, read by the configuration
 
 The format file is written last when a directory is created, so a directory without it holds no data yet. Foreign files
@@ -115,6 +116,11 @@ class DataDirectory:
         """The file that marks a directory as zkstore's."""
         return self.root / "format"
 
+    @property
+    def myid(self) -> Path:
+        """The operator's file with the server's id."""
+        return self.root / "myid"
+
 
 def locate(root: Path, log_directory: Path | None = None) -> DataDirectory:
     """Return the layout under `root`, without creating anything."""
@@ -205,7 +211,6 @@ def _read_format(directory: DataDirectory) -> dict[str, Any] | None:
         raise DamageError(
             f"not the format file of a data directory ({error})",
             where=directory.format,
-            advice="Restore it from a backup",
         ) from error
     spoken = versions.SUPPORTED
     if reached > spoken.most:
@@ -220,11 +225,11 @@ def _read_format(directory: DataDirectory) -> dict[str, Any] | None:
     return content
 
 
-def write_format(directory: DataDirectory, store_id: bytes, reached: VersionState = FIRST_VERSION_STATE) -> None:
+def write_format(directory: DataDirectory, store_id: bytes, reached: VersionState = FIRST_VERSION_STATE) -> bytes:
     """Write the format file, which marks the directory as in use and ties it to the log with the same id.
 
     A later ensemble version also raises the format version. Releases that know nothing of ensemble versions accept only
-    format 1, so they reject the directory with a clear message.
+    format 1, so they reject the directory with a clear message. Returns the file's content.
     """
     content: dict[str, Any] = {
         "what": "zkstore data directory",
@@ -236,8 +241,9 @@ def write_format(directory: DataDirectory, store_id: bytes, reached: VersionStat
     if reached.overflowed_zxid:
         content[_OVERFLOWED_ZXID] = reached.overflowed_zxid
     failpoints.hit("format.before_write")
-    replace_file(directory.format, checked_json.encode(content))
+    replace_file(directory.format, encoded := checked_json.encode(content))
     failpoints.hit("format.after_write")
+    return encoded
 
 
 def check_format_version(found: int, known: int, where: Path, *, oldest: int = 1) -> None:
@@ -252,7 +258,7 @@ def check_format_version(found: int, known: int, where: Path, *, oldest: int = 1
         raise FormatTooNewError(
             f"format {found} was written by a newer zkstore; this one reads up to {known}",
             where=where,
-            advice="Start the newer version again, or restore a backup made by this one",
+            advice="Start the newer version again; `zkstore manual upgrade` says how to go back",
         )
 
 

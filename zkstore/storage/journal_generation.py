@@ -47,7 +47,7 @@ class Generation(NamedTuple):
 def create(path: Path) -> None:
     """Create the file for a new log. Raises StorageError."""
     first = Generation(0, True, os.urandom(KEY_BYTES))
-    replace_file(path, first.encode() + bytes(_SLOT_BYTES))
+    replace_file(path, content_of(first))
     failpoints.hit("log.generation.created")
 
 
@@ -66,7 +66,6 @@ class GenerationFile:
             lost = DamageError(
                 f"the log's generation cannot be read ({error.strerror})",
                 where=path,
-                advice="Restore the log's directory as a whole",
             )
             raise unreadable(error, lost) from error
         try:
@@ -74,15 +73,14 @@ class GenerationFile:
         except StorageError:
             self.close()
             raise
-        slots = [slot for slot in map(_decode, (content[:_SLOT_BYTES], content[_SLOT_BYTES:])) if slot is not None]
-        if not slots:
+        newest = newest_in(content)
+        if newest is None:
             self.close()
             raise DamageError(
                 "both slots of the log's generation file are corrupt",
                 where=path,
-                advice="Restore the log's directory as a whole",
             )
-        self.current = max(slots)
+        self.current = newest
 
     def _slot(self, at: int) -> bytes:
         """Read one slot. A lost disk block reads as zeros. Raises StorageError."""
@@ -115,6 +113,16 @@ class GenerationFile:
         if self._descriptor >= 0:
             os.close(self._descriptor)
             self._descriptor = -1
+
+
+def content_of(generation: Generation) -> bytes:
+    """Return a whole file that holds only this generation."""
+    return (bytes(generation.number % 2 * _SLOT_BYTES) + generation.encode()).ljust(2 * _SLOT_BYTES, b"\0")
+
+
+def newest_in(content: bytes) -> Generation | None:
+    """Return the newest generation in a file's content, or None if no slot is valid."""
+    return max(filter(None, map(_decode, (content[:_SLOT_BYTES], content[_SLOT_BYTES:]))), default=None)
 
 
 def _decode(slot: bytes) -> Generation | None:

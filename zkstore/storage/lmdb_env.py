@@ -34,6 +34,7 @@ from zkstore.storage.durable_files import (
 )
 from zkstore.storage.durable_files import to_storage_error as system_error
 from zkstore.storage.lmdb_file import structure
+from zkstore.storage.segment_chain import MEMBER_ADVICE
 
 MAP_BYTES: Final = 256 << 20
 """The initial size of the map. It is doubled as needed."""
@@ -271,7 +272,7 @@ class Environment:
             raise StorageError(
                 "the file was removed while it was in use, so nothing that is written would be kept",
                 where=self.path / "data.mdb",
-                advice="Restore the data directory from a backup, or, in an ensemble, start with an empty one",
+                advice=f"{MEMBER_ADVICE}. A standalone server needs a backup",
             )
 
     def _check_not_truncated(self, file: Path) -> None:

@@ -12,10 +12,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import lmdb
-import msgpack
 
 from zkstore.errors import DamageError, StorageError
 from zkstore.model import record as records_
@@ -32,7 +31,7 @@ REWRITE_TEMP_NAME: Final = ".renewed"
 """The name of the temporary directory in which the new file is built, beside the old one."""
 
 _BATCH_ZNODES: Final = 2_000
-_LOG_DATABASES: Final = (b"segments", b"meta")
+LOG_DATABASES: Final = (b"segments", b"meta")
 _KEY: Final = bytes(16)  # the generation key for the envelopes; it matters only in the journal
 
 
@@ -62,7 +61,7 @@ class LogEnvironment(Environment):
                 self._env.close()
                 file.rename(self.path / "data.mdb")
                 sync_directory(self.path)
-                opened = Environment(self.path, _LOG_DATABASES, map_bytes=map_bytes, shared=True, readahead=False)
+                opened = Environment(self.path, LOG_DATABASES, map_bytes=map_bytes, shared=True, readahead=False)
             except BaseException:
                 self.disable_writes()
                 raise
@@ -77,7 +76,7 @@ class LogRewriter:
         self, path: Path, source: SegmentTable, after: SegmentEnd, change: Callable[[Segment], Segment]
     ) -> None:
         shutil.rmtree(path, ignore_errors=True)
-        self._env = Environment(path, _LOG_DATABASES)
+        self._env = Environment(path, LOG_DATABASES)
         self._table = SegmentTable(self._env, path)
         self._source = source
         self._change = change
@@ -110,21 +109,18 @@ class LogRewriter:
             raise StorageError("the log was truncated during the rewrite; try again", where=self._env.path.parent)
         return total + size
 
-    def finish(self, source: Environment, metadata: dict[bytes, Any]) -> None:
-        """Copy the metadata of `source`, and overwrite the entries given in `metadata`."""
-        with source.view() as view:
-            rows = dict(view.cursor(db=source.databases[b"meta"]).iternext())
-        rows |= {name: msgpack.packb(value) for name, value in metadata.items()}
-
-        def put_all(batch: Any) -> None:
-            for name, value in rows.items():
-                batch.put(name, value, db=self._env.databases[b"meta"])
-
-        self._env.write(put_all)
+    def finish(self, metadata: dict[bytes, bytes]) -> None:
+        """Write the rows of the log's metadata."""
+        put_metadata(self._env, metadata)
 
     def close(self) -> None:
         """Close the file, so that it can be moved into place."""
         self._env.close()
+
+
+def put_metadata(env: Environment, rows: dict[bytes, bytes]) -> None:
+    """Write rows into the table "meta" of a new log."""
+    env.write(lambda batch: batch.cursor(db=env.databases[b"meta"]).putmulti(rows.items()))
 
 
 def rewrite_image(

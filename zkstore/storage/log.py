@@ -15,11 +15,11 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import chain
 from pathlib import Path
 from threading import RLock
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgpack
 
@@ -30,9 +30,9 @@ from zkstore.protocol.messages import ENROLLED, FRESH
 from zkstore.protocol.segment import Segment
 from zkstore.storage import envelope, journal, journal_generation, segment_chain
 from zkstore.storage.directory import check_format_version
-from zkstore.storage.durable_files import make_directory, storage_errors, to_storage_error
+from zkstore.storage.durable_files import make_directory, replace_file, storage_errors, sync_directory, to_storage_error
 from zkstore.storage.journal import Journal
-from zkstore.storage.journal_generation import GenerationFile
+from zkstore.storage.journal_generation import Generation, GenerationFile
 from zkstore.storage.lmdb_env import MAP_BYTES, lmdb_error
 from zkstore.storage.lmdb_rewrite import REWRITE_TEMP_NAME, LogEnvironment, LogRewriter
 from zkstore.storage.log_metadata import Epochs, ErasureRecord, LastForgetRequest
@@ -42,6 +42,16 @@ from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
 
 FORMAT_VERSION: Final = 4
 """The log's format, which is also the first one that was released."""
+
+
+class LogState(NamedTuple):
+    """What a log's files must hold, as its memory says. `metadata` has all rows of the table "meta"."""
+
+    metadata: dict[bytes, bytes]
+    start: SegmentEnd
+    table_end: SegmentEnd
+    unflushed: list[Segment]
+    generation: Generation
 
 
 class Log:
@@ -88,6 +98,8 @@ class Log:
     def _open(self, read_only: bool) -> None:
         if self._env.is_blank:
             raise DamageError("there is nothing in this log", where=self.path, advice=ADVICE)
+        with self._env.view() as view:  # It has no checksum, so only this copy can show that the file has rotted.
+            self._metadata: dict[bytes, bytes] = dict(view.cursor(db=self._meta).iternext())
         format_version = self._get(b"format_version")
         if format_version is not None:
             check_format_version(format_version, FORMAT_VERSION, self.path, oldest=FORMAT_VERSION)
@@ -252,9 +264,10 @@ class Log:
         crc = self.crc_at(zxid)
         if crc is None:
             raise StorageError(f"no segment ends at {zxid:#x}, so the log cannot be truncated there", where=self.path)
-        self._end_generation()  # Do this first, so that a crash cannot restore truncated segments from the journal.
-        self._table.drop_after(SegmentEnd(zxid, crc))
-        self.end = self._table.end
+        with self._journal_lock:
+            self._end_generation()  # Do this first, so that a crash cannot restore truncated segments from the journal.
+            self._table.drop_after(SegmentEnd(zxid, crc))
+            self.end = self._table.end
 
     def restart(self, start: SegmentEnd) -> None:
         """Remove all segments, and continue at `start`, the position of a tree that was installed from elsewhere."""
@@ -273,14 +286,15 @@ class Log:
         try:
             while rewriter.catch_up() > SLICE_BYTES:
                 pass
-            with self._journal_lock:
+            with self.frozen() as state:
                 self._flush()
                 with self._env.write_lock():
                     rewriter.catch_up()
                     changed = metadata()
-                    rewriter.finish(self._env, changed)
+                    rewriter.finish(state.metadata | _packed(changed))
                     rewriter.close()
                     self._env.swap_file(rewriter.file)
+                self._metadata |= _packed(changed)
                 self.rewritten = RewrittenRange(*changed[b"renewed"]) if changed.get(b"renewed") else self.rewritten
                 with storage_errors(self._writable_journal.path):
                     self._writable_journal.wipe()
@@ -291,6 +305,49 @@ class Log:
     def used_bytes(self) -> int:
         """Return the bytes that segments use in the table and the journal. The file never shrinks, but reuses pages."""
         return self._table.used_bytes() + sum(len(segment.data) for segment in self.unflushed)
+
+    # --- for `scrub` and `repair` -----------------------------------------------------------------
+
+    @contextmanager
+    def frozen(self) -> Iterator[LogState]:
+        """Keep appends, truncations and changes of metadata out, but not a purge. Keep it short: writes wait."""
+        with self._journal_lock:
+            metadata = self._metadata | _packed({b"start": self.start})
+            yield LogState(metadata, self.start, self._table.end, list(self.unflushed), self._generation.current)
+
+    def replace_table(self, file: Path) -> None:
+        """Go on with another LMDB file, whose table has the same end. The log must be `frozen`. Raises StorageError."""
+        with self._env.write_lock():
+            self._env.swap_file(file)
+        self._table = SegmentTable(self._env, self.path)
+        self.start = self.stored_start()
+
+    def replace_journal(self) -> None:
+        """Write the journal and its generation from memory into new files. Raises StorageError.
+
+        Each new file says the same as the old one should, so a crash may leave any combination of them.
+        """
+        with self.frozen() as state, storage_errors(self.path), ExitStack() as unused:
+            self._env.check_writable()
+            old, key = (self._writable_journal, self._generation), state.generation.key
+            journal_draft, generation_draft = self.path / ".journal.new", self.path / ".generation.new"
+            journal_draft.unlink(missing_ok=True)
+            journal_ = unused.enter_context(closing(Journal(journal_draft)))
+            journal_.begin(state.generation.number)
+            journal_.write(key, b"".join([envelope.wrap(segment, key) for segment in state.unflushed]))
+            replace_file(generation_draft, journal_generation.content_of(state.generation))
+            generation = unused.enter_context(closing(GenerationFile(generation_draft)))
+            try:
+                journal_.path = journal_draft.rename(old[0].path)
+                generation.path = generation_draft.rename(old[1].path)
+                sync_directory(self.path)
+            except OSError:
+                self._env.disable_writes()  # It is unknown which files the next start finds.
+                raise
+            unused.pop_all()
+            self._journal, self._generation = journal_, generation
+            for file in old:
+                file.close()
 
     # --- metadata: msgpack values in the table "meta"; each is durable when its setter returns ----
 
@@ -424,17 +481,20 @@ class Log:
         return self._env.databases[b"meta"]
 
     def _get(self, name: bytes) -> Any:
-        with self._env.view() as view:
-            value = view.get(name, db=self._meta)
+        value = self._metadata.get(name)
         return None if value is None else msgpack.unpackb(value)
 
     def _put(self, values: dict[bytes, Any]) -> None:
+        rows = _packed(values)
+
         def put_all(batch: Any) -> None:
             failpoints.hit("log.facts.before_write", lmdb_error)
-            for name, value in values.items():
-                batch.put(name, msgpack.packb(value), db=self._meta)
+            for name, value in rows.items():
+                batch.put(name, value, db=self._meta)
 
-        self._env.write(put_all)
+        with self._journal_lock:
+            self._env.write(put_all)
+            self._metadata |= rows
         failpoints.hit("log.facts.after_sync")
 
     # --- internals --------------------------------------------------------------------------------
@@ -522,3 +582,7 @@ class Log:
                 if segment.last_zxid > after_zxid:
                     after_zxid, is_over = segment.last_zxid, False
                     yield segment
+
+
+def _packed(values: dict[bytes, Any]) -> dict[bytes, bytes]:
+    return {name: msgpack.packb(value) for name, value in values.items()}

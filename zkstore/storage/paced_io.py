@@ -19,6 +19,7 @@ from zkstore.common.checksum import crc32
 from zkstore.errors import GivenUpError
 from zkstore.storage.durable_files import owner_only_opener
 
+_STEP_S: Final = 0.002
 _CHUNK_BYTES_MIN: Final = 1 << 20
 _CHUNKS_MAX: Final = 512
 """The most chunks per file. A larger file gets larger chunks, so that it still finishes in about twenty seconds."""
@@ -31,6 +32,27 @@ class Urgency(Event):
     """
 
     until_s = math.inf
+
+
+class Pacer:
+    """Keeps a long read to a share of one core, and to half of the disk's time. Call it between short steps.
+
+    Create it in the thread that reads. The pauses stop once `urgency` is set. Raises GivenUpError after the deadline.
+    """
+
+    def __init__(self, urgency: Urgency, share: float = 0.5) -> None:
+        self._urgency = urgency
+        self._share = share
+        self._began_s, self._cpu_s = time.perf_counter(), time.thread_time()
+
+    def __call__(self) -> None:
+        now_s = time.perf_counter()
+        if now_s >= self._urgency.until_s:
+            raise GivenUpError("The server is stopping")
+        if (took_s := now_s - self._began_s) >= _STEP_S:
+            before_s, self._cpu_s = self._cpu_s, time.thread_time()
+            self._urgency.wait(max(took_s, (self._cpu_s - before_s) / self._share - took_s))
+            self._began_s = time.perf_counter()
 
 
 def write(source: int, file: Path, size_bytes: int, urgency: Urgency) -> int:

@@ -19,19 +19,19 @@ from struct import error as StructError
 from typing import Final
 
 from zkstore.common import failpoints
-from zkstore.errors import DamageError, MisplacedError
+from zkstore.errors import DamageError, MisplacedError, StorageError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
-from zkstore.storage import checked_json, lmdb_probe, snapshots
+from zkstore.storage import checked_json, image_check, lmdb_probe, snapshots
 from zkstore.storage import snapshots as snapshots_
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.directory import DataDirectory
 from zkstore.storage.durable_files import make_directory, sync_directory, sync_file, to_storage_error
 from zkstore.storage.log import Log
-from zkstore.storage.segment_chain import ADVICE, SegmentEnd
+from zkstore.storage.segment_chain import ADVICE, MEMBER_ADVICE, SegmentEnd
 from zkstore.storage.snapshots import Snapshot, Snapshots
 from zkstore.storage.tree_image import ImageMark, gc_paused
 
@@ -280,24 +280,26 @@ def check_shutdown_marker(marker: ShutdownMarker, tree: Tree, directory: DataDir
 # --- damage that cannot be repaired in place ----------------------------------------------------------
 
 
-def add_repair_advice(error: DamageError, directory: DataDirectory) -> None:
-    """Append the commands that salvage the data to the error's message.
+def add_repair_advice(error: DamageError, directory: DataDirectory, *, has_peers: bool = False) -> None:
+    """Append the cure to the error's message.
 
-    One repairs the directory, and one restores the newest snapshot whose checksum is valid. Both create a new
-    directory.
+    Unless the server `has_peers`, that includes two commands. One repairs the directory, and one restores the newest
+    intact snapshot. Both create a new directory.
     """
     verify_command = f"zkstore verify {quote(str(directory.root))}"
     if directory.log_root != directory.root:
         verify_command += f" --log-directory {quote(str(directory.log_root))}"
-    commands = (
-        f"`{verify_command}` lists all damage;"
-        f" `{verify_command} --repair-to NEWDIR` saves the newest tree that can be verified"
-    )
+    commands = f"`{verify_command}` lists all damage. {MEMBER_ADVICE}"
+    if not has_peers:
+        commands += (
+            f". For a standalone server, `{verify_command} --repair-to NEWDIR` saves the newest tree that can be read"
+        )
     if isinstance(error, MisplacedError):
         commands = f"If that does not help: {commands}"
-    for snapshot in reversed(Snapshots(directory.snapshots).all()):
-        with suppress(DamageError):
+    for snapshot in () if has_peers else reversed(Snapshots(directory.snapshots).all()):
+        with suppress(StorageError):
             snapshots.check(snapshot)
+            image_check.check(snapshot.path, None, lambda: None)
             commands += (
                 f"; `zkstore restore {quote(str(snapshot.path))} NEWDIR` restores the newest intact snapshot, which"
                 f" ends at zxid {snapshot.zxid:#x}"

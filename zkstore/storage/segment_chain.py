@@ -12,10 +12,13 @@ from typing import Final, NamedTuple
 from zkstore.errors import DamageError
 from zkstore.protocol.segment import Segment
 
-ADVICE: Final = (
-    "Nothing was changed. Keep the directory, and start on an intact copy of it (a backup), on what can be saved of it,"
-    " or, in an ensemble, on an empty one"
+ADVICE: Final = "Nothing was changed. Keep the directory"
+
+MEMBER_ADVICE: Final = (
+    "A member of an ensemble gets its data from the others: while they serve, move everything but myid out of its data"
+    " and log directories, and start it with its usual configuration"
 )
+"""The only cure for one member. A restored or repaired directory would have another history than its ensemble."""
 
 
 class SegmentEnd(NamedTuple):

@@ -7,9 +7,9 @@ every write is durable when the call returns.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import msgpack
 
@@ -26,6 +26,8 @@ SLICE_BYTES: Final = 4 << 20
 
 _SLICE_SEGMENTS: Final = 256
 
+T = TypeVar("T")
+
 
 class SegmentTable:
     """The table "segments" of `env`. The start of its chain is stored in the table "meta".
@@ -37,6 +39,8 @@ class SegmentTable:
     def __init__(self, env: Environment, path: Path) -> None:
         self._env = env
         self._path = path
+        with env.view() as view:
+            self._used_bytes = env.bytes_in(view, b"segments")
         newest = self.last()
         self.end = self.start() if newest is None else SegmentEnd(newest.last_zxid, newest.crc)
 
@@ -57,8 +61,7 @@ class SegmentTable:
 
     def used_bytes(self) -> int:
         """Return the size of the pages that hold segments. The file never shrinks, but freed pages are reused."""
-        with self._env.view() as view:
-            return self._env.bytes_in(view, b"segments")
+        return self._used_bytes
 
     # --- reading ----------------------------------------------------------------------------------
 
@@ -72,10 +75,13 @@ class SegmentTable:
     def read(self, after_zxid: int, slice_bytes: int) -> Iterator[Segment]:
         """Yield the segments that hold zxids after `after_zxid`, reading about `slice_bytes` per view."""
         while batch := self._slice(after_zxid, slice_bytes):
+            before_zxid = after_zxid
             for key, stored in batch:
                 segment = self._decoded(key, stored)
                 after_zxid = max(after_zxid, segment.last_zxid)
                 yield segment
+            if after_zxid == before_zxid:  # Damage hides the next row, and would do so again.
+                return
 
     def _slice(self, after_zxid: int, bytes_max: int) -> list[tuple[bytes, bytes]]:
         """Read some rows in one short view, starting with the one that holds the first zxid after `after_zxid`."""
@@ -112,18 +118,7 @@ class SegmentTable:
         return bool(cursor.set_range(_row_key(cursor)))
 
     def _decoded(self, key: bytes, stored: bytes) -> Segment:
-        if len(key) != row_chunks.KEY_BYTES:
-            message = f"a segment is stored under {key!r}, which is not a zxid"
-            raise DamageError(message, where=self._path, advice=segment_chain.ADVICE)
-        zxid = row_chunks.zxid_of(key)
-        try:
-            segment = segments_.decode(envelope.unwrap(stored))
-        except DamageError as error:
-            raise segment_chain.damage(str(error), zxid, self._path) from error
-        if segment.first_zxid != zxid:
-            message = f"the segment stored under {zxid:#x} begins at {segment.first_zxid:#x}"
-            raise segment_chain.damage(message, zxid, self._path)
-        return segment
+        return decode_row(key, stored, self._path)
 
     # --- writing: each method may raise DiskFullError, which changes nothing, and StorageError ----
 
@@ -134,10 +129,11 @@ class SegmentTable:
         def put_all(batch: Any) -> None:
             """Write all rows in one batch. Zxids only grow, so LMDB can append them."""
             failpoints.hit("log.settle.before_write", lmdb_error)
-            batch.cursor(db=self._segments).putmulti(rows, append=True)
+            if batch.cursor(db=self._segments).putmulti(rows, append=True)[1] != len(rows):  # LMDB skips them silently.
+                raise segment_chain.damage("the table's last key is too high", segments[0].first_zxid, self._path)
             failpoints.hit("log.settle.before_sync", lmdb_error)
 
-        self._env.write(put_all)
+        self._write(put_all)
         failpoints.hit("log.settle.after_sync")
         self.end = SegmentEnd(segments[-1].last_zxid, segments[-1].crc)
 
@@ -176,7 +172,7 @@ class SegmentTable:
             failpoints.hit("log.drop.before_sync", lmdb_error)
             return count, start
 
-        dropped = self._env.write(drop)
+        dropped = self._write(drop)
         failpoints.hit("log.drop.after_sync")
         return dropped
 
@@ -193,7 +189,7 @@ class SegmentTable:
                 has_row = bool(cursor.key())
             failpoints.hit("log.cut.before_sync", lmdb_error)
 
-        self._env.write(drop)
+        self._write(drop)
         failpoints.hit("log.cut.after_sync")
         self.end = end
 
@@ -206,9 +202,32 @@ class SegmentTable:
             batch.drop(self._segments, delete=False)
             batch.put(b"start", msgpack.packb(start), db=self._meta)
 
-        self._env.write(replace)
+        self._write(replace)
         failpoints.hit("log.restart.after_sync")
         self.end = start
+
+    def _write(self, change: Callable[[Any], T]) -> T:
+        """Run a write batch. The size is noted here, so that asking for it never leads LMDB into a damaged file."""
+        result, self._used_bytes = self._env.write(
+            lambda batch: (change(batch), self._env.bytes_in(batch, b"segments"))
+        )
+        return result
+
+
+def decode_row(key: bytes, stored: bytes, where: Path) -> Segment:
+    """Return the segment in a row of the table. Raises DamageError."""
+    if len(key) != row_chunks.KEY_BYTES:
+        message = f"a segment is stored under {key!r}, which is not a zxid"
+        raise DamageError(message, where=where, advice=segment_chain.ADVICE)
+    zxid = row_chunks.zxid_of(key)
+    try:
+        segment = segments_.decode(envelope.unwrap(stored))
+    except DamageError as error:
+        raise segment_chain.damage(str(error), zxid, where) from error
+    if segment.first_zxid != zxid:
+        message = f"the segment stored under {zxid:#x} begins at {segment.first_zxid:#x}"
+        raise segment_chain.damage(message, zxid, where)
+    return segment
 
 
 def _row_key(cursor: Any) -> bytes:

@@ -1,7 +1,8 @@
 """Snapshots: compacted, immutable, self-contained copies of the checkpoint, each in a directory named by its zxid.
 
 A checksum file beside the copy detects corruption before LMDB can follow a bad pointer. A snapshot is built in a
-temporary directory, synced, and then renamed. The next snapshot removes whatever a crash left behind.
+temporary directory, synced, checked against the tree's digest, and then renamed. The next snapshot removes whatever a
+crash left behind.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from zkstore.common import failpoints
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError, StorageError
 from zkstore.model.tree import SessionRecord, Tree
-from zkstore.storage import directory_moves, tree_image
+from zkstore.storage import directory_moves, image_check, tree_image
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.durable_files import (
     disk_usage_bytes,
@@ -30,7 +31,8 @@ from zkstore.storage.durable_files import (
     unreadable,
 )
 from zkstore.storage.lmdb_env import Environment
-from zkstore.storage.paced_io import Urgency
+from zkstore.storage.lmdb_file.scan import Pause
+from zkstore.storage.paced_io import Pacer, Urgency
 from zkstore.storage.tree_image import ImageMark
 
 logger = logging.getLogger(__name__)
@@ -57,6 +59,7 @@ class Snapshots:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.urgency = Urgency()
+        self._verified: set[int] = set()  # the snapshots whose content has matched its digest
 
     def all(self) -> list[Snapshot]:
         """Return all snapshots, oldest first."""
@@ -71,10 +74,10 @@ class Snapshots:
         """Return the snapshot with the highest zxid, or None."""
         return max(self.all(), default=None)
 
-    def take(self, checkpoint: Checkpoint, zxid: int) -> Snapshot:
-        """Copy the checkpoint, which is at `zxid`, unless that snapshot already exists.
+    def take(self, checkpoint: Checkpoint, zxid: int, mark: ImageMark | None = None) -> Snapshot:
+        """Copy the checkpoint, which was written at `zxid` with `mark`, unless that snapshot already exists.
 
-        Raises DiskFullError, GivenUpError and StorageError, and leaves nothing behind in that case.
+        Raises DamageError, DiskFullError, GivenUpError and StorageError, and leaves nothing behind in that case.
         """
         snapshot = Snapshot(zxid, self.path / f"{zxid:016x}")
         if directory_moves.is_being_moved(snapshot.path):
@@ -87,7 +90,10 @@ class Snapshots:
             with storage_errors(self.path):
                 failpoints.hit("snapshot.take.before")
                 make_directory(temp_path)
+                # LMDB makes the copy, and a damaged page could crash it.
+                mark = image_check.check(checkpoint.path, mark, Pacer(self.urgency))
                 checksum = checkpoint.copy_to(temp_path / "data.mdb", self.urgency)
+                image_check.check(temp_path, mark, Pacer(self.urgency))
                 failpoints.hit("snapshot.take.before_checksum")
                 replace_file(temp_path / "checksum", b"%08x\n" % checksum)
                 failpoints.hit("snapshot.take.before_rename")
@@ -96,10 +102,22 @@ class Snapshots:
                 sync_directory(self.path)
         finally:
             self._remove_temporary()
+        self._verified.add(zxid)
         return snapshot
+
+    def check_content(self, snapshot: Snapshot, pause: Pause) -> None:
+        """Verify the digest of a snapshot whose checksum is right, unless that was done before. Raises DamageError.
+
+        An older release may have copied damage into it, and given that a checksum.
+        """
+        if snapshot.zxid not in self._verified:
+            if image_check.check(snapshot.path, None, pause).zxid != snapshot.zxid:
+                raise tree_image.damage(snapshot.path, snapshot.zxid, "the content does not match the name")
+            self._verified.add(snapshot.zxid)
 
     def remove(self, zxid: int) -> None:
         """Remove a snapshot. It is renamed first, so that a partly deleted one is never used. Raises StorageError."""
+        self._verified.discard(zxid)
         self._remove_temporary()
         with storage_errors(self.path):
             failpoints.hit("snapshot.remove.before_rename")
@@ -226,13 +244,15 @@ class OutgoingSnapshots:
         self._open: dict[int, _SharedSnapshot] = {}
 
     def open(self, snapshot: Snapshot) -> OutgoingSnapshot:
-        """Open a snapshot for sending. Raises DamageError if its checksum does not match, or if it holds no tree."""
+        """Open a snapshot that the caller has verified. Raises DamageError if it holds no tree, and StorageError."""
         with storage_errors(snapshot.path):
             failpoints.hit("sync.tree.open")
+            inode = (snapshot.path / "data.mdb").stat().st_ino
         shared = self._open.get(snapshot.zxid)
         if shared is None or not shared.users:
-            check(snapshot)
-            shared = self._open[snapshot.zxid] = _SharedSnapshot(open_image(snapshot.path))
+            shared = self._open[snapshot.zxid] = _SharedSnapshot(open_image(snapshot.path), inode)
+        elif shared.inode != inode:
+            raise StorageError("the snapshot was replaced, and the old one is still being sent", where=snapshot.path)
         shared.users += 1  # Count this reader before reading, because another sender may release it in another thread.
         try:
             mark = tree_image.read_mark(shared.env)
@@ -249,8 +269,9 @@ class OutgoingSnapshots:
 class _SharedSnapshot:
     """An open snapshot with a reference count."""
 
-    def __init__(self, env: Environment) -> None:
+    def __init__(self, env: Environment, inode: int) -> None:
         self.env = env
+        self.inode = inode
         self.users = 0
 
     def release(self) -> None:

@@ -15,7 +15,8 @@ from __future__ import annotations
 import logging
 import os
 import shutil
-from collections.abc import Sequence
+import threading
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -32,6 +33,7 @@ from zkstore.storage import (
     checked_json,
     directory_moves,
     durable_files,
+    image_check,
     lmdb_conversion,
     lmdb_probe,
     lmdb_version,
@@ -42,12 +44,15 @@ from zkstore.storage import (
 )
 from zkstore.storage import directory as directory_
 from zkstore.storage import snapshots as snapshots_
+from zkstore.storage.catch_up_log import CatchUpLog
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.checkpoint import Checkpoint
+from zkstore.storage.damage import CHECKPOINT, LOG, KnownDamage, Part, Place
 from zkstore.storage.directory import DataDirectory
 from zkstore.storage.lmdb_env import MAP_BYTES
 from zkstore.storage.lock import DirectoryLock
 from zkstore.storage.log import Log
+from zkstore.storage.paced_io import Pacer
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.snapshots import OutgoingSnapshot, OutgoingSnapshots, Snapshot, Snapshots
 from zkstore.storage.tree_image import ImageMark, TreeCounts
@@ -81,6 +86,9 @@ class Store:
         directory: the paths within the data directory.
         log, checkpoint, snapshots: its parts. Read them directly, but write through the store.
         is_new: whether this call of `open` initialised the directory.
+        damage: what has been found damaged since then; see `report_damage`.
+        checkpoint_mark, version_state, format_content, myid_content: what those files held when they were intact.
+        format_lock: held while the format file is written or compared.
     """
 
     def __init__(
@@ -94,12 +102,21 @@ class Store:
         snapshots_kept: int,
         is_new: bool,
         is_suspect: bool,
+        has_peers: bool = False,
     ) -> None:
         self.directory = directory
         self.log = log
         self.checkpoint = Checkpoint(directory.tree, map_bytes=map_bytes)
         self.snapshots = Snapshots(directory.snapshots)
         self.is_new = is_new
+        self.damage = KnownDamage()
+        self.checkpoint_mark: ImageMark | None = None
+        self.version_state = directory_.read_version_state(directory)
+        self.format_lock = threading.Lock()
+        self.format_content = directory.format.read_bytes()
+        self.myid_content: bytes | None = None
+        with suppress(OSError):
+            self.myid_content = directory.myid.read_bytes()
         self._locks = locks
         self._map_bytes = map_bytes
         self.history_bytes_max = history_bytes_max
@@ -107,6 +124,7 @@ class Store:
         self._checkpoint_zxid = 0
         self._has_checkpoint_overflowed = False  # Cached, because `set_version` may run while a checkpoint is written.
         self._is_suspect = is_suspect
+        self._has_peers = has_peers
         self._outgoing = OutgoingSnapshots()
         self._expected: Tree | None = None
         self._unremovable: set[int] = set()  # snapshots that the current purge could not remove
@@ -120,8 +138,9 @@ class Store:
         history_bytes_max: int = HISTORY_BYTES_MAX,
         snapshots_kept: int = SNAPSHOTS_KEPT,
         map_bytes: int = MAP_BYTES,
+        has_peers: bool = False,
     ) -> Store:
-        """Lock and open the data directory, creating it if necessary.
+        """Lock and open the data directory, creating it if necessary. `has_peers` selects the advice in errors.
 
         Raises DirectoryInUseError, DirectoryUnusableError, FormatTooNewError, DamageError and other StorageErrors.
         """
@@ -145,7 +164,7 @@ class Store:
             log = _open_own_log(directory, store_id, map_bytes, history_bytes_max)
         except StorageError as error:
             if isinstance(error, DamageError):
-                recovery.add_repair_advice(error, directory)
+                recovery.add_repair_advice(error, directory, has_peers=has_peers)
             if locks:
                 directory.opening.unlink(missing_ok=True)
             _release(locks)
@@ -159,6 +178,7 @@ class Store:
             snapshots_kept=snapshots_kept,
             is_new=store_id is None,
             is_suspect=is_suspect,
+            has_peers=has_peers,
         )
 
     def recover(self, *, committed_only: bool = False, loaded: tuple[Tree, ImageMark] | None = None) -> Recovered:
@@ -177,7 +197,7 @@ class Store:
             failpoints.hit("store.recover.after")
             return recovered
         except DamageError as error:
-            recovery.add_repair_advice(error, self.directory)
+            recovery.add_repair_advice(error, self.directory, has_peers=self._has_peers)
             raise
         finally:
             self.directory.opening.unlink(missing_ok=True)
@@ -212,7 +232,7 @@ class Store:
             with durable_files.storage_errors(self.directory.clean):
                 failpoints.hit("store.clean.before_remove")
                 self.directory.clean.unlink()
-        mark = self.checkpoint.mark()
+        mark = self.checkpoint_mark = self.checkpoint.mark()
         self._checkpoint_zxid = 0 if mark is None else mark.zxid
         self._has_checkpoint_overflowed = mark is not None and self.checkpoint.has_overflowed()
         return recovered
@@ -258,6 +278,8 @@ class Store:
 
     def begin_checkpoint(self) -> None:
         """Begin to update the checkpoint. Then call `put_checkpoint`, and finish or abandon the update."""
+        if self.checkpoint_mark is not None:
+            image_check.check_head(self.checkpoint.path, self.checkpoint_mark)
         self.checkpoint.begin()
 
     def put_checkpoint(self, znodes: Sequence[tuple[bytes, bytes | None]]) -> None:
@@ -272,17 +294,17 @@ class Store:
         assert crc is not None, f"no segment of the log ends at the checkpoint's zxid {zxid:#x}"
         mark = ImageMark(zxid, digest, crc)
         self._has_checkpoint_overflowed = self.checkpoint.finish(mark, sessions, counts, self.snapshots.urgency)
-        self._checkpoint_zxid = zxid
+        self._checkpoint_zxid, self.checkpoint_mark = zxid, mark
 
     def abandon_checkpoint(self) -> None:
         """Discard the update in progress, and keep the previous checkpoint."""
         self.checkpoint.abandon()
 
     def take_snapshot(self) -> Snapshot | None:
-        """Copy the checkpoint to a snapshot, or return None if there is no checkpoint. Raises DiskFullError."""
+        """Copy the checkpoint to a snapshot, or return None if there is none. Raises DamageError and DiskFullError."""
         if self._checkpoint_zxid == 0:
             return None
-        return self.snapshots.take(self.checkpoint, self._checkpoint_zxid)
+        return self.snapshots.take(self.checkpoint, self._checkpoint_zxid, self.checkpoint_mark)
 
     def snapshot_installed_tree(self) -> None:
         """Take a snapshot if the checkpoint is still the installed tree at which the log starts.
@@ -345,7 +367,50 @@ class Store:
         snapshot = self.snapshots.newest()
         if snapshot is None or snapshot.zxid < self.log.start.zxid:
             return None
+        self._verify(snapshot, lambda: None)
         return self._outgoing.open(snapshot)
+
+    # --- damage -------------------------------------------------------------------------------------------
+
+    def report_damage(self, error: DamageError | str, place: Place | None = None) -> None:
+        """Log damage, and have it repaired. Without a `place`, the error's file names it, or else a scrub has to."""
+        text = str(error)
+        if isinstance(error, DamageError):
+            place = place or self._place_of(Path(error.where or ""))
+            text = error.problem  # Its advice is for a server that cannot start.
+        if place is None:
+            self.damage.suspect()
+        elif self.damage.add(place):
+            logger.error("the %s is damaged. %s. Keep the server running: it repairs this itself", place, text)
+
+    def catch_up_log(self) -> CatchUpLog:
+        """Return a view of the log for learners, which reports the damage that it meets."""
+        return CatchUpLog(self.log, lambda text: self.report_damage(text, LOG))
+
+    def report_repair(self, place: Place, how: str) -> None:
+        """Log that damage is gone."""
+        self.damage.remove(place)
+        logger.warning("repaired the damaged %s: %s", place, how)
+
+    def _place_of(self, where: Path) -> Place | None:
+        if where.is_relative_to(self.directory.log):
+            return LOG
+        if any(where.is_relative_to(snapshot.path) for snapshot in self.snapshots.all()):
+            return None  # The cure removes it, so only a check of its own may condemn it.
+        # Every other image is the checkpoint, or an unfinished copy of it.
+        return CHECKPOINT if where.is_relative_to(self.directory.root) else None
+
+    def _verify(self, snapshot: Snapshot, pause: Callable[[], None]) -> None:
+        """Report and raise a DamageError unless a start could load this snapshot."""
+        try:
+            snapshots.check(snapshot)
+            self.snapshots.check_content(snapshot, pause)
+        except DamageError as error:
+            cause = error.__cause__
+            is_lost = not isinstance(cause, OSError) or durable_files.unreadable(cause, error) is error
+            if is_lost and snapshot.path.exists():  # It may have been purged, or the server may lack descriptors.
+                self.report_damage(error, Place(Part.SNAPSHOT, snapshot.zxid))
+            raise
 
     # --- history ------------------------------------------------------------------------------------------
 
@@ -367,7 +432,7 @@ class Store:
                 break
             newest = self.snapshots.newest()
             if newest is not None and not is_checked:
-                snapshots.check(newest)
+                self._verify(newest, Pacer(self.snapshots.urgency))
                 is_checked = True
             if isinstance(drop, retention.DropSnapshot):
                 self._drop_snapshot(drop.zxid)
@@ -402,7 +467,7 @@ class Store:
         contains such an overflow, the directory cannot return to the first version. That history is dropped when the
         server shuts down (`is_ending`) with everything in its checkpoint. Raises StorageError.
         """
-        known = directory_.read_version_state(self.directory)
+        known = self.version_state
         overflowed_zxid = max(known.overflowed_zxid, overflowed_zxid)
         history = self.log, self.snapshots, overflowed_zxid
         is_downgrade = version == versions.FIRST < known.version
@@ -415,7 +480,9 @@ class Store:
                 version = known.version
         wanted = directory_.VersionState(version, overflowed_zxid if version > versions.FIRST else 0)
         if wanted != known:
-            directory_.write_format(self.directory, self.log.store_id or b"", wanted)
+            with self.format_lock:
+                self.format_content = directory_.write_format(self.directory, self.log.store_id or b"", wanted)
+                self.version_state = wanted
 
     def sizes(self) -> Sizes:
         """Measure the disk usage of the directory and its parts."""
@@ -482,6 +549,7 @@ class HistoryGauge:
             segments = self._store.log.read_some(zxid, 1)
             return segments_.txns(segments[0])[0].time_ms if segments else None
         except DamageError:
+            self._store.damage.suspect()
             return None
 
 
@@ -503,7 +571,7 @@ def _open_own_log(directory: DataDirectory, store_id: bytes | None, map_bytes: i
         raise MisplacedError(
             "the log is not here, though this data directory has been in use",
             where=directory.log,
-            advice="If it is kept elsewhere, set the log directory (dataLogDir); otherwise restore it from a backup",
+            advice="If it is kept elsewhere, set the log directory (dataLogDir)",
         )
     log = Log(directory.log, map_bytes=map_bytes)
     try:

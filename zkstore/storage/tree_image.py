@@ -207,7 +207,7 @@ def load(path: Path, progress: Progress | None = None) -> tuple[Tree, ImageMark]
             tree = Tree.load_slices(slices, decode_sessions(meta.get(b"sessions")), mark.zxid, mark.digest)
         except DamageError as error:
             raise damage(path, mark.zxid, str(error)) from error
-        except (ValueError, TypeError, KeyError, StructError) as error:
+        except (ValueError, TypeError, KeyError, AttributeError, StructError) as error:
             raise damage(path, mark.zxid, f"a znode or session cannot be read ({error!r})") from error
         file.finish()
         return tree, mark

@@ -54,7 +54,8 @@ def for_server(server: WebUiHost) -> WebUi:
     """Build the web UI for a running server."""
     replica, config = server.replica, server.view.config()
     settings = replica.settings
-    trees = TreeHistory(config.data_dir, config.data_log_dir, lambda: replica.tree, memory.guard)
+    on_damage = server.view.warnings.scrubs.damage.suspect
+    trees = TreeHistory(config.data_dir, config.data_log_dir, lambda: replica.tree, memory.guard, on_damage)
     server.forget_worker.readers.append(trees.invalidate)
     sessions = UserSessions(server.port.adopt, descriptors.http_bounds().sessions)
     reporters: dict[str, Reporter] = {

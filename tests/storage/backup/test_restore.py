@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from pathlib import Path
 
@@ -12,6 +13,8 @@ from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.protocol import segment as segments_
 from zkstore.storage.backup.restore import repair
 from zkstore.storage.inspection.source import open_source
+from zkstore.storage.lmdb_file.page_file import NO_PAGE, PageFile
+from zkstore.storage.lmdb_file.tables import tables
 from zkstore.storage.store import Store
 
 
@@ -87,11 +90,14 @@ def test_without_an_intact_log_the_newest_intact_image_is_salvaged(made: Made, c
     assert znodes_in(tmp_path / "new") == made.states[newest]
 
 
-def test_nothing_is_created_if_nothing_is_intact(copy: Path, tmp_path: Path) -> None:
+def test_nothing_is_created_if_nothing_is_readable(copy: Path, tmp_path: Path) -> None:
     (copy / "log" / "data.mdb").write_bytes(b"\0" * 9000)
     for file in (copy / "tree" / "data.mdb", *(copy / "snapshots").glob("*/data.mdb")):
-        flip(file, b"beside", all_of_them=True)
-    with open_source(copy) as source, pytest.raises(StorageError, match="no tree in here is intact"):
+        with PageFile(file) as pages, file.open("r+b") as opened:
+            by_name = tables(pages, pages.newest())
+            for page in {by_name[b"znodes"].root.page, by_name[b"long"].root.page} - {NO_PAGE}:
+                os.pwrite(opened.fileno(), bytes(pages.page_bytes), page * pages.page_bytes)
+    with open_source(copy) as source, pytest.raises(StorageError, match="no znode can be read"):
         repair(source, tmp_path / "new")
     assert not (tmp_path / "new").exists()
 

@@ -7,6 +7,7 @@ from functools import partial
 from typing import Final
 
 from zkstore.admin import server_info
+from zkstore.admin.commands import scrub
 from zkstore.admin.commands.responses import access_denied, command_response
 from zkstore.errors import NoAuthError
 from zkstore.net.http.messages import Request, Response
@@ -18,7 +19,7 @@ from zkstore.server.limiting import commands as limiting
 from zkstore.server.operator_commands import BODY_BYTES_MAX, Command, CommandError
 from zkstore.server.view import ServerView
 
-COMMANDS: Final = (*limiting.COMMANDS, *moves.COMMANDS)
+COMMANDS: Final = (*limiting.COMMANDS, *moves.COMMANDS, *scrub.COMMANDS)
 NAMES: Final = tuple(command.name for command in COMMANDS)
 
 

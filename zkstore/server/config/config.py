@@ -117,6 +117,8 @@ class Config:
         "disk space for history: the old log and its snapshots")
     history_enabled: bool = setting(False, "zkstore.historyEnabled", parse.boolean,
         "let clients read past states and events")
+    scrub_interval_hours: float = setting(24, "zkstore.scrubIntervalHours", parse.hours,
+        "how often to read all files back, and repair them; 0: only for `zkstore scrub`")
     memory_bytes_max: int | None = setting(None, "zkstore.memoryBytesMax", parse.byte_count,
         "the server's memory limit; by default the container's or the machine's")
     compiled: bool = setting(True, "zkstore.compiled", parse.boolean,

@@ -10,5 +10,6 @@ class WarningKind(StrEnum):
 
     BACKUP = "backup"
     CERTIFICATE = "certificate"
+    DAMAGE = "damage"
     LARGE_VALUE = "large_value"
     LARGE_LIST = "large_list"

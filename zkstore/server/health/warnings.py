@@ -20,6 +20,7 @@ from zkstore.server.config.config import Config
 from zkstore.server.health.backups import BackupTracker
 from zkstore.server.health.kinds import WarningKind
 from zkstore.server.health.large_znodes import LargeZnodes
+from zkstore.server.health.scrubs import ScrubStatus
 
 if TYPE_CHECKING:
     from zkstore.net.tls.certificates import Certificates
@@ -64,6 +65,7 @@ class Warnings:
         self._config = config
         self._certificates: dict[str, Certificates] = {}
         self.backups = BackupTracker(replica, config)
+        self.scrubs = ScrubStatus()
         bytes_min = config().frame_bytes_max * config().size_warning_percent // 100
         self.large_znodes = LargeZnodes(lambda: replica.tree, bytes_min)
         self._logged_ms: dict[tuple[WarningKind, str], int] = {}
@@ -81,6 +83,7 @@ class Warnings:
         return [
             *self._of_backups(),
             *self._of_certificates(),
+            *(HealthWarning(WarningKind.DAMAGE, text) for text in self.scrubs.warnings(self._replica.now_ms)),
             *self._of_znodes(WarningKind.LARGE_VALUE, self.large_znodes.values(), identities),
             *self._of_znodes(WarningKind.LARGE_LIST, self.large_znodes.lists(), identities),
         ]

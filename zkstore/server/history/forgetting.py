@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from zkstore.errors import StorageError
+from zkstore.errors import DamageError, StorageError
 from zkstore.model import forget_requests
 from zkstore.model.forget_requests import FORGOTTEN, SUPER_ACL, ForgetReport, ForgetRequest
 from zkstore.model.paths import join
@@ -65,6 +65,8 @@ class ForgetWorker:
             try:
                 await self._execute_next()
             except StorageError as error:
+                if isinstance(error, DamageError):
+                    self._store.report_damage(error)
                 logger.warning("this server could not erase history as requested, and will retry. %s", error)
                 await trio.sleep(_RETRY_S)
             self._report()

@@ -38,7 +38,9 @@ class MirrorCatchUp:
         log_directory: Path | None,
         settle: Callable[[], object],
         await_log: Callable[[int], Awaitable[None]],
+        on_damage: Callable[[], None] = lambda: None,
     ) -> None:
+        self._on_damage = on_damage
         self._await_log = await_log
         self._replica = replica
         self._directories = data_dir, log_directory
@@ -95,7 +97,7 @@ class MirrorCatchUp:
         from zkstore.history.files import HistoryFiles
 
         if self._open is None:
-            files = HistoryFiles(*self._directories, memory.guard, stays_open=True)
+            files = HistoryFiles(*self._directories, memory.guard, stays_open=True, on_damage=self._on_damage)
             self._open = files, mirror_replay.AclHistory(files)
         self._open[0].close_replaced()
         replica = self._replica

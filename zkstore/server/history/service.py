@@ -40,7 +40,9 @@ class HistoryService:
         config: Config,
         settle: Callable[[], object],
         await_log: Callable[[int], Awaitable[None]],
+        on_damage: Callable[[], None] = lambda: None,
     ) -> None:
+        self._on_damage = on_damage
         self._await_log = await_log
         self._config = config
         self._replica = replica
@@ -56,7 +58,7 @@ class HistoryService:
         from zkstore.server.history.reader import HistoryReader
 
         data_dir = self._config.data_dir
-        files = HistoryFiles(data_dir, self._config.data_log_dir, memory.guard)
+        files = HistoryFiles(data_dir, self._config.data_log_dir, memory.guard, on_damage=self._on_damage)
         return HistoryReader(files, lambda: self._replica.tree, partial(write_last_backup, data_dir))
 
     def begin(self, lookup: HistoryRead) -> None:

@@ -28,7 +28,10 @@ class HistoryWorkers:
     ) -> None:
         self._replica, self._config, self._settle = replica, config, settle
         self._await_log = checkpoints.await_log_for_reader
-        self._mirrors = MirrorCatchUp(replica, config.data_dir, config.data_log_dir, settle, self._await_log)
+        self._on_damage = store.damage.suspect
+        self._mirrors = MirrorCatchUp(
+            replica, config.data_dir, config.data_log_dir, settle, self._await_log, self._on_damage
+        )
         self.forget_worker = ForgetWorker(replica, store, checkpoints, is_standalone=config.ensemble is None)
         self.forget_worker.readers.append(self._mirrors.invalidate)
         self._service: HistoryService | None = None
@@ -50,7 +53,7 @@ class HistoryWorkers:
         if self._service is None:  # Most servers never get a history request.
             from zkstore.server.history.service import HistoryService
 
-            self._service = HistoryService(self._replica, self._config, self._settle, self._await_log)
+            self._service = HistoryService(self._replica, self._config, self._settle, self._await_log, self._on_damage)
             self.forget_worker.readers.append(self._service.invalidate)
             self._is_service_wanted.set()
         self._service.begin(lookup)

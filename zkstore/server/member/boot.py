@@ -31,7 +31,6 @@ from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.runtime import network_interfaces
 from zkstore.storage import directory as directory_
 from zkstore.storage import quarantine
-from zkstore.storage.catch_up_log import CatchUpLog
 from zkstore.storage.log import Log
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.recovery import Recovered
@@ -67,7 +66,7 @@ def make_member(config: Config, store: Store, recovered: Recovered, replica: Rep
         # The data was imported or comes from a standalone server. One server decided all of it, including its epochs.
         log.set_epochs(Epochs(epoch, epoch))
     settings, state = _peer_state(config, ensemble, store, recovered.tree)
-    history, tail = CatchUpLog(log, logger.error), store.tail(recovered)
+    history, tail = store.catch_up_log(), store.tail(recovered)
     member = StateMachine(
         settings, ensemble.membership, state, history, replica, tail, names_members=not ensemble.is_apaches
     )
@@ -82,7 +81,7 @@ def make_member(config: Config, store: Store, recovered: Recovered, replica: Rep
 def join_new_ensemble(config: Config, ensemble: EnsembleConfig, store: Store, member: StateMachine) -> None:
     """Turn a member that followed an Apache ensemble into a member of the ensemble that has replaced it."""
     settings, state = _peer_state(config, ensemble, store, member.replica.tree)
-    member.take_over(settings, ensemble.membership, state, CatchUpLog(store.log, logger.error))
+    member.take_over(settings, ensemble.membership, state, store.catch_up_log())
     record_version(store, member)
 
 
@@ -208,6 +207,7 @@ def _open_and_recover(config: Config) -> tuple[Store, Recovered]:
         log_directory=config.data_log_dir,
         history_bytes_max=_history_budget(config),
         snapshots_kept=config.snapshots_kept,
+        has_peers=config.ensemble is not None and any(member.is_voter for member in config.ensemble.others),
     )
     transfer_files.remove_leftovers(config.data_dir)
     try:

@@ -3,11 +3,14 @@
 A checkpoint captures the changed znodes exactly as of one zxid. The event loop takes them in slices between its other
 work, and a thread writes them. From time to time the checkpoint is copied to a snapshot, and history is purged down to
 its budget. That does not happen after every checkpoint, because under full load they are only seconds apart.
+
+A checkpoint also repairs the large files that are known to be damaged; see `storage.damage`.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 import threading
 import time
 from contextlib import suppress
@@ -23,12 +26,19 @@ from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageErro
 from zkstore.limits import SNAPSHOT_EVERY_S
 from zkstore.model.tree import Tree
 from zkstore.server.runtime import memory
-from zkstore.storage import history_archive
+from zkstore.storage import history_archive, repair
+from zkstore.storage.damage import CHECKPOINT, LOG, Place, Step
+from zkstore.storage.paced_io import Pacer
 from zkstore.storage.store import Store
 from zkstore.storage.tree_image import TreeCounts
 
 logger = logging.getLogger(__name__)
 
+CHECK_SHARE: Final = 0.02
+"""The share of one core for a scrub. The checks of new snapshots get as much again."""
+
+_CHEAP_CHECK_S: Final = 0.05  # This much CPU time does not put the next snapshot off.
+_ATTEMPTS: Final = 4  # The checkpoint, a snapshot and the log may each turn out to be damaged.
 _SLICE: Final = 250  # Znodes captured per loop iteration. This takes well under a millisecond.
 _SLICE_MAX: Final = 4_000  # The largest slice, which blocks clients for a few milliseconds.
 # The largest slice under a memory limit. A slice keeps its records alive, even overwritten ones.
@@ -47,6 +57,12 @@ _POLL_INTERVAL_S: Final = 0.25
 _RETRY_S: Final = 10.0
 _PURGE_STEPS: Final = 4
 _NONE_WRITTEN: Final = "skipped a checkpoint; the log still has every txn"
+_FAILURES: Final = {
+    Step.REMOVE_DAMAGED_SNAPSHOTS: "could not remove a damaged snapshot",
+    Step.TAKE_SNAPSHOT: "skipped a snapshot",
+    Step.REBUILD_LOG: "could not repair the log yet",
+    Step.PURGE: "could not purge history",
+}
 _LOG_POLL_S: Final = 0.005
 _LOG_TIMEOUT_S: Final = 10.0
 _READER_TIMEOUT_S: Final = 30.0
@@ -60,6 +76,7 @@ class Checkpoints:
     Attributes:
         duration_ms: how long checkpoints took.
         lock: held while the checkpoint is written, copied or replaced.
+        scrubbed: what a scrub is reading. Routine work leaves that unchanged, unless the log grows too much.
     """
 
     def __init__(
@@ -72,6 +89,8 @@ class Checkpoints:
     ) -> None:
         self.duration_ms = Summary()
         self.lock = threading.Lock()
+        self.scrubbed: Place | None = None
+        self._rest_until_s = -math.inf
         self._is_paused = self._is_stopping = False
         self._tree = tree
         self._store = store
@@ -98,6 +117,8 @@ class Checkpoints:
         Both txns and changed znodes count: one txn may change thousands of znodes, and thousands of txns may change the
         same znode. Recovery has to replay either.
         """
+        if self.scrubbed == CHECKPOINT and await self._can_wait(self._log_bytes_at_checkpoint):
+            return False
         txns = self._tree.zxid - self._done_zxid
         if max(txns, self._tree.dirty_count // _ZNODES_PER_TXN) >= self._checkpoint_txns:
             return True
@@ -106,6 +127,10 @@ class Checkpoints:
         if batch_bytes_max is not None:  # An early checkpoint fits into one batch, and so needs no copy of the file.
             growth_max = min(growth_max, max(batch_bytes_max // 2, _SLICE_BYTES))
         return txns > 0 and await self._log_bytes() - self._log_bytes_at_checkpoint > growth_max
+
+    async def _can_wait(self, log_bytes_then: int) -> bool:
+        """Return whether work may be put off for a check. That ends when the log has grown by half of its budget."""
+        return await self._log_bytes() - log_bytes_then < self._store.history_bytes_max // 2
 
     async def _log_bytes(self) -> int:
         return await trio.to_thread.run_sync(self._store.log.used_bytes)
@@ -137,7 +162,12 @@ class Checkpoints:
             self._store.snapshots.urgency.set()  # This also speeds up a copy that is already running.
         await trio.to_thread.run_sync(self.lock.acquire)
         try:
-            return not self._is_paused and await self._write(with_snapshot)
+            for _ in range(_ATTEMPTS):
+                found = self._store.damage.counts.total()
+                is_written = not self._is_paused and await self._write(with_snapshot)
+                if self._store.damage.counts.total() == found:
+                    break
+            return is_written
         finally:
             self.lock.release()
             if with_snapshot:
@@ -185,7 +215,10 @@ class Checkpoints:
     async def write_final(self) -> None:
         """Write a last checkpoint if that is quick, to save the next start the replay."""
         self.begin_shutdown()
-        if self._tree.dirty_count and self._tree.zxid:
+        if self._store.damage.needs_checkpoint:  # This is the last chance to repair it from memory.
+            self._store.snapshots.urgency.until_s = math.inf
+            await self.write()
+        elif self._tree.dirty_count and self._tree.zxid:
             await self.write()
 
     def _throttle_copies(self) -> None:
@@ -195,19 +228,25 @@ class Checkpoints:
 
     async def _write(self, with_snapshot: bool) -> bool:
         started_s = time.perf_counter()
+        is_afresh = CHECKPOINT in self._store.damage
         try:
-            await trio.to_thread.run_sync(self._store.snapshot_installed_tree)
-        except (DiskFullError, GivenUpError) as error:
-            _log_failure(_NONE_WRITTEN, error)
+            if is_afresh:
+                await self._put_all_znodes()
+            else:
+                await trio.to_thread.run_sync(self._store.snapshot_installed_tree)
+        except (DamageError, DiskFullError, GivenUpError) as error:
+            self._on_failure(_NONE_WRITTEN, error)
             return False
         if self._is_paused:  # Paused while the thread was running.
+            self._store.abandon_checkpoint()
             return False
         failpoints.hit("checkpoints.captured")
         capture = self._tree.begin_capture()
         counts = TreeCounts(capture.tree_znodes, capture.tree_data_bytes, capture.tree_ephemerals)
         in_thread = trio.to_thread.run_sync
         try:
-            await in_thread(self._store.begin_checkpoint)
+            if not is_afresh:
+                await in_thread(self._store.begin_checkpoint)
             is_limited = self._store.checkpoint.batch_bytes_max is not None
             slice_, zxid, dirty_count = 1 if is_limited else _SLICE, self._tree.zxid, self._tree.dirty_count
             while znodes := capture.take(slice_):
@@ -223,8 +262,8 @@ class Checkpoints:
                 zxid, dirty_count = self._tree.zxid, self._tree.dirty_count
             await self._await_log(capture.zxid)
             await in_thread(self._store.finish_checkpoint, capture.zxid, capture.digest, capture.sessions, counts)
-        except (DiskFullError, GivenUpError) as error:
-            _log_failure(_NONE_WRITTEN, error)
+        except (DamageError, DiskFullError, GivenUpError) as error:
+            self._on_failure(_NONE_WRITTEN, error)
             with trio.CancelScope(shield=True):
                 for paths in batches(capture.paths, _SLICE_MAX):  # Like `abandon_capture`, but in slices.
                     self._tree.mark_dirty(paths)
@@ -239,14 +278,17 @@ class Checkpoints:
         failpoints.hit("checkpoints.written")
         self._tree.end_capture()
         self._done_zxid = capture.zxid
+        if is_afresh:
+            self._store.report_repair(CHECKPOINT, "the whole tree was written again from memory")
         took_ms = (time.perf_counter() - started_s) * 1000
         self.duration_ms.add(took_ms)
         logger.info("checkpoint at zxid %#x: %d changed znodes in %.0f ms", capture.zxid, capture.count, took_ms)
         if capture.count >= _MANY_ZNODES:
             await in_thread(capture.paths.clear)  # That frees one dict at a time, where a return would free them all.
-        if with_snapshot or await self._is_snapshot_due():
+        is_snapshot_due = with_snapshot or is_afresh or await self._is_snapshot_due()
+        if steps := self._store.damage.steps_after_checkpoint(is_snapshot_due=is_snapshot_due):
             self._snapshot_s = trio.current_time()
-            await self._snapshot_and_purge()
+            await self._snapshot_and_purge(steps)
             # Measured after the purge; otherwise the log could regrow by the purged amount unnoticed.
             self._log_bytes_at_snapshot = await self._log_bytes()
         self._log_bytes_at_checkpoint = await self._log_bytes()
@@ -254,6 +296,19 @@ class Checkpoints:
         if capture.count >= _MANY_ZNODES and self._tree.dirty_count < _SLICE and not self._is_stopping:
             await in_thread(memory.release_free_memory)
         return True
+
+    async def _put_all_znodes(self) -> None:
+        """Begin a checkpoint in a new file, with every znode. The next capture has all that change meanwhile."""
+        try:
+            await trio.to_thread.run_sync(self._store.checkpoint.begin_afresh)
+            for paths in batches(list(self._tree.records), _SLICE_MAX // 4):
+                if self._is_paused or time.perf_counter() >= self._store.snapshots.urgency.until_s:
+                    raise GivenUpError("The server is stopping, or is replacing its tree")
+                znodes = [(path, self._tree.records.get(path)) for path in paths]
+                await trio.to_thread.run_sync(self._store.put_checkpoint, znodes)
+        except BaseException:
+            self._store.abandon_checkpoint()
+            raise
 
     async def _await_log(self, zxid: int, timeout_s: float = _LOG_TIMEOUT_S) -> None:
         """Wait until the log reaches `zxid`. Raises DiskFullError if that takes too long.
@@ -268,29 +323,49 @@ class Checkpoints:
 
     async def _is_snapshot_due(self) -> bool:
         """Return whether the snapshot interval has passed, or the log has grown by a good part of the budget."""
+        should_wait = self.scrubbed == LOG or trio.current_time() < self._rest_until_s
+        if should_wait and await self._can_wait(self._log_bytes_at_snapshot):
+            return False
         if self._snapshot_s is None or trio.current_time() - self._snapshot_s >= self._snapshot_every_s:
             return True
         return await self._log_bytes() - self._log_bytes_at_snapshot > self._log_growth_max
 
-    async def _snapshot_and_purge(self) -> None:
+    async def _snapshot_and_purge(self, steps: list[Step]) -> None:
         """Copy the checkpoint to a snapshot, then purge history down to its budget, even if the disk is full."""
-        try:
-            failpoints.hit("checkpoints.before_snapshot")
+        for step in steps:
             try:
-                await trio.to_thread.run_sync(self._store.take_snapshot)
-            except DiskFullError as error:
-                _log_failure("skipped a snapshot", error)
-            failpoints.hit("checkpoints.before_purge")
-            while await trio.to_thread.run_sync(self._store.purge, _PURGE_STEPS):
-                pass
-        except GivenUpError as error:
-            _log_failure("skipped a snapshot", error)
-        except DiskFullError as error:
-            _log_failure("could not purge history", error)
-        except DamageError as error:
-            logger.error("could not purge history: %s", error)
+                await self._run_step(step)
+            except (DamageError, DiskFullError, GivenUpError) as error:
+                self._on_failure(_FAILURES[step], error)
+                if not (step is Step.TAKE_SNAPSHOT and isinstance(error, DiskFullError)):
+                    return
 
+    async def _run_step(self, step: Step) -> None:
+        store, in_thread = self._store, trio.to_thread.run_sync
+        match step:
+            case Step.REMOVE_DAMAGED_SNAPSHOTS:
+                await in_thread(repair.remove_damaged_snapshots, store)
+            case Step.TAKE_SNAPSHOT:
+                failpoints.hit("checkpoints.before_snapshot")
+                began_s = trio.current_time()
+                self._rest_until_s = began_s + (await in_thread(self._take_snapshot) - _CHEAP_CHECK_S) / CHECK_SHARE
+            case Step.REBUILD_LOG:
+                await in_thread(lambda: repair.rebuild_log(store, Pacer(store.snapshots.urgency)))
+            case Step.PURGE:
+                failpoints.hit("checkpoints.before_purge")
+                while await in_thread(store.purge, _PURGE_STEPS):
+                    pass
 
-def _log_failure(what: str, error: StorageError) -> None:
-    """Log a full disk as an error, because it needs the operator. Giving up at shutdown is only informational."""
-    logger.log(logging.INFO if isinstance(error, GivenUpError) else logging.ERROR, "%s. %s", what, error)
+    def _take_snapshot(self) -> float:
+        """Take a snapshot, and return the CPU time of this thread, most of which goes into the checks."""
+        began_s = time.thread_time()
+        self._store.take_snapshot()
+        return time.thread_time() - began_s
+
+    def _on_failure(self, what: str, error: StorageError) -> None:
+        """Log a full disk as an error, because it needs the operator. Giving up at shutdown is only informational."""
+        if isinstance(error, DamageError):
+            self._store.report_damage(error)
+            logger.warning("%s. %s", what, error.problem)
+        else:
+            logger.log(logging.INFO if isinstance(error, GivenUpError) else logging.ERROR, "%s. %s", what, error)

@@ -84,7 +84,7 @@ class Disk:
         self._wakeup = system.Wakeup()
         self.descriptor = self._wakeup.descriptor
         self.sync_ms = Summary()
-        self._writer = Writer(store, tree_lock)
+        self._writer = Writer(store, tree_lock, is_standalone=may_block)
         self.deferred = DeferredSegments(self._writer.execute)
         self._latency = SyncLatency()
         self._queue: SimpleQueue[_QueuedTask | None] = SimpleQueue()

@@ -23,11 +23,10 @@ from zkstore.consensus.effects import (
     SetEnsembleVersion,
     TruncateLog,
 )
-from zkstore.errors import ConfigError, DiskFullError, StorageError
+from zkstore.errors import ConfigError, DamageError, DiskFullError, LogRepairError, StorageError
 from zkstore.model.tree import SessionRecord
 from zkstore.replica.leading.reconfig import members_in
 from zkstore.storage.checkpoint import Checkpoint
-from zkstore.storage.directory import read_version_state
 from zkstore.storage.durable_files import out_of_memory
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.recovery import Recovered
@@ -95,7 +94,8 @@ class Writer:
             fatal, and the next start recovers the old tree from disk.
     """
 
-    def __init__(self, store: Store, tree_lock: threading.Lock) -> None:
+    def __init__(self, store: Store, tree_lock: threading.Lock, *, is_standalone: bool = False) -> None:
+        self._is_standalone = is_standalone
         self.free_tree: Callable[[], None] | None = None
         self._store = store
         self._tree_lock = tree_lock
@@ -115,6 +115,10 @@ class Writer:
             else:
                 recovered = self._apply(tasks[0])
         except StorageError as error:
+            if self._is_standalone and isinstance(error, DamageError) and type(tasks[0]) is Append:
+                # The log is unchanged, as on a full disk. Stopping would give up the only whole copy of the data.
+                self._store.report_damage(error)
+                return [TaskReport(tasks[0], LogRepairError("The log is damaged, and is being repaired"))]
             # A full disk leaves the log unchanged, and an incoming snapshot with a bad digest has replaced nothing.
             return [TaskReport(tasks[0], error, is_fatal=self._is_fatal(tasks[0], error))]
         except MemoryError:
@@ -196,7 +200,7 @@ class Writer:
             self._store.set_version(*wanted)
             self._pending_version = None
         except StorageError:
-            known = read_version_state(self._store.directory)
+            known = self._store.version_state
             if wanted.version > known.version or wanted.overflowed_zxid > known.overflowed_zxid:
                 raise
 
@@ -217,7 +221,7 @@ class Writer:
         with suppress(ConfigError):  # An observed Apache ensemble may have a configuration that zkstore cannot parse.
             members = members_in(loaded[0])
         if members is not None:
-            self._store.set_version(max(members.ensemble_version, read_version_state(self._store.directory).version))
+            self._store.set_version(max(members.ensemble_version, self._store.version_state.version))
         with self._tree_lock:
             self._incoming = None
             failpoints.hit("incoming.before_install")

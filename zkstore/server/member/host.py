@@ -32,7 +32,7 @@ from zkstore.consensus.effects import (
     Stop,
     TruncateLog,
 )
-from zkstore.errors import DiskFullError, InvariantError, StorageError
+from zkstore.errors import DiskFullError, InvariantError, LogRepairError, StorageError
 from zkstore.replica.member import StateMachine
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.disk import Disk
@@ -258,8 +258,9 @@ class Host:
             self._probe_at_ms = now_ms + _PROBE_EVERY_MS
         if now_ms >= self._next_error_log_ms:
             self._next_error_log_ms = now_ms + _ERROR_LOG_INTERVAL_MS
+            until = "for a moment" if isinstance(error, LogRepairError) else "until there is space"
             what = (
-                "writes are refused until there is space; reads are still served"
+                f"writes are refused {until}; reads are still served"
                 if self._replica.role.is_serving
                 else "this server is out of the quorum until its disk accepts writes"
             )

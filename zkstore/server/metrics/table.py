@@ -31,6 +31,7 @@ from zkstore.server.metrics.metric import (
     zero,
 )
 from zkstore.server.runtime import descriptors
+from zkstore.storage.damage import Part
 
 _DIGEST_MASK: Final = (1 << 48) - 1  # A float represents 48 bits exactly, and that is enough to rule out collisions.
 
@@ -121,6 +122,11 @@ def _history_seconds(server: Scrape) -> Value | None:
     return None if oldest_ms is None else max(0, server.replica.time_ms - oldest_ms) // 1000
 
 
+def _scrub_age_seconds(server: Scrape) -> Value | None:
+    last_ms = server.view.warnings.scrubs.last_ms
+    return None if last_ms is None else max(0, server.replica.time_ms - last_ms) // 1000
+
+
 def _backup_age_seconds(server: Scrape) -> Value | None:
     newest_ms = server.view.warnings.backups.newest_ms()
     return None if newest_ms is None else max(0, server.replica.time_ms - newest_ms) // 1000
@@ -179,6 +185,12 @@ _OWN: Final = (
            lambda server: server.view.warnings.counts(), label="kind"),
     Metric("zkstore_backup_age_seconds", GAUGE, "age of the ensemble's newest backup; missing before the first",
            _backup_age_seconds),
+    Metric("zkstore_scrub_age_seconds", GAUGE, "time since the last complete scrub began; missing before the first",
+           _scrub_age_seconds),
+    Metric("zkstore_damage_found_total", COUNTER, f"damaged files that were found: {', '.join(Part)}",
+           lambda server: dict(server.view.warnings.scrubs.damage.counts), label="part"),
+    Metric("zkstore_damaged_files", GAUGE, "damaged files that are not repaired yet",
+           lambda server: len(server.view.warnings.scrubs.damage.places)),
     Metric("zkstore_certificate_remaining_seconds", GAUGE,
            "time until a certificate of this port expires: client, quorum, admin or metrics",
            _certificate_seconds, label="port"),

@@ -5,7 +5,7 @@ The source is never modified.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -13,11 +13,13 @@ from zkstore.errors import DamageError, StorageError
 from zkstore.storage.backup import new_directory
 from zkstore.storage.backup.content import verified_znodes, znode_count
 from zkstore.storage.backup.new_directory import NewDirectory
-from zkstore.storage.inspection import salvage
+from zkstore.storage.inspection import rescue, salvage
+from zkstore.storage.inspection.rescue import ZnodeNote
 from zkstore.storage.inspection.salvage import LostTxns
 from zkstore.storage.inspection.source import Source
 from zkstore.storage.inspection.view import View
 from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.segment_chain import MEMBER_ADVICE
 
 
 def restore(
@@ -39,31 +41,49 @@ def restore(
 
 
 class RepairResult(NamedTuple):
-    """The result of a repair: what was salvaged, and what was lost."""
+    """The result of a repair: what was salvaged, and what was lost. For the last two fields, see `rescue.Rescued`."""
 
     landed: NewDirectory
     left_out: LostTxns
+    notes: Sequence[ZnodeNote] = ()
+    is_verified: bool = True
 
 
 def repair(source: Source, root: Path, progress: Callable[[str], None] = lambda _: None) -> RepairResult:
     """Restore the newest verifiable tree of the source into `root`, which must be empty.
 
-    Raises DirectoryUnusableError, and StorageError if no tree is intact. A failure leaves nothing behind.
+    If a damaged image is newer than that, its readable znodes are restored instead. Raises DirectoryUnusableError, and
+    StorageError if there are none. A failure leaves nothing behind.
     """
     new_directory.require_empty(root)
+    newest_zxid = max((image.zxid for image in rescue.images(source)), default=0)
     for view in salvage.views(source):
+        if view.zxid < newest_zxid and (rescued := _rescue(source, root, progress)):
+            return rescued
         try:
             landed = _land(source, view, root, progress)
         except DamageError as error:
             progress(f"the tree at {view.zxid:#x} is damaged: {error}")
             continue
         return RepairResult(landed, salvage.left_out(source, landed.zxid))
+    if rescued := _rescue(source, root, progress):
+        return rescued
     raise StorageError(
-        "no tree in here is intact, neither checkpoint nor snapshot, and the log does not reach back to the beginning",
+        "no znode can be read from the checkpoint or a snapshot, and the log does not reach back to the beginning",
         where=source.info.path,
-        advice="Restore a backup (`zkstore restore`). In an ensemble, start this server with an empty directory"
-        " instead: the others send it everything",
+        advice=f"{MEMBER_ADVICE}. Only if no server has the data any more, go back to a backup",
     )
+
+
+def _rescue(source: Source, root: Path, progress: Callable[[str], None]) -> RepairResult | None:
+    rescued = rescue.rescue(source)
+    if rescued is None:
+        return None
+    znodes, epochs = sorted(rescued.records.items()), source.info.epochs or Epochs(0, 0)
+    landed = new_directory.create_data_directory(
+        root, znodes, rescued.sessions, rescued.zxid, epochs, progress, expected=len(znodes), gives_up_later=True
+    )
+    return RepairResult(landed, salvage.left_out(source, landed.zxid), rescued.notes, rescued.is_verified)
 
 
 def _land(source: Source, view: View, root: Path, progress: Callable[[str], None]) -> NewDirectory:

@@ -12,7 +12,7 @@ from zkstore.errors import DamageError
 from zkstore.model import zxid as zxids
 from zkstore.model.integers import unpack_int32
 from zkstore.model.record import IMAGE_OVERHEAD, extras_of, image_end
-from zkstore.model.tree import SessionRecord, Tree
+from zkstore.model.tree import SessionRecord, Tree, session_digest
 from zkstore.storage import tree_image as image_
 from zkstore.storage.lmdb_file.page_file import PageFile, Rows
 from zkstore.storage.lmdb_file.tables import SLICE_LEAVES, tables
@@ -67,8 +67,10 @@ class StoredImage:
 
     def sessions(self) -> dict[int, SessionRecord]:
         try:
-            return image_.decode_sessions(self._meta_rows.get(b"sessions"))
-        except (ValueError, TypeError) as error:
+            sessions = image_.decode_sessions(self._meta_rows.get(b"sessions"))
+            sum(map(session_digest, sessions, sessions.values()))  # This fails if a field has the wrong type.
+            return sessions
+        except (ValueError, TypeError, AttributeError, StructError) as error:
             raise self._file.damage(f"the sessions cannot be read ({error})") from error
 
     def get_many(self, paths: Iterable[bytes]) -> Iterator[bytes | None]:
@@ -81,7 +83,7 @@ class StoredImage:
             else:
                 value = self._long.get(key)
                 record = None if value is None else self._long_item(value)[1]
-            if record is not None and (problem := _record_problem(record)):
+            if record is not None and (problem := record_problem(record)):
                 raise self._file.damage(f"the record of {path.decode('utf-8', 'replace')} {problem}")
             yield record
 
@@ -118,7 +120,7 @@ class StoredImage:
         except StructError:
             odd = rows
         for path, record in odd:
-            problem = _record_problem(record)
+            problem = record_problem(record)
             if problem:
                 error = self._file.damage(f"the record of {path.decode('utf-8', 'replace')} {problem}")
                 if damage is None:
@@ -152,7 +154,7 @@ class StoredImage:
             raise self._file.damage(f"a znode with a long path cannot be read ({error})") from error
 
 
-def _record_problem(record: bytes) -> str:
+def record_problem(record: bytes) -> str:
     """Return what is wrong with a record, or "" if it is safe to decode."""
     try:
         end = image_end(record)

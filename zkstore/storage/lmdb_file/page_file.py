@@ -26,7 +26,7 @@ from collections.abc import Callable
 from pathlib import Path
 from struct import Struct
 from types import TracebackType
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Self
 
 from zkstore.common import failpoints
 from zkstore.errors import DamageError, MovedOnError, StorageError
@@ -132,7 +132,7 @@ class PageFile:
             self.close()
             raise
 
-    def __enter__(self) -> PageFile:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
@@ -302,10 +302,13 @@ class PageFile:
 
     def _read(self, number: int, at: int, length: int) -> bytes:
         try:
-            failpoints.hit("environment.read")
-            return os.pread(self._descriptor, length, at)
+            return self._pread(at, length)
         except OSError as error:
             raise unreadable(error, self.page_damage(number, f"it cannot be read ({error.strerror})")) from error
+
+    def _pread(self, at: int, length: int) -> bytes:
+        failpoints.hit("environment.read")
+        return os.pread(self._descriptor, length, at)
 
     def _find_page_bytes(self) -> int:
         """Return the page size from the first meta page. If that is corrupt, search for the second one."""

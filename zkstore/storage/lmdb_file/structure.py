@@ -36,7 +36,7 @@ _NUMBER: Final = Struct("<Q")
 _INTEGER_KEY, _NO_SUBDIR = 0x08, 0x4000  # LMDB's flags MDB_INTEGERKEY and MDB_NOSUBDIR
 _STRAY_PAGES_MAX: Final = 1024
 _METAS: Final = 2
-_FREE_LIST: Final = "the list of free pages"
+FREE_LIST: Final = "the list of free pages"
 _TABLE_LIST: Final = "the list of databases"
 _RUN_PAGES: Final = 64  # the most pages that are read at once
 _SLICE_ROWS: Final = 256
@@ -93,7 +93,7 @@ class StructureCheck:
             for _ in self.columns(name):
                 pass
         for page in self._free_lists:
-            self._mark_used(page, _FREE_LIST, is_free=True)
+            self._mark_used(page, FREE_LIST, is_free=True)
         self._free_lists = []
         # Each page should be in use or free. Only a far too high count is an error: LMDB would map that much memory.
         known = self._used.count(1) + len(self._beyond)
@@ -106,7 +106,7 @@ class StructureCheck:
         self._pages = meta.last_page + 1
         self._used = bytearray(min(self._pages, self._size // self._page_bytes + _METAS))
         self._used[:_METAS] = b"\1" * _METAS
-        for _, values in self._columns(_FREE_LIST, meta.free):
+        for _, values in self._columns(FREE_LIST, meta.free):
             for value in values:
                 self._free_lists += self._free_pages(value)
         for names, values in self._columns(_TABLE_LIST, meta.main, flags_known=NAMED):
@@ -126,7 +126,7 @@ class StructureCheck:
             first, second = (meta.txnid for meta in metas)
             raise self._file.damage(f"its metadata is of the txns {first} and {second}, which are not consecutive")
         if newest.free.flags & ~_NO_SUBDIR != _INTEGER_KEY:
-            raise self._file.damage(f"{_FREE_LIST} has flags {newest.free.flags:#x}")
+            raise self._file.damage(f"{FREE_LIST} has flags {newest.free.flags:#x}")
         self._check_flags(_TABLE_LIST, newest.main)
         return newest
 
@@ -135,6 +135,14 @@ class StructureCheck:
     def _columns(self, what: str, root: Root, flags_known: int = 0) -> Iterator[Columns]:
         """Check all pages of a table, and yield its rows in slices."""
         self._counts = [0, 0, 0, 0]
+        yield from self._slices(what, root, flags_known)
+        counted = [root.branch_pages, root.leaf_pages, root.overflow_pages, root.entries]
+        if self._counts != counted:
+            raise self._file.damage(
+                f"{what} should have {counted} branch, leaf and overflow pages and entries; it has {self._counts}"
+            )
+
+    def _slices(self, what: str, root: Root, flags_known: int) -> Iterator[Columns]:
         if root.page == NO_PAGE:
             level: list[int] = []
         elif not 1 <= root.depth <= DEPTH_MAX:
@@ -157,11 +165,6 @@ class StructureCheck:
                 keys, values = [], []
         if keys:
             yield keys, values
-        counted = [root.branch_pages, root.leaf_pages, root.overflow_pages, root.entries]
-        if self._counts != counted:
-            raise self._file.damage(
-                f"{what} should have {counted} branch, leaf and overflow pages and entries; it has {self._counts}"
-            )
 
     def _child_pages(self, branches: Sequence[int], what: str) -> Iterator[int]:
         """Yield the page numbers of the next level down."""

@@ -1,0 +1,271 @@
+"""Damage under a running server: when it is found, how it is repaired, and what a start finds afterwards."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+import trio
+import trio.testing
+
+from tests.server.member.test_checkpoints import pass_time
+from tests.storage.histories import create, same
+from tools.crash.corruption.scrub_sweep import OpenStore, build, flip, trial
+from zkstore.common import failpoints
+from zkstore.common.clock import wall_ms
+from zkstore.consensus.effects import Append
+from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageError
+from zkstore.history.files import HistoryFiles
+from zkstore.protocol import segment as segments_
+from zkstore.server.health.scrubs import ScrubStatus
+from zkstore.server.member.disk_tasks import Writer
+from zkstore.server.member.scrubber import Scrubber
+from zkstore.storage import repair, row_chunks, scrub, snapshots
+from zkstore.storage.checkpoint import Znodes
+from zkstore.storage.damage import CHECKPOINT, LOG, SMALL_FILES, Part, Place
+from zkstore.storage.store import Store
+
+pytestmark = pytest.mark.trio
+
+HOUR_MS = 3_600_000
+
+
+@pytest.fixture(scope="module")
+def sample(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    build(root := tmp_path_factory.mktemp("scrub") / "sample")
+    return root
+
+
+@pytest.fixture
+def server(sample: Path, tmp_path: Path) -> Iterator[OpenStore]:
+    with closing(OpenStore(Path(shutil.copytree(sample, tmp_path / "data")))) as opened:
+        yield opened
+
+
+def rot(directory: Path, wanted: bytes = b"data 51", bit: int = 0) -> None:
+    """Flip a bit in the first byte of `wanted`, wherever the LMDB file has it."""
+    content, at = (directory / "data.mdb").read_bytes(), -1
+    assert wanted in content
+    while (at := content.find(wanted, at + 1)) >= 0:
+        flip(directory / "data.mdb", at, bit)
+
+
+def found(server: OpenStore) -> dict[str, int]:
+    assert not server.store.damage.places
+    return +server.store.damage.counts
+
+
+def flush(server: OpenStore) -> None:
+    server.store.log.drop_before(server.tree.zxid, 0)
+
+
+@pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 300), marks=pytest.mark.long)])
+async def test_after_any_flipped_bit_and_a_scrub_a_start_finds_everything(sample: Path, seeds: range) -> None:
+    assert {(await trial(sample, seed))[2] for seed in seeds} == {"repaired", "harmless"}
+
+
+async def test_damage_in_the_checkpoint_reaches_no_snapshot(server: OpenStore) -> None:
+    rot(server.root / "tree")
+    server.store.history_bytes_max = 0
+    assert await server.checkpoints.write()
+    assert found(server) == {"checkpoint": 1}
+    server.check_restart(loses_checkpoint=True)
+
+
+@pytest.mark.parametrize("name", ["tree/data.mdb", "log/journal", "log/generation", "format"])
+async def test_a_deleted_file_is_written_again(server: OpenStore, name: str) -> None:
+    server.write(2)
+    (server.root / name).unlink()
+    assert await server.scrubber.scrub(share=1)
+    server.write(2)
+    server.check_restart()
+
+
+@pytest.mark.parametrize("has_right_checksum", [False, True])
+async def test_a_damaged_snapshot_is_neither_sent_nor_relied_on(server: OpenStore, has_right_checksum: bool) -> None:
+    store = server.store
+    path, before = store.snapshots.all()[-1].path, store.history()
+    rot(path)
+    if has_right_checksum:
+        (path / "checksum").write_text(f"{snapshots.file_checksum(path / 'data.mdb'):08x}\n")
+    store.history_bytes_max = 0
+    for use in (store.open_outgoing, store.purge):
+        with pytest.raises(DamageError):
+            use()
+    assert store.history() == before
+    assert await server.scrubber.repair()
+    server.check_restart(loses_checkpoint=True)
+
+
+async def test_a_rotten_snapshot_is_replaced_though_the_tree_has_not_changed(server: OpenStore) -> None:
+    assert await server.checkpoints.write(with_snapshot=True)
+    rot(server.store.snapshots.all()[-1].path)
+    with pytest.raises(DamageError):
+        server.store.open_outgoing()
+    assert await server.checkpoints.write(with_snapshot=True)
+    outgoing = server.store.open_outgoing()
+    assert outgoing is not None
+    with closing(outgoing):
+        assert dict(outgoing.rows()) == server.tree.records
+
+
+async def test_a_rewritten_checkpoint_has_what_changes_meanwhile(
+    server: OpenStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    put = server.store.put_checkpoint
+
+    def put_and_write(znodes: Znodes) -> None:
+        put(znodes)
+        server.write(3)
+
+    monkeypatch.setattr(server.store, "put_checkpoint", put_and_write)
+    server.store.damage.add(CHECKPOINT)
+    assert await server.scrubber.repair()
+    assert found(server) == {"checkpoint": 1}
+    server.check_restart()
+
+
+@pytest.mark.parametrize("wanted", [b"data 51", b"data 119", b"an ensemble's id"])
+async def test_a_log_keeps_its_metadata_and_all_after_the_damage(server: OpenStore, wanted: bytes) -> None:
+    log = server.store.log
+    start_zxid = next((each.last_zxid for each in log.read(log.start.zxid) if wanted in each.data), log.start.zxid)
+    rot(log.path, wanted)
+    assert await server.scrubber.scrub(share=1)
+    assert (found(server), log.start.zxid) == ({"log": 1}, start_zxid)
+    server.check_restart()
+
+
+async def test_a_log_loses_nothing_that_the_checkpoint_lacks(server: OpenStore) -> None:
+    rot(server.store.log.path, b"data 111")
+    before = (server.root / "log" / "data.mdb").read_bytes()
+    with pytest.raises(GivenUpError):
+        repair.rebuild_log(server.store, lambda: None)
+    assert (server.root / "log" / "data.mdb").read_bytes() == before
+
+
+async def test_appends_go_on_while_the_log_is_read_and_rebuilt(
+    server: OpenStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def append() -> None:
+        server.write(1)
+        flush(server)
+
+    monkeypatch.setattr("zkstore.storage.lmdb_file.scan._BLOCKS_KEPT", 0)
+    start = server.store.log.start
+    scrub.check(server.store, LOG, append)
+    repair.rebuild_log(server.store, append)
+    assert server.store.log.start == start
+    server.check_restart()
+
+
+async def test_reads_for_learners_and_for_history_report_damage(server: OpenStore) -> None:
+    store = server.store
+    rot(store.log.path)
+    with closing(HistoryFiles(server.root, None, on_damage=store.damage.suspect)) as files, pytest.raises(DamageError):
+        list(files.segments(store.log.start.zxid, store.log.end.zxid))
+    assert store.damage.is_suspected
+    assert store.catch_up_log().read(store.log.start.zxid, 1 << 20) == []
+    assert store.damage.places == [LOG]
+
+
+async def test_a_standalone_server_refuses_an_append_that_meets_damage_and_goes_on(server: OpenStore) -> None:
+    log, last = server.store.log, server.store.log.last()
+    assert last is not None
+    rot(log.path, row_chunks.key_of(last.first_zxid))
+    segment = segments_.encode(
+        [create(b"/large", bytes(300_000))],
+        prev_zxid=last.last_zxid,
+        first_zxid=last.last_zxid + 1,
+        digest_zxid=last.last_zxid,
+        digest=server.tree.digest,
+        prev_crc=last.crc,
+    )
+    writer = Writer(server.store, server.checkpoints.lock, is_standalone=True)
+    [report] = writer.execute([Append(segment)])
+    assert isinstance(report.error, DiskFullError)
+    assert not report.is_fatal
+    assert await server.scrubber.repair()
+    server.check_restart()
+    assert writer.execute([Append(segment)])[0].error is None
+
+
+async def test_a_crash_at_any_point_of_a_repair_loses_nothing(
+    server: OpenStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    server.write(3)
+    rot(server.root / "tree")
+    rot(server.root / "log")
+    for place in (*SMALL_FILES, CHECKPOINT, LOG):
+        server.store.damage.add(place)
+    copies: list[Path] = []
+    rename = Path.rename
+
+    def copy_and_rename(source: Path, target: Path) -> Path:
+        copies.append(Path(shutil.copytree(server.root, tmp_path / str(len(copies)))))
+        return rename(source, target)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "rename", copy_and_rename)
+        assert await server.scrubber.repair()
+    assert len(copies) >= 7
+    for copy in copies:
+        with closing(Store.open(copy)) as store:
+            assert same(store.recover().tree, server.tree)
+
+
+async def test_on_a_full_disk_the_damage_stays_known_and_is_repaired_at_shutdown(server: OpenStore) -> None:
+    rot(server.root / "log", b"data 111")
+    failpoints.arm("checkpoint.put=fail(ENOSPC)")
+    try:
+        assert await server.scrubber.scrub(share=1)
+    finally:
+        failpoints.arm("")
+    assert "the log file is damaged, and not repaired yet" in next(server.status.warnings(0))
+    await server.checkpoints.write_final()
+    server.check_restart()
+    assert "found and repaired (log)" in next(server.status.warnings(23 * HOUR_MS))
+    assert not list(server.status.warnings(24 * HOUR_MS))
+
+
+@pytest.mark.parametrize(("interval_hours", "expected"), [(24, [0, 1, 0, 1]), (0, [0, 0, 0, 0])])
+async def test_restarts_do_not_put_a_scrub_off(
+    mock_clock: trio.testing.MockClock,
+    server: OpenStore,
+    monkeypatch: pytest.MonkeyPatch,
+    interval_hours: int,
+    expected: list[int],
+) -> None:
+    monkeypatch.setattr(scrub, "check", lambda *_: None)
+    now_ms, ended = wall_ms(), []
+
+    def clock_ms() -> int:
+        return now_ms
+
+    for _ in expected:
+        now_ms, status = now_ms + 13 * HOUR_MS, ScrubStatus()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(Scrubber(server.store, server.checkpoints, status, interval_hours, clock_ms).run)
+            await trio.testing.wait_all_tasks_blocked()
+            await pass_time(mock_clock, 1)
+            nursery.cancel_scope.cancel()
+        ended.append(status.ended)
+    assert ended == expected
+
+
+async def test_an_unfinished_scrub_goes_on_after_a_restart(server: OpenStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    read: list[Place] = []
+
+    def check(_: Store, place: Place, __: object) -> None:
+        read.append(place)
+        if place.part is Part.LOG:
+            raise StorageError("too many open files")
+
+    monkeypatch.setattr(scrub, "check", check)
+    assert not await server.scrubber.scrub()
+    assert (server.status.last_ms, found(server)) == (None, {})
+    read.clear()
+    await Scrubber(server.store, server.checkpoints, ScrubStatus(), 24).scrub()
+    assert read == [*SMALL_FILES, LOG]

@@ -1,0 +1,84 @@
+"""What `verify --repair-to` saves when no image is intact, and the log does not reach back to the beginning."""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.storage.histories import History, create, flip_in_file, same, set_data, zero_page
+from zkstore.cli import verify
+from zkstore.model.record import children_ever, data_of
+from zkstore.model.tree import Tree
+from zkstore.storage.store import Store
+
+
+@pytest.fixture
+def tree(tmp_path: Path) -> Tree:
+    history = History()
+    with closing(Store.open(tmp_path / "data")) as store:
+        store.recover()
+        children = [create(b"/app/n%03d" % number, b"value %03d" % number) for number in range(200)]
+        store.append([history.add(create(b"/app", b"of the parent"), *children)])
+        history.checkpoint(store)
+        store.take_snapshot()
+        store.append([history.add(set_data(b"/app/n100", b"newer", 1))])
+        history.checkpoint(store)
+        store.append([history.add(set_data(b"/app/n101", b"newest", 1), create(b"/late"))])
+        store.log.drop_before(history.tree.zxid, 10)
+    return history.tree
+
+
+def repaired(tmp_path: Path) -> Tree:
+    assert verify.main([str(tmp_path / "data"), "--repair-to", str(tmp_path / "new")]) == 0
+    assert verify.main([str(tmp_path / "new")]) == 0
+    with closing(Store.open(tmp_path / "new")) as store:
+        return store.recover().tree
+
+
+@pytest.mark.parametrize("wanted", [b"value 150", b"/app/n150"])
+def test_one_flipped_bit_is_set_back(
+    tree: Tree, tmp_path: Path, capsys: pytest.CaptureFixture[str], wanted: bytes
+) -> None:
+    flip_in_file(tmp_path / "data" / "tree" / "data.mdb", wanted)
+    assert same(repaired(tmp_path), tree)
+    assert "/app/n150: one bit was flipped back" in capsys.readouterr().out
+
+
+def test_damage_that_cannot_be_located_is_admitted(
+    tree: Tree, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for wanted in (b"value 150", b"of the parent"):
+        flip_in_file(tmp_path / "data" / "tree" / "data.mdb", wanted)
+    assert repaired(tmp_path).records.keys() == tree.records.keys()
+    assert "the saved tree fails its digest" in capsys.readouterr().out
+
+
+def test_a_lost_page_is_filled_from_an_older_snapshot(
+    tree: Tree, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    zero_page(tmp_path / "data" / "tree" / "data.mdb", b"newer")
+    saved = repaired(tmp_path).records
+    assert [path for path, record in tree.records.items() if saved[path] != record] == [b"/app/n100"]
+    assert "/app/n100: taken from the snapshot" in capsys.readouterr().out
+
+
+def test_lost_children_are_counted(tree: Tree, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    shutil.rmtree(tmp_path / "data" / "snapshots")
+    zero_page(tmp_path / "data" / "tree" / "data.mdb", b"value 101")
+    saved, out = repaired(tmp_path).records, capsys.readouterr().out
+    assert f"/app: has lost {len(tree.records) - len(saved)} of its 200 children" in out
+    assert "/app/n101: lacks a later change" in out
+    assert [path for path, record in saved.items() if tree.records[path] != record] == [b"/app"]
+    assert (children_ever(saved[b"/app"]), b"/late" in saved) == (200, True)
+
+
+def test_a_lost_parent_does_not_cost_its_children(
+    tree: Tree, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    shutil.rmtree(tmp_path / "data" / "snapshots")
+    zero_page(tmp_path / "data" / "tree" / "data.mdb", b"of the parent")
+    assert data_of(repaired(tmp_path).records[b"/app/n101"]) == b"newest"
+    assert "/app: lost, and made again for its children" in capsys.readouterr().out

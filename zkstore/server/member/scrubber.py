@@ -1,0 +1,170 @@
+"""Schedules scrubs, which read all files back slowly, and has damage repaired while memory still holds the data.
+
+The slow read takes no lock. It only asks `Checkpoints` to put off its routine work on that file. If the file changes
+anyway, it may look damaged. So a file that fails is read a second time, quickly and under the lock, and that counts.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from zkstore.common.clock import wall_ms
+from zkstore.errors import DamageError, GivenUpError, StorageError
+from zkstore.server.health.scrubs import ScrubStatus
+from zkstore.server.member.checkpoints import CHECK_SHARE, Checkpoints
+from zkstore.storage import checked_json, repair, scrub
+from zkstore.storage.damage import SMALL_FILES, Place
+from zkstore.storage.durable_files import replace_file
+from zkstore.storage.paced_io import Pacer, Urgency
+from zkstore.storage.store import Store
+
+logger = logging.getLogger(__name__)
+
+_PROGRESS_NAME: Final = "last-scrub"
+_POLL_INTERVAL_S: Final = 0.25
+_RETRY_S_MAX: Final = 60.0
+_HOUR_MS: Final = 3_600_000
+
+
+class Scrubber:
+    """Scrubs one store every `interval_hours`, or for 0 only on request. `clock_ms` returns the wall-clock time."""
+
+    def __init__(
+        self,
+        store: Store,
+        checkpoints: Checkpoints,
+        status: ScrubStatus,
+        interval_hours: float,
+        clock_ms: Callable[[], int] = wall_ms,
+    ) -> None:
+        self._store = store
+        self._checkpoints = checkpoints
+        self._status = status
+        self._interval_ms = interval_hours * _HOUR_MS or math.inf
+        self._clock_ms = clock_ms
+        self._file = store.directory.root / _PROGRESS_NAME
+        status.damage = store.damage
+        status.last_ms, self._done = _read_progress(self._file)
+        self._created_ms = int(store.directory.format.stat().st_mtime * 1000)
+        self._stopping = Urgency()
+        self._repairing = trio.Lock()
+        self._rest_until_s = -math.inf
+
+    async def run(self) -> None:
+        """Scrub and repair until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(_repeat, self._is_due, self.scrub)
+            nursery.start_soon(_repeat, lambda: bool(self._store.damage.places), self.repair)
+            try:
+                await trio.sleep_forever()
+            finally:  # The thread must have ended before the store is closed.
+                self._stopping.until_s = -math.inf
+                self._stopping.set()
+
+    def _is_due(self) -> bool:
+        if self._status.is_requested:
+            return True
+        # A time far in the future comes from a wrong clock, and must not put the scrubs off.
+        is_old = abs(self._clock_ms() - (self._status.last_ms or self._created_ms)) >= self._interval_ms
+        return (is_old or self._store.damage.is_suspected) and trio.current_time() >= self._rest_until_s
+
+    async def scrub(self, share: float = CHECK_SHARE) -> bool:
+        """Read all files with this share of a core, and repair them. Return False if one could not be checked."""
+        status, damage = self._status, self._store.damage
+        if status.is_requested or damage.is_suspected:
+            self._done = []
+        status.begin()
+        began_ms, began_s, found = self._clock_ms(), trio.current_time(), damage.counts.total()
+        failure = ""
+        for place in await trio.to_thread.run_sync(scrub.places, self._store):
+            if str(place) in self._done:
+                continue
+            try:
+                await self._check(place, share)
+            except StorageError as error:
+                await trio.lowlevel.checkpoint_if_cancelled()
+                failure = f"the {place} could not be checked. {error}"
+                logger.warning("scrub: %s", failure)
+                continue
+            if place in damage:
+                await self.repair()
+            if place not in damage and place not in SMALL_FILES:
+                self._done.append(str(place))
+                await self._save_progress()
+        if not failure:
+            status.last_ms, self._done = began_ms, []
+            await self._save_progress()
+            took_s, found = trio.current_time() - began_s, damage.counts.total() - found
+            logger.info(
+                "scrub: read all files in %.1f s; %s", took_s, f"{found} damaged" if found else "all are intact"
+            )
+        status.end(failure)
+        return not failure
+
+    async def _check(self, place: Place, share: float) -> None:
+        try:
+            self._checkpoints.scrubbed = place
+            await trio.to_thread.run_sync(lambda: scrub.check(self._store, place, Pacer(self._stopping, share)))
+            return
+        except DamageError as error:
+            logger.debug("scrub: reading the %s again. %s", place, error)
+        finally:
+            self._checkpoints.scrubbed = None
+        used_s = await trio.to_thread.run_sync(self._check_under_lock, place)
+        self._rest_until_s = max(self._rest_until_s, trio.current_time()) + used_s / share
+
+    def _check_under_lock(self, place: Place) -> float:
+        """Report the place if it is damaged, and return the CPU time that this took."""
+        began_s = time.thread_time()
+        with self._checkpoints.lock:
+            if not self._checkpoints.may_continue():
+                raise GivenUpError("The server is stopping, or is replacing its tree")
+            try:
+                scrub.check(self._store, place, Pacer(self._store.snapshots.urgency))
+            except DamageError as error:
+                self._store.report_damage(error, place)
+        return time.thread_time() - began_s
+
+    async def repair(self) -> bool:
+        """Try to repair all known damage, and return whether none is left."""
+        damage = self._store.damage
+        async with self._repairing:
+            for place in filter(damage.__contains__, SMALL_FILES):
+                try:
+                    await trio.to_thread.run_sync(repair.rewrite_small_file, self._store, place)
+                except StorageError as error:
+                    logger.error("could not repair the %s. %s", place, error)
+            if damage.needs_checkpoint:
+                await self._checkpoints.write()
+        return not damage.places
+
+    async def _save_progress(self) -> None:
+        """Let the next start go on where this one has ended. On a full disk, it only repeats some work."""
+        content = checked_json.encode({"time_ms": self._status.last_ms or 0, "done": self._done})
+        with suppress(StorageError):
+            await trio.to_thread.run_sync(replace_file, self._file, content)
+
+
+async def _repeat(is_due: Callable[[], bool], work: Callable[[], Awaitable[bool]]) -> None:
+    """Do the work whenever it is due. Wait longer each time that it returns False."""
+    pause_s = _POLL_INTERVAL_S
+    while True:
+        await trio.sleep(pause_s)
+        has_failed = is_due() and not await work()
+        pause_s = min(2 * pause_s, _RETRY_S_MAX) if has_failed else _POLL_INTERVAL_S
+
+
+def _read_progress(file: Path) -> tuple[int | None, list[str]]:
+    """Return when the last complete scrub began, and the places that a later one has read."""
+    with suppress(OSError, ValueError, TypeError, KeyError):
+        fields = checked_json.decode(file.read_bytes())
+        return int(fields["time_ms"]) or None, list(fields["done"])
+    return None, []

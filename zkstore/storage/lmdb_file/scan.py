@@ -1,0 +1,228 @@
+"""Checks an LMDB file within a running server: in short steps, in little memory, and from the disk if asked to.
+
+It checks more than `structure` does. That only has to keep a start from crashing, while this must also find what would
+mislead a later look-up or write: a key in the wrong place, or a page whose bookkeeping is off.
+"""
+
+from __future__ import annotations
+
+import errno
+import mmap
+import os
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from operator import itemgetter, lt
+from pathlib import Path
+from struct import Struct
+from typing import Final, NamedTuple
+
+from zkstore.common import system
+from zkstore.common.slicing import sorted_in_steps
+from zkstore.errors import DamageError
+from zkstore.storage.durable_files import unreadable
+from zkstore.storage.lmdb_file.leaves import Columns
+from zkstore.storage.lmdb_file.page_file import DEPTH_MAX, NO_PAGE, PageFile, Root, TreePage
+from zkstore.storage.lmdb_file.structure import FREE_LIST, StructureCheck
+
+Pause = Callable[[], None]
+"""Called between two short steps. It may sleep, or raise to end the work."""
+
+_BLOCK_BYTES: Final = 128 << 10
+_BLOCKS_KEPT: Final = 16
+_FLAGS_AND_UPPER: Final = Struct("<10xH2xH")
+_NODE: Final = Struct("<IHH")
+_BIG: Final = 1
+_PAGE_NUMBER_BYTES: Final = 8
+
+
+class BlockReader:
+    """Reads a file in large blocks, because each system call hands the GIL over. Raises OSError.
+
+    With `is_direct` it bypasses the page cache, which may hold a good copy of what has rotted on the disk.
+    """
+
+    def __init__(self, path: Path, *, is_direct: bool) -> None:
+        self._buffer = mmap.mmap(-1, _BLOCK_BYTES)  # O_DIRECT needs an aligned buffer.
+        self._descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        self._direct = system.open_direct(path, os.O_RDONLY) if is_direct else None
+        if is_direct and self._direct is None:
+            system.drop_cache(self._descriptor)
+
+    def block(self, number: int) -> bytes:
+        """Return a block. The last one may be short, and those after it are empty."""
+        if self._direct is not None:
+            try:
+                os.lseek(self._direct, number * _BLOCK_BYTES, os.SEEK_SET)
+                return self._buffer[: os.readv(self._direct, [self._buffer])]
+            except OSError as error:
+                if error.errno not in (errno.EINVAL, errno.EOPNOTSUPP):
+                    raise
+            os.close(self._direct)  # Some file systems accept the flag, and refuse the reads.
+            self._direct = None
+            system.drop_cache(self._descriptor)
+        return os.pread(self._descriptor, _BLOCK_BYTES, number * _BLOCK_BYTES)
+
+    def close(self) -> None:
+        """Close the file."""
+        os.close(self._descriptor)
+        if self._direct is not None:
+            os.close(self._direct)
+        self._buffer.close()
+
+
+def blocks_on_disk(path: Path) -> Iterator[bytes]:
+    """Yield a file's content, bypassing the page cache. Raises DamageError if it is lost, and StorageError."""
+    try:
+        reader, number = BlockReader(path, is_direct=True), 0
+        try:
+            while len(block := reader.block(number)) == _BLOCK_BYTES:
+                yield block
+                number += 1
+            yield block
+        finally:
+            reader.close()
+    except OSError as error:
+        raise unreadable(error, DamageError(f"the file cannot be read ({error.strerror})", where=path)) from error
+
+
+class ScannedFile(PageFile):
+    """A `PageFile` whose pages do not change while they are read, except for those that are pinned."""
+
+    def __init__(self, path: Path, *, is_direct: bool = False) -> None:
+        self._is_direct = is_direct
+        self._reader: BlockReader | None = None
+        self._blocks: dict[int, bytes] = {}
+        self._pinned: dict[int, TreePage] = {}
+        super().__init__(path)
+
+    def close(self) -> None:
+        super().close()
+        if self._reader is not None:
+            self._reader.close()
+            self._reader = None
+
+    def pin_last_pages(self, root: Root) -> None:
+        """Keep the pages that lead to a table's last row. An append replaces no others, so appends may then go on."""
+        number = root.page
+        while number != NO_PAGE and number not in self._pinned:
+            page = self._pinned[number] = self.page(number)
+            number = NO_PAGE if page.is_leaf else self.branches(page)[1][-1]
+
+    def check_not_overwritten(self, txnid: int) -> None:
+        """Do nothing, because the pages that a writer may reuse are pinned."""
+
+    def page(self, number: int) -> TreePage:
+        return self._pinned.get(number) or super().page(number)
+
+    def large(self, first: int, length: int) -> tuple[bytes, int]:
+        # A damaged length must not fill a server's memory.
+        if length > _BLOCK_BYTES and length > super().large(first, 0)[1] * self.page_bytes:
+            raise self.page_damage(first, f"it cannot hold {length} bytes")
+        return super().large(first, length)
+
+    def _pread(self, at: int, length: int) -> bytes:
+        number, start = divmod(at, _BLOCK_BYTES)
+        if start + length <= _BLOCK_BYTES:
+            return self._block(number)[start : start + length]
+        blocks = map(self._block, range(number, (at + length - 1) // _BLOCK_BYTES + 1))
+        return b"".join(blocks)[start : start + length]
+
+    def _block(self, number: int) -> bytes:
+        self._reader = self._reader or BlockReader(self.path, is_direct=self._is_direct)
+        block = self._blocks[number] = self._blocks.pop(number, b"") or self._reader.block(number)
+        if len(self._blocks) > _BLOCKS_KEPT:
+            del self._blocks[next(iter(self._blocks))]
+        return block
+
+
+class _Child(NamedTuple):
+    """A page, and the keys that its parent sends there: from `low` on, and below `high` unless that is None."""
+
+    number: int
+    low: bytes
+    high: bytes | None
+
+
+class Scan(StructureCheck):
+    """One check of one file. Without `in_key_order`, leaves are read in the order of the file, which is faster.
+
+    Attributes:
+        pause: called after each page, or a few large values.
+    """
+
+    def __init__(self, file: ScannedFile, *, in_key_order: bool = False) -> None:
+        self.pause: Pause = lambda: None
+        self._in_key_order = in_key_order
+        super().__init__(file)
+
+    def require_tables(self, names: Iterable[bytes]) -> None:
+        """Raise DamageError unless the file has exactly these tables."""
+        if self.tables.keys() != set(names):
+            raise self._file.damage(f"it has the tables {sorted(self.tables)}")
+
+    def rows(self, name: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Check a table, and yield its rows one by one."""
+        for keys, values in self.columns(name):
+            yield from zip(keys, values, strict=True)
+
+    def _slices(self, what: str, root: Root, flags_known: int) -> Iterator[Columns]:
+        if root.page == NO_PAGE and not root.depth:
+            return
+        if not 1 <= root.depth <= DEPTH_MAX:
+            raise self._file.damage(f"{what} is {root.depth} pages deep")
+        # The keys of the free list are the numbers of past transactions.
+        high = (self._file.newest().txnid + 1).to_bytes(8) if what == FREE_LIST else None
+        leaves = self._leaves(_Child(root.page, b"", high), root.depth, what)
+        for leaf in leaves if self._in_key_order else sorted_in_steps(leaves, itemgetter(0)):
+            page = self._enter(leaf.number, what, is_leaf=True)
+            if root.depth == 1 or what == FREE_LIST:  # In a large table, a wrong length fails the rows' checksum.
+                self._check_nodes(page, flags_known)
+            all_keys: list[bytes] = []
+            while len(all_keys) < len(page.offsets):
+                keys, values = self._file.columns(
+                    page, len(all_keys), flags_known=flags_known, large=self._large, large_bytes_max=_BLOCK_BYTES
+                )
+                all_keys += _comparable(keys, what)
+                yield keys, values
+                self.pause()
+            is_within = leaf.low <= all_keys[0] and (leaf.high is None or all_keys[-1] < leaf.high)
+            if not is_within or not all(map(lt, all_keys, all_keys[1:])):
+                raise self._file.page_damage(leaf.number, "its keys are out of order, or do not fit its parent's")
+            self._counts[1] += 1
+            self._counts[3] += len(all_keys)
+
+    def _leaves(self, top: _Child, depth: int, what: str) -> Iterator[_Child]:
+        """Check the branches at and below `top`, and yield their leaves in key order."""
+        if depth == 1:
+            yield top
+            return
+        page = self._enter(top.number, what, is_leaf=False)
+        self._check_nodes(page)
+        self._counts[0] += 1
+        keys, numbers = self._file.branches(page)
+        bounds = _comparable(keys[1:], what)
+        self.pause()
+        for child in map(_Child, numbers, (top.low, *bounds), (*bounds, top.high)):
+            yield from self._leaves(child, depth - 1, what)
+
+    def _enter(self, number: int, what: str, *, is_leaf: bool) -> TreePage:
+        self._mark_used(number, what)
+        page = self._file.page(number)
+        flags, upper = _FLAGS_AND_UPPER.unpack_from(page.content)
+        # LMDB would not write the next version of a page that has one of the flags for pages in memory.
+        if page.is_leaf != is_leaf or flags.bit_count() != 1 or upper != min(page.offsets):
+            raise self._file.page_damage(number, "its header does not fit its level or its nodes")
+        return page
+
+    def _check_nodes(self, page: TreePage, flags_needed: int = 0) -> None:
+        """Check that the nodes have these flags, and leave no gap between them. LMDB moves them by their sizes."""
+        offsets = sorted(page.offsets)
+        for at, end in zip(offsets, (*offsets[1:], self._page_bytes), strict=True):
+            length, flags, key_bytes = _NODE.unpack_from(page.content, at)
+            value_bytes = (_PAGE_NUMBER_BYTES if flags & _BIG else length) if page.is_leaf else 0
+            if at + _NODE.size + key_bytes + value_bytes + 1 & ~1 != end or flags_needed & ~flags:
+                raise self._file.page_damage(page.number, f"the node at {at} has the wrong size or flags")
+
+
+def _comparable(keys: Sequence[bytes], what: str) -> Sequence[bytes]:
+    """Return keys that sort as bytes. Those of the free list are little-endian."""
+    return [key[::-1] for key in keys] if what == FREE_LIST else keys

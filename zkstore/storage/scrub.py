@@ -1,0 +1,106 @@
+"""Reads an open store's files back from the disk, and compares them with their checksums and with memory.
+
+Nothing here reads through LMDB, which a damaged page can crash. Appends may go on meanwhile. A checkpoint or a purge
+may look like damage, so a finding counts only if the caller has kept those out.
+"""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from pathlib import Path
+
+from zkstore.common.checksum import crc32
+from zkstore.errors import DamageError, GivenUpError
+from zkstore.storage import image_check, journal, journal_generation, row_chunks, segment_chain, segment_table
+from zkstore.storage.damage import CHECKPOINT, LOG, SMALL_FILES, Part, Place
+from zkstore.storage.lmdb_file.scan import Pause, Scan, ScannedFile, blocks_on_disk
+from zkstore.storage.lmdb_rewrite import LOG_DATABASES
+from zkstore.storage.log import Log
+from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.snapshots import Snapshot
+from zkstore.storage.store import Store
+
+
+def places(store: Store) -> list[Place]:
+    """Return all that a scrub reads. What a start needs comes first."""
+    return [*SMALL_FILES, CHECKPOINT, LOG, *(Place(Part.SNAPSHOT, each.zxid) for each in store.snapshots.all()[::-1])]
+
+
+def check(store: Store, place: Place, pause: Pause) -> None:
+    """Raise DamageError if the place is damaged, and another StorageError if that could not be found out."""
+    match place.part:
+        case Part.FORMAT:
+            with store.format_lock:
+                if _content(store.directory.format) != store.format_content:
+                    raise DamageError("the file is not as it was written", where=store.directory.format)
+        case Part.MYID:
+            _check_myid(store.directory.myid, store.myid_content)
+        case Part.JOURNAL:
+            _check_journal(store.log)
+        case Part.CHECKPOINT:
+            if store.checkpoint_mark is not None:
+                image_check.check(store.checkpoint.path, store.checkpoint_mark, pause, is_direct=True)
+        case Part.LOG:
+            _check_log(store.log, pause)
+        case Part.SNAPSHOT:
+            for snapshot in store.snapshots.all():
+                if snapshot.zxid == place.zxid:
+                    _check_checksum(snapshot, pause)
+                    store.snapshots.check_content(snapshot, pause)
+    pause()
+
+
+def _content(file: Path) -> bytes:
+    return b"".join(blocks_on_disk(file))
+
+
+def _check_myid(file: Path, expected: bytes | None) -> None:
+    """This file is the operator's, so only a single flipped bit counts as damage."""
+    if expected is not None and file.exists():
+        content = _content(file)
+        if len(content) == len(expected) and (int.from_bytes(content) ^ int.from_bytes(expected)).bit_count() == 1:
+            raise DamageError(f"the file holds {content!r:.40}, and held {expected!r:.40} at the start", where=file)
+
+
+def _check_journal(log: Log) -> None:
+    """Check that a start after a crash would find the segments that are not in the table yet."""
+    with log.frozen() as state:
+        slots, content = _content(log.path / "generation"), _content(log.path / "journal")
+    if journal_generation.newest_in(slots) != state.generation:
+        raise DamageError("the file does not hold the journal's generation", where=log.path / "generation")
+    segments = journal.segments(content, state.generation, *state.table_end, where=log.path / "journal")
+    if segments[: len(state.unflushed)] != state.unflushed:  # A failed append may have left one more.
+        raise DamageError("the file lacks segments that were written to it", where=log.path / "journal")
+
+
+def _check_log(log: Log, pause: Pause) -> None:
+    with ExitStack() as stack:
+        with log.frozen() as state:  # These few pages are all that an append changes.
+            file = stack.enter_context(ScannedFile(log.path / "data.mdb", is_direct=True))
+            scan = Scan(file, in_key_order=True)
+            scan.require_tables(LOG_DATABASES)
+            if dict(scan.rows(b"meta")) != state.metadata:
+                raise file.damage("the log's metadata is not as it was written")
+            file.pin_last_pages(scan.tables[b"segments"])
+        scan.pause, end = pause, state.start
+        try:
+            for key, row in row_chunks.joined(scan.rows(b"segments")):
+                segment = segment_table.decode_row(key, row, log.path)
+                segment_chain.check(end, segment, log.path)
+                end = SegmentEnd(segment.last_zxid, segment.crc)
+            scan.finish()
+        except DamageError:
+            if log.generation != state.generation.number:
+                raise GivenUpError("the log was truncated while it was read", where=log.path) from None
+            raise
+        if end != state.table_end:
+            raise file.damage(f"its segments end at {end.zxid:#x}, and were written up to {state.table_end.zxid:#x}")
+
+
+def _check_checksum(snapshot: Snapshot, pause: Pause) -> None:
+    checksum = 0
+    for block in blocks_on_disk(snapshot.path / "data.mdb"):
+        checksum = crc32(block, checksum)
+        pause()
+    if _content(snapshot.path / "checksum") != b"%08x\n" % checksum:
+        raise DamageError("the snapshot does not match its checksum", where=snapshot.path)
