@@ -174,6 +174,24 @@ groups:
           description: "Once it has expired, new TLS connections fail."
           action: "Find the certificate in the server's log, and replace its file. The server reloads it without a restart."
 
+      - alert: ZkstoreDamageFound
+        expr: zkstore_warnings{kind="damage"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found a damaged file"
+          description: "The server repairs it from memory, but its disk or memory may be failing."
+          action: "Find the file in the server's log, and check the machine's disk and memory. See `zkstore manual durability`."
+
+      - alert: ZkstoreDamageUnrepaired
+        expr: zkstore_damaged_files > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot repair a damaged file"
+          description: "The tree in its memory is whole, but it may not start again."
+          action: "Keep the server running. Its log says what stops the repair; most often the disk lacks room for a new file."
+
       - alert: ZkstoreBackupOld
         expr: max by (job) (zkstore_warnings{kind="backup"}) > 0
         for: 5m
