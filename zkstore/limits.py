@@ -177,11 +177,14 @@ Only an authenticated member may send more.
 PEER_HOST_BYTES_MAX: Final = 255
 """The longest host in that frame: the maximum length of a DNS name."""
 
-PEER_VOTE_BYTES_MAX: Final = 1 << 10
-"""The largest election message, about ten times the size of a vote."""
+EPOCH_STARTS_MAX: Final = 256
+"""How many epochs with txns a log's lineage reaches back. Each takes up to 25 bytes in a vote."""
 
-PEER_QUERY_BYTES_MAX: Final = PEER_VOTE_BYTES_MAX - 32
-"""The largest body of a query to another server. The whole message has to pass where votes do."""
+PEER_VOTE_BYTES_MAX: Final = 8 << 10
+"""The largest election message: a vote with a full lineage."""
+
+PEER_QUERY_BYTES_MAX: Final = (1 << 10) - 32
+"""The largest body of a query to another server. Release 0.4.0 takes 1 KiB for the whole message."""
 
 PEER_QUERY_REPLY_BYTES_MAX: Final = 1 << 20
 """The largest body of its reply. A vote may have to wait behind it."""

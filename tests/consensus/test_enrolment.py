@@ -217,7 +217,7 @@ def test_all_voters_begin_nothing_while_one_of_them_has_set_damaged_data_aside()
     world.start()
     world.run(LONG_MS)
     assert leaders(world) == []
-    assert any("to discard it, empty their data directories" in str(one) for one in world[3].story)
+    assert any("damaged and set aside; see `zkstore manual recovery`" in str(one) for one in world[3].story)
 
 
 def test_new_servers_begin_nothing_beside_an_ensemble_that_has_yet_to_let_them_in() -> None:

@@ -32,12 +32,36 @@ sessions = st.lists(st.tuples(longs, ints, blobs), max_size=3).map(tuple)
 forwards = st.builds(
     m.Forward, st.sampled_from([m.FORWARD, m.FORWARD_LOCAL]), counts, longs, ints, ints, blobs, identities, ports
 )
+starts = st.lists(st.builds(m.EpochStart, epochs, zxids, longs, st.booleans()), max_size=3).map(tuple)
+lineages = st.none() | st.builds(
+    m.Lineage, starts, zxids, zxids, epochs, epochs, counts, st.booleans(), st.booleans(), longs, longs
+)
 anything = st.one_of(
-    st.builds(m.Vote, st.just(m.VOTE), servers, st.integers(0, 3), counts, servers, st.integers(-1, 99), zxids, counts),
     st.builds(
-        m.Join, st.just(m.JOIN), counts, servers, st.just(b"") | ensembles, epochs, counts, st.integers(0, 3), crcs
+        m.Vote,
+        st.just(m.VOTE),
+        servers,
+        st.integers(0, 3),
+        counts,
+        servers,
+        st.integers(-1, 99),
+        zxids,
+        counts,
+        lineages,
     ),
-    st.builds(m.NewEpoch, st.just(m.NEW_EPOCH), epochs, ensembles),
+    st.builds(
+        m.Join,
+        st.just(m.JOIN),
+        counts,
+        servers,
+        st.just(b"") | ensembles,
+        epochs,
+        counts,
+        st.integers(0, 3),
+        crcs,
+        lineages,
+    ),
+    st.builds(m.NewEpoch, st.just(m.NEW_EPOCH), epochs, ensembles, lineages),
     st.builds(m.EpochAck, st.just(m.EPOCH_ACK), epochs, st.just(-1) | epochs, zxids, crcs),
     st.builds(m.Truncate, st.just(m.TRUNCATE), zxids),
     st.builds(m.Position, st.just(m.POSITION), zxids, crcs),

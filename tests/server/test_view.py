@@ -80,7 +80,7 @@ class World:
 
     def close(self) -> None:
         self.port.close()
-        self.host.disk.close()
+        self.host.close()
         self.store.close()
 
 

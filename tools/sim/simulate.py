@@ -4,6 +4,7 @@
     python tools/simulate.py --minutes 30 --first-seed 100000 --jobs 8
     python tools/simulate.py --recipes --seeds 300
     python tools/simulate.py --disks --seeds 300
+    python tools/simulate.py --slips --seeds 300
     python tools/simulate.py --seed 4711 --trace
     python tools/simulate.py --replay failure.json --trace
 
@@ -26,10 +27,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
+from random import Random
 from typing import Any, Final, TextIO
 
 from tools.harness.plans import plan as planning
 from tools.harness.plans.case import Case
+from tools.harness.plans.slips import erring_operator
 from tools.sim import simulation, workers
 from tools.sim.recipes import world as programs
 from tools.sim.simulation import Outcome, Tally
@@ -50,9 +53,12 @@ class SeedRun:
     is_bare: bool
     has_recipes: bool = False
     has_disk_faults: bool = False
+    has_slips: bool = False
 
     def case(self, seed: int) -> Case:
         """Return the case for a seed."""
+        if self.has_slips:
+            return erring_operator(planning.make(seed), Random(f"slip of case {seed}"))
         case = programs.make(seed) if self.has_recipes else planning.make(seed, self.servers, is_bare=self.is_bare)
         return planning.with_disk_faults(case) if self.has_disk_faults else case
 
@@ -83,6 +89,8 @@ def main(arguments: Sequence[str]) -> int:
     options = parser.parse_args(arguments)
     if options.recipes and (options.bare or options.servers not in (None, 3)):
         parser.error("--recipes runs three whole servers; leave out --bare and --servers")
+    if options.slips and (options.bare or options.recipes or options.disks or options.servers):
+        parser.error("--slips has plans of its own; leave out --bare, --recipes, --disks and --servers")
     if options.replay is not None or options.seed is not None:
         return _replay(options)
     results = _run_seeds(options)
@@ -121,7 +129,7 @@ def _run_seeds(options: argparse.Namespace) -> Results:
 
 
 def _seed_run(options: argparse.Namespace) -> SeedRun:
-    return SeedRun(options.servers, options.bare, options.recipes, options.disks)
+    return SeedRun(options.servers, options.bare, options.recipes, options.disks, has_slips=options.slips)
 
 
 def _cpu_s() -> float:
@@ -174,6 +182,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--bare", action="store_true", help="run consensus only, without clients or a tree")
     parser.add_argument("--recipes", action="store_true", help="run real clients with locks, elections and mirrors")
     parser.add_argument("--disks", action="store_true", help="add many slow, hanging and full disks, and handovers")
+    parser.add_argument("--slips", action="store_true", help="let an operator make a mistake with one server")
     parser.add_argument("--trace", action="store_true", help="print the whole trace")
     parser.add_argument("--json", action="store_true", help="report as JSON")
     parser.add_argument("--failures", type=int, default=1, metavar="N", help="stop after N failures (default 1)")

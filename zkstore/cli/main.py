@@ -46,6 +46,7 @@ _BY_TASK: Final = {
         "restore": ("zkstore.cli.restore", "restore a tree or a subtree from a backup or from history"),
         "scrub": ("zkstore.cli.scrub", "have running servers check their files now, and repair them"),
         "verify": ("zkstore.cli.verify", "check a stopped server's data directory, or a backup"),
+        "reset": ("zkstore.cli.reset", "set a member's data aside, so that it gets the tree from the others"),
     },
     "Move from or to Apache ZooKeeper": {
         "observe": ("zkstore.cli.observe", "join a running ZooKeeper ensemble as an observer"),
@@ -82,6 +83,7 @@ _SUGGESTIONS: Final = {
     **dict.fromkeys(("leader", "move-leader", "transfer", "handover"), "lead"),
     **dict.fromkeys(("balance", "shed"), "rebalance"),
     "flock": "lock",
+    **dict.fromkeys(("rejoin", "resync", "wipe"), "reset"),
     "snapshot": "backup",
     "upgrade": "`manual upgrade`",
 }

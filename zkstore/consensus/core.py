@@ -17,7 +17,7 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
-from zkstore.consensus import enrolment, local_config
+from zkstore.consensus import enrolment, lineage, local_config
 from zkstore.consensus.effects import (
     Adopt,
     Append,
@@ -39,12 +39,13 @@ from zkstore.consensus.effects import (
     Stop,
     TruncateLog,
 )
+from zkstore.consensus.forks import ForkedPeers
 from zkstore.consensus.log_reader import BEGINNING, LogPosition, SegmentChain
 from zkstore.consensus.membership import Membership, PeerAddress
 from zkstore.consensus.settings import LATE_DISK_MS, DurableState, PeerSettings
 from zkstore.consensus.wildcard_hosts import has_routable_address, with_addresses
-from zkstore.model.zxid import epoch_of
-from zkstore.protocol.messages import ENROLLED, FRESH, LinkMessage
+from zkstore.model.zxid import counter_of, epoch_of
+from zkstore.protocol.messages import ENROLLED, FRESH, Lineage, LinkMessage
 from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import VersionSupport
 
@@ -77,6 +78,9 @@ class Core:
         slow_disk_handovers: How often this server has handed over its leadership because of its disk.
         established_peers: The other servers that already belong to an ensemble, set by the owner.
         abilities: The protocol versions of the other servers by id, set by the owner.
+        epoch_starts: The lineage of the log, including the disk queue.
+        forked: The servers whose history has forked from this one.
+        highest_promise: The highest epoch for which this server has stepped down. Its next one has to be higher.
     """
 
     def __init__(
@@ -111,6 +115,12 @@ class Core:
         self._queued_ms: deque[int] = deque()  # when each effect in `_disk` was requested
         self._last_write_ms = 0
         self._ends: deque[int] = deque()
+        self.epoch_starts = state.epoch_starts
+        self.forked = ForkedPeers()
+        self.highest_promise = 0
+        self._incoming_starts: lineage.EpochStarts = ()
+        self._untimed_segment = state.last_segment  # Its time is decoded only when a lineage needs it.
+        self._written_ms = 0
 
     # --- effects ----------------------------------------------------------------------------------
 
@@ -202,6 +212,9 @@ class Core:
         """Append a segment to the log. The caller has checked that it follows the current end."""
         self.end = (segment.last_zxid, segment.crc)
         self._ends.append(segment.last_zxid)
+        self._untimed_segment = segment
+        if counter_of(segment.first_zxid) == 1:
+            self.epoch_starts = lineage.with_segment(self.epoch_starts, segment)
         self._enqueue(_make_append((segment,)), self.end, len(segment.data))
 
     def truncate(self, point: LogPosition) -> None:
@@ -223,11 +236,17 @@ class Core:
         """Write a whole snapshot that is already in memory, and therefore adds nothing to the backlog."""
         self._enqueue(InstallAll(slices))
 
-    def install(self, point: LogPosition, sessions: tuple[tuple[int, int, bytes], ...]) -> None:
-        """Finish installing a snapshot. The tree and the log restart at `point`."""
+    def install(
+        self, point: LogPosition, sessions: tuple[tuple[int, int, bytes], ...], source: Lineage | None = None
+    ) -> None:
+        """Finish installing a snapshot of the log `source`. The tree and the log restart at `point`."""
+        is_proved = not self.committed_zxid or bool(source and lineage.has_commits_of(source, self.lineage))
+        # Apache's servers know no lineage. Their observer has kept its history before any snapshot begins.
+        continues = is_proved or not self.settings.ability.takes_lineages
+        self._incoming_starts = lineage.up_to(source.starts if source else (), point[0])
         self.end = point
         self._ends.clear()
-        self._enqueue(Install(point[0], sessions), point)
+        self._enqueue(Install(point[0], sessions, continues), point)
 
     def finish(self, effect: DiskEffect) -> None:
         """Record that the oldest queued disk effect is durable."""
@@ -247,6 +266,7 @@ class Core:
                 self._drop(point[0])
             else:
                 self.known_committed = self.committed_zxid = point[0]
+                self.epoch_starts, self._incoming_starts = self._incoming_starts, ()
                 if self.pending:
                     # The reconfiguration was in the discarded log. The snapshot shows whether it was committed.
                     self.pending = None
@@ -289,6 +309,7 @@ class Core:
 
     def _drop(self, zxid: int) -> None:
         self.effects.append(Dropped(zxid))
+        self.epoch_starts = lineage.up_to(self.epoch_starts, zxid)
         if self.pending and self.pending[0] > zxid:
             self.pending = None
             self.config_changes += 1
@@ -327,6 +348,38 @@ class Core:
             while ends and ends[0] <= zxid:
                 ends.popleft()
             self.effects.append(_make_committed((zxid,)))
+
+    # --- forks ------------------------------------------------------------------------------------
+
+    @property
+    def lineage(self) -> Lineage:
+        """The outline of this history. It leaves out the txns that a failure of the disk could still take back."""
+        if self._untimed_segment is not None:
+            self._written_ms, self._untimed_segment = lineage.time_ms_of(self._untimed_segment), None
+        last_zxid = max(self.durable[0], self.committed_zxid)
+        return Lineage(
+            lineage.up_to(self.epoch_starts, last_zxid),
+            last_zxid,
+            self.committed_zxid,
+            self.last_promise,
+            self.adopted_epoch,
+            self.config.version,
+            is_outsider=self.ensemble_id is None and last_zxid > 0,
+            is_moving=local_config.is_moving(self.local_members, self.config),
+            written_ms=self._written_ms,
+            served_ms=self.forked.served_ms,
+        )
+
+    def lineage_for(self, server_id: int) -> Lineage | None:
+        """Return the lineage for a message on a link, or None if that server's release does not know the field."""
+        ability = self.abilities.get(server_id)
+        return self.lineage if ability and ability.takes_lineages and self.settings.ability.takes_lineages else None
+
+    def is_forked_from(self, server_id: int, other: Lineage | None, *, leads: bool = False) -> bool:
+        """Take the lineage in a server's message, and return whether the message has to be refused."""
+        if other is not None:
+            self.forked.compare(server_id, self.lineage, other, self.now_ms, leads=leads)
+        return server_id in self.forked.by_id
 
     # --- the configuration ------------------------------------------------------------------------
 

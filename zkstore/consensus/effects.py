@@ -17,7 +17,10 @@ from zkstore.protocol.segment import Segment
 
 
 class Gossip(NamedTuple):
-    """Send a vote to a server, best effort. A newer vote replaces an older one that is still unsent."""
+    """Send a vote to a server, best effort. A newer vote replaces an older one that is still unsent.
+
+    The owner removes the vote's lineage if the handshake shows that the server does not take one.
+    """
 
     to: int
     vote: Vote
@@ -124,10 +127,13 @@ class Install(NamedTuple):
     """Verify the received snapshot's digest, then atomically replace the checkpoint, snapshots and log with it.
 
     If the digest does not match, the old state is kept and the owner calls `Peer.on_disk_failed`.
+
+    Unless the snapshot provably `continues` the committed history, the owner keeps a copy of the old data, and warns.
     """
 
     zxid: int
     sessions: tuple[tuple[int, int, bytes], ...]
+    continues: bool = True
 
 
 DiskEffect: TypeAlias = (

@@ -196,9 +196,9 @@ class FastLeaderElection:
                 self._reply_once(vote)
         return None
 
-    def tick(self, now_ms: int) -> None:
-        """Run the timers that are due at `now_ms`."""
-        if self._finalize_due_ms is not None and now_ms >= self._finalize_due_ms:
+    def tick(self, now_ms: int, awaited: Set[int] = frozenset()) -> None:
+        """Run the timers that are due at `now_ms`. A mere quorum decides only once the `awaited` voters were heard."""
+        if self._finalize_due_ms is not None and now_ms >= self._finalize_due_ms and awaited <= self._heard:
             self._decide(self._vote, f"a quorum agrees in round {self.round}")
         elif self._resend_due_ms is not None and now_ms >= self._resend_due_ms:
             self._send_vote(self._voters | self._non_voters)
@@ -221,6 +221,14 @@ class FastLeaderElection:
         self._is_established = True
         self._vote = Candidate(epoch, 0, self.decision.leader)
         self._send_vote(self._voters | self._observers)
+
+    def repeat_vote(self, server_ids: Iterable[int]) -> None:
+        """Send the current vote to these servers."""
+        self._send_vote(server_ids)
+
+    def abstain(self, server_id: int) -> None:
+        """Send a server a vote that changes no election."""
+        self.gossip.append(Gossip(server_id, Vote(VOTE, self.server_id, LOOKING, 0, 0, -1, 0, self._config_version)))
 
     def failure_reason(self) -> str | None:
         """Return why the elected leader can no longer establish itself, or None. Call this after `receive_vote`.

@@ -50,7 +50,7 @@ def describe_unenrolled(enrolments: Mapping[int, int]) -> str:
     reasons = {
         FRESH: "their data directories were empty",
         LEARNING: "they have not caught up with a leader yet",
-        LOST: "their data was damaged and set aside; to discard it, empty their data directories",
+        LOST: "their data was damaged and set aside; see `zkstore manual recovery`",
     }
     named = {
         enrolment: ", ".join(str(server_id) for server_id in sorted(enrolments) if enrolments[server_id] == enrolment)

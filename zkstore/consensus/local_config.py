@@ -41,6 +41,11 @@ def all_addresses_differ(named: Membership, agreed: Membership) -> bool:
     return all(agreed.by_id[one].addresses != named.by_id[one].addresses for one in shared)
 
 
+def is_moving(named: Membership | None, agreed: Membership) -> bool:
+    """Return whether all servers have new addresses that the ensemble has not committed yet."""
+    return named is not None and agreed.version > 0 and all_addresses_differ(named, agreed)
+
+
 def addresses(named: Membership | None, agreed: Membership, pending: Membership | None) -> Addresses:
     """Return the addresses to dial. `named` is the local configuration if it applies, else None.
 

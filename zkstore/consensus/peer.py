@@ -17,10 +17,11 @@ from typing import Final, NamedTuple
 
 from zkstore import limits
 from zkstore.common.summary import Summary
-from zkstore.consensus import local_config
+from zkstore.consensus import lineage, local_config
 from zkstore.consensus.core import Core
-from zkstore.consensus.effects import DiskEffect, Effect, Look, RowSlices
+from zkstore.consensus.effects import DiskEffect, Effect, Gossip, Look, RowSlices
 from zkstore.consensus.election import FastLeaderElection
+from zkstore.consensus.forks import ForkedPeer
 from zkstore.consensus.leading.leader import Leader
 from zkstore.consensus.leading.learner_handler import Claims
 from zkstore.consensus.learning.learner import Learner
@@ -74,6 +75,10 @@ class Peer:
     effect reports those segments.
 
     Outgoing links get negative numbers, counting down. Links passed to `on_accepted` need unique positive numbers.
+
+    Attributes:
+        time_ms: The wall clock, set by the owner before `tick`.
+        possible_peers: The servers that have neither failed a dial nor been refused, set by the owner.
     """
 
     def __init__(
@@ -97,6 +102,10 @@ class Peer:
         self._first_choice: int | None = None
         self._gone: frozenset[int] = frozenset()
         self._new_leader: Vote | None = None  # the announcement of a leader that this server does not follow yet
+        self.time_ms = 0
+        self.possible_peers: Set[int] = frozenset()
+        self._started_ms = self._announced_ms = now_ms
+        self._replied_ms: dict[int, int] = {}  # when each forked server last got a reply
 
     # --- state ------------------------------------------------------------------------------------
 
@@ -225,6 +234,16 @@ class Peer:
         return self._core.durable[0]
 
     @property
+    def committed_starts(self) -> lineage.EpochStarts:
+        """The part of the log's lineage that can no longer change. The owner stores it for `lineage.recover`."""
+        return lineage.up_to(self._core.epoch_starts, min(self.committed_zxid, self.logged_zxid))
+
+    @property
+    def forked_peers(self) -> Mapping[int, ForkedPeer]:
+        """The servers whose history has forked from this one, by id."""
+        return self._core.forked.by_id
+
+    @property
     def config(self) -> Membership:
         """The configuration that is known to be committed."""
         return self._core.config
@@ -308,7 +327,8 @@ class Peer:
     def next_due_ms(self) -> int | None:
         """The latest time at which `tick` must be called, or None if no timer is running."""
         dues = [self._election.next_due_ms if self._is_electing else None]
-        dues.append(self._retry_at_ms if self._is_looking and not self._is_electing else None)
+        retries = self._is_looking and not self._is_electing and not self._core.forked.must_wait
+        dues.append(self._retry_at_ms if retries else None)
         dues.append(self._leader.next_due_ms if self._leader is not None else None)
         dues.append(self._learner.next_due_ms if self._learner is not None else None)
         return min((due for due in dues if due is not None), default=None)
@@ -343,7 +363,7 @@ class Peer:
         """Validate the state read from disk, and start looking for a leader."""
         core = self._core
         self._is_started = True
-        self._leaderless_since_ms = core.now_ms
+        self._started_ms = self._leaderless_since_ms = core.now_ms
         if core.adopted_epoch > core.promised_epoch:
             core.stop(
                 "I2", core.end[0], f"epoch {core.adopted_epoch} is adopted, but only {core.promised_epoch} promised"
@@ -358,15 +378,19 @@ class Peer:
         core = self._core
         if core.is_stopped or not self._is_started:
             return
-        if not self._is_established:
+        if self._is_established:
+            core.forked.served_ms = self.time_ms
+            self._announce_leadership()
+        else:
             self._force_local_members()
+        core.forked.expire(core.now_ms)
         core.report_committed()  # The disk may have become late.
         if self._leader is not None:
             self._leader.tick()
         elif self._learner is not None:
             self._learner.tick()
         elif self._is_electing:
-            self._election.tick(core.now_ms)
+            self._election.tick(core.now_ms, self._awaited_voters())
         for link, (since_ms, _) in list(self._waiting.items()):
             if core.now_ms - since_ms >= self.settings.init_ms:
                 del self._waiting[link]
@@ -387,6 +411,10 @@ class Peer:
         if core.is_stopped:
             return
         is_established = vote.state == LEADING and vote.sender == vote.leader != core.server_id and not vote.last_zxid
+        if self._is_of_fork(vote, leads=is_established):
+            self._advance()
+            return
+        vote = vote._replace(lineage=None)
         if is_established and vote.adopted_epoch > self.epoch and core.is_voter(vote.sender):
             self._new_leader = vote
         if self._is_looking and not self._is_electing:
@@ -578,11 +606,46 @@ class Peer:
         elif self._learner is not None:
             self._learner.relay(link, message)
 
+    # --- forks ------------------------------------------------------------------------------------
+
+    def _is_of_fork(self, vote: Vote, *, leads: bool) -> bool:
+        """Return whether a vote comes from a fork or is cast for one. Its sender gets the means to see that too."""
+        core, sender = self._core, vote.sender
+        is_forked = core.is_forked_from(sender, vote.lineage, leads=leads)
+        is_due = sender not in self._replied_ms or core.now_ms - self._replied_ms[sender] >= self.settings.tick_ms // 2
+        is_rival = leads and self._is_established and self._leader is not None
+        if (is_forked or is_rival) and is_due and vote.lineage is not None:
+            self._replied_ms[sender] = core.now_ms
+            if self._is_looking and not self._is_electing:
+                self._election.abstain(sender)
+            else:
+                self._election.repeat_vote([sender])
+            if self._leader is not None:
+                self._leader.outlive(vote.lineage, is_rival=is_rival)
+        return is_forked or (vote.adopted_epoch >= 0 and vote.leader in core.forked.by_id)
+
+    def _announce_leadership(self) -> None:
+        """Repeat the vote to the members that have not joined. One that has forced other members never asks for it."""
+        core = self._core
+        if self._leader is not None and core.now_ms - self._announced_ms >= self.settings.tick_ms:
+            self._announced_ms = core.now_ms
+            self._election.repeat_vote(core.config.by_id.keys() - {each.server_id for each in self._leader.handlers()})
+
+    def _awaited_voters(self) -> Set[int]:
+        """Return the voters to wait for in the first tick. One of them may have gone on without this server."""
+        core = self._core
+        if not core.config.version or core.now_ms - self._started_ms >= self.settings.tick_ms:
+            return frozenset()
+        return (core.voters & self.possible_peers) - core.forked.by_id.keys()
+
     # --- role changes -----------------------------------------------------------------------------
 
     def _advance(self) -> None:
         """Make the role changes that follow from the event just processed."""
         core = self._core
+        must_wait = bool(core.forked.by_id) and core.forked.must_wait
+        if must_wait and (self._is_electing or not self._is_looking):
+            core.leave("its history has forked from that of other servers")
         if self._is_established and core.leaving is None and core.config_changes == self._config_changes:
             # This is by far the most common case. At most there are votes to send.
             if self._election.gossip:
@@ -591,6 +654,8 @@ class Peer:
         while not core.is_stopped and self._is_started:
             if core.leaving is not None:
                 self._end_role(core.leaving)
+            elif must_wait:
+                break
             elif self._is_looking and not self._is_electing:
                 is_ready = self._is_disk_ok and core.is_disk_idle and not self._is_retired
                 if is_ready and core.now_ms >= self._retry_at_ms:
@@ -637,6 +702,7 @@ class Peer:
             if is_early or core.established_peers & (core.voters - wanted.by_id.keys()):
                 return
         core.force_members(wanted)
+        core.forked.by_id.clear()  # This server may be one of the survivors that it has waited for.
         self._config_changes = core.config_changes
         self._election.configure(core.config)
         self._is_electing = False
@@ -644,8 +710,11 @@ class Peer:
             core.leave("the set of voters has changed")
 
     def _flush_gossip(self) -> None:
-        self._core.effects += self._election.gossip
-        self._election.gossip.clear()
+        core, gossip = self._core, self._election.gossip
+        if gossip:
+            own = core.lineage if self.settings.ability.takes_lineages else None
+            core.effects += [Gossip(to, vote._replace(lineage=own)) for to, vote in gossip]
+            gossip.clear()
 
     def _elect(self) -> None:
         """Start an election. The disk is idle, so the vote describes the durable log."""

@@ -7,7 +7,8 @@ from typing import Final, NamedTuple
 from zkstore import limits
 from zkstore.consensus.election import ElectionSettings
 from zkstore.consensus.membership import Membership
-from zkstore.protocol.messages import FRESH
+from zkstore.protocol.messages import FRESH, EpochStart
+from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import DEFAULT_SUPPORT, VersionSupport
 
 INIT_LIMIT_TICKS: Final = 10
@@ -34,6 +35,7 @@ class PeerSettings(NamedTuple):
         server_id: This server's id.
         is_standalone: Whether the server is standalone. It then leads at once and never has learners.
         fresh_ensemble_id: 16 random bytes. They become the ensemble's id if this server is its first leader.
+        leaves_ensemble: Whether a standalone server has a member's data. It takes the fresh id before its first write.
         tick_ms: The unit of the two limits.
         init_limit: The ticks that discovery may take.
         sync_limit: The ticks after which a silent server counts as gone.
@@ -63,6 +65,7 @@ class PeerSettings(NamedTuple):
     local_members: Membership | None = None
     reconfig_enabled: bool = False
     is_standalone: bool = False
+    leaves_ensemble: bool = False
     ability: VersionSupport = DEFAULT_SUPPORT
     epoch_counter_max: int = limits.EPOCH_COUNTER_MAX
     election: ElectionSettings = ElectionSettings()
@@ -91,9 +94,11 @@ class DurableState(NamedTuple):
         promised_epoch: The server follows no leader of a lower epoch.
         adopted_epoch: The last epoch whose leader's history it adopted.
         last_zxid, last_crc: The end of the log.
-        committed_zxid: The known commit point: the newest digest zxid in a segment, or the checkpoint's zxid.
+        committed_zxid: The known commit point: the highest that the log, the checkpoint or a marker file names.
         ensemble_id: The ensemble's id, or None if the server has not joined one.
         enrolment: FRESH, LOST or ENROLLED from `protocol.messages`.
+        epoch_starts: The result of `lineage.recover`.
+        last_segment: The newest segment, if the log has any.
     """
 
     promised_epoch: int = 0
@@ -103,3 +108,5 @@ class DurableState(NamedTuple):
     committed_zxid: int = 0
     ensemble_id: bytes | None = None
     enrolment: int = FRESH
+    epoch_starts: tuple[EpochStart, ...] = ()
+    last_segment: Segment | None = None

@@ -59,6 +59,42 @@ ENROLLED: Final = 3
 """The enrolment states: no data, catching up without a vote, data lost, and data intact. See `consensus.enrolment`."""
 
 
+class EpochStart(NamedTuple):
+    """The first txn of an epoch: the zxid before it, and its time, which tells apart equal epochs of two histories.
+
+    `sets_members` means that the txn stores members that no earlier quorum has agreed on: the first, or forced ones.
+    """
+
+    epoch: int
+    prev_zxid: int
+    time_ms: int
+    sets_members: bool
+
+
+class Lineage(NamedTuple):
+    """An outline of the sender's history, for `consensus.forks`. Only servers that advertise `takes_lineages` get it.
+
+    Attributes:
+        starts: Its newest epochs that have txns, oldest first.
+        config_version: That of its committed members, or 0.
+        is_outsider: It has data, but has not joined an ensemble.
+        is_moving: All addresses in its `server.N` lines differ from the committed ones.
+        written_ms: The wall-clock time of its last txn, or 0.
+        served_ms: The last wall-clock time at which it knows its history to have had a leader, or 0.
+    """
+
+    starts: tuple[EpochStart, ...]
+    last_zxid: int
+    committed_zxid: int
+    promised_epoch: int
+    adopted_epoch: int
+    config_version: int
+    is_outsider: bool = False
+    is_moving: bool = False
+    written_ms: int = 0
+    served_ms: int = 0
+
+
 class Vote(NamedTuple):
     """An election notification. `leader` is the candidate, or the established leader.
 
@@ -73,6 +109,7 @@ class Vote(NamedTuple):
     adopted_epoch: int
     last_zxid: int
     config_version: int
+    lineage: Lineage | None = None
 
 
 class Join(NamedTuple):
@@ -90,6 +127,7 @@ class Join(NamedTuple):
     config_version: int
     enrolment: int = ENROLLED
     local_members_crc: int = 0
+    lineage: Lineage | None = None
 
 
 class NewEpoch(NamedTuple):
@@ -98,6 +136,7 @@ class NewEpoch(NamedTuple):
     kind: int
     epoch: int
     ensemble_id: bytes
+    lineage: Lineage | None = None
 
 
 class EpochAck(NamedTuple):

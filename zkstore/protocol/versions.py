@@ -38,6 +38,7 @@ class VersionSupport(NamedTuple):
         takes_leader_acks: It understands `messages.LeaderAck`.
         takes_keeper_writes: As the leader, it accepts forwarded writes of ClickHouse Keeper's kinds.
         takes_queries: It understands `messages.Query`.
+        takes_lineages: It understands the `lineage` of a Vote, a Join and a NewEpoch.
     """
 
     versions: Versions
@@ -45,6 +46,7 @@ class VersionSupport(NamedTuple):
     takes_leader_acks: bool = False
     takes_keeper_writes: bool = False
     takes_queries: bool = False
+    takes_lineages: bool = False
 
 
 FIRST: Final = 5
@@ -56,7 +58,9 @@ OVERFLOWING: Final = 6
 SUPPORTED: Final = Versions(FIRST, VERSION)
 """The versions that this release speaks."""
 
-DEFAULT_SUPPORT: Final = VersionSupport(SUPPORTED, takes_leader_acks=True, takes_keeper_writes=True, takes_queries=True)
+DEFAULT_SUPPORT: Final = VersionSupport(
+    SUPPORTED, takes_leader_acks=True, takes_keeper_writes=True, takes_queries=True, takes_lineages=True
+)
 """What a server of this release advertises by default."""
 
 SUPPORTED_BY_0_1: Final = Versions(FIRST, FIRST)

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Set
 from dataclasses import replace
 from typing import Any, Final
 
-from zkstore.consensus import membership
+from zkstore.consensus import local_config, membership
 from zkstore.consensus.effects import (
     Append,
     CloseLink,
@@ -39,7 +39,6 @@ from zkstore.consensus.effects import (
     SetEnsembleVersion,
     Stop,
 )
-from zkstore.consensus.local_config import all_addresses_differ
 from zkstore.consensus.log_reader import SegmentChain
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.peer import Peer
@@ -171,6 +170,7 @@ class StateMachine:
             self.peer.on_resumed()
         self.peer.znode_count = len(replica.tree.records)
         self.peer.is_memory_tight = replica.is_memory_tight
+        self.peer.time_ms = replica.time_ms
         self.peer.tick()
         self._run_effects()
         if not self.is_stopped:
@@ -374,8 +374,7 @@ class StateMachine:
 
     def is_moving(self) -> bool:
         """Return whether all servers have new addresses that the ensemble has not committed yet."""
-        wanted = self.peer.local_members
-        return wanted is not None and self.members.version > 0 and all_addresses_differ(wanted, self.members)
+        return local_config.is_moving(self.peer.local_members, self.members)
 
     # --- effects ----------------------------------------------------------------------------------
 

@@ -50,14 +50,19 @@ def standalone_member(
     adopted_epoch: int = 0,
     ensemble_id: bytes | None = None,
     version: int = versions.FIRST,
+    leaves_ensemble: bool = False,
 ) -> StateMachine:
     """Return the state machine of a standalone server. `replica` must have applied its whole log.
 
     The epochs are 0 unless the data came from an ensemble, or the zxids of epoch 0 have run out. `version` is the data
-    directory's format version.
+    directory's format version. For `leaves_ensemble`, see `PeerSettings`.
     """
     settings = PeerSettings(
-        replica.settings.server_id, replica.make_password(), tick_ms=replica.settings.tick_ms, is_standalone=True
+        replica.settings.server_id,
+        replica.make_password(),
+        tick_ms=replica.settings.tick_ms,
+        is_standalone=True,
+        leaves_ensemble=leaves_ensemble,
     )
     line = membership.parse_member(settings.server_id, "localhost:2888:3888", "a standalone server")
     members = Membership((line,), ensemble_version=version)

@@ -167,6 +167,7 @@ class Service:
         view = ServerView(
             self._bound, self.member, self._store, self.port, self.host.disk, self.checkpoints, role_metrics
         )
+        view.warnings.forks = lambda: self.cluster.fork_warnings()  # A takeover replaces the function.
         view.warnings.add_port("client", auth.certificates)
         view.warnings.add_port("quorum", auth.peer_certificates)
         return view
@@ -222,7 +223,7 @@ class Service:
         finally:
             self.port.close()
             self.cluster.peers.close()
-            self.host.disk.close()
+            self.host.close()
 
     async def _finish(self) -> None:
         """Finish all outstanding work, then prepare the clean-shutdown marker."""

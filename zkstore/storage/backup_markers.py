@@ -4,7 +4,7 @@
                   committed, because only a later segment says so.
     last-backup   when the last backup of this server was completed
 
-No data depends on them. A file that is missing or damaged just says nothing.
+A start takes its commit point from the first. A file that is missing or damaged just says nothing.
 """
 
 from __future__ import annotations

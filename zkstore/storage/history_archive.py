@@ -1,7 +1,7 @@
 """Archives the old history when an installed tree or a new ensemble does not continue the log.
 
     past-2026-11-24T20-45-12/     from before a snapshot sync; the oldest are removed to fit the history budget
-    former-2026-11-24T20-45-12/   from before the operator asked to start afresh; never removed
+    former-2026-11-24T20-45-12/   from before a reset, or a snapshot that may be of another history; never removed
 
 Each archive is a data directory of its own, which `zkstore inspect` can read.
 """
@@ -16,14 +16,23 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
-from zkstore.storage import directory_moves
+from zkstore.errors import DiskFullError
+from zkstore.storage import backup_markers, directory_moves
 from zkstore.storage.directory import DataDirectory
-from zkstore.storage.durable_files import disk_usage_bytes, make_directory, sync_directory, sync_file, to_storage_error
+from zkstore.storage.durable_files import (
+    disk_usage_bytes,
+    make_directory,
+    storage_errors,
+    sync_directory,
+    sync_file,
+    to_storage_error,
+)
 from zkstore.storage.lock import DirectoryLock
 
 _PAST: Final = "past-"
 _FORMER: Final = "former-"
-_MOVED_NAMES: Final = ("tree", "tree.damaged", "snapshots", "clean", "format")
+_MOVED_NAMES: Final = ("tree", "tree.damaged", "snapshots", "clean", backup_markers.COMMITTED, "format")
+_ROOM_FACTOR: Final = 3  # A copy must leave the server room for its next checkpoints and snapshots.
 
 
 def copy(directory: DataDirectory, bytes_max: int) -> Path:
@@ -39,9 +48,24 @@ def copy(directory: DataDirectory, bytes_max: int) -> Path:
         free_bytes -= disk_usage_bytes(earlier)
         if free_bytes < 0:
             shutil.rmtree(earlier, ignore_errors=True)
+    return _copy(directory, target, [directory.log])
+
+
+def copy_all(directory: DataDirectory) -> Path:
+    """Like `copy`, but with the checkpoint, and for good. Raises DiskFullError if that would leave little room."""
+    parts = [part for part in (directory.log, directory.tree) if part.exists()]
+    with storage_errors(directory.root):
+        needed_bytes = sum(file.stat().st_size for part in parts for file in part.iterdir())
+        if shutil.disk_usage(directory.root).free < _ROOM_FACTOR * needed_bytes:
+            raise DiskFullError(f"there is too little room for a copy of {needed_bytes:,} bytes", where=directory.root)
+    return _copy(directory, _new_archive_path(directory, _FORMER), parts)
+
+
+def _copy(directory: DataDirectory, target: Path, environments: list[Path]) -> Path:
     try:
         make_directory(target)
-        shutil.copytree(directory.log, target / "log", ignore=shutil.ignore_patterns("lock.mdb"))
+        for path in environments:
+            shutil.copytree(path, target / path.name, ignore=shutil.ignore_patterns("lock.mdb"))
         if directory.snapshots.exists():
             shutil.copytree(directory.snapshots, target / "snapshots", copy_function=_link)
         shutil.copy2(directory.format, target / "format")
@@ -70,11 +94,13 @@ def move(directory: DataDirectory) -> Path | None:
         make_directory(target)
         for root in directory.roots:
             directory_moves.finish(root)
-        directory_moves.move(directory.log, target / "log")
+        if directory.log.exists():
+            directory_moves.move(directory.log, target / "log")
         for name in _MOVED_NAMES:
             with suppress(FileNotFoundError):
                 directory_moves.move(directory.root / name, target / name)
-        sync_directory(directory.root)
+        for changed in (target, *directory.roots):
+            sync_directory(changed)
     except OSError as error:
         raise to_storage_error(error, target) from error
     finally:

@@ -24,9 +24,10 @@ from typing import Any, Final, NamedTuple
 import msgpack
 
 from zkstore.common import failpoints
+from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError, DiskFullError, StorageError
 from zkstore.model.zxid import epoch_of
-from zkstore.protocol.messages import ENROLLED, FRESH
+from zkstore.protocol.messages import ENROLLED, FRESH, EpochStart
 from zkstore.protocol.segment import Segment
 from zkstore.storage import envelope, journal, journal_generation, segment_chain
 from zkstore.storage.directory import check_format_version
@@ -382,6 +383,20 @@ class Log:
         """Store the id of the ensemble that this server belongs to."""
         assert len(ensemble_id) == 16, "an ensemble id has 128 bits"
         self._put({b"ensemble_id": ensemble_id})
+
+    @property
+    def epoch_starts(self) -> tuple[EpochStart, ...]:
+        """Where the committed epochs start, including purged ones. Newer ones may be missing."""
+        with suppress(ValueError, TypeError):  # A wrong entry would look like a fork, and a missing one does no harm.
+            starts, crc = self._get(b"epoch_starts")
+            if crc == crc32(msgpack.packb(starts)):
+                return tuple(map(EpochStart._make, starts))
+        return ()
+
+    def set_epoch_starts(self, starts: tuple[EpochStart, ...]) -> None:
+        """Record `epoch_starts`."""
+        if self.epoch_starts != starts:
+            self._put({b"epoch_starts": (starts, crc32(msgpack.packb(starts)))})
 
     @property
     def discarded_zxids(self) -> tuple[int, int]:

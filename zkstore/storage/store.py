@@ -26,10 +26,12 @@ from zkstore.common import failpoints
 from zkstore.errors import DamageError, DiskFullError, MisplacedError, StorageError
 from zkstore.limits import HISTORY_BYTES_MAX
 from zkstore.model.tree import SessionRecord, Tree
+from zkstore.model.zxid import epoch_of
 from zkstore.protocol import segment as segments_
 from zkstore.protocol import versions
 from zkstore.protocol.segment import Segment
 from zkstore.storage import (
+    backup_markers,
     checked_json,
     directory_moves,
     durable_files,
@@ -212,6 +214,8 @@ class Store:
         marker, unreadable = recovery.try_read_shutdown_marker(self.directory)
         newest = self.log.last()
         committed_zxid = max(0 if newest is None else newest.digest_zxid, 0 if marker is None else marker.zxid)
+        if committed_only:
+            committed_zxid = self._with_marked_commits(committed_zxid)
         recovered = recovery.recover(
             self.log,
             self.checkpoint,
@@ -236,6 +240,17 @@ class Store:
         self._checkpoint_zxid = 0 if mark is None else mark.zxid
         self._has_checkpoint_overflowed = mark is not None and self.checkpoint.has_overflowed()
         return recovered
+
+    def _with_marked_commits(self, committed_zxid: int) -> int:
+        """Return the commit point that the server had reached before a crash, if it is later and fits this log.
+
+        Within an epoch, all logs are prefixes of the leader's. The end of an earlier epoch may have been dropped.
+        """
+        marked_zxid = backup_markers.read_committed(self.directory.root) or 0
+        if marked_zxid <= committed_zxid:
+            return committed_zxid
+        fits = epoch_of(marked_zxid) == epoch_of(self.log.end.zxid) or self.log.crc_at(marked_zxid) is not None
+        return marked_zxid if fits else committed_zxid
 
     def append(self, segments: Sequence[Segment]) -> None:
         """Append segments to the log. They are durable when this returns. See `Log.append`."""

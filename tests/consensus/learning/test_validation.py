@@ -1,4 +1,4 @@
-"""A message that conflicts with the local history closes the link, or stops the server if it would undo a commit."""
+"""A message that conflicts with the local history closes the link, and ends more if it would undo a commit."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def test_a_lower_epoch_is_refused() -> None:
 def test_a_server_of_another_ensemble_refuses() -> None:
     script = joining(ensemble_id=b"o" * 16)
     assert script.receive(new_epoch(5)) == []
-    assert "point that one at its own ensemble" in (script.core.leaving or "")
+    assert "belongs to ensemble" in (script.core.leaving or "")
     assert not script.asked
 
 
@@ -72,8 +72,9 @@ def test_a_segment_that_spans_epochs_or_is_damaged_is_refused() -> None:
 
 
 @pytest.mark.parametrize("zxid", [E4, E4 + 1])
-def test_a_truncate_of_what_is_committed_stops_the_server(zxid: int) -> None:
-    script = LearnerScript(*make_chain(E4 + 1, E4 + 2, E4 + 3), promised=4, adopted=4, committed=E4 + 2).syncing()
+def test_a_truncate_of_what_is_committed_stops_a_server_without_a_vote(zxid: int) -> None:
+    log = make_chain(E4 + 1, E4 + 2, E4 + 3)
+    script = LearnerScript(*log, promised=4, adopted=4, committed=E4 + 2, enrolment=m.FRESH).syncing()
     script.receive(m.Truncate(m.TRUNCATE, zxid))
     assert [(stop.invariant, stop.zxid) for stop in script.all(fx.Stop)] == [("I14", zxid)]
 
@@ -88,8 +89,17 @@ def test_a_truncate_to_what_cannot_be_read_stops_the_server(monkeypatch: pytest.
     assert not script.asked and script.disk.end[0] == E4 + 3
 
 
-def test_a_snapshot_of_less_than_is_committed_stops_the_server() -> None:
+@pytest.mark.parametrize("message", [m.Truncate(m.TRUNCATE, E4 + 1), m.SnapshotBegin(m.SNAPSHOT_BEGIN, E4 + 1, 77, 1)])
+def test_a_voter_keeps_what_is_committed_and_looks_for_another_leader(message: m.LinkMessage) -> None:
     script = LearnerScript(*make_chain(E4 + 1, E4 + 2), promised=4, adopted=4, committed=E4 + 2).syncing()
+    script.receive(message)
+    assert "is committed here" in script.core.leaving and list(script.core.forked.by_id) == [3]
+    assert not script.all(fx.Stop) and not script.asked
+
+
+def test_a_snapshot_of_less_than_is_committed_stops_a_server_without_a_vote() -> None:
+    log = make_chain(E4 + 1, E4 + 2)
+    script = LearnerScript(*log, promised=4, adopted=4, committed=E4 + 2, enrolment=m.FRESH).syncing()
     script.receive(m.SnapshotBegin(m.SNAPSHOT_BEGIN, E4 + 1, 77, 1))
     assert [stop.invariant for stop in script.all(fx.Stop)] == ["I4"]
 

@@ -27,7 +27,7 @@ def test_the_reply_of_the_dialled_server_is_accepted() -> None:
     [
         (_reply(3), r"^server 3 answers there; correct the line server\.2, or its myid$"),
         (_reply(2, "go away\n"), r"^it refuses: 'go away\\n'$"),
-        (_reply(2, ensemble_id=bytes(16)), r"^server 2 belongs to ensemble 0{32}, this one to 65"),
+        (_reply(2, ensemble_id=bytes(16)), r"^server 2 belongs to ensemble 0{32}, and server 1 to 65"),
     ],
 )
 def test_any_other_reply_is_reported(answer: HelloReply, complaint: str) -> None:

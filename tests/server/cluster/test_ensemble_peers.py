@@ -21,6 +21,7 @@ from tests.waiting import DEADLINE_S, until
 from tools.harness.raw_client import connect_request as greet
 from tools.harness.raw_client import create, get_data, request, set_data
 from zkstore import limits
+from zkstore.consensus import forks
 from zkstore.consensus.effects import Follow, LogLine, Look
 from zkstore.consensus.membership import Membership, parse_member
 from zkstore.errors import ConfigError, DiskFullError, InvariantError, StorageError
@@ -303,6 +304,7 @@ async def test_the_log_names_the_servers_that_are_awaited(
 async def test_a_server_that_its_leader_refuses_again_and_again_warns_why(
     configs: dict[int, Config], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
+    monkeypatch.setattr(forks, "find", lambda own, other: None)  # as between older releases
     for n, path in ((1, b"/one"), (3, b"/three")):
         async with running({n: replace(configs[n], ensemble=None)}) as alone, client_of(alone[n]) as client:
             await client.ask(create(1, path))
@@ -312,11 +314,11 @@ async def test_a_server_that_its_leader_refuses_again_and_again_warns_why(
             await nursery.start(third.run)
             others = third.cluster.peers
             assert isinstance(others, EnsemblePeers)
-            await until(lambda: "find out which is right" in others._last_failure)
+            await until(lambda: "differ at zxid" in others._last_failure)
             others._warn_at_ms = 0
             await until(lambda: "no clients are served yet" in caplog.text)
             [warning] = [message for message in caplog.messages if "no clients are served yet" in message]
-            assert "The last attempt ended: " in warning and "find out which is right" in warning
+            assert "The last attempt ended: " in warning and "differ at zxid" in warning
             third.stop()
 
 

@@ -26,7 +26,8 @@ class FakeLinks:
     """Records the calls to the peer links."""
 
     def __init__(self) -> None:
-        self.admission = SimpleNamespace(ensemble_id=b"", addresses=(), lines={}, learn_line=None)
+        self.admission = SimpleNamespace(ensemble_id=b"", addresses=(), lines={}, learn_line=None, foreign_ids={})
+        self.missing = frozenset()
         self.elders = frozenset({3})
         self.members: dict[int, Any] = {}
         self.listeners: list[Listener] = []

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import select
+import shutil
 import threading
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -193,6 +194,24 @@ def test_a_tree_that_arrives_takes_the_place_of_all_that_was_there(store: Store,
     assert recovered.tree.records == history.tree.records
     assert recovered.tree.zxid == 1 << 34
     assert store.log.start == store.log.end == (1 << 34, 77)
+
+
+@pytest.mark.parametrize("has_room", [True, False])
+def test_a_tree_of_perhaps_another_history_sets_the_old_data_aside_if_there_is_room(
+    store: Store, disk: Disk, history: History, has_room: bool, monkeypatch: pytest.MonkeyPatch, caplog
+) -> None:
+    if not has_room:
+        usage = shutil.disk_usage(store.directory.root)._replace(free=1_000)
+        monkeypatch.setattr(shutil, "disk_usage", lambda path: usage)
+    *parts, end = arriving(history.tree, history.tree.digest)
+    disk.submit([Append(history.segments[0]), *parts, end._replace(continues=False)])
+    assert not any(report.error for report in finish(disk, 5)) and store.log.end == (1 << 34, 77)
+    kept = list(store.directory.root.glob("former-*"))
+    assert len(kept) == has_room and ("is set aside in" if has_room else "is not kept") in caplog.text
+    for path in kept:
+        old = Store.open(path)
+        assert old.recover().tree.zxid == history.segments[0].last_zxid
+        old.close()
 
 
 def test_a_tree_that_is_in_memory_is_written_from_there(store: Store, disk: Disk, history: History) -> None:

@@ -139,7 +139,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
     world = World(disk)
     yield world
     world.disk.gate.set()
-    world.host.disk.close()
+    world.host.close()
 
 
 def test_nothing_is_answered_before_it_is_durable(world: World) -> None:

@@ -40,9 +40,13 @@ VERSIONS: Final = {
 }
 """The invariants of ensembles that mix releases. `mixed_versions` checks them."""
 
+FORKS: Final = {name: invariants.INVARIANTS[name] for name in ("F1", "F2", "F3")}
+"""The invariants about forks. `sim.world.slips` makes forks, and checks the last two."""
+
 INVARIANTS: Final = {
     **{name: invariants.INVARIANTS[name] for name in _SEEN.split()},
     **VERSIONS,
+    **FORKS,
     "D1": "while one of three disks is slow or stands still, no write waits for more than a second",
     "code": "no server crashes, stops itself or exceeds its bounds",
 }
@@ -104,6 +108,7 @@ class InvariantChecker:
         self._acked_epochs: dict[int, int] = {}
         self._digests: dict[int, int] = {}
         self._wiped: set[int] = set()
+        self._forked: set[int] = set()
         self._without_vote: set[int] = set()  # servers whose last Join disowned the replies that follow it
         self._acknowledged = 0
         self._pending_confirms: dict[tuple[int, int, int], int] = {}
@@ -152,6 +157,28 @@ class InvariantChecker:
         self._epochs[server_id] = (0, 0)
         self._floor[server_id] = self._acked_epochs[server_id] = self._position[server_id] = 0
         self._wiped.add(server_id)
+
+    def forked(self, server_id: int) -> None:
+        """Record that an operator has given a server another history. It counts as wiped until `watch`."""
+        self.wiped(server_id)
+        self._forked.add(server_id)
+        del self.disks[server_id]
+
+    def forced(self, config: Membership) -> None:
+        """Record that an operator gives up all servers but these, and the txns that only the others had."""
+        self.config = config
+        while not any(_holds(disk.log, self.committed[-1]) for disk in self.disks.values()):
+            del self._index[self.committed.pop()[0]]
+        end_zxid, last_epoch = self.committed[-1][0], max(disk.promised_epoch for disk in self.disks.values())
+        self._acknowledged = min(self._acknowledged, len(self.committed) - 1)
+        self._digests = {zxid: digest for zxid, digest in self._digests.items() if zxid <= end_zxid}
+        for by_epoch in (self.leaders, self._last_proposed):
+            for epoch in [epoch for epoch in by_epoch if epoch > last_epoch]:
+                del by_epoch[epoch]
+
+    def found_fork(self, server_id: int, other: int, kind: str) -> None:
+        """Check a server that takes another one's history for a fork."""
+        self._check("F1", other in self._forked, server_id, 0, f"takes server {other} for a fork: {kind}")
 
     def enrolled(self, server_id: int) -> None:
         """Record that a server may vote, for the first time or after a wipe."""

@@ -274,6 +274,14 @@ class TakeCheckpoint(NamedTuple):
     kept: int
 
 
+class Slip(NamedTuple):
+    """An operator makes a mistake with a server's directory or settings. `kind` is one of `slips.KINDS`."""
+
+    at_ms: int
+    server: int
+    kind: str
+
+
 Fault: TypeAlias = (
     Crash
     | CrashAt
@@ -298,6 +306,7 @@ Fault: TypeAlias = (
     | Replace
     | Roll
     | Move
+    | Slip
     | Resign
     | Offer
     | TakeCheckpoint

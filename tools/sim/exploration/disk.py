@@ -11,6 +11,7 @@ from typing import Final
 
 from tools.sim.exploration.observer import DiskView
 from zkstore.consensus import effects as fx
+from zkstore.consensus import lineage
 from zkstore.consensus.log_reader import BEGINNING, LogPosition
 from zkstore.consensus.membership import Membership, parse
 from zkstore.consensus.settings import DurableState
@@ -88,7 +89,13 @@ class ModelDisk:
         """Return the state that a server recovers from this disk."""
         committed = max([self.start[0], *(segment.digest_zxid for segment in self.log)])
         return DurableState(
-            self.promised_epoch, self.adopted_epoch, *self.end, committed, self.ensemble_id, self.enrolment
+            self.promised_epoch,
+            self.adopted_epoch,
+            *self.end,
+            committed,
+            self.ensemble_id,
+            self.enrolment,
+            lineage.recover((), self),
         )
 
     def seen(self) -> DiskView:

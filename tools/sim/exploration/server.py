@@ -274,6 +274,8 @@ class ModelServer:
         """Carry out the peer's effects, and return the event's outputs."""
         if self.peer is not None:
             self._take()
+            for other in self.peer.forked_peers:
+                self._observe("stopped", self.server_id, "F1", f"it takes server {other} for a fork")
         out, self.out = self.out, []
         return out
 

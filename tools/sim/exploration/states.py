@@ -27,6 +27,8 @@ _IGNORED: Final = frozenset(
         "_gone",
         "_first_choice",
         "_took_part",
+        "_untimed_segment",
+        "_leader_lineage",
         "out",
     }
 )

@@ -6,6 +6,7 @@ from itertools import pairwise
 from typing import Any
 
 from tools.sim.known_bugs import biased_plans
+from tools.sim.known_bugs.fork_bugs import FORK_MUTANTS
 from tools.sim.known_bugs.mutant import Patches, mutant
 from tools.sim.world.disk import CheckpointImage, SimulatedDisk
 from tools.sim.world.peer_host import BareState, PeerHost, folded
@@ -449,6 +450,7 @@ SERVER_MUTANTS = (
     fuzzy_snapshot,
     index_ahead_of_the_state,
     empty_disk_votes,
+    *FORK_MUTANTS,
     half_commits,
     two_of_five_commit,
     proposal_counts_as_ack,

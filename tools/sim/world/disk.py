@@ -22,6 +22,7 @@ from random import Random
 from typing import Any, Final, NamedTuple, Protocol
 
 from tools.sim.world.clock import Scheduler
+from zkstore.consensus import lineage
 from zkstore.consensus.effects import (
     Adopt,
     Append,
@@ -34,7 +35,9 @@ from zkstore.consensus.effects import (
     SetEnsembleVersion,
     TruncateLog,
 )
+from zkstore.consensus.lineage import EpochStarts
 from zkstore.consensus.log_reader import BEGINNING, LogPosition
+from zkstore.consensus.settings import DurableState
 from zkstore.errors import DamageError
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.messages import ENROLLED, FRESH
@@ -213,6 +216,7 @@ class SimulatedDisk:
         self.adopted_epoch = 0
         self.ensemble_id: bytes | None = None
         self.enrolment = FRESH
+        self.epoch_starts: EpochStarts = ()
         self.log = SimulatedLog()
         self.log.is_stalled = lambda: scheduler.now_us < self.condition.stalled_until_us
         self.checkpoint: CheckpointImage | None = None
@@ -239,6 +243,12 @@ class SimulatedDisk:
     def is_busy(self) -> bool:
         """Whether a write is in progress, or is complete but not yet reported."""
         return bool(self._writing or self._unreported)
+
+    def durable_state(self, committed_zxid: int) -> DurableState:
+        """Return what a server starts from. Raises DamageError."""
+        log, epochs = self.log, (self.promised_epoch, self.adopted_epoch)
+        starts, last = lineage.recover(self.epoch_starts, log), next(iter(log.read(log.end[0] - 1, 0)), None)
+        return DurableState(*epochs, *log.end, committed_zxid, self.ensemble_id, self.enrolment, starts, last)
 
     def ask(self, effect: DiskEffect | SetEnsembleVersion) -> None:
         """Queue an effect after all earlier ones. The completion of a `SetEnsembleVersion` is not reported."""
@@ -301,7 +311,7 @@ class SimulatedDisk:
         """Erase the disk. Its server must be down."""
         assert not self._writing, "the server must be down before its disk is wiped"
         self.promised_epoch = self.adopted_epoch = 0
-        self.ensemble_id, self.enrolment = None, FRESH
+        self.ensemble_id, self.enrolment, self.epoch_starts = None, FRESH, ()
         self.ensemble_version, self.overflowed_zxid = FIRST, 0
         self.log.restart(BEGINNING)
         self.checkpoint = None
@@ -412,5 +422,6 @@ class SimulatedDisk:
             removed = self.log.cut(self.log.start[0])
             self.checkpoint = image
             self.log.restart((image.zxid, image.crc))
+            self.epoch_starts = self.epoch_starts if effect.continues else ()
         self._owner.disk_changed(effect, removed)
         return True

@@ -22,7 +22,7 @@ from zkstore.consensus.effects import Confirmed, DiskEffect, Effect, Follow, Ins
 from zkstore.consensus.log_reader import LogPosition
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.peer import Peer
-from zkstore.consensus.settings import DurableState, PeerSettings
+from zkstore.consensus.settings import PeerSettings
 from zkstore.errors import DamageError, RequestError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import SessionRecord, Tree
@@ -265,10 +265,10 @@ class MemberHost:
             make_password=lambda: random.randbytes(16),
         )
         self.replica.context = context
-        end_zxid, end_crc = disk.log.end
-        promised, adopted = disk.promised_epoch, disk.adopted_epoch
-        state = DurableState(promised, adopted, end_zxid, end_crc, tree.zxid, disk.ensemble_id, disk.enrolment)
-        self.member = ObservedStateMachine(settings, config, state, disk.log, self.replica, tail)
+        state = disk.durable_state(tree.zxid)
+        self.member = ObservedStateMachine(
+            settings, config, state, disk.log, self.replica, tail, names_members=not settings.is_standalone
+        )
         self.member.context = context
         self.member.life = life
         self.client_port = SimulatedClientPort(context.client_network, self.replica)

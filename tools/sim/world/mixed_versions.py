@@ -20,6 +20,8 @@ from tools.sim.world.node import LIFE, NodeWorld
 from zkstore.consensus.effects import Append, DiskEffect, Effect, Gossip
 from zkstore.net.peers.admission import PeerAdmission
 from zkstore.net.peers.frames import LINK
+from zkstore.protocol import message_codec
+from zkstore.protocol.messages import Vote
 from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import DEFAULT_SUPPORT, SUPPORTED_BY_0_1, VersionSupport
 
@@ -153,6 +155,13 @@ class MixedNode(ServingNode):
                 return False
             self._met.add((other.server_id, other.life))
         return True
+
+    def on_gossip(self, life: int, data: bytes) -> None:
+        """Take a vote as the sender's peer port would have encoded it for this release."""
+        vote = message_codec.decode(data)
+        if isinstance(vote, Vote) and not self.ability.takes_lineages:
+            data = message_codec.encode(vote._replace(lineage=None))
+        super().on_gossip(life, data)
 
     def on_link_accepted(self, life: int, wire: SimulatedLink) -> int:
         """Accept a link, and close it at once if the caller is not admitted."""

@@ -111,6 +111,7 @@ class Node:
     """One machine and its server process.
 
     Attributes:
+        observer: the world's checker, unless this server has another history.
         host: the process, or None while it is down.
         life: the number of the current incarnation. It increases at each start and crash.
         has_power: whether the machine responds.
@@ -123,6 +124,7 @@ class Node:
 
     def __init__(self, world: NodeWorld, server_id: int, clock: Clock, random: Random) -> None:
         self.world = world
+        self.observer = world.observer
         self.server_id = server_id
         self.clock = clock
         self.disk: SimulatedDisk
@@ -164,7 +166,7 @@ class Node:
             self.is_damaged = True
             self._trace(LIFE, f"refuses to start: {error}")
             if not self.disk.log.rotten:
-                self.world.observer.violate("code", self.server_id, 0, f"refuses an intact disk: {error}")
+                self.observer.violate("code", self.server_id, 0, f"refuses an intact disk: {error}")
             return
         except CODE_ERRORS as error:
             self._report_exception(error)
@@ -193,7 +195,7 @@ class Node:
         self.crash(0)
         self.disk.wipe()
         self.is_damaged = False
-        self.world.observer.wiped(self.server_id)
+        self.observer.wiped(self.server_id)
 
     def pause(self) -> None:
         """Pause the process."""
@@ -224,6 +226,8 @@ class Node:
             self.world.scheduler.call_in(self.world.case.tick_ms * 100, self._tick, life)
             if not self.is_paused:
                 self._step(host.tick, ())
+                if host.peer.role != LOOKING and not self.disk.condition.is_full:
+                    self.disk.epoch_starts = host.peer.committed_starts
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -255,7 +259,7 @@ class Node:
         except DamageError as error:
             self._trace(LIFE, f"finds damage: {error}")
             if not self.disk.log.rotten:
-                self.world.observer.violate("code", self.server_id, 0, f"finds corruption on an intact disk: {error}")
+                self.observer.violate("code", self.server_id, 0, f"finds corruption on an intact disk: {error}")
             self.is_damaged = True
             self.crash(0)
             return
@@ -264,6 +268,8 @@ class Node:
             return
         if self.wanted is not None and host.peer.local_members is None:
             self.wanted = None
+        for other, forked in host.peer.forked_peers.items():
+            self.observer.found_fork(self.server_id, other, forked.fork.kind.name)
         for effect in effects:
             if self.host is not host:
                 return
@@ -274,7 +280,7 @@ class Node:
         where = " < ".join(
             f"{frame.name} ({frame.filename.rpartition('/')[2]}:{frame.lineno})" for frame in frames[::-1]
         )
-        self.world.observer.violate("code", self.server_id, 0, f"{type(error).__name__}: {error} in {where}")
+        self.observer.violate("code", self.server_id, 0, f"{type(error).__name__}: {error} in {where}")
 
     # --- network events -------------------------------------------------------------------------------
 
@@ -308,7 +314,7 @@ class Node:
         try:
             message = message_codec.decode(data)
         except PeerMessageError as error:
-            self.world.observer.violate("code", self.server_id, 0, f"received a message that it cannot decode: {error}")
+            self.observer.violate("code", self.server_id, 0, f"received a message that it cannot decode: {error}")
             return
         assert not isinstance(message, Vote), "votes travel only as gossip"
         self._trace_received(message, data, link)
@@ -329,7 +335,7 @@ class Node:
 
     def disk_changed(self, effect: DiskEffect, removed: list[Segment]) -> None:
         """Implements `DiskOwner`, as do the next two methods."""
-        observer = self.world.observer
+        observer = self.observer
         self.world.counts[_ON_DISK[type(effect)]] += 1
         if isinstance(effect, Append):
             observer.appended(self.server_id, effect.segment)
@@ -385,13 +391,13 @@ class Node:
                 self.is_paused = True  # Nothing may run between this effect and the crash.
             self.disk.ask(effect)
         elif isinstance(effect, Gossip):
-            world.observer.sent(self.server_id, effect.vote)
+            self.observer.sent(self.server_id, effect.vote)
             other = world.nodes.get(effect.to)
             if world.site and other is not None and not (can_reach(self, other) or can_reach(other, self)):
                 return
             sent = world.network.gossip(self.server_id, effect.to, message_codec.encode(effect.vote))
             if sent > PEER_VOTES_PER_SECOND_MAX:
-                world.observer.violate("code", self.server_id, 0, f"a flood of {sent} votes to server {effect.to}")
+                self.observer.violate("code", self.server_id, 0, f"a flood of {sent} votes to server {effect.to}")
         elif isinstance(effect, Dial):
             self._dials[effect.link] = effect.server_id
             other = world.nodes.get(effect.server_id)
@@ -411,7 +417,7 @@ class Node:
             self._trace(_ROLE, f"logs: {effect.text}")
         elif isinstance(effect, Stop):
             self._trace(_ROLE, show(effect))
-            world.observer.violate(
+            self.observer.violate(
                 "code", self.server_id, effect.zxid, f"stops itself: {effect.invariant}: {effect.text}"
             )
         else:
@@ -419,7 +425,7 @@ class Node:
 
     def _send(self, link: int, message: LinkMessage) -> None:
         world = self.world
-        world.observer.sent(self.server_id, message)
+        self.observer.sent(self.server_id, message)
         data = message_codec.encode(message)
         world.counts[_SENT[type(message)]] += 1
         if isinstance(message, Join) and link in self._dials:
@@ -428,7 +434,7 @@ class Node:
             world.trace.line(world.scheduler.now_us, self.server_id, f"-> ({link}) {show(message)}")
         queued = world.network.send(self.server_id, self.life, link, data)
         if queued > world.case.window_bytes + _QUEUE_SLACK_BYTES:
-            world.observer.violate(
+            self.observer.violate(
                 "code", self.server_id, 0, f"{queued} bytes wait on link {link}, after {show(message)}"
             )
 

@@ -30,7 +30,7 @@ from zkstore.consensus.log_reader import LogPosition
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.peer import Peer
 from zkstore.consensus.reconfiguration import apply_bulk, apply_incremental
-from zkstore.consensus.settings import DurableState, PeerSettings
+from zkstore.consensus.settings import PeerSettings
 from zkstore.errors import ConfigError
 from zkstore.model.txns import SET_DATA, SetDataTxn
 from zkstore.model.zxid import counter_of, epoch_of
@@ -119,16 +119,7 @@ class PeerHost:
         for segment in tail:
             self._learned.append(segment)
         self._apply_to(committed)
-        end_zxid, end_crc = disk.log.end
-        state = DurableState(
-            disk.promised_epoch,
-            disk.adopted_epoch,
-            end_zxid,
-            end_crc,
-            self.applied[0],
-            disk.ensemble_id,
-            disk.enrolment,
-        )
+        state = disk.durable_state(self.applied[0])
         self.peer = Peer(settings, self._config, state, disk.log, now_ms)
         self._is_ready = True
         for segment in self._learned:

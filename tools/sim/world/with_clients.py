@@ -164,21 +164,25 @@ class ServingWorld(World):
             settings,
             self.config_of(node),
             node.disk,
-            HostContext(
-                self.observer,
-                self.history,
-                self.client_network,
-                self._history_store,
-                self._first,
-                step.step_ns_max,
-                step.closed_paths_max,
-            ),
+            self.context_of(node, step),
             Random(f"passwords {case.seed} {node.server_id} {node.life}"),
             node.life,
             (node.clock.now_ms, node.clock.time_ms),
         )
         host.peer.abilities = node.admission.abilities if isinstance(node, MixedNode) else self.abilities
         return host
+
+    def context_of(self, node: Node, step: StepLimits) -> HostContext:
+        """Return the environment of a node's next process."""
+        return HostContext(
+            node.observer,
+            self.history,
+            self.client_network,
+            self._history_store,
+            self._first,
+            step.step_ns_max,
+            step.closed_paths_max,
+        )
 
     def role_changed(self, node: Node, effect: Lead | Follow | Look) -> None:
         """See `World`."""

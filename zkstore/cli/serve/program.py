@@ -25,6 +25,7 @@ from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.server.access import owner_token
 from zkstore.server.config import loading, settings, value_parsers
 from zkstore.server.config.config import Config
+from zkstore.server.member import lone_start
 from zkstore.server.process import serve, stop_on_stdin_eof
 from zkstore.server.runtime import logs
 
@@ -56,7 +57,7 @@ def main(
     if count is not None:
         return _run_local_ensemble(count, config_path, flags)
     try:
-        config, warnings = loading.load(config_path, flags, os.environ)
+        config, warnings = loading.load(config_path, flags, os.environ, lone_start.is_survivor)
         failpoints.arm_from(os.environ)
     except ConfigError as error:
         print(f"zkstore {command}: {shorten(str(error), MESSAGE_CHARACTERS_MAX)}", file=sys.stderr)

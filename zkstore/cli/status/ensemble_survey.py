@@ -45,6 +45,7 @@ _UNNAMED_WARNINGS: Final = {
     WarningKind.DAMAGE: "a file was found damaged; the log says whether it is repaired",
     WarningKind.LARGE_VALUE: "values near jute.maxbuffer, where clients fail: {}; the log names them",
     WarningKind.LARGE_LIST: "lists of children near jute.maxbuffer, where clients fail: {}; the log names them",
+    WarningKind.FORK: "the histories of some servers have forked; their logs name the cure",
 }
 
 

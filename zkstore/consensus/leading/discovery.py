@@ -25,6 +25,9 @@ PROMISING: Final = 1
 ASKING: Final = 2
 ADOPTING: Final = 3
 
+_EPOCH_GAP_MAX: Final = 1 << 24
+"""Failed elections cannot put a promise this far ahead in years. Believing it could use up the ensemble's epochs."""
+
 
 class Discovery:
     """The leader's state during discovery.
@@ -67,7 +70,7 @@ class Discovery:
             self._needed = set(enrolments)
             what = "a new ensemble begins" if set(enrolments.values()) == {FRESH} else "a new epoch begins"
             core.log(f"{what} with {self.kind}: {', '.join(map(str, sorted(self._needed)))}")
-        self.epoch = max([core.promised_epoch, *(join.promised_epoch for join in joins)]) + 1
+        self.epoch = max([core.promised_epoch, core.highest_promise, *(join.promised_epoch for join in joins)]) + 1
         if self.epoch > limits.EPOCH_MAX:
             core.stop("I2", core.end[0], f"epoch {self.epoch} is above {limits.EPOCH_MAX}: no epochs are left")
             return
@@ -134,6 +137,12 @@ class Discovery:
             return f"another server also has the id {core.server_id}; give it an id of its own"
         if join.config_version > max(core.config.version, core.pending[1].version if core.pending else 0):
             return f"server {join.server_id} has a newer configuration (version {join.config_version:#x})"
+        gap_max = _EPOCH_GAP_MAX if join.ensemble_id else 0
+        if core.config.version and join.promised_epoch > core.last_promise + gap_max:
+            return (
+                f"server {join.server_id} has promised epoch {join.promised_epoch}, which is none of this ensemble: its"
+                " data was restored, or is damaged (see `zkstore manual recovery`)"
+            )
         return None
 
     def needs(self, server_id: int) -> bool:
@@ -158,11 +167,12 @@ class Discovery:
                 core.send(handle.link, Refusal(REFUSAL, reason))
                 return reason
             # This member can never follow our epoch, so a new one is needed.
+            core.highest_promise = max(core.highest_promise, join.promised_epoch)
             core.leave(reason)
         elif self.phase >= ASKING:
             handle.stage = ASKED
             handle.epoch = self.epoch
-            core.send(handle.link, NewEpoch(NEW_EPOCH, self.epoch, self._ensemble_id))
+            core.send(handle.link, NewEpoch(NEW_EPOCH, self.epoch, self._ensemble_id, core.lineage_for(join.server_id)))
         return None
 
     def promised(self) -> None:

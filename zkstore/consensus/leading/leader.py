@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from zkstore import limits
+from zkstore.consensus import forks
 from zkstore.consensus.core import Core
 from zkstore.consensus.effects import Adopt, Append, DiskEffect, Lead, Promise, ProposeNoop, Relay
 from zkstore.consensus.leading.broadcast import Broadcast
@@ -34,6 +35,7 @@ from zkstore.protocol.messages import (
     Forward,
     Forwards,
     Join,
+    Lineage,
     LinkMessage,
     NewLeaderAck,
     Pong,
@@ -199,7 +201,7 @@ class Leader:
 
     def _joined(self, handle: LearnerHandler, join: Join) -> str | None:
         core = self.core
-        reason = self._discovery.refusal_reason(join)
+        reason = self._fork_reason(join) or self._discovery.refusal_reason(join)
         if reason is not None:
             core.send(handle.link, Refusal(REFUSAL, reason))
             return reason
@@ -219,6 +221,33 @@ class Leader:
             self._discovery.gather()
             return None
         return self._discovery.send_new_epoch(handle)
+
+    def _fork_reason(self, join: Join) -> str | None:
+        """Return why a server's history keeps it out, or None. This comes before its promise can end the epoch."""
+        core = self.core
+        if core.is_forked_from(join.server_id, join.lineage):
+            return f"the histories of servers {join.server_id} and {core.server_id} have forked"
+        if join.lineage is not None and self._is_behind(join.lineage):
+            self.outlive(join.lineage)
+            return f"server {join.server_id} has a later history than server {core.server_id}, which leads"
+        return None
+
+    def _is_behind(self, other: Lineage) -> bool:
+        return self.phase == ACTIVE and (other.adopted_epoch > self.epoch or other.committed_zxid > self.core.end[0])
+
+    def outlive(self, other: Lineage, *, is_rival: bool = False) -> None:
+        """Propose a no-op if the logs do not show yet that this history goes on beside the other.
+
+        Once it is committed, no restart or election can take the other for its continuation, and a rival that leads a
+        fork gives way. If this leader is merely deposed, it is never committed.
+        """
+        if self.phase != ACTIVE:
+            return
+        own = self.core.lineage
+        start = forks.forced_start(other, own)
+        seems_lost = start is not None and (is_rival or own.written_ms <= start.time_ms)
+        if seems_lost or (self._is_behind(other) and forks.find(own, other) is None):
+            self.core.effects.append(ProposeNoop())
 
     def _own_adopted(self) -> None:
         """Start synchronisation. The epoch is adopted on our disk, so its initial history is fixed."""
@@ -318,6 +347,8 @@ class Leader:
         assert self.phase == ACTIVE and not self._handover.is_in_progress, "only an established leader proposes"
         if self.is_standalone and self.core.adopted_epoch < self._discovery.epoch and not self._is_epoch_asked:
             self._is_epoch_asked = True
+            if self.core.settings.leaves_ensemble:
+                self.core.set_ensemble_id(self.core.settings.fresh_ensemble_id)
             self.core.adopt(self.epoch)
         self.broadcast.propose(segment, new_config)
         if not self._handles:

@@ -101,7 +101,7 @@ class Synchronisation:
         elif own_end[0] == zxid:
             reason = (
                 f"the log of server {handle.server_id} and that of its leader {core.server_id} differ at zxid {zxid:#x}"
-                f" (CRC {crc:#x} and {own_end[1]:#x}): find out which is right, then empty the other's data directory"
+                f" (CRC {crc:#x} and {own_end[1]:#x}): their histories have forked (see `zkstore manual recovery`)"
             )
             core.log(reason)
             core.send(handle.link, Refusal(REFUSAL, reason))

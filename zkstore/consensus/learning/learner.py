@@ -58,6 +58,7 @@ from zkstore.protocol.messages import (
     HandOver,
     Join,
     LeaderAck,
+    Lineage,
     LinkMessage,
     NewEpoch,
     NewLeader,
@@ -116,6 +117,7 @@ class Learner:
         self._dial_at_ms: int | None = None
         self._dials = 0
         self._acked_epoch = -1
+        self._leader_lineage: Lineage | None = None
         self._arriving: LogPosition = (0, 0)
         self._serve_from_zxid = 0
         self._leader_acked_zxid = 0
@@ -150,7 +152,8 @@ class Learner:
         ensemble_id = core.ensemble_id or b""
         spoken = core.version_with(self.leader)
         enrolment = LOST if self._joins_ahead else core.declared_enrolment
-        core.send(link, Join(JOIN, spoken, core.server_id, ensemble_id, core.last_promise, version, enrolment, wish))
+        join = Join(JOIN, spoken, core.server_id, ensemble_id, core.last_promise, version, enrolment, wish)
+        core.send(link, join._replace(lineage=core.lineage_for(self.leader)))
 
     def on_link_broken(self, link: int) -> None:
         """Handle a broken link. A failed dial is retried for a while, because the leader may still be starting."""
@@ -299,7 +302,7 @@ class Learner:
             return problem
         if core.ensemble_id != message.ensemble_id:
             core.set_ensemble_id(message.ensemble_id)
-        self.epoch = message.epoch
+        self.epoch, self._leader_lineage = message.epoch, message.lineage
         self.stage = PROMISING
         if self._joins_ahead:
             if message.epoch > core.last_promise:
@@ -333,7 +336,7 @@ class Learner:
     def _snapshot(self, message: SnapshotBegin | SnapshotRows | SnapshotEnd) -> str | None:
         core = self.core
         if isinstance(message, SnapshotBegin) and self.stage == SYNCING:
-            if validation.stop_if_snapshot_is_stale(core, self.leader, self.epoch, message.zxid):
+            if validation.refuses_snapshot(core, self.leader, self.epoch, message.zxid):
                 return None
             self.stage = RECEIVING
             self._arriving = (message.zxid, message.crc)
@@ -342,7 +345,7 @@ class Learner:
             core.install_rows(message.rows)
         elif isinstance(message, SnapshotEnd) and self.stage == RECEIVING:
             self.stage = INSTALLING
-            core.install(self._arriving, message.sessions)
+            core.install(self._arriving, message.sessions, self._leader_lineage)
         else:
             return self._unexpected(message)
         return None

@@ -19,6 +19,7 @@ from zkstore.protocol.messages import Join, Message, Query, QueryReply, Vote
 from zkstore.protocol.versions import DEFAULT_SUPPORT, FIRST, VersionSupport
 
 _LINE: Final = "line"
+_RUN_ID: Final = "run_id"
 _FLAGS: Final = VersionSupport._fields[1:]  # They are sent by name if they are true.
 
 
@@ -38,6 +39,10 @@ class PeerAdmission:
         abilities: the versions that other servers announced in a successful handshake, by id.
         on_ability: called after each of them was recorded.
         ensemble_version: the ensemble's protocol version, which every server must support.
+        foreign_ids: the members that belong to another ensemble, with its id.
+        run_id: random bytes that tell this process from a clone with the same server id.
+        dialled_runs: the `run_id` that answers at each member's address. The owner removes those that have ended.
+        on_clone: called with a server id under which another process has called.
     """
 
     def __init__(
@@ -58,6 +63,10 @@ class PeerAdmission:
         self.abilities: dict[int, VersionSupport] = {}
         self.on_ability: Callable[[], None] = lambda: None
         self.ensemble_version = FIRST
+        self.foreign_ids: dict[int, bytes] = {}
+        self.run_id = b""
+        self.dialled_runs: dict[int, object] = {}
+        self.on_clone: Callable[[int], None] = lambda server_id: None
         self.server_id = server_id
         self._is_member = is_member
 
@@ -77,7 +86,8 @@ class PeerAdmission:
         They go in each side's first frame, so the proof covers them.
         """
         flags = {name: True for name in _FLAGS if getattr(self.ability, name)}
-        return with_highest_version({**fields, **flags}, self.ability.versions)
+        run = {_RUN_ID: self.run_id} if self.run_id else {}
+        return with_highest_version({**fields, **flags, **run}, self.ability.versions)
 
     def fields_for(self, server_id: int, remote_host: str = "") -> dict[str, Any]:
         """Return the extra fields for a server: its line here, with `remote_host` filling in a missing address."""
@@ -104,6 +114,13 @@ class PeerAdmission:
         mismatch = check_certificate(hello) if self._is_member(sender) or self._admits_non_member(sender) else ""
         if mismatch:
             return mismatch
+        run_id = (hello.fields or {}).get(_RUN_ID)  # Older releases send none.
+        if run_id is not None and self.dialled_runs.get(sender) not in (None, run_id):
+            self.on_clone(sender)
+            return (
+                f"two servers seem to have the id {sender}, and the caller is not the one at the address of"
+                f" server.{sender}. Unless it has just restarted there, stop it or correct its myid"
+            )
         self._update_elders(hello.sender, hello.ensemble_id)
         if hello.receiver != self.server_id:
             return f"the caller wants server {hello.receiver}, but this is server {self.server_id}"
@@ -120,14 +137,19 @@ class PeerAdmission:
         refusal = self._refusal(reply)
         if refusal:
             raise ProtocolError(refusal)
+        if self._is_member(wanted):
+            self.dialled_runs[wanted] = (reply.fields or {}).get(_RUN_ID)
 
     def _admits_non_member(self, server_id: int) -> bool:
         return server_id != self.server_id and self.admits(server_id)
 
     def _update_elders(self, server_id: int, ensemble_id: bytes) -> None:
-        """Update `elders`. Only members count, or else a stray server could keep a new ensemble from starting."""
+        """Update `elders` and `foreign_ids`. Only members count, or a stray server could hold up a new ensemble."""
+        self.foreign_ids.pop(server_id, None)
         if ensemble_id and self._is_member(server_id):
             self.elders.add(server_id)
+            if self.ensemble_id not in (b"", ensemble_id):
+                self.foreign_ids[server_id] = ensemble_id
         else:
             self.elders.discard(server_id)
 
@@ -141,8 +163,8 @@ class PeerAdmission:
         own_id = self.ensemble_id
         if ensemble_id and own_id and ensemble_id != own_id:
             return (
-                f"server {server_id} belongs to ensemble {ensemble_id.hex()}, this one to {own_id.hex()}; find out "
-                "which is misplaced, and correct its server lines, or start it with an empty data directory"
+                f"server {server_id} belongs to ensemble {ensemble_id.hex()}, and server {self.server_id} to "
+                f"{own_id.hex()} (see `zkstore manual recovery`)"
             )
         versions = versions_of(message)
         if versions.most < self.ensemble_version:

@@ -37,7 +37,8 @@ class Gossiper:
     """Tracks the members, their diallers, and the votes that are waiting to be sent.
 
     `dial` dials a server and logs a failure. `arrive` takes over a dialled socket, and passes the connection to
-    `opened` after the handshake. `queued` schedules a flush of a connection's outbox.
+    `opened` after the handshake. `queued` schedules a flush of a connection's outbox. `takes_lineages` says whether a
+    connected server knows that field of a vote.
     """
 
     def __init__(
@@ -49,6 +50,7 @@ class Gossiper:
         dial: Callable[[int, Dialler], Awaitable[Dialled | None]],
         arrive: Callable[[int, Dialled], None],
         queued: Callable[[PeerConnection], None],
+        takes_lineages: Callable[[int], bool],
     ) -> None:
         self._server_id = server_id
         self._connect = connect
@@ -56,6 +58,7 @@ class Gossiper:
         self._dial = dial
         self._arrive = arrive
         self._queued = queued
+        self._takes_lineages = takes_lineages
         self._nursery: trio.Nursery | None = None
         self._members: dict[int, _Member] = {}
         self._out: dict[int, PeerConnection] = {}
@@ -156,6 +159,8 @@ class Gossiper:
         if connection is not None and not connection.unsent_bytes:
             vote = self._votes.pop(server_id, None)
             if vote is not None:
+                if not self._takes_lineages(server_id):
+                    vote = vote._replace(lineage=None)
                 connection.outbox.put(message_codec.encode(vote))
                 self._queued(connection)
 

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import logging
 import random
+import secrets
 import socket
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence, Set
@@ -38,7 +39,7 @@ from zkstore.net.peers.admission import PeerAdmission, check_sender
 from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.net.peers.connection import ConnectionStage, PeerConnection, PeerGoneError, tune
 from zkstore.net.peers.connector import Connector
-from zkstore.net.peers.dialler import Address, Connect, Dialled, connect
+from zkstore.net.peers.dialler import Address, Connect, Dialled, Dialler, connect
 from zkstore.net.peers.frames import GOSSIP, LINK
 from zkstore.net.peers.gossip import Gossiper
 from zkstore.net.peers.handshake import IncomingHandshake
@@ -54,6 +55,8 @@ logger = logging.getLogger(__name__)
 _SWEEP_S: Final = 0.1
 _DRAIN_S: Final = 1.0  # how long a closing connection may take to send its last messages
 _GOSSIP_TIMEOUT_DIVISOR: Final = 3  # divides the timeout for gossip: an election must not wait as long as a link may
+_REDIAL_INTERVAL_S: Final = 5.0  # how often a clone may cost the connection to the original
+_RUN_ID_BYTES: Final = 8
 _EVENTS_PER_TURN: Final = 256
 _QUERIES: Final = (Query, QueryReply)
 _HANDSHAKE: Final = ConnectionStage.HANDSHAKE  # Looking up an enum member is slow.
@@ -134,11 +137,15 @@ class PeerLinks:
             settings.server_id,
             connect,
             chance or random.Random(),
-            dial=self._connector.dial,
+            dial=self._dial_member,
             arrive=lambda server_id, dialled: self._connector.arrivals.put(server_id, None, dialled),
             queued=self._unflushed.setdefault,
+            takes_lineages=lambda server_id: self.admission.abilities[server_id].takes_lineages,
         )
         self.admission = PeerAdmission(settings.server_id, self._gossip.is_member, settings.secret, settings.ability)
+        self.admission.run_id = secrets.token_bytes(_RUN_ID_BYTES)
+        self.admission.on_clone = self._dial_again
+        self._redial_at_s: dict[int, float] = {}
         self.queries = PeerQueries(
             self._gossip.connection_to, self._flush, self.admission.abilities, self._gossip.is_member
         )
@@ -206,6 +213,11 @@ class PeerLinks:
     def elders(self) -> Set[int]:
         """The reachable members that already belong to an ensemble, whether or not they admitted this server."""
         return {one for one in self.admission.elders if self.reaches(one) or one not in self._connector.reach.missing}
+
+    @property
+    def missing(self) -> Set[int]:
+        """The servers whose last dial has failed."""
+        return self._connector.reach.missing
 
     def flush(self) -> None:
         """Send all queued messages, first to the link that has waited longest. Call this once per batch of work."""
@@ -310,6 +322,24 @@ class PeerLinks:
                 connection.fail(f"no {what} within {self._settings.handshake_timeout_ms} ms")
 
     # --- dialling ---------------------------------------------------------------------------------
+
+    async def _dial_member(self, server_id: int, dialler: Dialler) -> Dialled | None:
+        dialled = await self._connector.dial(server_id, dialler)
+        if dialled is None:
+            self.admission.dialled_runs.pop(server_id, None)
+        return dialled
+
+    def _dial_again(self, server_id: int) -> None:
+        """Find out who answers at a member's address now. After a power cut there, our connection only looks open."""
+        connection, now_s = self._gossip.connection_to(server_id), trio.current_time()
+        runs = self.admission.dialled_runs
+        if not self._gossip.is_member(server_id):
+            del runs[server_id]
+        elif connection is not None and connection.is_dialled and now_s >= self._redial_at_s.get(server_id, now_s):
+            self._redial_at_s[server_id] = now_s + _REDIAL_INTERVAL_S
+            run_id = runs[server_id]
+            self._drop(connection, None)
+            runs[server_id] = run_id  # The clone stays out until the dial has a result.
 
     def _handle_dial_result(self, server_id: int, link: int | None, dialled: Dialled | None) -> None:
         """Handle the result of a dial: a connection, or None if it failed."""
@@ -460,6 +490,8 @@ class PeerLinks:
             self._log.log_failure(connection, reason)
         link, connection.link = connection.link, None
         if connection.purpose == GOSSIP:
+            if connection.is_dialled:
+                self.admission.dialled_runs.pop(connection.server_id, None)
             self._gossip.ended(connection)
         elif link is not None and self._links.pop(link, None) is not None:
             self._events.on_link_broken(link)

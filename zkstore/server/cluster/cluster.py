@@ -73,6 +73,7 @@ class Cluster:
     Attributes:
         peers: the current peers.
         queries: asks the other members for reports, or None if this server is no member of a zkstore ensemble.
+        fork_warnings: returns a line for each fork between this server and its peers.
         takeover: this server's part in a future or past takeover, or None.
 
     Raises ConfigError if it cannot listen for other servers.
@@ -105,6 +106,7 @@ class Cluster:
         self._on_takeover = on_takeover
         self._answer: Answer | None = None
         self.queries: PeerQueries | None = None
+        self.fork_warnings: Callable[[], list[str]] = list
         self.takeover = self._make_participant(token, is_super)
         self.peers = self._make_peers(config.ensemble)
 
@@ -172,6 +174,7 @@ class Cluster:
             record=lambda task: self._host.record(task),
             certificates=self._certificates,
         )
+        self.fork_warnings = peers.fork_warnings
         self.queries = peers.links.queries
         self.queries.answer = self._answer
         return peers

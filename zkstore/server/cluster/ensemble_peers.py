@@ -20,11 +20,13 @@ from zkstore.net.tls.certificates import Certificates
 from zkstore.protocol.messages import LEADING, LOOKING, SNAPSHOT_BEGIN, SnapshotBegin
 from zkstore.replica.member import StateMachine
 from zkstore.server.access import peer_access
+from zkstore.server.cluster import fork_advice
 from zkstore.server.cluster.dynamic_config import DynamicConfigFiles
 from zkstore.server.cluster.peer_addresses import PeerAddresses
 from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.member import lone_start
 from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.server.member.disk_tasks import MarkLinesOutdated, MarkOldServers, MetadataTask, Task
+from zkstore.server.member.disk_tasks import MarkEpochStarts, MarkLinesOutdated, MarkOldServers, MetadataTask, Task
 from zkstore.server.member.peers import MODES, AttemptLog
 from zkstore.server.member.role_metrics import RoleMetrics
 from zkstore.storage.snapshots import OutgoingSnapshot
@@ -120,6 +122,16 @@ class EnsemblePeers:
         self._record = record
         member.were_old = store.log.old_servers
         self.links.admission.on_ability = self._note_old_servers
+        self._directory = store.directory
+        self._stored_starts = store.log.epoch_starts
+        self._standalone_epoch = store.log.epochs.current if lone_start.has_run_alone(store.log) else None
+
+    def fork_warnings(self) -> list[str]:
+        """Return a line for each fork between this server and others that it reaches."""
+        elders = self.links.elders
+        foreign_ids = {one: each for one, each in self.links.admission.foreign_ids.items() if one in elders}
+        ran_alone = self._peer.adopted_epoch == self._standalone_epoch
+        return fork_advice.warnings(self._peer, foreign_ids, self._directory, ran_alone=ran_alone)
 
     @property
     def mode(self) -> str:
@@ -140,14 +152,24 @@ class EnsemblePeers:
 
     def tick(self) -> None:
         self._addresses.refresh()
+        self._store_lineage()
         if self._warn_at_ms is not None and self._replica.now_ms >= self._warn_at_ms:
             self._warn_at_ms = None
             if self._peer.role == LOOKING:
                 ended = f". The last attempt ended: {self._last_failure}" if self._last_failure else ""
                 logger.warning("%s yet: %s%s", self._service_status, self._why_no_leader(), ended)
 
+    def _store_lineage(self) -> None:
+        if self._peer.is_catching_up:
+            self._stored_starts = ()  # A snapshot may be about to erase them.
+        elif self._peer.role != LOOKING and (starts := self._peer.committed_starts) != self._stored_starts:
+            self._stored_starts = starts
+            self._record(MarkEpochStarts(starts))
+
     async def resign(self) -> None:
         self._is_resigning = True
+        self._addresses.refresh()  # What has changed since the last tick must reach the disk.
+        self._store_lineage()
         if self._peer.config.voters != {self._config.server_id}:
             self._dispatch(partial(self._member.hand_over, retires=True))
             with trio.move_on_after(_RESIGN_S_MAX):
@@ -261,6 +283,8 @@ class EnsemblePeers:
         return "no clients are served"
 
     def _why_no_leader(self) -> str:
+        if forks := self.fork_warnings():
+            return "; ".join(forks)
         leader = self._peer.leader_id
         if leader is not None and leader != self._config.server_id and self.links.reaches(leader):
             return f"server {leader} was elected leader, but has not synced this server yet"

@@ -55,6 +55,7 @@ class PeerAddresses:
         if peer.ensemble_id is not None and (peer.adopted_epoch > 0 or peer.has_lost_data):
             admission.ensemble_id = peer.ensemble_id
         peer.established_peers = self._links.elders
+        peer.possible_peers = peer.config.voters - self._links.missing - admission.foreign_ids.keys()
         memberships = (peer.config, peer.pending_config, peer.local_members)
         if memberships == self._memberships or peer.is_catching_up:
             return

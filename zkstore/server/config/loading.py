@@ -19,7 +19,7 @@ from zkstore.server.config.config_warnings import warnings_for
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.config.ensemble_settings import EnsembleSettings
 from zkstore.server.config.observed_ensemble import ObservedVoter
-from zkstore.server.config.server_lines import EnsemblePosition
+from zkstore.server.config.server_lines import EnsemblePosition, IsSurvivor
 from zkstore.server.config.settings import ENSEMBLE_FIELDS
 from zkstore.server.config.sources import RawSetting
 from zkstore.server.config.validation import (
@@ -32,7 +32,12 @@ from zkstore.server.config.validation import (
 from zkstore.server.config.value_parsers import INT_MAX
 
 
-def load(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[str, str]) -> tuple[Config, list[str]]:
+def load(
+    config_path: Path | None,
+    flags: Mapping[str, str],
+    environ: Mapping[str, str],
+    is_survivor: IsSurvivor = lambda data_dir, log_dir, line: False,
+) -> tuple[Config, list[str]]:
     """Return the configuration and the warnings about it.
 
     Without `config_path` no file is read, except `$ZOO_CONF_DIR/zoo.cfg` if it exists. `flags` are keyed by
@@ -45,7 +50,7 @@ def load(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[st
     gathered = precedence.gather(config_path, flags, environ)
     default_dir = DEFAULT_DATA_DIR.absolute()
     warnings = [*gathered.notes, *precedence.use_image_data_dir(gathered, default_dir)]
-    place = server_lines.take_member_lines(gathered.sources, warnings)
+    place = server_lines.take_member_lines(gathered.sources, warnings, is_survivor)
     winners: dict[str, RawSetting] = {}
     settled: dict[str, RawSetting] = {}
     for source in gathered.sources:

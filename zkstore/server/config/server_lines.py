@@ -9,14 +9,16 @@ sources, since that would mix two different ensembles. The client part of a serv
 
 from __future__ import annotations
 
+import os
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from zkstore.consensus import membership, wildcard_hosts
-from zkstore.consensus.membership import Membership
+from zkstore.consensus.membership import Member, Membership
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import ALL_INTERFACES
 from zkstore.server.config import observed_ensemble, settings, sources, unsupported_settings, value_parsers
@@ -176,7 +178,13 @@ class EnsemblePosition(NamedTuple):
     followed: Sequence[ObservedVoter] = ()
 
 
-def take_member_lines(ranked: list[SettingsSource], warnings: list[str]) -> EnsemblePosition | None:
+IsSurvivor: TypeAlias = Callable[[Path, Path | None, Member], bool]
+"""Takes dataDir, dataLogDir and the only server line. Returns whether that server is what is left of an ensemble."""
+
+
+def take_member_lines(
+    ranked: list[SettingsSource], warnings: list[str], is_survivor: IsSurvivor
+) -> EnsemblePosition | None:
     """Remove the membership lines from all sources and evaluate them. Return None for a standalone server.
 
     The client addresses from this server's own line are added to the same source as ordinary settings.
@@ -184,15 +192,24 @@ def take_member_lines(ranked: list[SettingsSource], warnings: list[str]) -> Ense
     lines, rank = _member_lines(ranked, warnings)
     for source in ranked:
         source.given[:] = [given for given in source.given if not is_member_line(given.key)]
-    winners = _winners(ranked, ("data_dir", "my_id", "standalone_enabled", "observe"))
+    winners = _winners(ranked, ("data_dir", "data_log_dir", "my_id", "standalone_enabled", "observe"))
     values = parse_values(winners, [])
     if "observe" in values and not _names_successor(lines, values):
         return _observer_position(winners, values, lines, warnings)
     if lines is None:
+        if os.path.isfile(file := my_id_file(values.get("data_dir", DEFAULT_DATA_DIR))):  # noqa: PTH113
+            warnings.append(
+                f"{file} gives this server a number, but no server.N line names an ensemble, so it runs standalone. If"
+                " it is to be a member, start it with its zoo.cfg"
+            )
         return None
     _take_id_as_images_do(lines, winners, values, warnings)
     place: EnsemblePosition | None = None
-    if len(lines.servers) == 1 and values.get("standalone_enabled", True):
+    if (
+        len(lines.servers) == 1
+        and values.get("standalone_enabled", True)
+        and not _stays_member(lines, values, is_survivor)
+    ):
         server_id = only_server(lines)
     else:
         members = read(lines)
@@ -213,6 +230,15 @@ def take_member_lines(ranked: list[SettingsSource], warnings: list[str]) -> Ense
             raise ConfigError(f"{stated.label}={stated.value}: {own.label} says {given.value}; leave one of them out")
         ranked[rank].given.append(given)
     return place
+
+
+def _stays_member(lines: MemberLines, values: Mapping[str, Any], is_survivor: IsSurvivor) -> bool:
+    """Whether a single line means an ensemble of one. Lost servers could not find a standalone one if they return."""
+    data_dir = values.get("data_dir", DEFAULT_DATA_DIR)
+    with suppress(ConfigError):
+        line = read(lines).by_id.get(find_server_id(data_dir, values.get("my_id"), ""))
+        return line is not None and is_survivor(data_dir, values.get("data_log_dir"), line)
+    return False
 
 
 def _comparable(text: str) -> str | IPv4Address | IPv6Address:

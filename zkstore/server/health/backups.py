@@ -42,7 +42,6 @@ class BackupTracker:
         self._config = config
         self._data_dir = config().data_dir
         self._file_ms = backup_markers.read_last_backup(self._data_dir)
-        self._written_zxid: int | None = None
         self._attempt_ms = self._retry_ms = 0
 
     def newest_ms(self) -> int | None:
@@ -53,21 +52,12 @@ class BackupTracker:
         """Keep the files and the znode up to date, until cancelled. A standalone server only has to read."""
         while True:
             ensemble = self._config().ensemble
-            committed_zxid = None if ensemble is None else self._replica.tree.zxid
-            file_ms = await trio.to_thread.run_sync(self._use_files, committed_zxid)
+            file_ms = await trio.to_thread.run_sync(backup_markers.read_last_backup, self._data_dir)
             if file_ms != self._file_ms:
                 self._file_ms, self._retry_ms = file_ms, 0
             if ensemble is not None and not ensemble.is_apaches:  # An observer changes nothing in Apache's ensemble.
                 self._share()
             await trio.sleep(_INTERVAL_S)
-
-    def _use_files(self, committed_zxid: int | None) -> int | None:
-        """Write `committed`, and read `last-backup`. This runs in a thread, because the disk may stand still."""
-        if committed_zxid is not None and committed_zxid != self._written_zxid:
-            with suppress(OSError):  # The disk is full. A backup then tells what it could not confirm.
-                backup_markers.write_committed(self._data_dir, committed_zxid)
-                self._written_zxid = committed_zxid
-        return backup_markers.read_last_backup(self._data_dir)
 
     def _share(self) -> None:
         """Write this server's time to the znode if it is newer. The write gets no reply, so retry until it shows."""

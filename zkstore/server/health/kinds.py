@@ -13,3 +13,4 @@ class WarningKind(StrEnum):
     DAMAGE = "damage"
     LARGE_VALUE = "large_value"
     LARGE_LIST = "large_list"
+    FORK = "fork"

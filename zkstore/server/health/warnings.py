@@ -63,6 +63,7 @@ class Warnings:
     def __init__(self, replica: Replica, config: Callable[[], Config]) -> None:
         self._replica = replica
         self._config = config
+        self.forks: Callable[[], list[str]] = list
         self._certificates: dict[str, Certificates] = {}
         self.backups = BackupTracker(replica, config)
         self.scrubs = ScrubStatus()
@@ -86,6 +87,7 @@ class Warnings:
             *(HealthWarning(WarningKind.DAMAGE, text) for text in self.scrubs.warnings(self._replica.now_ms)),
             *self._of_znodes(WarningKind.LARGE_VALUE, self.large_znodes.values(), identities),
             *self._of_znodes(WarningKind.LARGE_LIST, self.large_znodes.lists(), identities),
+            *(HealthWarning(WarningKind.FORK, text) for text in self.forks()),
         ]
 
     def counts(self) -> dict[str, int]:

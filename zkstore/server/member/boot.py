@@ -9,13 +9,14 @@ import shutil
 import socket
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
 from zkstore.common.ipv6_zones import with_numeric_zone
-from zkstore.consensus import local_config
+from zkstore.consensus import lineage, local_config
 from zkstore.consensus.membership import WILDCARDS, ClientAddress, Member, Membership, PeerAddress
 from zkstore.consensus.settings import DurableState, PeerSettings
-from zkstore.errors import ConfigError, DamageError, MisplacedError, StorageError
+from zkstore.errors import ConfigError, DamageError, DiskFullError, MisplacedError, StorageError
 from zkstore.limits import HISTORY_BYTES_MAX
 from zkstore.model import zxid as zxids
 from zkstore.model.tree import Tree
@@ -28,6 +29,7 @@ from zkstore.replica.replica import Replica
 from zkstore.server import transfer_files
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.member import lone_start
 from zkstore.server.runtime import network_interfaces
 from zkstore.storage import directory as directory_
 from zkstore.storage import quarantine
@@ -58,6 +60,7 @@ def make_member(config: Config, store: Store, recovered: Recovered, replica: Rep
             adopted_epoch=log.epochs.current,
             ensemble_id=log.ensemble_id,
             version=directory_.ensemble_version(store.directory),
+            leaves_ensemble=lone_start.is_of_member(log),
         )
         record_version(store, member)
         return member
@@ -90,7 +93,9 @@ def _peer_state(
 ) -> tuple[PeerSettings, DurableState]:
     """Return a peer's settings and its durable state. `tree` must contain only committed txns."""
     log = store.log
-    wanted = None if ensemble.is_apaches else _wanted_members(ensemble, tree, log)
+    wanted = (
+        None if ensemble.is_apaches else _wanted_members(ensemble, tree, log, clients_decide=config.reconfig_enabled)
+    )
     settings = PeerSettings(
         server_id=ensemble.server_id,
         fresh_ensemble_id=secrets.token_bytes(16),
@@ -99,7 +104,9 @@ def _peer_state(
         sync_limit=ensemble.sync_limit,
         local_members=wanted,
         reconfig_enabled=config.reconfig_enabled,
-        ability=versions.DEFAULT_SUPPORT._replace(versions=versions.SUPPORTED, holds=ensemble.holds_version),
+        ability=versions.DEFAULT_SUPPORT._replace(
+            versions=versions.SUPPORTED, holds=ensemble.holds_version, takes_lineages=not ensemble.is_apaches
+        ),
         runs_ahead_of_disk=not ensemble.is_apaches,  # There, see `disk.DeferredSegments`.
     )
     state = DurableState(
@@ -110,8 +117,17 @@ def _peer_state(
         committed_zxid=tree.zxid,
         ensemble_id=log.ensemble_id,
         enrolment=log.enrolment,
+        epoch_starts=() if ensemble.is_apaches else _epoch_starts(store),
+        last_segment=log.last(),
     )
     return settings, state
+
+
+def _epoch_starts(store: Store) -> lineage.EpochStarts:
+    """Return the log's lineage. Before a takeover, each server has logged the txns in its own way."""
+    log = store.log
+    _, after_zxid = log.rewritten if log.rewritten and log.takeover_state is not None else (0, 0)
+    return lineage.recover(log.epoch_starts, store.catch_up_log(), after_zxid)
 
 
 def record_version(store: Store, member: StateMachine, *, is_ending: bool = False) -> None:
@@ -124,7 +140,7 @@ def record_version(store: Store, member: StateMachine, *, is_ending: bool = Fals
     store.set_version(version, member.replica.tree.overflowed_zxid, is_ending=is_ending)
 
 
-def _wanted_members(ensemble: EnsembleConfig, tree: Tree, log: Log) -> Membership | None:
+def _wanted_members(ensemble: EnsembleConfig, tree: Tree, log: Log, *, clients_decide: bool) -> Membership | None:
     """Return the members in the server lines, or None if those lines are outdated. See `consensus.local_config`."""
     configured, members_crc = ensemble.membership, ensemble.membership.members_crc
     committed = members_in(tree) if log.ensemble_id else None
@@ -132,6 +148,10 @@ def _wanted_members(ensemble: EnsembleConfig, tree: Tree, log: Log) -> Membershi
         configured = local_config.with_own_address(configured, ensemble.server_id, committed)
         if committed.has_same_members(configured):
             log.set_overridden_members_crc(members_crc)
+        elif log.overridden_members_crc != members_crc and not clients_decide:
+            # The lines were edited. If the earlier ones come back, even right after a crash, that is an edit too.
+            with suppress(DiskFullError):
+                log.set_overridden_members_crc(0)
     return None if log.overridden_members_crc == members_crc else configured
 
 
@@ -159,7 +179,7 @@ def open_store(
     until it has synced. Before that step it reads the data a second time, since a read error may be transient, and
     waits for `await_others` to return (see `await_quorum`).
 
-    Raises StorageError, after releasing everything.
+    Raises StorageError, and ConfigError from `lone_start`, after releasing everything.
     """
     ensemble = config.ensemble
     if ensemble is None or not ensemble.membership.voters - {ensemble.server_id}:
@@ -212,7 +232,7 @@ def _open_and_recover(config: Config) -> tuple[Store, Recovered]:
     transfer_files.remove_leftovers(config.data_dir)
     try:
         return store, _recover(config, store)
-    except StorageError:
+    except (ConfigError, StorageError):
         store.close()
         raise
 
@@ -230,11 +250,7 @@ def _recover(config: Config, store: Store) -> Recovered:
     recovered = store.recover(committed_only=config.ensemble is not None)
     if config.ensemble is not None:
         store.tail(recovered)  # The uncommitted tail may still be committed, so verify it too.
-    if config.ensemble is None and store.log.ensemble_id is not None:
-        logger.warning(
-            "this data directory belongs to an ensemble, but this server runs standalone: the other "
-            "servers of that ensemble will not get what is written here"
-        )
+    lone_start.check(config, store.log, recovered.tree)
     return recovered
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -25,13 +26,17 @@ from zkstore.consensus.effects import (
 )
 from zkstore.errors import ConfigError, DamageError, DiskFullError, LogRepairError, StorageError
 from zkstore.model.tree import SessionRecord
+from zkstore.protocol.messages import EpochStart
 from zkstore.replica.leading.reconfig import members_in
+from zkstore.storage import history_archive
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.durable_files import out_of_memory
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
 from zkstore.storage.tree_image import ImageMark
+
+logger = logging.getLogger(__name__)
 
 
 class Probe(NamedTuple):
@@ -56,7 +61,13 @@ class MarkOldServers(NamedTuple):
     server_ids: frozenset[int]
 
 
-MetadataTask: TypeAlias = MarkLinesOutdated | MarkEpochSettled | MarkOldServers
+class MarkEpochStarts(NamedTuple):
+    """Records the log's lineage, before a purge takes it. See `consensus.lineage`."""
+
+    starts: tuple[EpochStart, ...]
+
+
+MetadataTask: TypeAlias = MarkLinesOutdated | MarkEpochSettled | MarkOldServers | MarkEpochStarts
 """Tasks that record metadata. Nothing waits for them."""
 
 Task: TypeAlias = DiskEffect | Probe | MetadataTask | SetEnsembleVersion
@@ -180,6 +191,9 @@ class Writer:
             case MarkOldServers():
                 with suppress(StorageError):  # After a restart, the next handshakes tell it again.
                     log.set_old_servers(task.server_ids)
+            case MarkEpochStarts():
+                with suppress(StorageError):  # The next start finds in the log what is not purged by then.
+                    log.set_epoch_starts(task.starts)
             case SetEnsembleVersion():
                 self._pending_version = task
                 with suppress(StorageError):  # The next task retries it.
@@ -223,8 +237,25 @@ class Writer:
         if members is not None:
             self._store.set_version(max(members.ensemble_version, self._store.version_state.version))
         with self._tree_lock:
+            if not task.continues:
+                self._keep_old_data(task.zxid)
             self._incoming = None
             failpoints.hit("incoming.before_install")
             recovered = self._store.install(incoming, loaded)
             failpoints.hit("incoming.after_install")
             return recovered
+
+    def _keep_old_data(self, zxid: int) -> None:
+        """Copy the data that a snapshot of perhaps another history replaces. Raises StorageError."""
+        try:
+            kept = history_archive.copy_all(self._store.directory)
+            outcome = f"The old data is set aside in {kept}; compare it with `zkstore diff`, and then delete it"
+        except DiskFullError as error:
+            outcome = f"The old data is not kept ({error})"
+        logger.warning(
+            "the leader's snapshot of %#x replaces this server's data up to %#x, and does not provably continue it. %s",
+            zxid,
+            self._store.log.end.zxid,
+            outcome,
+        )
+        self._store.log.set_epoch_starts(())

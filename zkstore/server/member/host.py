@@ -35,6 +35,7 @@ from zkstore.consensus.effects import (
 from zkstore.errors import DiskFullError, InvariantError, LogRepairError, StorageError
 from zkstore.replica.member import StateMachine
 from zkstore.server.member.checkpoints import Checkpoints
+from zkstore.server.member.commit_marker import CommitMarker
 from zkstore.server.member.disk import Disk
 from zkstore.server.member.disk_tasks import MetadataTask, Probe, Task, TaskReport
 from zkstore.server.member.peers import Peers
@@ -94,6 +95,7 @@ class Host:
         self._member = member
         self._replica = member.replica
         self._store = store
+        self._marker = None if member.peer.settings.is_standalone else CommitMarker(store.directory.root)
         self._checkpoints = checkpoints
         batching = Batching(member, self._run_effects)
         self.gather, self.before_wait, self.seal = batching.gather, batching.before_wait, batching.seal
@@ -117,6 +119,12 @@ class Host:
         self._peers = peers
         self._handlers.update(peers.handlers)
 
+    def close(self) -> None:
+        """Finish the writes, and stop their threads."""
+        self.disk.close()
+        if self._marker is not None:
+            self._marker.close()
+
     def tick(self) -> None:
         """Run periodic work. The member's clocks are already up to date."""
         if self._probe_at_ms is not None and self._replica.now_ms >= self._probe_at_ms:
@@ -138,8 +146,10 @@ class Host:
 
     def _run_effects(self) -> None:
         """Execute all of the member's effects. Segments go to the followers first, and then to the disk."""
-        member, tasks = self._member, self._disk_tasks
+        member, tasks, marker = self._member, self._disk_tasks, self._marker
         while True:
+            if marker is not None and marker.zxid != self._replica.tree.zxid:
+                marker.set(self._replica.tree.zxid)
             if member.effects:
                 self._take_effects()
             if not tasks:

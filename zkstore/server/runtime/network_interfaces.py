@@ -75,6 +75,14 @@ def interfaces_for(host: str, others: Iterable[str]) -> Interfaces:
     return Interfaces(tuple(map(_text, here or addresses)))
 
 
+def is_this_machine(host: str) -> bool:
+    """Return whether the host has an address of this machine. This may block on a DNS lookup."""
+    try:
+        return any(map(_is_here, socket_addresses(host, 0)))
+    except OSError:
+        return False
+
+
 def _text(address: SocketAddress) -> str:
     """Format the address with its zone, if any. A link-local address cannot be bound without it."""
     host, _, *more = address[1]

@@ -192,6 +192,15 @@ groups:
           description: "The tree in its memory is whole, but it may not start again."
           action: "Keep the server running. Its log says what stops the repair; most often the disk lacks room for a new file."
 
+      - alert: ZkstoreFork
+        expr: max by (job) (zkstore_warnings{kind="fork"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "the histories of some servers of {{ $labels.job }} have forked"
+          description: "A server's data has gone on outside its ensemble, so the others refuse it."
+          action: "The log of the server that waits names the cure. See `zkstore manual recovery`."
+
       - alert: ZkstoreBackupOld
         expr: max by (job) (zkstore_warnings{kind="backup"}) > 0
         for: 5m

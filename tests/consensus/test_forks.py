@@ -1,0 +1,192 @@
+"""Lineages tell a fork from a log that is merely behind or has an uncommitted tail, and peers act on that."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tests.consensus.harness import Disk, make_chain, members, started
+from tests.consensus.script import LeaderScript, LearnerScript, leading, new_epoch
+from zkstore import limits
+from zkstore.consensus import effects as fx
+from zkstore.consensus import forks, lineage
+from zkstore.consensus.forks import Fork, ForkedPeers, ForkKind
+from zkstore.errors import PeerMessageError
+from zkstore.model.zxid import epoch_of, make
+from zkstore.protocol import message_codec
+from zkstore.protocol import messages as m
+from zkstore.protocol.messages import EpochStart, Lineage
+
+FOUNDED = EpochStart(1, 0, 1_000, True)
+MEMBER = Lineage((FOUNDED,), make(1, 9), make(1, 9), 1, 1, make(1, 0), written_ms=2_000)
+FORCED = Lineage((FOUNDED, EpochStart(2, make(1, 9), 5_000, True)), make(2, 4), make(2, 4), 2, 2, make(2, 0))
+MOVED = FORCED._replace(starts=(FOUNDED, EpochStart(2, make(1, 9), 5_000, False)), config_version=make(2, 1))
+RESTORED = Lineage((), make(1, 5), make(1, 5), 1_001, 1, 0, is_outsider=True)
+FROM_BACKUP = Lineage((EpochStart(1_002, make(1, 5), 0, True),), *[make(1_002, 3)] * 2, 1_002, 1_002, make(1_002, 0))
+AHEAD = MEMBER._replace(last_zxid=make(1, 10), committed_zxid=make(1, 10))
+EMPTY = Lineage((), 0, 0, 0, 0, 0)
+
+Txns = list[tuple[int, int]]  # (zxid, a number for the history that wrote it)
+epochs = st.lists(st.tuples(st.integers(1, 2), st.integers(1, 3)), max_size=4)
+
+
+def continued(txns: Txns, more: list[tuple[int, int]], history: int) -> Txns:
+    for gap, count in more:
+        epoch = gap + (epoch_of(txns[-1][0]) if txns else 0)
+        txns = txns + [(make(epoch, counter + 1), history) for counter in range(count)]
+    return txns
+
+
+def lineage_of(txns: Txns) -> Lineage:
+    zxids = [0, *(zxid for zxid, _ in txns)]
+    firsts = [(zxids[index], *txn) for index, txn in enumerate(txns) if txn[0] == make(epoch_of(txn[0]), 1)]
+    starts = tuple(EpochStart(epoch_of(zxid), before, history, False) for before, zxid, history in firsts)
+    return Lineage(starts, zxids[-1], zxids[-1], epoch_of(zxids[-1]), epoch_of(zxids[-1]), 0)
+
+
+@given(epochs, st.integers(0, 12), epochs, st.sets(st.integers(1, 16)), st.sets(st.integers(1, 16)))
+def test_whole_lineages_decide_whether_a_log_is_a_prefix_and_holes_never_mislead(shape, cut, more, holes, others):
+    original = continued([], shape, 1)
+    branch = continued(original[:cut], more, 2)
+    for one, other in ((original, branch), (branch, original)):
+        is_prefix, pair = one[: len(other)] == other, (lineage_of(one), lineage_of(other))
+        assert lineage.has_commits_of(*pair) is is_prefix
+        thinned = [
+            each._replace(starts=tuple(start for start in each.starts if start.epoch not in missing))
+            for each, missing in zip(pair, (holes, others), strict=True)
+        ]
+        assert lineage.has_commits_of(*thinned) in (is_prefix, None)
+
+
+@pytest.mark.parametrize(
+    ("odd", "other", "kind"),
+    [
+        (RESTORED, MEMBER, ForkKind.RESTORED),
+        (RESTORED._replace(promised_epoch=1), MEMBER, ForkKind.RESTORED),
+        (Lineage((), 7, 7, 0, 0, 0, is_outsider=True), MEMBER, ForkKind.RESTORED),
+        (RESTORED._replace(last_zxid=make(1, 6), committed_zxid=make(1, 6)), FROM_BACKUP, ForkKind.RESTORED),
+        (MOVED._replace(is_moving=True), MEMBER, ForkKind.COPIED),
+        (FORCED, MEMBER._replace(served_ms=6_000), ForkKind.FORCED),
+        (FORCED, AHEAD._replace(written_ms=6_000), ForkKind.FORCED),
+        (AHEAD, FORCED, ForkKind.OMITTED),
+        (MEMBER._replace(last_zxid=make(1, 10)), FORCED, ForkKind.OMITTED),
+    ],
+)
+def test_both_sides_agree_on_which_is_the_odd_one(odd: Lineage, other: Lineage, kind: ForkKind) -> None:
+    assert (forks.find(odd, other), forks.find(other, odd)) == (Fork(kind, True), Fork(kind, False))
+
+
+@pytest.mark.parametrize("other", [MOVED, MEMBER._replace(promised_epoch=2, adopted_epoch=2)])
+def test_a_later_epoch_without_a_committed_txn_has_diverged(other: Lineage) -> None:
+    assert forks.find(AHEAD, other) == forks.find(other, AHEAD) == Fork(ForkKind.DIVERGED)
+
+
+@pytest.mark.parametrize(
+    ("one", "other"),
+    [
+        (EMPTY, FORCED),
+        (EMPTY, RESTORED),
+        (RESTORED, RESTORED),
+        (RESTORED, FROM_BACKUP),
+        (MEMBER, AHEAD),
+        (MEMBER._replace(is_moving=True), MOVED),
+        (MEMBER._replace(is_moving=True), AHEAD),
+        (MEMBER._replace(last_zxid=make(1, 10)), MOVED),
+        (MEMBER._replace(written_ms=6_000), FORCED),
+        (AHEAD._replace(promised_epoch=3), MEMBER._replace(promised_epoch=2, adopted_epoch=2)),
+    ],
+)
+def test_what_consensus_and_the_manual_lead_to_is_no_fork(one: Lineage, other: Lineage) -> None:
+    assert forks.find(one, other) is forks.find(other, one) is None
+
+
+def test_a_server_that_seemed_lost_goes_on_when_a_peer_has_served_since() -> None:
+    peers = ForkedPeers()
+    peers.compare(3, AHEAD, FORCED, 0, leads=True)
+    peers.expire(10 * forks.MEMORY_MS)
+    assert peers.must_wait
+    peers.compare(2, AHEAD, AHEAD._replace(served_ms=6_000), 0, leads=False)
+    assert not peers.must_wait and peers.by_id[3].fork == Fork(ForkKind.FORCED)
+
+
+def test_a_survivor_gives_way_only_to_a_leader_that_commits() -> None:
+    peers = ForkedPeers()
+    for other, waits in ((MEMBER, False), (MEMBER, False), (AHEAD, True)):
+        peers.compare(1, FORCED, other._replace(served_ms=6_000), 0, leads=True)
+        assert peers.must_wait is waits
+    peers.compare(1, FORCED, EMPTY, 0, leads=False)
+    assert not peers.by_id
+
+
+def test_the_lineage_comes_back_from_what_was_stored_and_from_the_log() -> None:
+    disk = Disk()
+    disk.segments = make_chain(make(1, 1), make(1, 2), make(3, 1), make(4, 1), make(4, 2))
+    whole = lineage.recover((), disk)
+    assert [(start.epoch, start.prev_zxid) for start in whole] == [(1, 0), (3, make(1, 2)), (4, make(3, 1))]
+    disk.purge(make(1, 2))
+    assert (lineage.recover((), disk), lineage.recover(whole[:1], disk)) == (whole[1:], whole)
+
+
+def test_the_longest_lineage_fits_into_a_vote_and_a_longer_one_is_refused() -> None:
+    big, epoch = (1 << 63) - 1, limits.EPOCH_MAX
+    starts = (EpochStart(epoch, big, big, True),) * limits.EPOCH_STARTS_MAX
+    vote = m.Vote(m.VOTE, big, 0, big, big, epoch, big, big, Lineage(starts, big, big, epoch, epoch, big))
+    data = message_codec.encode(vote)
+    assert len(data) <= limits.PEER_VOTE_BYTES_MAX and message_codec.decode(data) == vote
+    for wrong in (MEMBER._replace(starts=(*starts, FOUNDED)), MEMBER._replace(last_zxid=-1), MEMBER[:3], 7):
+        with pytest.raises(PeerMessageError, match=r"Vote\.lineage"):
+            message_codec.decode(message_codec.encode(vote._replace(lineage=wrong)))
+
+
+def test_an_idle_leader_answers_a_later_history_with_a_txn_and_stays() -> None:
+    script = leading()
+    script.role.accept(30)
+    [refusal] = script.receive(3, m.Join(m.JOIN, m.VERSION, 3, b"e" * 16, 2, 0, lineage=MOVED))
+    assert "later history" in refusal.reason and script.all(fx.ProposeNoop) and script.core.leaving is None
+
+
+@pytest.mark.parametrize(("ensemble_id", "promised"), [(b"", 1_001), (b"e" * 16, limits.EPOCH_MAX)])
+def test_a_promise_from_outside_the_ensemble_ends_no_epoch(ensemble_id: bytes, promised: int) -> None:
+    script = LeaderScript(config=members(1, 2, 3, version=1)).lead(2)
+    script.join(3, promised, ensemble_id)
+    assert "none of this ensemble" in script.hung_up(30) and script.core.leaving is None
+
+
+def test_a_leader_that_steps_down_for_a_promise_remembers_it() -> None:
+    script = leading()
+    script.join(3, promised=40)
+    assert script.core.leaving is not None
+    script.begin().join(2, promised=1)
+    assert script.role.epoch == 41
+
+
+@pytest.mark.parametrize(("source", "continues"), [(MOVED, True), (MOVED._replace(starts=()), False), (None, False)])
+def test_a_snapshot_continues_the_log_only_if_the_lineages_prove_it(source: Lineage | None, continues: bool) -> None:
+    script = LearnerScript(*make_chain(make(1, 1)), promised=1, adopted=1, committed=make(1, 1)).begin()
+    script.core.epoch_starts = (FOUNDED,)
+    script.role.dialled(-1, 3)
+    script.receive(new_epoch(2)._replace(lineage=source))
+    script.disk_all()
+    script.receive(m.SnapshotBegin(m.SNAPSHOT_BEGIN, make(2, 3), 7, 7))
+    script.receive(m.SnapshotEnd(m.SNAPSHOT_END, ()))
+    script.disk_all()
+    assert [install.continues for install in script.all(fx.Install)] == [continues]
+    assert script.core.epoch_starts == (source.starts if source else ())
+
+
+def test_the_majority_outvotes_a_fork_that_sends_no_lineage() -> None:
+    world = started()
+    world.crash(3)
+    world.run(1_000)
+    for _ in range(2):
+        acknowledged = world.leader().propose().last_zxid
+        world.run(100)
+    odd = world[3]
+    odd.settings = odd.settings._replace(ability=odd.settings.ability._replace(takes_lineages=False))
+    odd.disk.segments, odd.disk.promised, odd.disk.adopted = make_chain(make(9, 1), make(9, 2)), 9, 9
+    world.crash(1), world.crash(2)
+    world.start()
+    world.run(5_000)
+    assert world.leader() is not odd
+    assert [(world[n].applied, world[n].stops) for n in (1, 2)] == [(acknowledged, [])] * 2

@@ -1,0 +1,228 @@
+"""An operator's mistakes with real servers: the healthy ones go on, and the odd one names its cure."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.interop.processes import ENVIRONMENT, fork_server
+from tests.waiting import DEADLINE_MS, wait_until
+from tools.harness.servers.process import ServerProcess
+from zkstore.cli import reset, restore
+from zkstore.client import connect_blocking
+from zkstore.storage import backup_markers
+from zkstore.storage.inspection.source import open_source
+from zkstore.testing.ports import free_ports
+
+pytestmark = pytest.mark.heavy
+
+ALL = (1, 2, 3)
+
+
+class Machine:
+    def __init__(self, root: Path, number: int, peer_ports: dict[int, int]) -> None:
+        self.data, self.config = root / str(number), root / f"{number}.cfg"
+        self.number, self.peer_ports, [self.port] = number, peer_ports, free_ports(1)
+        self.process = ServerProcess(
+            ["serve", str(self.config)],
+            root / f"{number}.log",
+            environ=ENVIRONMENT,
+            fork_server=fork_server(ENVIRONMENT["PYTHONPATH"]),
+        )
+
+    def start(self, lines: tuple[int, ...] = ALL, more: str = "") -> Machine:
+        self.data.mkdir(parents=True, exist_ok=True)
+        (self.data / "myid").write_text(f"{self.number}\n")
+        # A survivor waits for initLimit before it goes on alone.
+        settings = f"tickTime=200 initLimit={5 if len(lines) == 1 else 100} syncLimit=100 maxSessionTimeout=600000"
+        settings += f" clientPort={self.port} clientPortAddress=127.0.0.1 admin.enableServer=false {more}"
+        servers = [f"server.{n}=127.0.0.1:{self.peer_ports[n]}:{n}" for n in lines]
+        self.config.write_text("\n".join([f"dataDir={self.data}", *settings.split(), *servers]))
+        self.process.start()
+        return self
+
+    @property
+    def log(self) -> str:
+        return self.process.log_since_start().decode()
+
+    def says(self, pattern: str) -> re.Match[str]:
+        return wait_until(lambda: re.search(pattern, self.log), lambda: self.log)
+
+    def client(self):
+        self.says("serves clients")
+        return connect_blocking(f"127.0.0.1:{self.port}", timeout_ms=DEADLINE_MS)
+
+    def create(self, path: str) -> None:
+        with self.client() as client:
+            client.create(path)
+
+    def names(self) -> set[str]:
+        with self.client() as client:
+            client.sync("/")
+            return set(client.children("/")) - {"zookeeper"}
+
+    def take_disk(self, source: Path) -> None:
+        self.process.kill()
+        shutil.rmtree(self.data, ignore_errors=True)
+        shutil.copytree(source, self.data)
+
+    def follow_advice(self) -> None:
+        command = self.says("`zkstore reset ([^`]*)`")[1]
+        self.process.stop()
+        assert reset.main(shlex.split(command)) == 0
+        self.start()
+
+    def has_set_aside(self, path: bytes) -> bool:
+        [kept] = self.data.glob("former-*")
+        with open_source(kept) as source:
+            return source.view().get(path) is not None
+
+
+def machines_in(root: Path) -> Iterator[list[Machine]]:
+    ports = dict(zip(ALL, free_ports(3), strict=True))
+    machines = [Machine(root, number, ports) for number in ALL]
+    yield machines
+    for machine in machines:
+        machine.process.kill()
+    assert [machine.process.tracebacks() for machine in machines] == [[], [], []]
+
+
+@pytest.fixture
+def elsewhere(tmp_path: Path) -> Iterator[list[Machine]]:
+    yield from machines_in(tmp_path / "elsewhere")
+
+
+@pytest.fixture
+def stopped(tmp_path: Path) -> Iterator[list[Machine]]:
+    yield from machines_in(tmp_path)
+
+
+@pytest.fixture
+def three(stopped: list[Machine]) -> list[Machine]:
+    """Three that have /before. The third joins last, so it follows."""
+    one, two, third = stopped
+    one.start(), two.start().create("/before")
+    third.start().says("has a vote from now on")
+    assert third.names() == {"before"}
+    return stopped
+
+
+def stop(machines: list[Machine]) -> None:
+    for machine in reversed(machines):
+        machine.process.stop()
+
+
+def comes_back_and_is_cured(odd: Machine, healthy: list[Machine], cause: str) -> None:
+    healthy[0].create("/acknowledged")
+    healthy[1].says("serves clients")
+    elections = [machine.log.count("was elected") for machine in healthy]
+    odd.start().says(cause)
+    healthy[0].says("has forked from that of server 3")
+    assert "serves clients" not in odd.log
+    odd.follow_advice()
+    assert [machine.names() for machine in (odd, *healthy)] == [{"before", "acknowledged"}] * 3
+    assert [machine.log.count("was elected") for machine in healthy] == elections
+    assert not any("zkstore reset" in machine.log for machine in healthy)
+
+
+def test_a_member_does_not_start_alone_beside_its_ensemble_but_a_copy_of_it_does(three, elsewhere) -> None:
+    member, copy = three[2], elsewhere[2]
+    member.process.stop()
+    copy.take_disk(member.data)
+    member.start(lines=()).process.wait()
+    assert member.process.exit_code == 2 and "server 3 of an ensemble that still runs" in member.log
+    copy.start(lines=(3,)).process.wait()
+    assert copy.process.exit_code == 2
+    member.start(lines=(3,)).says("serves clients .* follower")
+    assert copy.start(lines=()).names() == {"before"} and "as a fork" in copy.log
+
+
+def test_a_member_that_has_written_standalone_is_refused(three) -> None:
+    *healthy, odd = three
+    stop(three)
+    odd.start(lines=()).create("/fork")
+    odd.process.stop()
+    healthy[0].start(), healthy[1].start()
+    comes_back_and_is_cured(odd, healthy, "has gone on standalone")
+    assert odd.has_set_aside(b"/fork")
+
+
+def test_a_restored_member_is_refused(three, tmp_path: Path) -> None:
+    *healthy, odd = three
+    odd.process.stop()
+    assert restore.main([str(odd.data), str(tmp_path / "restored")]) == 0
+    odd.take_disk(tmp_path / "restored")
+    comes_back_and_is_cured(odd, healthy, "this server was restored")
+
+
+def test_a_disk_of_a_copy_loses_even_against_an_original_that_has_been_down_since(three, elsewhere) -> None:
+    *healthy, odd = three
+    stop(three)
+    for original, copy in zip(three, elsewhere, strict=True):
+        copy.take_disk(original.data)
+        copy.start()
+    wait_until(lambda: any("the members change" in copy.log for copy in elsewhere))
+    elsewhere[2].create("/staging")
+    stop(elsewhere)
+    odd.take_disk(elsewhere[2].data)
+    odd.start(), healthy[0].start()
+    odd.says("this server is a copy")
+    assert healthy[1].start().names() == {"before"}
+
+
+def test_lost_servers_find_the_survivor_and_keep_what_only_they_have(three) -> None:
+    *lost, survivor = three
+    survivor.process.stop()
+    lost[0].create("/only-there")
+    assert "only-there" in lost[1].names()
+    stop(lost)
+    survivor.start(lines=(3,)).create("/alone")
+    assert ", leader," in survivor.log
+    for machine in lost:
+        machine.start().says("this server was left behind")
+    for machine in lost:
+        assert "serves clients" not in machine.log
+        machine.follow_advice()
+        assert machine.names() == {"before", "alone"} and machine.has_set_aside(b"/only-there")
+
+
+def test_a_survivor_that_crashes_at_once_still_grows_back_to_three(three) -> None:
+    *lost, survivor = three
+    stop(three)
+    survivor.start(lines=(3,)).create("/alone")
+    survivor.process.kill()
+    survivor.start()
+    for machine in lost:
+        shutil.rmtree(machine.data)
+        machine.start()
+    survivor.says("the members change")
+    assert lost[0].names() == {"before", "alone"}
+
+
+def test_a_killed_server_keeps_its_last_commit_from_a_majority_that_was_set_back(three, tmp_path: Path) -> None:
+    *old, newest = three
+    with newest.client() as client:
+        stop(old)
+        for machine in old:
+            shutil.copytree(machine.data, tmp_path / f"old-{machine.number}")
+            machine.start()
+        wait_until(lambda: newest.log.count("; clients are served") > 1)
+        client.create("/later")
+        zxid = client.exists("/later").czxid
+        wait_until(lambda: backup_markers.read_committed(newest.data) == zxid)
+        newest.process.kill()
+    for machine in old:
+        machine.take_disk(tmp_path / f"old-{machine.number}")
+    old[0].start(), old[1].start().create("/other")
+    for _ in range(2):
+        newest.start().says("has forked from that of servers 1 and 2")
+        newest.process.kill()
+    stop(old)
+    assert [reset.main([str(machine.data)]) for machine in old] == [0, 0]
+    newest.start(), old[0].start(), old[1].start()
+    assert old[0].names() == {"before", "later"}

@@ -1,0 +1,81 @@
+"""The mutants that let a forked history harm its ensemble."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from tools.harness.plans import slips
+from tools.sim.known_bugs.mutant import Patches, mutant
+from zkstore.consensus import forks
+from zkstore.consensus.core import Core
+from zkstore.consensus.leading.discovery import Discovery
+from zkstore.consensus.leading.leader import Leader
+
+
+def _trust_epochs(patches: Patches) -> None:
+    patches.set(Core, "is_forked_from", lambda *arguments, **options: False)
+    patches.set(Leader, "_is_behind", lambda self, other: False)
+
+
+@mutant(
+    "a member that has run standalone wins the next election",
+    origin="zkstore 0.4.0",
+    violates={"F2", "I5", "I13", "I14"},
+    seeds_max=10,
+    is_bare=False,
+    bias=partial(slips.erring_operator, kind=slips.OLD_LONE_START),
+)
+def lone_member_wins(patches: Patches) -> None:
+    """A member that was started once without its server lines began a higher epoch alone. Back among the others, it
+    became their leader, and told them to drop what they had committed meanwhile.
+    """
+    _trust_epochs(patches)
+
+
+@mutant(
+    "a copy's snapshot replaces the original's tree",
+    origin="zkstore 0.4.0",
+    violates={"I5"},
+    seeds_max=20,
+    is_bare=False,
+    bias=partial(slips.erring_operator, kind=slips.CLONE),
+)
+def copy_replaces_original(patches: Patches) -> None:
+    """A copy of the disks kept the ensemble's id. Once its log was purged, nothing compared the two histories, and the
+    original's servers installed its snapshot.
+    """
+    _trust_epochs(patches)
+
+
+@mutant(
+    "a restored member unseats the leader",
+    origin="zkstore 0.4.0",
+    violates={"F2"},
+    seeds_max=10,
+    is_bare=False,
+    bias=partial(slips.erring_operator, kind=slips.RESTORE),
+)
+def restored_member_unseats(patches: Patches) -> None:
+    """A restore skips a thousand epochs. The leader stepped down for that promise, although the member could never
+    have joined.
+    """
+    _trust_epochs(patches)
+    patches.set(Discovery, "refusal_reason", lambda self, join: None)
+
+
+@mutant(
+    "lost servers return, and serve beside the survivor",
+    origin="zkstore 0.4.0",
+    violates={"F3"},
+    seeds_max=20,
+    is_bare=False,
+    bias=partial(slips.erring_operator, kind=slips.LOST_RETURN),
+)
+def lost_servers_go_on(patches: Patches) -> None:
+    """The last server of three went on alone. The other two came back, did not learn of that, and formed a quorum, so
+    that two trees took writes.
+    """
+    patches.set(forks, "forced_start", lambda log, other: None)
+
+
+FORK_MUTANTS = (lone_member_wins, copy_replaces_original, restored_member_unseats, lost_servers_go_on)

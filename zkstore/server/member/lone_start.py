@@ -1,0 +1,122 @@
+"""Decides what happens when a member's data directory is started without the other members.
+
+    its settings have          the ensemble runs, and this machine is that member     otherwise
+    no server.N line           the start is refused                                   it runs standalone, as a fork
+    its own line               it finds the others, and stays their member            it forces an ensemble of one
+    one line, at a new address the start is refused                                   it forces an ensemble of one
+
+Peers refuse a fork anyway (see `consensus.forks`). But clients that know this machine's address would write to it.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from zkstore import limits
+from zkstore.common.ipv6_zones import with_numeric_zone
+from zkstore.consensus import local_config
+from zkstore.consensus.membership import WILDCARDS, Member, Membership, PeerAddress
+from zkstore.errors import ConfigError, ProtocolError, StorageError
+from zkstore.model.tree import Tree
+from zkstore.replica.leading.reconfig import members_in
+from zkstore.server.config.config import Config
+from zkstore.server.config.myid import find_server_id
+from zkstore.server.runtime import network_interfaces
+from zkstore.storage import directory
+from zkstore.storage.log import Log
+
+if TYPE_CHECKING:
+    from zkstore.storage.inspection.stored_log import StoredLog
+
+logger = logging.getLogger(__name__)
+
+_TIMEOUT_S: Final = 1.0
+
+
+def has_run_alone(log: Log | StoredLog) -> bool:
+    """Return whether the log's newest epoch is that of a standalone server, or of an observer of Apache's servers."""
+    return log.committed_epoch == log.epochs.current > 0
+
+
+def is_of_member(log: Log | StoredLog) -> bool:
+    """Return whether a member of an ensemble was the last to write the log."""
+    return log.ensemble_id is not None and not has_run_alone(log)
+
+
+def is_survivor(data_dir: Path, log_dir: Path | None, line: Member) -> bool:
+    """Return whether the only `server.N` line names this machine, and the data is a member's."""
+    path = directory.locate(data_dir, log_dir).log
+    with suppress(StorageError, OSError):  # The start reports it.
+        if path.exists():
+            from zkstore.storage.inspection.stored_log import StoredLog  # LMDB itself may crash on a damaged file.
+
+            with closing(StoredLog(path)) as log:
+                return is_of_member(log) and _is_here(line)
+    return False
+
+
+def check(config: Config, log: Log, tree: Tree) -> None:
+    """Raise ConfigError if this start would take a member out of its running ensemble. Warn if it begins a fork."""
+    ensemble, members = config.ensemble, None
+    if log.ensemble_id is None or (ensemble is not None and len(ensemble.membership.members) > 1):
+        return
+    with suppress(ConfigError):  # An observed Apache ensemble may have lines that zkstore cannot parse.
+        members = members_in(tree)
+    if members and is_of_member(log) and (ensemble is None or local_config.is_moving(ensemble.membership, members)):
+        _refuse_if_running(config, members, log.ensemble_id)
+    if ensemble is None:
+        logger.warning(
+            "this data directory belongs to an ensemble, but this server runs standalone, as a fork: once it has"
+            " written anything, the servers of that ensemble refuse it. If it is to be their member, stop it now, and"
+            " start it with its zoo.cfg"
+        )
+
+
+def _refuse_if_running(config: Config, members: Membership, ensemble_id: bytes) -> None:
+    candidates = list(members.members)
+    with suppress(ConfigError):  # The id may have been among the settings that are missing now.
+        server_id = find_server_id(config.data_dir, None, "")
+        candidates = [member for member in candidates if member.server_id == server_id]
+    # If the member itself runs, then this is a copy of its directory.
+    me = next((member for member in candidates if _is_here(member) and not _runs(member, ensemble_id)), None)
+    if me is None:
+        return
+    running = [str(member.server_id) for member in members.members if member.is_voter and _runs(member, ensemble_id)]
+    if running:
+        raise ConfigError(
+            f"{config.data_dir} holds the data of server {me.server_id} of an ensemble that still runs (servers that"
+            f" answer: {', '.join(running)}), but the settings of this start name no other member. Alone, it would fork"
+            " the ensemble's history. Start it with its own settings: `zkstore serve zoo.cfg`. `zkstore inspect` reads"
+            " the data without a server"
+        )
+
+
+def _is_here(member: Member) -> bool:
+    return any(network_interfaces.is_this_machine(address.host) for address in member.addresses)
+
+
+def _runs(member: Member, ensemble_id: bytes) -> bool:
+    return any(_ensemble_at(address) in (ensemble_id, b"") for address in member.addresses)
+
+
+def _ensemble_at(address: PeerAddress) -> bytes | None:
+    """Return the id of the ensemble at a peer port, b"" if it does not tell, as under TLS, or None if it is closed."""
+    from zkstore.net.peers import frames
+
+    if address.host in WILDCARDS:
+        return None
+    try:
+        connection = socket.create_connection((with_numeric_zone(address.host), address.peer_port), _TIMEOUT_S)
+    except OSError:
+        return None
+    with connection, suppress(OSError, ProtocolError):
+        # This start has no secret and no certificate. But even the refusal of an empty Hello names the ensemble.
+        connection.sendall(b"".join(frames.frames_of(frames.encode_fields({}))))
+        size_max = limits.PEER_HANDSHAKE_BYTES_MAX
+        for body in frames.FrameReader(size_max).read(connection.recv(size_max)):
+            return frames.decode_hello_reply(body).ensemble_id
+    return b""
