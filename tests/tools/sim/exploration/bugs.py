@@ -251,7 +251,7 @@ BUGS = [
         the_leader_does_not_compare_histories,
         (*ESTABLISHED, Action("crashes", 1), Action("proposes", 3), Action("crashes", 3), Action("starts", 1)),
         EventCounts(leads=1, follows=1, give_ups=1),
-        {"I4", "I14"},
+        {"I4", "I14", "F1"},
     ),
     (
         a_promise_does_not_keep_others_from_leading_that_epoch,
