@@ -88,7 +88,7 @@ def test_a_standalone_export_is_not_said_to_come_from_an_ensemble(
     store.close()
     assert export.main(["--format", "apache", str(tmp_path / "data"), str(tmp_path / "apache")]) == 0
     assert import_.main([str(tmp_path / "apache"), str(tmp_path / "new")]) == 0
-    assert "ensemble" not in capsys.readouterr().out
+    assert "was a member of an ensemble" not in capsys.readouterr().out
 
 
 def test_an_earlier_state_is_exported_as_far_as_history_reaches(

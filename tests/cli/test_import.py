@@ -17,6 +17,7 @@ from tests.interop.processes import ENVIRONMENT
 from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.server import Server
 from zkstore.cli import import_, main
+from zkstore.cli.common.start_advice import start_advice
 from zkstore.errors import StorageError
 from zkstore.storage.backup.apache import importing, recovery
 from zkstore.storage.backup.apache.layout import ApacheFiles
@@ -55,7 +56,7 @@ def test_the_summary_lists_the_source_and_what_was_imported_or_skipped(
         f"note: snapshot.2 is left out: {root}/version-2/snapshot.2: the file is truncated: it ends at byte 2",
         "left out: ephemerals of sessions that are gone: /orphan",
         "left out: myid; put it there yourself if the new server is to have this number",
-        f"start it with: zkstore serve --data-dir {tmp_path}/new",
+        *start_advice("imported", "--data-dir", f"{tmp_path}/new").splitlines(),
     ]
     store = Store.open(tmp_path / "new")
     assert store.recover().tree.ephemerals == {SESSION: {b"/e": None}}
@@ -106,7 +107,7 @@ def test_a_configuration_may_be_named_in_place_of_its_directories(
     assert import_.main([str(config), str(new)]) == 0
     shown = capsys.readouterr().out
     assert "as of zxid 0x4" in shown
-    assert f"start it with: zkstore serve {config} --data-dir '{new}' --data-log-dir '{new}'\n" in shown
+    assert f"with its zoo.cfg or flags, and --data-dir '{new}' --data-log-dir '{new}'\n" in shown
     config.write_text("tickTime=2000\n")
     assert import_.main([str(config), str(tmp_path / "newer")]) == 1
     assert "zoo.cfg: this file names no dataDir" in capsys.readouterr().err
@@ -130,7 +131,7 @@ def test_a_configuration_may_have_any_name_and_stand_beside_its_directory(
     assert import_.main([str(tmp_path / name), str(tmp_path / "new")]) == 0
     shown = capsys.readouterr().out
     assert "as of zxid 0x4" in shown
-    assert f"start it with: zkstore serve {tmp_path / name} --data-dir {tmp_path / 'new'}\n" in shown
+    assert f"with its zoo.cfg or flags, and --data-dir {tmp_path / 'new'}\n" in shown
 
 
 def test_an_unfilled_placeholder_path_is_reported_with_its_line(

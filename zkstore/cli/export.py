@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkstore.cli.common import terminal
-from zkstore.cli.common.committed import open_for_copy
+from zkstore.cli.common.committed import add_allow_stale, open_for_copy
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import counted
@@ -24,7 +24,8 @@ from zkstore.storage.log_metadata import Epochs
 
 _EPILOG: Final = """\
 SOURCE is a data directory (its server may be running), a folder below its snapshots/, or a backup.
-A running server is exported up to its last committed txn.
+A running member must sync with its leader first. If it cannot, or its log lags, the command fails and says how far
+behind it is. --allow-stale takes what it has.
 
   --format apache  OUT becomes the dataDir of an Apache ZooKeeper server (3.4 to 3.9), with a snapshot and the epochs.
   --format jsonl   OUT is a file with one line for each znode, or - for standard output. `zkstore import` reads it.
@@ -46,7 +47,7 @@ def main(arguments: list[str]) -> int:
         print("zkstore export: --format apache writes a directory; name one", file=sys.stderr)
         return 2
     try:
-        with open_for_copy("export", options) as (source, zxid):
+        with open_for_copy("export", options) as (source, zxid, stale):
             view = source.view(zxid)
             if source.damage:
                 raise source.damage[0]
@@ -61,6 +62,7 @@ def main(arguments: list[str]) -> int:
         terminal.print_error("zkstore export: stopped; nothing was written")
         return 1
     if report:
+        report["stale"] = stale
         terminal.print_text(json.dumps(report, indent=2) if options.json else _as_text(report), is_json=options.json)
     return 0
 
@@ -142,6 +144,7 @@ def _parser() -> Parser:
     parser.add_argument("out", type=Path, metavar="OUT", help="a new directory (apache), a new file or - (jsonl)")
     parser.add_argument("--format", choices=("apache", "jsonl"), required=True, help="the output format")
     parser.add_argument("--at", metavar="ZXID|TIME", help="export the tree as of this zxid or time (default: now)")
+    add_allow_stale(parser)
     parser.add_log_directory()
     parser.add_json()
     return parser

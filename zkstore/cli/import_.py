@@ -6,12 +6,12 @@ import argparse
 import json
 from collections.abc import Callable
 from pathlib import Path
-from shlex import join
 from typing import Any, Final
 
 from zkstore.cli.common import terminal
 from zkstore.cli.common.parsing import Parser, positive
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
+from zkstore.cli.common.start_advice import start_advice
 from zkstore.cli.common.terminal import counted
 from zkstore.errors import ConfigError, StorageError
 from zkstore.model.escaping import quoted
@@ -60,10 +60,9 @@ def main(arguments: list[str]) -> int:
     options = _parser().parse(arguments)
     progress = progress_to_stderr("zkstore import", _STEPS)
     directory = str(options.directory)
-    start = ["zkstore", "serve", "--data-dir", directory]
+    start = ["--data-dir", directory]
     try:
         if is_configuration(options.source):
-            start.insert(2, str(options.source))  # Otherwise the new server would lack the old one's access rules.
             options.source, log_directory = directories_of(options.source)
             options.log_directory = options.log_directory or log_directory
             if log_directory is not None:  # Keep the new log out of Apache's dataLogDir.
@@ -174,7 +173,7 @@ def _as_text(report: dict[str, Any], start: list[str]) -> str:
         f"from {', '.join(report['from'])}{txns}",
         *(f"note: {note}" for note in report["notes"]),
         *(f"left out: {what}" for what in report["left_out"]),
-        f"start it with: {join(start)}",
+        start_advice("imported", *start),
     ]
     return "\n".join(lines)
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 import argparse
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from shlex import quote
 from typing import Final
 
 import trio
 
 from zkstore.cli.common import connect_errors, credentials, terminal, tls_flags
-from zkstore.cli.common.committed import open_for_copy
+from zkstore.cli.common.committed import add_allow_stale, open_for_copy
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, print_failure, step_text, step_value
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
+from zkstore.cli.common.start_advice import start_advice
 from zkstore.cli.common.tls_flags import dialler
 from zkstore.client.client import Client, connect
 from zkstore.client.restoring import executor, planner, subtrees
@@ -37,10 +37,15 @@ from zkstore.storage.inspection.source import Source
 _EPILOG: Final = """\
 SOURCE is a backup, a data directory (also that of a running server) or one folder below its snapshots/. --at chooses
 the zxid or time, as far as SOURCE reaches back. Without it, a running server is read up to its last committed txn.
+A running member must sync with its leader first. If it cannot, or its log lags, the command fails and says how far
+behind it is. --allow-stale takes what it has.
 
 A new directory gets everything: znodes with their Stats and ACLs, sessions, and ephemerals until their sessions expire.
-It does not get the members in /zookeeper/config: the configuration of the new servers names them. For an ensemble, copy
-the directory to every server. Clients resume their sessions or learn that they have expired, and their watches fire.
+It does not get the members in /zookeeper/config: the configuration of the new servers names them. Clients resume their
+sessions or learn that they have expired, and their watches fire.
+
+To restore an ensemble, stop all members, restore each from the same backup, and start each with its myid and zoo.cfg.
+Never restore a single member: start it on a directory that has only its myid. `zkstore manual backup` has the steps.
 
 A live server (--to), which may be Apache's, gets one subtree: data, ACLs, containers, TTLs and the counters of
 sequential names. Ephemerals are left out, and Stats are reset. If the path is in use, you need --overwrite, which also
@@ -70,7 +75,7 @@ def main(arguments: list[str]) -> int:
         parser.error("--dry-run, --overwrite and --as are for a live server (--to); a new directory gets everything")
     progress = progress_to_stderr("zkstore restore", NEW_DIRECTORY_STEPS)
     try:
-        with open_for_copy("restore", options) as (source, zxid):
+        with open_for_copy("restore", options) as (source, zxid, _):
             if options.to is None:
                 return _into_directory(options, source, zxid, progress)
             return _into_server(options, source, zxid, progress)
@@ -101,7 +106,7 @@ def _into_directory(
         terminal.print_text(
             f"restored into {options.directory}: {terminal.counted(landed.znodes, 'znode')},"
             f" {terminal.counted(landed.sessions, 'session')},"
-            f" as of zxid {landed.zxid:#x}\nstart it with: zkstore serve --data-dir {quote(str(options.directory))}"
+            f" as of zxid {landed.zxid:#x}\n{start_advice('restored', '--data-dir', str(options.directory))}"
         )
     return 0
 
@@ -232,6 +237,7 @@ def _parser() -> Parser:
     add_advance_max(parser)
     credentials.add_argument(parser)
     tls_flags.add_arguments(parser)
+    add_allow_stale(parser)
     parser.add_log_directory()
     parser.add_json()
     return parser

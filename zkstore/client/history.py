@@ -23,7 +23,7 @@ from zkstore.protocol.history import HISTORY, NEWEST, HistoryRequest, Kind
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.responses import DataResponse
 
-_HISTORY_DISABLED: Final = (
+HISTORY_DISABLED: Final = (
     "this server shows no history. To enable it, start a zkstore server with --history-enabled true"
     " (zkstore.historyEnabled=true)"
 )
@@ -191,7 +191,7 @@ class History:
         server_path = b"/" if path is None else self._chroot.to_server(path)
         reply = await self._session.request(HISTORY, HistoryRequest(kind, zxid, server_path, after, text).encode())
         if reply.code == UnimplementedError.code:
-            raise HistoryError(_HISTORY_DISABLED)
+            raise HistoryError(HISTORY_DISABLED)
         body: Reader = reply.body
         try:
             response = msgpack.unpackb(body.fixed(body.remaining), use_list=False, strict_map_key=False)

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from zkstore.errors import DamageError, StorageError
+from zkstore.model.zxid import lag_text
 from zkstore.protocol.segment import Segment
 from zkstore.storage.inspection.overlay import GUARD
 from zkstore.storage.inspection.source import Source, open_source
@@ -96,7 +97,7 @@ class HistoryFiles:
                 return source
             source.close()
         self._on_damage()
-        raise DamageError(f"the log cannot be read up to {zxid:#x}")
+        raise DamageError(f"the log cannot be read up to {zxid:#x}. It is {lag_text(source.info.end.zxid, zxid)}")
 
     def view(self, zxid: int) -> View:
         """Return the tree at `zxid`. A zxid between two epochs gives the last tree of the earlier one."""

@@ -9,6 +9,7 @@ import subprocess
 import sys
 import textwrap
 from pathlib import Path
+from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
@@ -16,8 +17,10 @@ import pytest
 from tests.trials import require
 from tests.waiting import wait_until
 from zkstore import manual
+from zkstore.admin.commands import transfers
 from zkstore.cli.backup import program
 from zkstore.cli.common import committed
+from zkstore.cli.main import main as zkstore
 from zkstore.client import Acl, connect_blocking
 from zkstore.errors import HistoryError, NoAuthError
 from zkstore.model.acl import ALL, digest_id
@@ -42,6 +45,7 @@ def holds(file: Path, path: bytes) -> bool:
 def test_a_member_is_backed_up_to_its_last_commit_and_all_members_learn_of_it(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(committed, "COMMIT_WAIT_S", 60)
     with Ensemble(3, tmp_path / "three") as ensemble:
         follower = ensemble.followers()[0]
         with connect_blocking(follower.address) as client:
@@ -58,6 +62,14 @@ def test_a_member_is_backed_up_to_its_last_commit_and_all_members_learn_of_it(
             wait_until(lambda: client.exists("/zookeeper/backup"))
             with pytest.raises(NoAuthError):
                 client.set("/zookeeper/backup", b"1")
+            leader_dir = ensemble.leader().data_dir
+            (leader_dir / backup_markers.SYNCED).unlink()  # An older release is asked at its client port.
+            assert zkstore(["restore", str(leader_dir), str(tmp_path / "restored")]) == 0
+            said = capsys.readouterr()
+            assert "warning" not in said.err
+            assert "zkstore serve" not in said.out
+            assert "stop all members" in said.out
+            assert holds(tmp_path / "restored", b"/last")
             client.create("/unconfirmed")
             zxid = follower.run(lambda service: service.replica.tree.zxid)
             copy = shutil.copytree(follower.data_dir, tmp_path / "copy")
@@ -71,12 +83,36 @@ def test_a_member_is_backed_up_to_its_last_commit_and_all_members_learn_of_it(
     backup_markers.write_committed(copy, zxid - 1)
     lock = DirectoryLock(copy)  # as if its server ran, and had lost its leader
     try:
-        assert program.main([str(copy), str(tmp_path / "cut.zkb")]) == 0
+        assert program.main(["--allow-stale", str(copy), str(tmp_path / "cut.zkb")]) == 0
     finally:
         lock.release()
     assert f"--at {zxid:#x} includes them" in capsys.readouterr().err
     assert holds(tmp_path / "cut.zkb", b"/last")
     assert not holds(tmp_path / "cut.zkb", b"/unconfirmed")
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("was_leader", [False, True])
+def test_a_member_that_is_cut_off_is_backed_up_only_for_a_rescue(
+    was_leader: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(committed, "COMMIT_WAIT_S", 0.5)
+    file = tmp_path / "a.zkb"
+    with Ensemble(3, tmp_path / "three", read_only_mode=True, local_sessions=True, history_enabled=True) as ensemble:
+        lonely = ensemble.leader() if was_leader else ensemble.followers()[0]
+        with connect_blocking(lonely.address) as client:
+            client.create("/before")
+        ids = {number for number, each in ensemble.servers.items() if each is lonely}
+        ensemble.partition([*ids], [*ensemble.servers.keys() - ids])
+        assert program.main([str(lonely.data_dir), str(file)]) == 1
+        assert "behind" in capsys.readouterr().err
+        assert not file.exists()
+        wait_until(lambda: lonely.run(lambda service: service.replica.role.is_read_only))
+        for source in (lonely.address, str(lonely.data_dir)):
+            assert program.main(["--allow-stale", "--force", source, str(file)]) == 0
+            assert "does not count as the last backup" in capsys.readouterr().err
+            assert holds(file, b"/before")
+        assert backup_markers.read_last_backup(lonely.data_dir) is None
 
 
 def test_only_super_backs_up_a_server_without_history_and_that_is_remembered(
@@ -135,6 +171,29 @@ def test_a_snapshot_over_http_counts_as_a_backup(tmp_path: Path) -> None:
         with urlopen(Request(f"{url}/commands/snapshot", headers={"Authorization": f"Bearer {token}"})) as response:
             assert response.read()
         wait_until(lambda: newest_ms(server))
+
+
+@pytest.mark.thorough
+def test_a_stale_snapshot_is_sent_only_on_request_and_does_not_count(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    export = transfers._export
+
+    async def stale_export(data_dir: Path, log_dir: Path | None, temp_path: Path) -> dict[str, str]:
+        return {**await export(data_dir, log_dir, temp_path), "stale": "7 txns behind"}
+
+    monkeypatch.setattr(transfers, "_export", stale_export)
+    with Server(tmp_path / "data", admin_port=0) as server:
+        url, _, token = (server.data_dir / "owner-link").read_text().strip().partition("/?token=")
+        headers = {"Authorization": f"Bearer {token}"}
+        with pytest.raises(HTTPError, match="503") as refusal:
+            urlopen(Request(f"{url}/commands/snapshot", headers=headers))
+        with refusal.value as response:
+            assert b"7 txns behind" in response.read()
+        with urlopen(Request(f"{url}/commands/snapshot?allow_stale=true", headers=headers)) as response:
+            assert response.headers["stale"] == "7 txns behind"
+            assert response.read()
+    assert backup_markers.read_last_backup(tmp_path / "data") is None
 
 
 # --- the manual's schedule ------------------------------------------------------------------------

@@ -135,7 +135,10 @@ class _Snapshots:
         self._export_lock = trio.Lock()
 
     async def handle(self, request: Request, rights: HttpRights) -> Response:
-        """Export and send a snapshot. With `streaming=false`, only report its zxid and size."""
+        """Export and send a snapshot. With `streaming=false`, only report its zxid and size.
+
+        A member that may lack acknowledged writes refuses, unless `allow_stale=true`.
+        """
         config = self._view.config()
         if not config.admin_snapshot_enabled:
             return command_response(
@@ -149,6 +152,12 @@ class _Snapshots:
             await self._view.checkpoint_for_readers()
             try:
                 made = await _export(config.data_dir, config.data_log_dir, temp_path)
+                stale = made["stale"]
+                if stale and request.query.get("allow_stale", "false").lower() != "true":
+                    logger.error("a snapshot requested over HTTP was refused: %s", stale)
+                    self._limit = RateLimit(config.admin_command_interval_ms)  # The caller may follow the advice now.
+                    advice = "Use another member, or add allow_stale=true to take what this one has"
+                    return command_response("snapshot", {}, f"{stale}. {advice}", status=503)
                 path = Path(made["out"])
                 # Check again, because an ACL may have been tightened before or after the export read it.
                 acls_now = (acl for _, acl in self._view.acls())
@@ -161,7 +170,7 @@ class _Snapshots:
                 return command_response("snapshot", {}, "the snapshot failed; the server's log says why", status=500)
             finally:
                 await trio.to_thread.run_sync(_remove, temp_path)
-        headers = {"last_zxid": made["zxid"], "snapshot_size": str(size)}
+        headers = {"last_zxid": made["zxid"], "snapshot_size": str(size), **({"stale": stale} if stale else {})}
         if request.query.get("streaming", "true").lower() != "true":
             await file.aclose()
             return command_response("snapshot", {}, headers=headers)
@@ -170,6 +179,8 @@ class _Snapshots:
             async with file:
                 while chunk := await file.read(_CHUNK_BYTES):
                     await send(chunk)
+            if stale:
+                return
             try:
                 await trio.to_thread.run_sync(backup_markers.write_last_backup, config.data_dir)
             except StorageError as error:
@@ -184,7 +195,7 @@ async def _export(data_dir: Path, log_dir: Path | None, temp_path: Path) -> Mapp
     """Run `zkstore export` into `temp_path`, and return its report."""
     await trio.to_thread.run_sync(_remove, temp_path)  # A crash may have left one behind.
     log_flags = [] if log_dir is None else ["--log-directory", str(log_dir)]
-    command = [*memory.child_command(), "export", "--json", "--format", "apache", *log_flags]
+    command = [*memory.child_command(), "export", "--json", "--allow-stale", "--format", "apache", *log_flags]
     done = await trio.run_process([*command, str(data_dir), str(temp_path)], capture_stdout=True, capture_stderr=True)
     made: Mapping[str, str] = json.loads(done.stdout)
     return made

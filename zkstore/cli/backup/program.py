@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 from zkstore.cli.common import credentials, terminal, tls_flags, tls_options
-from zkstore.cli.common.committed import open_for_copy
+from zkstore.cli.common.committed import add_allow_stale, open_for_copy
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.tls_flags import tls_context
@@ -32,8 +32,12 @@ Over the network, the user super gets everything. Other users need a server with
 only if the ACLs, then and now, let them read the whole tree, and none of it has been deleted since. Their backup lacks
 the passwords of sessions.
 
-A running server is backed up to its last committed txn. It is then told of the backup, unless you give --at, and warns
-when its newest backup gets too old. `zkstore manual backup` shows how to make backups on a schedule.
+The backup of a running server has every write that was acknowledged before the command began.
+A running member must sync with its leader first. If it cannot, or its log lags, the command fails and says how far
+behind it is. --allow-stale takes what it has, for a rescue.
+
+The server is told of the backup, unless it is stale or you give --at, and warns when its newest backup gets too old.
+`zkstore manual backup` shows how to make backups on a schedule.
 
 The directory of a member that has crashed may end with txns that were never committed; the command warns of that.
 The command checks all that it copies. The file is compressed, and each of its parts has a checksum.
@@ -67,14 +71,17 @@ def main(arguments: list[str]) -> int:
             raise DirectoryUnusableError(
                 "the file already exists", where=options.file, advice="Name another file, or add --force to replace it"
             )
-        written = _write(options, nullcontext(sys.stdout.buffer) if is_piped else atomic_write(options.file), progress)
+        output = nullcontext(sys.stdout.buffer) if is_piped else atomic_write(options.file)
+        written, stale = _write(options, output, progress)
     except (StorageError, ConfigError) as error:
         terminal.print_error(f"zkstore backup: {error}")
         return 1
     except KeyboardInterrupt:
         terminal.print_error("zkstore backup: stopped; nothing was written")
         return 1
-    report = _report(str(options.file), written)
+    if stale:
+        _note("this backup may be stale, so it does not count as the last backup")
+    report = {**_report(str(options.file), written), "stale": stale}
     if is_piped:
         _note(_as_text(report), prefix="")
     else:
@@ -91,30 +98,37 @@ def _note_unrecorded(error: ZkStoreError) -> None:
     _note(f"the backup is complete, but the server could not be told, and may warn that its newest is old: {error}")
 
 
-def _write(options: argparse.Namespace, output: Output, progress: Callable[[str], None]) -> BackupSummary:
+def _write(
+    options: argparse.Namespace, output: Output, progress: Callable[[str], None]
+) -> tuple[BackupSummary, str | None]:
+    """Write the backup. Return its summary, and why it is stale, if it is."""
     if not options.source.exists() and _ADDRESSES.fullmatch(str(options.source)):
         return _write_remote(options, output, progress)
     if options.auth or (tls_flags.are_given(options) and tls_options.from_arguments(options).is_on):
         raise StorageError("--auth and TLS are for a running server, HOST:PORT", where=options.source)
-    with open_for_copy("backup", options) as (source, zxid), output as file:
+    with open_for_copy("backup", options) as (source, zxid, stale), output as file:
         written = backup_writer.write(source, file, zxid=zxid, with_history=options.history, progress=progress)
-    if options.at is None and source.info.holder:
+    if options.at is None and source.info.holder and not stale:
         try:
             backup_markers.write_last_backup(source.info.path)
         except StorageError as error:
             _note_unrecorded(error)
-    return written
+    return written, stale
 
 
-def _write_remote(options: argparse.Namespace, output: Output, progress: Callable[[str], None]) -> BackupSummary:
+def _write_remote(
+    options: argparse.Namespace, output: Output, progress: Callable[[str], None]
+) -> tuple[BackupSummary, str | None]:
     from zkstore.cli.backup import remote  # Imports the client, which a backup of a directory does not need.
 
     if options.log_directory is not None:
         raise StorageError("--log-directory is for a data directory, not for a running server", advice="Leave it out")
     tls = tls_context(options)
     servers, with_history = str(options.source), options.history
-    job = remote.RemoteBackup(servers, at=options.at, with_history=with_history, auth=options.auth, tls=tls)
-    written, has_passwords, unrecorded = remote.write(job, output, progress)
+    job = remote.RemoteBackup(
+        servers, at=options.at, with_history=with_history, auth=options.auth, tls=tls, allows_stale=options.allow_stale
+    )
+    written, has_passwords, unrecorded, stale = remote.write(job, output, progress)
     if not has_passwords and written.sessions:
         _note(
             "sessions have other passwords in this backup, because only the user super (see `zkstore manual security`)"
@@ -122,7 +136,7 @@ def _write_remote(options: argparse.Namespace, output: Output, progress: Callabl
         )
     if unrecorded is not None:
         _note_unrecorded(unrecorded)
-    return written
+    return written, stale
 
 
 def _report(out: str, written: BackupSummary) -> dict[str, Any]:
@@ -157,6 +171,7 @@ def _parser() -> Parser:
         "--history", action="store_true", help="include the history: all known txns that lead to this tree"
     )
     parser.add_argument("--force", action="store_true", help="replace FILE, once the new one is complete")
+    add_allow_stale(parser)
     parser.add_log_directory()
     parser.add_json()
     tls_flags.add_arguments(parser)

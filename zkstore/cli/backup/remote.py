@@ -15,10 +15,19 @@ from typing import BinaryIO, Final, NamedTuple
 
 import trio
 
-from zkstore.cli.common import connect_errors, credentials
+from zkstore.cli.common import committed, connect_errors, credentials
 from zkstore.client import Client, connect, dial_tcp, dial_tls
-from zkstore.client.history import HistoryFacts, Slice
-from zkstore.errors import ConfigError, DamageError, HistoryError, NoAuthError, RequestError, StorageError, ZkStoreError
+from zkstore.client.history import HISTORY_DISABLED, HistoryFacts, Slice
+from zkstore.errors import (
+    ConfigError,
+    DamageError,
+    HistoryError,
+    NoAuthError,
+    NotReadOnlyError,
+    RequestError,
+    StorageError,
+    ZkStoreError,
+)
 from zkstore.limits import PASSWORD_BYTES
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
 from zkstore.protocol import segment as segments_
@@ -31,6 +40,7 @@ from zkstore.storage.segment_chain import SegmentEnd
 
 _TIMEOUT_MS: Final = 30_000
 _CONNECT_TIMEOUT_MS: Final = 10_000
+_RESCUE_ADVICE: Final = "Name another member. To take what this one has, back up its directory with --allow-stale"
 
 
 class RemoteView:
@@ -122,7 +132,9 @@ class RemoteBackup:
         with_history: bool,
         auth: list[tuple[str, bytes]],
         tls: ssl.SSLContext | None,
+        allows_stale: bool = False,
     ) -> None:
+        self.allows_stale = allows_stale
         self.servers = servers
         self.at = at
         self.with_history = with_history
@@ -131,11 +143,15 @@ class RemoteBackup:
 
 
 class RemoteResult(NamedTuple):
-    """A complete backup, whether it has the real session passwords, and why the server could not be told of it."""
+    """A complete backup, and whether it has the real session passwords.
+
+    `unrecorded` is why the server could not be told of it, and `stale` is why it may lack acknowledged writes.
+    """
 
     written: BackupSummary
     has_passwords: bool
     unrecorded: ZkStoreError | None = None
+    stale: str | None = None
 
 
 def write(job: RemoteBackup, output: AbstractContextManager[BinaryIO], progress: Callable[[str], None]) -> RemoteResult:
@@ -168,14 +184,12 @@ async def _write(
         connect_timeout_ms=_CONNECT_TIMEOUT_MS,
         auth=job.auth,
         dial=job.dial,
+        read_only=job.allows_stale,
     )
     async with client:
-        try:
-            history = await client.history.facts()
-        except HistoryError as error:
-            raise StorageError(
-                str(error), where=job.servers, advice="For a backup, it is enough to log in as super with --auth-file"
-            ) from error
+        await _facts(client, job.servers)  # A refusal of this request says more than that of a sync.
+        is_synced = await _sync(client)
+        history = await _facts(client, job.servers)
         if job.with_history and not history.sees_all:
             raise StorageError(
                 "history contains session passwords, so only the user super may copy it (`zkstore manual security`)",
@@ -184,6 +198,10 @@ async def _write(
             )
         zxid = None if job.at is None else await client.history.resolve(job.at)
         source = RemoteSource(client, job.servers, history)
+        stale = None
+        if not is_synced:
+            stale = f"{committed.NO_QUORUM}. {committed.unknown_lag_text(history.end_zxid, history.last_time_ms)}"
+            committed.refuse_or_warn("backup", stale, job.servers, is_allowed=job.allows_stale)
         expected = None
         with suppress(RequestError):  # Without the count, the progress report has no total.
             expected = await client.descendant_count("/") + 1
@@ -196,11 +214,32 @@ async def _write(
         written = await trio.to_thread.run_sync(in_thread, abandon_on_cancel=True)
         await trio.to_thread.run_sync(complete)
         try:
-            if job.at is None:
+            if job.at is None and not stale:
                 await client.history.report_backup(written.zxid)
         except ZkStoreError as error:
             return RemoteResult(written, history.sees_all, error)
-        return RemoteResult(written, history.sees_all)
+        return RemoteResult(written, history.sees_all, stale=stale)
+
+
+async def _sync(client: Client) -> bool:
+    """Bring the server up to date, or return False if it is read-only. A session proves nothing: it may be local."""
+    try:
+        await client.sync()
+    except NotReadOnlyError:
+        return False
+    return True
+
+
+async def _facts(client: Client, servers: str) -> HistoryFacts:
+    """Raises StorageError, which names the one server that has failed."""
+    try:
+        return await client.history.facts()
+    except HistoryError as error:
+        if str(error) == HISTORY_DISABLED:
+            advice = "For a backup, it is enough to log in as super with --auth-file"
+        else:
+            advice = _RESCUE_ADVICE
+        raise StorageError(str(error), where=str(client.server or servers), advice=advice) from error
 
 
 async def _first(slices: AsyncGenerator[Slice, None]) -> Slice:

@@ -1,6 +1,10 @@
 """Chooses the zxid at which `backup`, `export` and `restore` copy a source.
 
-An ensemble member logs txns before they are committed, and its ensemble may still drop them. A copy would keep them.
+A member's log may be ahead of its ensemble, with txns that can still be dropped. It may also be behind, and the member
+need not know that. So a running member has to sync with its leader, as for a client that wants a current read, and its
+log has to reach the result. The copy then has every write that was acknowledged before the command began.
+
+A standalone server acknowledges only what is in its log, so its directory is always current.
 """
 
 from __future__ import annotations
@@ -8,56 +12,172 @@ from __future__ import annotations
 import argparse
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from zkstore.cli.common import terminal
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.screen import duration_text
+from zkstore.common.clock import wall_ms
+from zkstore.errors import StorageError
+from zkstore.model import zxid as zxids
+from zkstore.server import addresses_file
 from zkstore.storage import backup_markers
+from zkstore.storage.inspection import time_parsing
 from zkstore.storage.inspection.source import Source, open_source
 from zkstore.storage.inspection.source_info import SourceInfo
 
 COMMIT_WAIT_S: Final = 5.0
-_POLL_S: Final = 0.02
+"""How long a member gets for its sync, and then again for its log."""
+
+NO_QUORUM: Final = "this server cannot sync with a leader that has a quorum"
+_NO_ANSWER: Final = "this server does not answer: it is frozen, starting or cut off, or its disk takes no writes"
+_CANNOT_ASK: Final = "this server is starting, or is of an older release that cannot be asked to sync from here"
+_POLL_S: Final = 0.05
+
+
+class CopyPoint(NamedTuple):
+    """What to copy. `stale` says why acknowledged writes may be missing, and how many; otherwise it is None."""
+
+    source: Source
+    zxid: int
+    stale: str | None = None
+
+
+def add_allow_stale(parser: Parser) -> None:
+    """Add the flag `--allow-stale`."""
+    parser.add_argument(
+        "--allow-stale", action="store_true", help="copy a running member even if it is behind its ensemble, or cut off"
+    )
 
 
 @contextmanager
-def open_for_copy(command: str, options: argparse.Namespace) -> Iterator[tuple[Source, int]]:
-    """Open `options.source`, and yield it with the zxid to copy. Raises StorageError.
+def open_for_copy(command: str, options: argparse.Namespace) -> Iterator[CopyPoint]:
+    """Open `options.source`, and yield it with the zxid to copy.
 
-    That is `options.at`, or else a running member's last committed txn, or else the newest txn. Warn if the copy
-    leaves out logged txns, or has some that may be uncommitted.
+    That is `options.at`, or else a running member's last committed txn, or else the newest txn. Warn if the copy may
+    lack acknowledged txns, or has some that may be uncommitted. Raises StorageError, also for a member that is stale,
+    unless `options.allow_stale`.
     """
     with ExitStack() as stack:
-        source = stack.enter_context(open_source(options.source, log_directory=options.log_directory))
-        zxid = logged_zxid = source.resolve_or_newest(options.at)
-        info = source.info
-        if options.at is None and info.holder and not info.is_committed and _wait_for_commit(info.path, zxid):
-            source = stack.enter_context(open_source(options.source, log_directory=options.log_directory))
-            info, zxid = source.info, source.info.committed_zxid
-        _warn_of_uncommitted(command, info, zxid, logged_zxid)
-        yield source, zxid
+
+        def reopen() -> Source:
+            stack.close()
+            return stack.enter_context(open_source(options.source, log_directory=options.log_directory))
+
+        source, stale = reopen(), None
+        zxid = source.resolve_or_newest(options.at)
+        # A time after the last txn means the end of the log only if no later txn is missing.
+        wants_end = options.at is None or (time_parsing.zxid_of(options.at) is None and zxid >= source.info.end.zxid)
+        if wants_end and _is_running_member(source.info):
+            synced = _sync(source.info.path)
+            applied_zxid = backup_markers.read_committed(source.info.path)
+            needed_zxid = synced if isinstance(synced, int) else applied_zxid or 0
+            for _ in _polls():
+                source = reopen()
+                if source.info.end.zxid >= needed_zxid:
+                    break
+            info = source.info
+            stale = _staleness(source, needed_zxid, synced if isinstance(synced, str) else None)
+            zxid = source.resolve_or_newest(options.at)
+            if stale is None:
+                info.committed_zxid = max(info.committed_zxid, needed_zxid)
+                zxid = min(zxid, info.committed_zxid)
+            else:
+                # Nothing speaks against a server that cannot be asked, so the backups that it has always had go on.
+                is_unknown = synced == _CANNOT_ASK and info.end.zxid >= max(needed_zxid, 1)
+                refuse_or_warn(command, stale, info.path, is_allowed=options.allow_stale or is_unknown)
+                if applied_zxid is not None:
+                    zxid = _without_uncommitted(command, info, zxid)
+        _warn_of_uncommitted(command, source.info, zxid)
+        yield CopyPoint(source, zxid, stale)
 
 
-def _warn_of_uncommitted(command: str, info: SourceInfo, zxid: int, logged_zxid: int) -> None:
-    if zxid < logged_zxid:
-        terminal.print_error(
-            f"zkstore {command}: this member has logged txns up to {logged_zxid:#x}, but has not seen them committed,"
-            f" so they are left out. Check `zkstore status`; --at {logged_zxid:#x} includes them"
-        )
-    elif not info.is_committed and info.committed_zxid < zxid <= info.end.zxid:
+def refuse_or_warn(command: str, stale: str, where: Path | str, *, is_allowed: bool) -> None:
+    """Raise StorageError for a stale source, or only warn of it."""
+    if not is_allowed:
+        advice = "Use another member (see `zkstore status`), or add --allow-stale to take what this one has"
+        raise StorageError(stale, where=where, advice=advice)
+    terminal.print_error(f"zkstore {command}: warning: {stale}")
+
+
+def unknown_lag_text(last_zxid: int, last_time_ms: int | None) -> str:
+    """Say how far a server may be behind, if nobody can tell it what the ensemble has committed."""
+    age = "" if last_time_ms is None else f", written {duration_text(max(0, wall_ms() - last_time_ms))} ago"
+    return f"It may be behind by all writes since its last commit, {last_zxid:#x}{age}"
+
+
+def _is_running_member(info: SourceInfo) -> bool:
+    """The ensemble's id alone would mislead: a new member has none yet, and a former member keeps it."""
+    if not info.holder:
+        return False
+    with suppress(OSError, ValueError):
+        addresses = addresses_file.parse((info.path / addresses_file.NAME).read_text(encoding="utf-8"))
+        if addresses.client_ports:
+            return bool(addresses.members)
+    return bool(info.ensemble_id) or (info.path / backup_markers.SYNCED).exists()
+
+
+def _polls() -> Iterator[None]:
+    """Yield at once, and then at short intervals for `COMMIT_WAIT_S`."""
+    deadline_s = time.monotonic() + COMMIT_WAIT_S
+    yield
+    while time.monotonic() < deadline_s:
+        time.sleep(_POLL_S)
+        yield
+
+
+def _sync(data_dir: Path) -> int | str:
+    """Have the directory's server sync with its leader. Return the zxid that it has applied then, or why it has not."""
+    has_marker = (data_dir / backup_markers.SYNCED).exists()
+    if has_marker:
+        before, has_begun = backup_markers.read_synced(data_dir), False
+        with backup_markers.sync_requests(data_dir) as ask:
+            for _ in _polls():
+                ask()
+                now = backup_markers.read_synced(data_dir)
+                before = before or now
+                if now and before and now.ticket != before.ticket:  # So this sync began after the command did.
+                    if now.zxid is not None:
+                        return now.zxid
+                    has_begun = True
+        if has_begun:
+            return NO_QUORUM
+    from zkstore.cli.common import client_sync  # Imports the client, which a healthy member's backup does not need.
+
+    try:
+        zxid = client_sync.sync_server_of(data_dir, COMMIT_WAIT_S)
+    except TimeoutError:
+        return _NO_ANSWER
+    if zxid is None:
+        return _NO_ANSWER if has_marker else _CANNOT_ASK
+    return zxid
+
+
+def _staleness(source: Source, needed_zxid: int, sync_failure: str | None) -> str | None:
+    info = source.info
+    if info.end.zxid >= needed_zxid:
+        zxid = info.committed_zxid  # A deposed leader goes on logging, so the end of its log would look fresh.
+        return sync_failure and f"{sync_failure}. {unknown_lag_text(zxid, source.time_ms_at(zxid) if zxid else None)}"
+    lag = f"{zxids.lag_text(info.end.zxid, needed_zxid)}. Its disk is slow, full or hangs"
+    return f"this server's log is {lag}" if sync_failure is None else f"{sync_failure}. Its log is {lag}"
+
+
+def _without_uncommitted(command: str, info: SourceInfo, zxid: int) -> int:
+    if info.is_committed or zxid <= info.committed_zxid:
+        return zxid
+    terminal.print_error(
+        f"zkstore {command}: this member has logged txns up to {zxid:#x}, but has not seen them committed,"
+        f" so they are left out. Check `zkstore status`; --at {zxid:#x} includes them"
+    )
+    return info.committed_zxid
+
+
+def _warn_of_uncommitted(command: str, info: SourceInfo, zxid: int) -> None:
+    if not info.is_committed and info.committed_zxid < zxid <= info.end.zxid:
         terminal.print_error(
             f"zkstore {command}: what comes after {info.committed_zxid:#x} is not known to be committed: this member"
             " wrote it, but its ensemble may have dropped it. Choose an earlier point with --at, or back up HOST:PORT,"
             " which gives only committed txns"
         )
-
-
-def _wait_for_commit(data_dir: Path, zxid: int) -> bool:
-    """Wait a while for a running member to commit `zxid`. Return False if its release does not say what it commits."""
-    if not (data_dir / backup_markers.COMMITTED).exists():
-        return False
-    deadline_s = time.monotonic() + COMMIT_WAIT_S
-    while (backup_markers.read_committed(data_dir) or 0) < zxid and time.monotonic() < deadline_s:
-        time.sleep(_POLL_S)
-    return True

@@ -1,4 +1,4 @@
-"""The server's part in backups: it says what is committed, and keeps the time of the newest backup.
+"""The server's part in backups: it says what is committed, syncs for them, and keeps the time of the newest backup.
 
 A backup leaves its time in the data directory of one server (`storage.backup_markers`). In an ensemble, that server
 copies it to a znode, so that the others do not take themselves for unprotected.
@@ -6,6 +6,7 @@ copies it to a znode, so that the others do not take themselves for unprotected.
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
@@ -18,9 +19,11 @@ from zkstore.model.record import data_of
 from zkstore.protocol.opcodes import CreateMode, Opcode
 from zkstore.protocol.records import CreateRequest, SetAclRequest, SetDataRequest
 from zkstore.replica import server_writes
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.replica import Replica
 from zkstore.server.config.config import Config
 from zkstore.storage import backup_markers
+from zkstore.storage.backup_markers import SyncMarker
 
 ZNODE: Final = b"/zookeeper/backup"
 """Holds the time of the ensemble's newest backup, in ms since 1970."""
@@ -50,6 +53,43 @@ class BackupTracker:
 
     async def run(self) -> None:
         """Keep the files and the znode up to date, until cancelled. A standalone server only has to read."""
+        async with trio.open_nursery() as nursery:
+            if self._config().ensemble is not None:
+                nursery.start_soon(self._serve_syncs)
+            await self._track()
+
+    async def _serve_syncs(self) -> None:
+        """Sync with the leader while a command asks for it, and tell it the result."""
+        await self._write_synced(SyncMarker(secrets.token_hex(8)))  # The file shows that this server can be asked.
+        while True:
+            if await trio.to_thread.run_sync(backup_markers.is_sync_wanted, self._data_dir):
+                ticket = secrets.token_hex(8)
+                await self._write_synced(SyncMarker(ticket))
+                if await self._sync():
+                    await self._write_synced(SyncMarker(ticket, self._replica.tree.zxid))
+            await trio.sleep(_INTERVAL_S)
+
+    async def _write_synced(self, marker: SyncMarker) -> None:
+        with suppress(OSError):  # The command then asks at the client port.
+            await trio.to_thread.run_sync(backup_markers.write_synced, self._data_dir, marker)
+
+    async def _sync(self) -> bool:
+        """Sync as for a client, but without a session, which would be a write. Return False if there is no leader."""
+        replica, role = self._replica, self._replica.role
+        if not role.is_serving or role.is_read_only:
+            return False
+        nobody = ClientConnection(("127.0.0.1", 0), {}, lambda _: None, replica.now_ms, replica.memory, 0)
+        pending = role.sync(nobody, 0, b"")  # The next tick sends it, at the latest.
+        if pending is None:
+            return True
+        done = trio.Event()
+        pending.on_done = lambda _: done.set()
+        while replica.role is role and not done.is_set():
+            with trio.move_on_after(_INTERVAL_S):
+                await done.wait()
+        return done.is_set()
+
+    async def _track(self) -> None:
         while True:
             ensemble = self._config().ensemble
             file_ms = await trio.to_thread.run_sync(backup_markers.read_last_backup, self._data_dir)
