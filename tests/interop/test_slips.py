@@ -152,6 +152,16 @@ def test_a_member_that_has_written_standalone_is_refused(three) -> None:
     assert odd.has_set_aside(b"/fork")
 
 
+def test_a_member_that_has_begun_an_ensemble_of_its_own_stops_serving_among_the_others(three) -> None:
+    *healthy, odd = three
+    odd.process.stop()
+    shutil.rmtree(odd.data)
+    odd.start(lines=(3,), more="standaloneEnabled=false").create("/fork")
+    odd.process.stop()
+    odd.start().follow_advice()
+    assert odd.names() == healthy[0].names() == {"before"} and odd.has_set_aside(b"/fork")
+
+
 def test_a_restored_member_is_refused(three, tmp_path: Path) -> None:
     *healthy, odd = three
     odd.process.stop()

@@ -101,16 +101,18 @@ class ForkedPeers:
     Attributes:
         by_id: The other servers. One that makes this server wait stays until it shows another history.
         served_ms: The last wall-clock time at which this server, or a peer of the same history, had a leader.
+        is_outnumbered: This server is a sole voter, and a quorum of its `server.N` lines belongs to other ensembles.
     """
 
     def __init__(self) -> None:
         self.by_id: dict[int, ForkedPeer] = {}
         self.served_ms = 0
+        self.is_outnumbered = False
 
     @property
     def must_wait(self) -> bool:
         """Whether this server has to stay out of elections."""
-        return any(peer.makes_us_wait for peer in self.by_id.values())
+        return self.is_outnumbered or any(peer.makes_us_wait for peer in self.by_id.values())
 
     def compare(self, server_id: int, own: Lineage, other: Lineage, now_ms: int, *, leads: bool) -> None:
         """Record what a peer's lineage shows. `leads` means that the peer claims to be the leader."""

@@ -405,6 +405,12 @@ class Peer:
         """Record the addresses at which peers reach this server, where its own `server.N` line lacks them."""
         self._core.set_own_addresses(addresses)
 
+    def set_foreign_peers(self, server_ids: Set[int]) -> None:
+        """Record the servers that the handshake refuses, because they belong to another ensemble."""
+        core, named = self._core, self._core.local_members
+        is_alone = core.voters == {core.server_id}
+        core.forked.is_outnumbered = is_alone and named is not None and named.has_quorum(server_ids)
+
     def on_vote(self, vote: Vote) -> None:
         """Process a vote from another server."""
         core = self._core
@@ -643,7 +649,8 @@ class Peer:
     def _advance(self) -> None:
         """Make the role changes that follow from the event just processed."""
         core = self._core
-        must_wait = bool(core.forked.by_id) and core.forked.must_wait
+        forked = core.forked
+        must_wait = (forked.by_id or forked.is_outnumbered) and forked.must_wait  # Every write passes here.
         if must_wait and (self._is_electing or not self._is_looking):
             core.leave("its history has forked from that of other servers")
         if self._is_established and core.leaving is None and core.config_changes == self._config_changes:

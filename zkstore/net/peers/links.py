@@ -215,6 +215,11 @@ class PeerLinks:
         return {one for one in self.admission.elders if self.reaches(one) or one not in self._connector.reach.missing}
 
     @property
+    def foreign_ids(self) -> dict[int, bytes]:
+        """The reachable members that belong to another ensemble, with its id."""
+        return {one: each for one, each in self.admission.foreign_ids.items() if one not in self.missing}
+
+    @property
     def missing(self) -> Set[int]:
         """The servers whose last dial has failed."""
         return self._connector.reach.missing

@@ -128,10 +128,8 @@ class EnsemblePeers:
 
     def fork_warnings(self) -> list[str]:
         """Return a line for each fork between this server and others that it reaches."""
-        elders = self.links.elders
-        foreign_ids = {one: each for one, each in self.links.admission.foreign_ids.items() if one in elders}
         ran_alone = self._peer.adopted_epoch == self._standalone_epoch
-        return fork_advice.warnings(self._peer, foreign_ids, self._directory, ran_alone=ran_alone)
+        return fork_advice.warnings(self._peer, self.links.foreign_ids, self._directory, ran_alone=ran_alone)
 
     @property
     def mode(self) -> str:
@@ -152,6 +150,7 @@ class EnsemblePeers:
 
     def tick(self) -> None:
         self._addresses.refresh()
+        self._peer.set_foreign_peers(self.links.foreign_ids.keys())
         self._store_lineage()
         if self._warn_at_ms is not None and self._replica.now_ms >= self._warn_at_ms:
             self._warn_at_ms = None
