@@ -124,7 +124,7 @@ def test_the_order_of_a_connections_requests_holds_across_the_upgrade(ensemble: 
     assert client.is_ended
     assert not is_global(ensemble, client)
     assert not ensemble.leader().tree.ephemerals
-    assert not ensemble.leader().leading.opening
+    assert not ensemble.leader().leading.sessions.opening
     ensemble.pass_time(1_000)
     ensemble.check()
 

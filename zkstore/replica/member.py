@@ -296,11 +296,11 @@ class StateMachine:
         segment = leading.next_segment()
         if segment is None:
             return False
-        brings = leading.new_members
+        brings = leading.queue.new_members
         if brings is not None:
             self._changes.append((segment.last_zxid, brings))
             self._prepare_for_members(brings)
-        self.peer.propose(segment, leading.claims, brings)
+        self.peer.propose(segment, leading.queue.claims, brings)
         self._run_effects()
         return True
 
@@ -531,7 +531,7 @@ class StateMachine:
 
     def _fill(self, effect: ProposeNoop) -> None:
         if self._leading is not None:
-            self._leading.propose_noop()
+            self._leading.queue.propose_noop()
 
     def _confirmed(self, effect: Confirmed) -> None:
         if self._leading is not None:

@@ -24,4 +24,4 @@ def write(replica: Replica, opcode: int, body: bytes) -> None:
 def propose_noop(replica: Replica) -> None:
     """If this server is the leader, make sure that another txn follows the latest one."""
     if isinstance(replica.role, LeaderRole):
-        replica.role.propose_noop()
+        replica.role.queue.propose_noop()

@@ -48,10 +48,10 @@ def test_a_forbidden_write_costs_a_txn_only_without_the_eager_check(where: str, 
     ensemble = made(eager_acl_check=eager_acl_check)
     client = at(ensemble, where).client()
     ensemble.settle()
-    before = ensemble.leader().leading.proposed_zxid
+    before = ensemble.leader().leading.queue.proposed_zxid
     assert forbidden(client) == [NO_AUTH] * 4 + [INVALID_ACL] * 2
     ensemble.settle()
-    assert (ensemble.leader().leading.proposed_zxid == before) is eager_acl_check
+    assert (ensemble.leader().leading.queue.proposed_zxid == before) is eager_acl_check
     ensemble.check()
 
 

@@ -30,7 +30,7 @@ from zkstore.protocol.messages import (
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import CreateRequest, SetDataRequest
 from zkstore.replica.clients import sessions
-from zkstore.replica.leading import leader as leading_
+from zkstore.replica.leading import proposal_queue
 from zkstore.replica.leading.leader import LeaderRole
 
 OPEN = ((31, "world", "anyone"),)
@@ -110,7 +110,7 @@ def test_an_epoch_begins_with_its_own_first_zxid_after_all_before(leader: Leader
 def test_the_counter_of_an_epoch_has_an_end_and_nothing_is_numbered_after_it(
     leader: Leader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(leading_, "_COUNTER_MAX", 3)
+    monkeypatch.setattr(proposal_queue, "_COUNTER_MAX", 3)
     leader.leading = leader.replica.lead(5, leader.others)
     client = leader.client()
     for number in range(5):
@@ -133,13 +133,13 @@ def test_what_a_learner_waits_for_is_claimed_on_the_link_it_came_by(leader: Lead
     leader.forward(5, session, Opcode.SET_DATA, SetDataRequest(b"/none", b"", -1).encode())
     leader.forward(9, other, Opcode.DELETE, b"\0", link=OTHER_LINK)
     leader.seal()
-    assert leader.leading.claims == {
+    assert leader.leading.queue.claims == {
         LINK: ((1, 4, 0, b""), (2, 5, -101, b"")),
         OTHER_LINK: ((3, 9, -5, b""),),
     }
     leader.run_disk()
     leader.client().create(b"/b")
-    assert leader.leading.claims == {}
+    assert leader.leading.queue.claims == {}
 
 
 def test_a_forwarded_request_has_the_rights_of_its_client(leader: Leader) -> None:
@@ -152,7 +152,7 @@ def test_a_forwarded_request_has_the_rights_of_its_client(leader: Leader) -> Non
     assert client.set_data(b"/mine", b"y").code == -102
     leader.forward(3, session, Opcode.SET_DATA, SetDataRequest(b"/mine", b"z", -1).encode())
     leader.seal()
-    assert leader.leading.claims[LINK] == ((0, 3, 0, b""),)
+    assert leader.leading.queue.claims[LINK] == ((0, 3, 0, b""),)
     assert Identity("ip", "10.0.0.1") not in client.connection.identities
 
 
@@ -160,18 +160,18 @@ def test_a_session_with_an_id_that_is_taken_is_not_opened(leader: Leader) -> Non
     session = leader.session()
     leader.forward(2, session, Opcode.CREATE_SESSION, sessions.pack_create_session(4_000, b"q" * 16))
     leader.seal()
-    assert leader.leading.claims == {LINK: ((0, 2, -1, b""),)}
+    assert leader.leading.queue.claims == {LINK: ((0, 2, -1, b""),)}
     leader.run_disk()
     assert leader.tree.sessions[session].password == b"p" * 16
 
 
 def test_the_first_server_that_speaks_for_a_session_nobody_owns_owns_it(leader: Leader) -> None:
     session = leader.session()
-    leader.leading.owners.clear()
+    leader.leading.sessions.owners.clear()
     leader.forward(2, session, Opcode.CREATE, create(b"/a"), server_id=3)
     leader.forward(3, session, Opcode.CREATE, create(b"/b"), server_id=2)
     leader.seal()
-    assert [code for _, _, code, _ in leader.leading.claims[LINK]] == [0, -118]
+    assert [code for _, _, code, _ in leader.leading.queue.claims[LINK]] == [0, -118]
 
 
 def test_whichever_server_heard_of_a_session_keeps_it_alive(leader: Leader) -> None:
@@ -197,7 +197,7 @@ def test_a_session_that_comes_back_elsewhere_belongs_there(leader: Leader) -> No
         assert link == OTHER_LINK
         assert isinstance(reply, Revalidated)
         assert (reply.ticket, reply.timeout_ms) == (ticket, granted_ms)
-    assert leader.leading.owners[session] == 3
+    assert leader.leading.sessions.owners[session] == 3
     assert leader.replica.tracker.timeout_ms(session) == 4_000
 
 

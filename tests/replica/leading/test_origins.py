@@ -210,10 +210,10 @@ def test_a_reconnect_at_a_learner_is_logged() -> None:
 def test_a_session_that_has_ended_is_forgotten() -> None:
     leader = Leader()
     session = leader.session()
-    assert session in leader.leading.origins.logged
+    assert session in leader.leading.queue.origins.logged
     leader.forward(2, session, Opcode.CLOSE_SESSION, b"")
     leader.run_disk()
-    assert session not in leader.leading.origins.logged
+    assert session not in leader.leading.queue.origins.logged
 
 
 # --- the records ----------------------------------------------------------------------------------

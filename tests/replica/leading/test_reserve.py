@@ -216,7 +216,7 @@ def test_a_leader_that_is_swamped_refuses_what_would_expand(wordy: Client) -> No
 
 
 def test_the_leader_keeps_no_long_identities_of_a_session(wordy: Client) -> None:
-    identities, _ = wordy.world.leading.origins.logged[wordy.session_id]
+    identities, _ = wordy.world.leading.queue.origins.logged[wordy.session_id]
     assert sum(len(identity.id) for identity in identities) < 100
 
 

@@ -106,7 +106,7 @@ def test_a_client_may_write_before_the_leader_has_applied_that_its_session_exist
     ensemble.settle()
     assert list(leader.tree.ephemerals[client.session_id]) == [b"/a"]
     assert leader.leading.has_session(client.session_id)
-    assert not leader.leading.opening
+    assert not leader.leading.sessions.opening
     ensemble.check()
 
 
@@ -126,7 +126,7 @@ def test_a_session_that_ends_before_the_leader_has_applied_that_it_exists_is_ove
     while leader.pending_disk:
         leader.step_disk()
     assert client.session_id not in leader.tree.sessions
-    assert not leader.leading.opening
+    assert not leader.leading.sessions.opening
 
 
 def test_a_deposed_leader_that_does_not_know_it_yet_refuses_no_session(ensemble: Ensemble) -> None:

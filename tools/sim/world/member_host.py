@@ -149,7 +149,7 @@ class ObservedReplica(Replica):
         """Report a leader's proposal to the observer."""
         role = self.role
         if isinstance(role, LeaderRole):
-            self.context.observer.proposed(self.settings.server_id, segment, role.new_members)
+            self.context.observer.proposed(self.settings.server_id, segment, role.queue.new_members)
             closed = sum(len(paths_of(each.txn)) for each in proposals if _ends_session(each))
             what = "ephemerals that one segment deletes"
             self.context.history.queued(self.settings.server_id, what, closed, self.context.closed_paths_max)
@@ -354,7 +354,7 @@ class MemberHost:
             return False
         for _ in range(count):
             txn = ErrorTxn(ERROR, 0, 0, self.replica.time_ms, 0)
-            leading.propose(Proposal(txn, None, 0, Opcode.CHECK, self.replica.now_ms))
+            leading.queue.propose(Proposal(txn, None, 0, Opcode.CHECK, self.replica.now_ms))
         return True
 
     def sync(self) -> bool:
@@ -366,13 +366,13 @@ class MemberHost:
         leading = self.replica.role
         if not isinstance(leading, LeaderRole):
             return False
-        request_context = RequestContext(0, 0, self.replica.time_ms, leading.proposed_zxid + 1, ())
+        request_context = RequestContext(0, 0, self.replica.time_ms, leading.queue.proposed_zxid + 1, ())
         request = ReconfigRequest(joining, leaving, new_members, -1)
         try:
-            txn = leading.reconfiguration.prepare(request_context, request, leading.prepare)
+            txn = leading.queue.reconfiguration.prepare(request_context, request, leading.queue.prepare)
         except RequestError:
             return False
-        leading.propose(Proposal(txn, None, 0, Opcode.RECONFIG, self.replica.now_ms))
+        leading.queue.propose(Proposal(txn, None, 0, Opcode.RECONFIG, self.replica.now_ms))
         return True
 
     # --- clients ----------------------------------------------------------------------------------

@@ -1,7 +1,13 @@
 """The leader's half of the state machine: it turns requests into txns, and batches them into segments.
 
+leader         the role, which joins the parts below
+writes         turns a write into a proposal
 prepare        validates a request and builds its txn
-leader         proposes txns, seals segments and expires sessions
+proposal_queue assigns zxids, and seals segments
+syncs          makes syncs wait for proposals and for a quorum
+sessions       opens and resumes sessions
+closing        closes and expires them
+learners       serves the requests that learners forward
 reconfig       changes the membership
 reaping        deletes empty containers and expired TTL znodes
 origins        logs where clients write from

@@ -21,13 +21,14 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from zkstore.model.sessions import closing_session_id, tombstone_of
 from zkstore.model.txns import CLOSE_SESSION, CREATE_SESSION, CloseSessionTxn, CreateSessionTxn
 from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients.sessions import new_session_id
-from zkstore.replica.leading.prepare import RequestContext, TxnPreparer
+from zkstore.replica.leading.prepare import RequestContext
+from zkstore.replica.leading.proposal_queue import ProposalQueue
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import UNKNOWN_TXN
 from zkstore.replica.state import ReplicaState
@@ -37,20 +38,6 @@ _WEIGHT_NS: Final = 3_000  # The work of proposing a weight of 1.
 _PATH_BYTES_PER_WEIGHT: Final = 1_024
 _WATCHERS_PER_WEIGHT: Final = 16
 _RETRY_MS: Final = 2_000  # The pause after the disk was full.
-
-
-class Proposer(Protocol):
-    """The part of `LeaderRole` that proposes txns."""
-
-    proposed_zxid: int
-    prepare: TxnPreparer
-    opening: set[int]
-
-    def propose(self, proposal: Proposal) -> None:
-        """Queue a proposal that was prepared for the next zxid."""
-
-    def start_job(self, job: Iterator[int]) -> None:
-        """Run a job in slices, for as long as this role lasts."""
 
 
 @dataclass(slots=True)
@@ -73,10 +60,11 @@ class _Closing:
 class SessionCloser:
     """Proposes the txns that end sessions, for one leader."""
 
-    def __init__(self, replica: ReplicaState, leader: Proposer) -> None:
+    def __init__(self, replica: ReplicaState, queue: ProposalQueue, opening: set[int]) -> None:
         """The tracker must already hold the tree's sessions."""
         self._replica = replica
-        self._leader = leader
+        self._queue = queue
+        self._opening = opening
         self._txn_weight_max = most = replica.settings.close_session_paths_max
         self._slice_weight = 1 + most // 8
         self._session_weight = 1 + most // 128  # A session itself costs about as much as eight znodes.
@@ -99,11 +87,11 @@ class SessionCloser:
         if self.postpone(session_id, partial(self.close, session_id, proposal)):
             return
         replica.tracker.remove(session_id)
-        self._leader.opening.discard(session_id)
+        self._opening.discard(session_id)
         proposal = proposal or self._unrequested()
         weight = self._weight_of(session_id)
         if weight > self._txn_weight_max and not replica.keeper.old_servers():  # They know no tombstones either.
-            self._queue(session_id, proposal, self._propose_tombstone(session_id, proposal.xid))
+            self._enqueue(session_id, proposal, self._propose_tombstone(session_id, proposal.xid))
             self._wake()
         elif weight <= self._light_weight_max or self._has_room():
             self._propose_close(session_id, proposal.xid, proposal)
@@ -111,7 +99,7 @@ class SessionCloser:
             self._note_proposed(weight if weight > self._light_weight_max or proposal.connection is None else 0)
             replica.turns.work_ns += _WEIGHT_NS * weight
         else:
-            self._queue(session_id, proposal, 0)
+            self._enqueue(session_id, proposal, 0)
             self._wake()
 
     def postpone(self, session_id: int, action: Callable[[], None]) -> bool:
@@ -147,9 +135,9 @@ class SessionCloser:
             if session_id is not None:
                 replica.tracker.remove(tombstone_id)
                 replica.tracker.remove(session_id)
-                self._queue(session_id, self._unrequested(), tombstone_id)
+                self._enqueue(session_id, self._unrequested(), tombstone_id)
 
-    def _queue(self, session_id: int, proposal: Proposal, tombstone_id: int) -> None:
+    def _enqueue(self, session_id: int, proposal: Proposal, tombstone_id: int) -> None:
         # This txn is never proposed. It keeps the cxid, and names the session if the proposal has to be failed.
         proposal.txn = CloseSessionTxn(CLOSE_SESSION, session_id, proposal.xid, self._replica.time_ms, ())
         self._closings[session_id] = _Closing(proposal, tombstone_id)
@@ -167,7 +155,7 @@ class SessionCloser:
     def _wake(self) -> None:
         if not self._is_running and self._can_proceed():
             self._is_running = True
-            self._leader.start_job(self._run())
+            self._queue.start_job(self._run())
 
     def _run(self) -> Iterator[int]:
         while self._can_proceed():
@@ -201,7 +189,7 @@ class SessionCloser:
     def _note_proposed(self, weight: int) -> None:
         if weight:
             self._drop_applied()
-            self._in_flight.append((self._leader.proposed_zxid, weight))
+            self._in_flight.append((self._queue.proposed_zxid, weight))
             self._in_flight_weight += weight
 
     def _expire(self) -> int:
@@ -231,7 +219,7 @@ class SessionCloser:
 
     def _delete_some(self, session_id: int, closing: _Closing) -> int:
         """Propose to delete a slice of a session's ephemerals, and return its weight."""
-        replica, leader, weight = self._replica, self._leader, 0
+        replica, queue, weight = self._replica, self._queue, 0
         if closing.paths is None:
             held, proposed = replica.outstanding.ephemeral_candidates(session_id)
             closing.paths = deque(held)
@@ -241,27 +229,27 @@ class SessionCloser:
             path = paths.popleft()
             watchers = replica.watches.count_listed(path)
             weight += 1 + len(path) // _PATH_BYTES_PER_WEIGHT + watchers // _WATCHERS_PER_WEIGHT
-            context.zxid = leader.proposed_zxid + 1
-            txn = leader.prepare.delete_ephemeral(context, path)
+            context.zxid = queue.proposed_zxid + 1
+            txn = queue.prepare.delete_ephemeral(context, path)
             if txn is not None:
-                leader.propose(Proposal(txn, None, 0, _DELETE, replica.now_ms, len(path)))
+                queue.propose(Proposal(txn, None, 0, _DELETE, replica.now_ms, len(path)))
         return weight
 
     def _propose_tombstone(self, session_id: int, xid: int) -> int:
         replica = self._replica
         tombstone_id = new_session_id(replica)
         txn = CreateSessionTxn(CREATE_SESSION, tombstone_id, xid, replica.time_ms, *tombstone_of(session_id))
-        self._leader.propose(Proposal(txn, None, 0, Opcode.CREATE_SESSION, replica.now_ms))
+        self._queue.propose(Proposal(txn, None, 0, Opcode.CREATE_SESSION, replica.now_ms))
         return tombstone_id
 
     def _propose_close(self, session_id: int, cxid: int, proposal: Proposal) -> None:
-        proposal.txn = txn = self._leader.prepare.close_session(self._context(session_id, cxid))
+        proposal.txn = txn = self._queue.prepare.close_session(self._context(session_id, cxid))
         if proposal.connection is None:  # A request's size must stay as its connection has counted it.
             proposal.size = sum(map(len, txn.paths))
-        self._leader.propose(proposal)
+        self._queue.propose(proposal)
 
     def _unrequested(self) -> Proposal:
         return Proposal(UNKNOWN_TXN, None, 0, Opcode.CLOSE_SESSION, self._replica.now_ms)
 
     def _context(self, session_id: int, xid: int) -> RequestContext:
-        return RequestContext(session_id, xid, self._replica.time_ms, self._leader.proposed_zxid + 1, ())
+        return RequestContext(session_id, xid, self._replica.time_ms, self._queue.proposed_zxid + 1, ())

@@ -1,0 +1,218 @@
+"""The leader's part in sessions: it opens and resumes them, and knows their owners. `closing` ends them.
+
+A session outlives its connections. It is created and closed by txns, so every server knows it. Only the leader knows
+which server owns it and when its client was last active; the learners report that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from struct import error as StructError
+from typing import final
+
+from zkstore.errors import (
+    PeerMessageError,
+    SessionExpiredError,
+    SessionMovedError,
+    SystemFailureError,
+)
+from zkstore.model.sessions import SessionTracker
+from zkstore.model.txns import (
+    CREATE_SESSION,
+    CreateSessionTxn,
+)
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import (
+    ConnectRequest,
+)
+from zkstore.replica import local_sessions
+from zkstore.replica.clients import sessions
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.leading.closing import SessionCloser
+from zkstore.replica.leading.proposal_queue import ProposalQueue
+from zkstore.replica.leading.syncs import LeaderSyncs
+from zkstore.replica.proposal import Proposal, RemoteRequester, Requester
+from zkstore.replica.state import ReplicaState
+from zkstore.replica.waiting import ConnectionState
+
+
+class _PendingRevalidation:
+    """A request to resume a session that this leader does not consider alive.
+
+    The client may be refused only once that is certain. The createSession txn may be committed but not yet applied
+    here, or a newer leader may exist. So the request waits like a sync, and is then checked again.
+    """
+
+    __slots__ = ("_lookup", "_on_done", "is_complete", "is_confirmed", "zxid")
+
+    def __init__(self, look: Callable[[], int], tell: Callable[[int], None]) -> None:
+        self.zxid = 0
+        self.is_confirmed = self.is_complete = False
+        self._lookup = look
+        self._on_done = tell
+
+    def complete(self) -> None:
+        """Look up the session again, now that the tree is up to date, and report the result."""
+        self.is_complete = True
+        self._on_done(self._lookup())
+
+
+@compiled
+@final
+class LeaderSessions:
+    """The global sessions, as one leader tracks them.
+
+    Attributes:
+        owners: maps a session id to the server that its client is connected to, if known.
+        opening: sessions whose creation is proposed but not yet applied here. A follower may already have committed it,
+        so their clients can already write.
+        closer: proposes the txns that end sessions.
+    """
+
+    __slots__ = ("_queue", "_replica", "_syncs", "closer", "opening", "owners")
+
+    def __init__(self, replica: ReplicaState, queue: ProposalQueue, syncs: LeaderSyncs) -> None:
+        self._replica = replica
+        self._queue = queue
+        self._syncs = syncs
+        self.owners: dict[int, int] = {}
+        self.opening: set[int] = set()
+        replica.tracker = SessionTracker(replica.settings.tick_ms)
+        for session_id, session in replica.tree.sessions.items():
+            replica.tracker.add(session_id, session.timeout_ms, replica.now_ms)
+        self.closer = SessionCloser(replica, queue, self.opening)
+
+    @compiled
+    def touch(self, session_id: int) -> bool:
+        """Renew the session's timeout. Return False if the session is no longer alive."""
+        replica = self._replica
+        return replica.tracker.touch(session_id, replica.now_ms) or replica.local_sessions.touch(
+            session_id, replica.now_ms
+        )
+
+    @compiled
+    def check_forwarded(self, session_id: int, server_id: int) -> i64:
+        """Touch the session of a write that a learner has forwarded. Return the code that refuses the write, or 0."""
+        if not self.touch(session_id) and session_id not in self.opening:
+            # A client must not hear that its session has expired before that is so. "Moved" just disconnects it.
+            return SessionMovedError.code if session_id in self.closer else SessionExpiredError.code
+        return 0 if self.owners.setdefault(session_id, server_id) == server_id else SessionMovedError.code
+
+    # --- opening ----------------------------------------------------------------------------------
+
+    def open(self, connection: ClientConnection, timeout_ms: int) -> None:
+        """Propose a new session for a client of this server."""
+        session_id = sessions.new_session_id(self._replica)
+        if not self._has_room_for(session_id, connection):
+            connection.end(sessions.NO_MEMORY)
+            return
+        self._queue.log_origin(session_id, connection.identities, connection.peer[1])
+        connection.state = ConnectionState.CONNECTING
+        self._propose_session(connection, session_id, timeout_ms, self._replica.make_password())
+
+    def _has_room_for(self, session_id: int, requester: Requester) -> bool:
+        reserve = self._queue.memory_limit.reserve
+        return reserve is None or reserve.admit_session(session_id, requester)
+
+    def upgrade_for(self, connection: ClientConnection, opcode: int, body: Reader) -> None:
+        """Upgrade a local session if this request creates an ephemeral znode.
+
+        The session is tracked at once, because its client keeps sending requests.
+        """
+        replica, session_id = self._replica, connection.session_id
+        if not (replica.settings.local_sessions_upgrading and local_sessions.creates_ephemeral(opcode, body.rest())):
+            return
+        timeout_ms, password = replica.local_sessions.remove_for_upgrade(connection)
+        replica.tracker.add(session_id, timeout_ms, replica.now_ms)
+        self._propose_session(connection, session_id, timeout_ms, password)
+
+    def open_remote(self, remote: RemoteRequester, body: bytes) -> None:
+        """Propose a session for a learner's client, under the id that the learner chose. Raises PeerMessageError."""
+        try:
+            timeout_ms, password = sessions.CREATE_SESSION_BODY.unpack(body)
+        except StructError as error:
+            raise PeerMessageError(f"a createSession of {len(body)} bytes is malformed") from error
+        if remote.session_id in self._replica.tree.sessions or remote.session_id in self.opening:
+            self._queue.propose_error(remote, 0, Opcode.CREATE_SESSION, SystemFailureError.code, len(body))
+        elif not self._has_room_for(remote.session_id, remote):
+            self._queue.origins.remove(remote.session_id)
+            self._queue.propose_error(remote, 0, Opcode.CREATE_SESSION, SystemFailureError.code, len(body))
+        else:
+            self._propose_session(remote, remote.session_id, timeout_ms, password)
+
+    def _propose_session(self, connection: Requester, session_id: int, timeout_ms: int, password: bytes) -> None:
+        replica = self._replica
+        self.opening.add(session_id)
+        txn = CreateSessionTxn(CREATE_SESSION, session_id, 0, replica.time_ms, timeout_ms, password)
+        self._queue.propose(Proposal(txn, connection, 0, Opcode.CREATE_SESSION, replica.now_ms))
+
+    def on_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
+        """Start tracking the session and record its owner, unless its close has already been proposed."""
+        if session_id not in self.opening:
+            return
+        replica, connection = self._replica, proposal.connection
+        self.opening.remove(session_id)
+        replica.tracker.add(session_id, timeout_ms, replica.now_ms)
+        own_id = replica.settings.server_id
+        self.owners[session_id] = connection.server_id if isinstance(connection, RemoteRequester) else own_id
+
+    def on_closed(self, session_id: int) -> None:
+        """Drop the session's deadline, owner and origin."""
+        self._replica.tracker.remove(session_id)
+        self.owners.pop(session_id, None)
+        self._queue.origins.remove(session_id)
+
+    # --- resuming ---------------------------------------------------------------------------------
+
+    def resume(self, connection: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
+        """Resume a session for a client of this server."""
+        replica, session_id, password = self._replica, request.session_id, request.password or b""
+        connection.state = ConnectionState.CONNECTING
+
+        def tell(granted_ms: int) -> None:
+            """Reply to the client with the session's timeout, or refuse it if that is 0."""
+            if connection.state != ConnectionState.CONNECTING:
+                return  # The client has disconnected in the meantime.
+            if granted_ms:
+                sessions.admit(replica, connection, session_id, granted_ms, password)
+            else:
+                sessions.refuse(replica, connection)
+
+        self.revalidate(session_id, password, timeout_ms, replica.settings.server_id, tell)
+
+    def revalidate(
+        self, session_id: int, password: bytes, timeout_ms: int, server_id: int, tell: Callable[[int], None]
+    ) -> None:
+        """Revalidate a session for a client that has connected to `server_id`.
+
+        The callback gets the timeout, or 0 if the session is gone or the password is wrong. It may be called later; see
+        `_PendingRevalidation`. The client of a closing session is refused only once its ephemerals are gone.
+        """
+        look = partial(self._touch_and_set_owner, session_id, password, timeout_ms, server_id)
+        granted_ms = look()
+        session = self._replica.tree.sessions.get(session_id)
+        is_certain = granted_ms > 0 or (session is not None and session.password != password)
+        retry = partial(self.revalidate, session_id, password, timeout_ms, server_id, tell)
+        if not is_certain and self.closer.postpone(session_id, retry):
+            return
+        if is_certain or not self._syncs.queue_if_needed(_PendingRevalidation(look, tell)):
+            tell(granted_ms)
+
+    def _touch_and_set_owner(self, session_id: int, password: bytes, timeout_ms: int, server_id: int) -> int:
+        """Touch a session and record its new owner. Return the timeout, or 0 for a dead session or a wrong password."""
+        replica = self._replica
+        session = replica.tree.sessions.get(session_id)
+        if (
+            session is None
+            or session.password != password
+            or not replica.tracker.touch(session_id, replica.now_ms, timeout_ms)
+        ):
+            return 0
+        self.owners[session_id] = server_id
+        return timeout_ms
+
+
+use_compiled(__name__)

@@ -1,0 +1,64 @@
+"""Makes syncs wait until the leader's proposals are applied, and a quorum has confirmed that it still leads."""
+
+from __future__ import annotations
+
+from collections import deque
+from functools import partial
+
+from zkstore.protocol.messages import (
+    SYNCED,
+    Synced,
+    SyncRequest,
+)
+from zkstore.replica.clients.replies import reply_to_sync
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.leading.proposal_queue import ProposalQueue
+from zkstore.replica.role import OtherServers
+from zkstore.replica.state import ReplicaState
+from zkstore.replica.waiting import PendingSync, SyncWaiter
+
+
+class LeaderSyncs:
+    """The syncs of one leader's clients and learners."""
+
+    def __init__(self, replica: ReplicaState, ensemble: OtherServers, queue: ProposalQueue) -> None:
+        self._replica = replica
+        self._ensemble = ensemble
+        self._queue = queue
+        self._unconfirmed: deque[tuple[int, SyncWaiter | tuple[int, Synced]]] = deque()
+
+    def sync(self, connection: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
+        """Start a sync, which completes once all proposals are applied and a quorum has confirmed this leader."""
+        sync = PendingSync(self._queue.newest_zxid, False, partial(reply_to_sync, self._replica, connection), xid, body)
+        return sync if self.queue_if_needed(sync) else None
+
+    def sync_learner(self, link: int, message: SyncRequest) -> None:
+        """Tell a learner which zxid it has to apply, once a quorum has confirmed this leader."""
+        ticket = self._ensemble.confirm_leadership()
+        reply = Synced(SYNCED, message.ticket, self._queue.newest_zxid)
+        if ticket:
+            self._unconfirmed.append((ticket, (link, reply)))
+        else:
+            self._ensemble.relay(link, reply)
+
+    def queue_if_needed(self, waiting: SyncWaiter) -> bool:
+        """Queue `waiting` until all proposals are applied and leadership is confirmed. Return False if they are."""
+        ticket = self._ensemble.confirm_leadership()
+        if not ticket and not self._queue.outstanding_count:
+            return False
+        waiting.zxid = self._queue.newest_zxid
+        waiting.is_confirmed = not ticket
+        if ticket:
+            self._unconfirmed.append((ticket, waiting))
+        self._replica.syncs.waiting.append(waiting)
+        return True
+
+    def on_confirmed(self, ticket: int) -> None:
+        """Release the requests that waited for this leadership check or an earlier one."""
+        while self._unconfirmed and self._unconfirmed[0][0] <= ticket:
+            _, waiting = self._unconfirmed.popleft()
+            if isinstance(waiting, tuple):
+                self._ensemble.relay(*waiting)
+            else:
+                waiting.is_confirmed = True
+        self._replica.syncs.complete_due(self._replica.tree.zxid)
