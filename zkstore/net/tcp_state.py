@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
 from zkstore.common import system
 
 _RETRANSMISSION_PAUSE_MS: Final = 1_000
+_DEFAULT_PAUSE_MS: Final = 120_000  # Linux derives its default timeout from the pause.
+
+PROBE_MS: Final = 6_000
+"""A socket that has survived `probe` for this long has a live peer."""
 
 
 def is_open(sock: socket.socket) -> bool:
@@ -29,12 +32,16 @@ def unacknowledged_bytes(sock: socket.socket) -> int:
 
 def fail_unless_acknowledged(sock: socket.socket, timeout_ms: int) -> None:
     """Let the socket fail once sent bytes stay unacknowledged for so long. 0 is the default of about 15 minutes."""
-    system.limit_retransmission(sock, pause_ms=_RETRANSMISSION_PAUSE_MS, timeout_ms=timeout_ms)
+    pause_ms = _RETRANSMISSION_PAUSE_MS if timeout_ms else _DEFAULT_PAUSE_MS
+    system.limit_retransmission(sock, pause_ms=pause_ms, timeout_ms=timeout_ms)
 
 
-def probe(socks: Iterable[socket.socket]) -> None:
-    """Enable TCP keepalive, so that a socket whose peer is gone fails within three seconds."""
-    for sock in socks:
-        with suppress(OSError):
-            if not sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE):
-                system.keep_alive(sock, idle_s=1, interval_s=1, probes=3)
+def probe(sock: socket.socket) -> None:
+    """Enable TCP keepalive, so that a socket whose peer is gone fails within four seconds."""
+    system.keep_alive(sock, idle_s=1, interval_s=1, probes=3)
+
+
+def stop_probing(sock: socket.socket) -> None:
+    """Disable TCP keepalive."""
+    with suppress(OSError):
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 0)

@@ -113,3 +113,16 @@ def test_many_refusals_do_not_cost_a_scan_each(world: World, monkeypatch: pytest
     world.pass_time(200)
     world.call()
     assert len(looks) == 6
+
+
+def test_probes_end_once_a_client_has_sent_a_request_or_has_survived_them(world: World) -> None:
+    def probed() -> list[int]:
+        return [each.socket.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) for each in world.port.clients.values()]
+
+    callers = [world.join() for _ in range(3)]
+    assert world.call().is_hung_up_on
+    assert is_served(callers[0])
+    world.pass_time(1_000)
+    assert list(map(bool, probed())) == [False, True, True]
+    world.pass_time(tcp_state.PROBE_MS)
+    assert not any(probed())

@@ -5,7 +5,7 @@ the client out when it returns. So when an address reaches its limit, the port l
 
     either side has shut down the connection            dead
     idle for two thirds of the session timeout          dead: a live client would have disconnected by now
-    any other connection                                TCP keepalive probes it, which takes up to three seconds
+    any other connection                                TCP keepalive probes it, which takes up to four seconds
 
 The session survives the eviction, and the client can resume it on another connection.
 """
@@ -42,6 +42,7 @@ class Admission:
         self._drop = drop
         self._count = 0
         self._by_host: dict[str, _Address] = {}
+        self._probed: dict[ClientSocket, tuple[int, int]] = {}  # until when, and its count of requests before
 
     def add(self, client: ClientSocket) -> None:
         """Count a newly opened connection."""
@@ -51,6 +52,7 @@ class Admission:
     def remove(self, client: ClientSocket) -> None:
         """Stop counting a closed connection."""
         self._count -= 1
+        self._probed.pop(client, None)
         host = client.connection.peer[0]
         clients = self._by_host[host].clients
         clients.remove(client)
@@ -62,7 +64,7 @@ class Admission:
         refusal = self._too_many(host)
         if refusal is None or host not in self._by_host:
             return refusal
-        dead = _find_dead(self._by_host[host], now_ms)
+        dead = self._find_dead(self._by_host[host], now_ms)
         if dead is None:
             return refusal
         self._drop(dead, "its client is gone, and a new client from the same address needs the slot")
@@ -81,21 +83,29 @@ class Admission:
             return f"there are already {limit} connections in all; raise the limit on open files (ulimit -n)"
         return None
 
+    def _find_dead(self, address: _Address, now_ms: int) -> ClientSocket | None:
+        """Return the dead connection that has been idle the longest.
 
-def _find_dead(address: _Address, now_ms: int) -> ClientSocket | None:
-    """Return the dead connection that has been idle the longest.
-
-    If no connection is known to be dead, enable keepalive probes and return None.
-    """
-    if now_ms < address.next_scan_ms:
+        If no connection is known to be dead, enable keepalive probes and return None.
+        """
+        if now_ms < address.next_scan_ms:
+            return None
+        silences = {client: _dead_for_ms(client) for client in address.clients}
+        longest = max(silences, key=silences.__getitem__)
+        if silences[longest]:
+            return longest
+        address.next_scan_ms = now_ms + _SCAN_INTERVAL_MS
+        for client in address.clients.difference(self._probed):
+            self._probed[client] = now_ms + tcp_state.PROBE_MS, client.connection.received
+            tcp_state.probe(client.socket)
         return None
-    silences = {client: _dead_for_ms(client) for client in address.clients}
-    longest = max(silences, key=silences.__getitem__)
-    if silences[longest]:
-        return longest
-    address.next_scan_ms = now_ms + _SCAN_INTERVAL_MS
-    tcp_state.probe(client.socket for client in address.clients)
-    return None
+
+    def tick(self, now_ms: int) -> None:
+        """Stop probing the clients that have proved alive. Otherwise any short outage would cut them off."""
+        for client, (until_ms, received) in list(self._probed.items()):
+            if now_ms >= until_ms or client.connection.received != received:
+                del self._probed[client]
+                tcp_state.stop_probing(client.socket)
 
 
 def _dead_for_ms(client: ClientSocket) -> int:

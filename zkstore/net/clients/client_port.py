@@ -577,6 +577,7 @@ class ClientPort:
         for reason, count in self._close_log.due(now_ms):
             logger.info("%d more connections without a session closed: %s", count, reason)
         self._acceptor.tick(now_ms)
+        self._admission.tick(now_ms)
         sweep = self._timeouts.sweep(list(self.clients.values()))
         if next(sweep, None) is not None:
             self._turns.start(sweep)
