@@ -69,3 +69,12 @@ def test_only_a_repeated_fault_proves_damage(environment: Path, monkeypatch: pyt
     let_end(monkeypatch, ends(signal.SIGKILL), ends(signal.SIGBUS), ends(signal.SIGBUS))
     with pytest.raises(DamageError, match=r"while reading the file \(SIGBUS\)"):
         lmdb_probe.check_in_subprocess(environment)
+
+
+def test_the_child_has_this_import_path_and_a_failed_import_is_no_passed_check(
+    environment: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    (environment / "lmdb.py").write_text("raise ImportError('no C module')")
+    monkeypatch.syspath_prepend(environment)
+    lmdb_probe.check_in_subprocess(environment)
+    assert "could not check this file (ImportError: no C module)" in caplog.text

@@ -17,6 +17,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from zkstore.common import child_python
 from zkstore.errors import DamageError
 
 logger = logging.getLogger(__name__)
@@ -51,12 +52,15 @@ def check_in_subprocess(path: Path) -> None:
     reason = ""
     for _ in range(_ATTEMPTS):
         try:
-            child = subprocess.run(command, capture_output=True, text=True, check=False)
+            child = subprocess.run(command, capture_output=True, text=True, check=False, env=child_python.environment())
         except OSError as error:  # out of memory, or out of processes
             reason = str(error)
             continue
-        if child.returncode >= 0:
+        if child.returncode == 0:
             return
+        if child.returncode > 0:  # An exception, such as a failed import of lmdb, would only be raised again.
+            reason = child.stderr.strip().rpartition("\n")[2] or f"exit code {child.returncode}"
+            break
         first_lines = child.stderr.strip().splitlines()[:1]
         reason = first_lines[0] if first_lines else signal.Signals(-child.returncode).name
         # Python itself also aborts when it runs out of memory, which says nothing about the file.

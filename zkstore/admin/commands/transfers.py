@@ -28,6 +28,7 @@ from zkstore.client.client import connect
 from zkstore.client.restoring import executor, planner, subtrees
 from zkstore.client.restoring.planner import Plan, RecordChange
 from zkstore.client.session.connection import dial_in_process
+from zkstore.common import child_python
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.errors import (
     BadArgumentsError,
@@ -196,7 +197,12 @@ async def _export(data_dir: Path, log_dir: Path | None, temp_path: Path) -> Mapp
     await trio.to_thread.run_sync(_remove, temp_path)  # A crash may have left one behind.
     log_flags = [] if log_dir is None else ["--log-directory", str(log_dir)]
     command = [*memory.child_command(), "export", "--json", "--allow-stale", "--format", "apache", *log_flags]
-    done = await trio.run_process([*command, str(data_dir), str(temp_path)], capture_stdout=True, capture_stderr=True)
+    done = await trio.run_process(
+        [*command, str(data_dir), str(temp_path)],
+        capture_stdout=True,
+        capture_stderr=True,
+        env=child_python.environment(),
+    )
     made: Mapping[str, str] = json.loads(done.stdout)
     return made
 

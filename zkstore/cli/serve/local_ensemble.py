@@ -27,7 +27,7 @@ from typing import Final, NamedTuple
 
 import trio
 
-from zkstore.common import system
+from zkstore.common import child_python, system
 from zkstore.consensus import membership
 from zkstore.consensus.membership import Member
 from zkstore.errors import ConfigError
@@ -296,7 +296,7 @@ class LocalEnsemble:
             stdin=subprocess.PIPE,  # The server exits when this pipe closes, even if this process is killed.
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
-            env=self._environ,
+            env=child_python.environment(self._environ),
             start_new_session=True,  # Ctrl-C must reach only this process, which stops the servers one by one.
         )
         self._processes[server.member.server_id] = process
