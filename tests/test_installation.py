@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import compileall
 import csv
 import hashlib
 import json
@@ -66,6 +67,11 @@ def test_only_a_python_without_a_wheel_needs_a_compiler(machine: Path) -> None:
 def test_a_python_without_the_gil_has_no_wheel(machine: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "abiflags", "t")
     assert "no wheel for Python 3.14 without the GIL." in complaint((3, 14))
+
+
+def test_a_python_without_abiflags_has_a_wheel(machine: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(sys, "abiflags")  # as on Windows
+    assert complaint((3, 13)) == ""
 
 
 @pytest.mark.parametrize("state", ["not_built", "stale", "broken"])
@@ -380,3 +386,12 @@ def test_a_server_warns_and_runs_in_python_alone_if_the_extension_is_stale_or_br
     assert state == "broken"
     assert BINARY in line
     assert json.loads(line)["level"] == "warning"
+
+
+@needs_extension
+@pytest.mark.thorough
+def test_a_package_of_bytecode_alone_uses_the_extension(checkout: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    compileall.compile_dir(checkout / "zkstore", quiet=1, legacy=True)
+    for source in checkout.glob("zkstore/**/*.py"):
+        source.unlink()
+    assert served(checkout, capsys)[0] == "used"

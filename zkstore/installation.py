@@ -57,7 +57,7 @@ def explain(error: BaseException) -> str | None:
 def check_lmdb_can_be_installed() -> None:
     """Exit with advice if pip would have to compile lmdb and cannot. pip's own error does not say what to install."""
     is_musl = "musl" in (sysconfig.get_config_var("HOST_GNU_TYPE") or "")
-    kind = " with musl" if is_musl else " without the GIL" if "t" in sys.abiflags else ""
+    kind = " with musl" if is_musl else " without the GIL" if "t" in getattr(sys, "abiflags", "") else ""
     has_wheel = sys.version_info[:2] <= _NEWEST_WITH_WHEEL and not kind
     if has_wheel or os.environ.get(_SKIP) or Path(sysconfig.get_path("platlib"), "lmdb").is_dir():
         return

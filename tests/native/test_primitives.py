@@ -68,6 +68,11 @@ def outcome(function: Callable[..., object], arguments: tuple[Any, ...]) -> tupl
     return type(result), result, hash(result)  # C must leave a cached hash unset.
 
 
+def test_there_is_only_one_empty_tuple(extension: ModuleType) -> None:
+    empty = ()
+    assert extension.new_tuple(tuple, empty) is empty
+
+
 def test_every_primitive_is_compared() -> None:
     defined = {name for name, each in getmembers(primitives, isfunction) if each.__module__ == primitives.__name__}
     assert defined == ARGUMENTS.keys() | ON_SOCKETS

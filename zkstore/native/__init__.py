@@ -89,7 +89,11 @@ def load() -> Loaded:
         return Loaded(ExtensionState.SWITCHED_OFF)
     try:
         extension = import_module(EXTENSION)
-        if getattr(extension, "SOURCES", None) is None or source_crc(extension.SOURCES) != extension.SOURCE_CRC:
+        if getattr(extension, "SOURCES", None) is None:
+            return Loaded(ExtensionState.STALE)
+        # A package that was stripped to its bytecode has nothing to compare, and nobody edits it.
+        has_sources = os.access(f"{_ROOT}/zkstore/native/__init__.py", os.F_OK)
+        if has_sources and source_crc(extension.SOURCES) != extension.SOURCE_CRC:
             return Loaded(ExtensionState.STALE)
     except ModuleNotFoundError:
         return Loaded(ExtensionState.NOT_BUILT)

@@ -226,6 +226,7 @@ SHARED PyObject *send_each(PyObject *given_sockets, PyObject *given_outputs) {
 SHARED PyObject *new_tuple(PyObject *kind, PyObject *fields) {
     if (fields == Py_None || !PyType_Check(kind) || !PyType_FastSubclass((PyTypeObject *)kind, Py_TPFLAGS_TUPLE_SUBCLASS))
         return PyErr_BadArgument(), NULL;
+    if (kind == (PyObject *)&PyTuple_Type) return Py_NewRef(fields); /* There must never be a second empty tuple. */
     PyObject *made = ((PyTypeObject *)kind)->tp_alloc((PyTypeObject *)kind, PyTuple_GET_SIZE(fields));
 #if PY_VERSION_HEX >= 0x030E0000
     if (made) ((PyTupleObject *)made)->ob_hash = -1; /* Python would take the zero for a cached hash. */
