@@ -85,6 +85,21 @@ def test_spring_gets_its_own_payload_also_after_an_update() -> None:
         client.announce("/services/shop", "one", 80, format="spring", metadata={"weight": 1})
 
 
+def test_springs_metadata_is_read_where_it_was_put_and_can_be_edited_at_either_level() -> None:
+    announcement = connect("127.0.0.1:1").announce("/shop", "one", 80, format="spring", metadata={"zone": "a"})
+    read = announcement.instance.metadata
+    assert read["zone"] == read["metadata"]["zone"] == "a"
+    for edit in ({"zone": "b"}, {"metadata": {"zone": "b"}}):
+        payload = json.loads(announcement._data_of(announcement.instance, None, {**read, **edit}, None))["payload"]
+        assert payload["metadata"] == {"zone": "b", "instance_status": "UP"}
+
+
+def test_an_update_adds_no_field_to_springs_payload_in_curators_format() -> None:
+    payload = spring("UP")["payload"]
+    announcement = connect("127.0.0.1:1").announce("/shop", "one", 80, format="curator", metadata=payload)
+    assert json.loads(announcement._data_of(announcement.instance, None, None, "STOPPING"))["payload"] == payload
+
+
 def test_metadata_for_curator_without_a_class_is_warned_of(caplog: pytest.LogCaptureFixture) -> None:
     client = connect("127.0.0.1:1")
     for metadata in (None, {"@class": "shop.Details"}, {"zone": "a"}):

@@ -21,6 +21,7 @@ from zkstore.client.recipes.service_formats import (
     Endpoint,
     Instance,
     endpoint_of,
+    payload_of,
     read_instance,
     write_instance,
 )
@@ -393,7 +394,9 @@ class Announcement:
                 named = {name: _endpoint(name, given, instance.host) for name, given in endpoints.items()}
                 instance = replace(instance, endpoints=named)
             metadata, status = instance.metadata if metadata is None else metadata, status or instance.status
-            instance = replace(instance, metadata=metadata, status=status, format=self._format)
+            instance = replace(
+                instance, metadata=payload_of(metadata, instance.metadata), status=status, format=self._format
+            )
             return write_instance(instance, self._service.rpartition("/")[2], self._since_ms)
         except ValueError as error:
             raise ConfigError(f"cannot announce at {self._service}: {error}") from None

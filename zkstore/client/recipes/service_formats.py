@@ -15,6 +15,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 _JAVA_MAP: Final = "java.util.LinkedHashMap"
 _SPRING_CLASS: Final = "org.springframework.cloud.zookeeper.discovery.ZookeeperInstance"
+_SPRING_FIELDS: Final = ("@class", "id", "name", "metadata")
 _SPRING_URI: Final = ("scheme", "://", "address", ":", "port")
 _INT_MAX: Final = 2**31 - 1
 _UNUSED_PORTS: Final = (None, -1, 0, "-1", "0", "")
@@ -45,7 +46,7 @@ class Instance:
     Attributes:
         endpoints: additional addresses by name. Curator's `sslPort` is the endpoint `ssl`.
         metadata: a serverset's `metadata`, Curator's `payload` or Nerve's `labels`. A payload that is not a JSON object
-            is stored under the key `payload`.
+            is stored under the key `payload`. The entries of Spring's own `metadata` also appear at the top level.
         status: `ALIVE` if it accepts requests. Curator's `enabled: false` is read as `STOPPED`, and Spring's status is
             kept as it is, such as `OUT_OF_SERVICE`.
         name: the name of its znode.
@@ -150,7 +151,26 @@ def _read_curator(name: str, entry: dict[str, Any]) -> Instance:
     metadata = payload if isinstance(payload, dict) else {} if payload is None else {"payload": payload}
     if metadata.get("@class") in (_JAVA_MAP, "java.util.HashMap", "java.util.TreeMap"):
         del metadata["@class"]
+    metadata = {**(_springs_own(metadata) or {}), **metadata}
     return Instance(host, port, endpoints, metadata, name=name, format="curator")
+
+
+def _springs_own(payload: Mapping[str, Any]) -> Mapping[str, Any] | None:
+    """Return the metadata within Spring's payload, or None for any other payload."""
+    own = payload.get("metadata")
+    return own if payload.get("@class") == _SPRING_CLASS and isinstance(own, Mapping) else None
+
+
+def payload_of(metadata: Mapping[str, Any], before: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return what to store for metadata that may be an edited copy of `before`.
+
+    Spring's entries are read into two places, and an edit of either counts.
+    """
+    own = _springs_own(metadata)
+    if own is None:
+        return metadata
+    edited = {key: value for key, value in metadata.items() if key not in _SPRING_FIELDS and value != before.get(key)}
+    return {key: metadata[key] for key in _SPRING_FIELDS if key in metadata} | {"metadata": {**own, **edited}}
 
 
 def _write_curator(instance: Instance, service: str, now_ms: int) -> dict[str, Any]:
