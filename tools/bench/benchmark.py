@@ -14,7 +14,7 @@ With `--release`, the baseline is an earlier commit of zkstore, and the goal is 
 All servers run on this machine, with their data under the same directory. Each round runs a load on one server and then
 on the other, so that background activity affects both alike. A reported ratio is the median of the rounds' ratios. The
 load generator (`load.py`) runs in its own process, and spreads its clients evenly over an ensemble. Java is
-warmed up on each kind of load before it counts.
+warmed up on each kind of load before it counts, except where its start is what is measured.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from tools.bench.measures import instructions, one_server, summary, three_servers, workloads
-from tools.bench.measures.plan import SIZE, MeasurePlan, Rows
+from tools.bench.measures.plan import SIZE, MeasurePlan, Rows, progress
 from tools.harness import load, old_releases, report
 from tools.harness.report import LoadRow, ValueRow
 from tools.harness.servers import apache_ensemble, under_test
@@ -173,7 +173,17 @@ def describe(options: argparse.Namespace, plan: MeasurePlan) -> str:
         measured = f"Python {platform.python_version()}, instructions for each request, {SIZE} bytes a znode"
     measured += f", {plan.warm_up_s:g} s of warm-up for Java" * plan.warms_up_java
     measured += " (too short for its full speed)" * (plan.warms_up_java and plan.warm_up_s < WARM_UP_S)
-    return measured + ", without the C extension" * bool(options.pure) + ", HTTP off" * plan.theirs_is_release
+    return measured + ", HTTP off" * plan.theirs_is_release
+
+
+def ask_for_builds(options: argparse.Namespace, plan: MeasurePlan, work: Path) -> str:
+    """Return which build each zkstore runs. Say it at once too, because the measurements take long."""
+    builds = {each.name: under_test.ask_for_build(each, work / f"build-{each.name}") for each in plan.zkstores()}
+    text = "; ".join(f"{name} runs {build}" for name, build in builds.items())
+    progress(text)
+    if builds[plan.ours.name] != under_test.COMPILED and not options.pure:
+        progress("The README's figures need the C extension: install this checkout again, and use that venv's Python.")
+    return text
 
 
 def measure(options: argparse.Namespace, plan: MeasurePlan, work: Path) -> dict[int, Rows]:
@@ -222,11 +232,12 @@ def main(arguments: Sequence[str]) -> int:
         with scratch(options.work_dir) as work:
             if options.release is not None:
                 plan = with_release_baseline(plan, under_test.release(options.release, work))
+            builds = ask_for_builds(options, plan, work)
             results = measure(options, plan, work)
     except (ServerUnderTestError, old_releases.NoHistoryError, load.LoadError, OSError) as error:
         print(f"benchmark: {error}", file=sys.stderr)
         return 1
-    theirs, measured = options.release or "Apache", describe(options, plan)
+    theirs, measured = options.release or "Apache", f"{describe(options, plan)}; {builds}"
     print(f"{measured}.\n")
     for servers, rows in results.items():
         if plan.theirs_is_release:

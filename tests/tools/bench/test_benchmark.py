@@ -19,6 +19,7 @@ from tools.harness import old_releases
 from tools.harness.load_requests import MODES
 from tools.harness.report import ValueRow
 from tools.harness.servers import under_test
+from zkstore import native
 
 
 def test_every_load_has_a_generator_mode_and_can_be_selected() -> None:
@@ -90,7 +91,29 @@ def test_a_run_that_measures_nothing_still_writes_its_files(
     assert main(["--no-apache", "--only", "get", "--json", str(figures), "--picture", str(bars)]) == 0
     assert json.loads(figures.read_text())["rows"] == []
     assert bars.read_text().startswith("<svg")
-    assert "cores shared by server and load generator" in capsys.readouterr().out
+    said = capsys.readouterr().out
+    assert "cores shared by server and load generator" in said
+    assert ("zkstore runs with the C extension" if native.is_used() else "zkstore runs in Python alone") in said
+
+
+def test_the_build_is_the_one_that_the_server_reports(tmp_path: Path) -> None:
+    program = under_test.zkstore(["env", "ZKSTORE_COMPILED=false", *under_test.zkstore().command])
+    assert program.code is None, "another command must not import this checkout"
+    assert under_test.ask_for_build(program, tmp_path) == "in Python alone (its C extension is switched off)"
+
+
+def test_a_checkout_without_the_extension_is_measured_as_installed_until_it_is_edited(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    for name in ("clone", "site"):
+        (tmp_path / name / "zkstore").mkdir(parents=True)
+        (tmp_path / name / "zkstore/limits.py").write_text("A = 1")
+    monkeypatch.setattr(native, "is_used", lambda: False)
+    monkeypatch.setattr(under_test, "CHECKOUT", tmp_path / "clone")
+    monkeypatch.setattr("sysconfig.get_path", lambda _: str(tmp_path / "site"))
+    assert under_test.zkstore().code == tmp_path / "site"
+    (tmp_path / "clone/zkstore/limits.py").write_text("A = 22")
+    assert under_test.zkstore().code == tmp_path / "clone"
 
 
 def test_the_servers_take_turns_to_go_first() -> None:
@@ -110,6 +133,7 @@ def test_a_checkout_that_uses_more_memory_than_the_release_fails(
         ValueRow("  a part", "MiB", None, [9], [1]),
     ]
     monkeypatch.setattr(under_test, "release", lambda *_: under_test.zkstore())
+    monkeypatch.setattr(under_test, "ask_for_build", lambda *_: under_test.COMPILED)
     monkeypatch.setattr(one_server, "measure", lambda *_: rows)
     assert main(["--release", "abc1234"]) == status
     assert re.search(r"zkstore \| +abc1234 \|", capsys.readouterr().out)

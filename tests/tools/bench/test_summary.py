@@ -55,7 +55,7 @@ def test_java_is_warmed_up_once_on_each_workload_and_then_the_servers_take_turns
     plans.measure_loads(plan, unstarted, [("lock", 1, 1, 1.0), ("lock", 99, 1, 1.0), ("state", 99, 1, 1.0)])
 
     def turns(load: str) -> list[str]:
-        order = [("zkstore", 1), ("Apache", 1), ("zkstore", 2), ("Apache", 2), ("Apache", 2), ("zkstore", 2)]
+        order = [("zkstore", 2), ("Apache", 2), ("zkstore", 2), ("Apache", 2), ("Apache", 2), ("zkstore", 2)]
         return [f"{name} {load} {seconds}" for name, seconds in order]
 
     assert runs == ["Apache lock 30 30", *turns("lock 1"), *turns("lock 99"), "Apache state 30 10", *turns("state 99")]

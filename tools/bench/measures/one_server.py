@@ -23,6 +23,7 @@ from tools.bench.measures.plan import (
     run_load,
     run_program,
     values_of,
+    warm_up,
 )
 from tools.harness import load
 from tools.harness.load_requests import Nodes
@@ -97,6 +98,7 @@ def measure_fanout(plan: MeasurePlan, work: Path) -> list[ValueRow]:
         servers = [stack.enter_context(RunningServer(c, work / f"fanout-{c.name}")) for c in plan.programs()]
         for server in servers:
             server.wait_until_serving()
+            warm_up(plan, server, "state")  # It sets watches, and fires them.
         for conns in FANOUTS:
             row = ValueRow(f"last of {conns:,} watchers is told", "ms", FANOUT)
             progress(row.name)
@@ -190,6 +192,7 @@ def fill_big_tree(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> lis
         shutil.rmtree(homes[index], ignore_errors=True)
         with RunningServer(program, homes[index]) as server:
             server.wait_until_serving()
+            warm_up(plan, server, "lock")  # It creates znodes, and leaves none.
             began = time.perf_counter()
             load.fill(server.address, nodes, SIZE)
             values_of(filling, index).append(time.perf_counter() - began)
@@ -247,6 +250,7 @@ def measure_stalls(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> li
             progress(f"{program.name}: set on the filled tree, snapCount={snap_count}")
             with RunningServer(program, home, snap_count=snap_count) as server:
                 server.wait_until_serving()
+                warm_up(plan, server, "set")
                 run_load(server, "set", 100, 4, 3.0, nodes)
                 results.append(run_load(server, "set", 100, 4, plan.stall_seconds, nodes))
         often, never = results

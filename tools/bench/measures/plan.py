@@ -109,23 +109,28 @@ def run_program(subject: RunningServer | EnsembleUnderTest, program: str, *argum
     return figures
 
 
+def warm_up(plan: MeasurePlan, subject: RunningServer | EnsembleUnderTest, mode: str, *, is_first: bool = True) -> None:
+    """If the subject is Apache, run a kind of load until Java has compiled it."""
+    if plan.warms_up_java and subject.program.name != plan.ours.name:
+        seconds = plan.warm_up_s * (2 if isinstance(subject, EnsembleUnderTest) else 1)  # Three JVMs share the cores.
+        run_round(subject, mode, WARM_UP_CONNECTIONS, 1, seconds * (FIRST_WARM_UP_FACTOR if is_first else 1))
+
+
 def measure_loads(
     plan: MeasurePlan, subjects: Sequence[RunningServer | EnsembleUnderTest], loads: Loads
 ) -> list[LoadRow]:
     """Run every load on the servers in turns, after Java's warm-up and a short run that fills each server's caches."""
     rows = []
     warmed: set[str] = set()
-    warm_up_s = plan.warm_up_s * (2 if isinstance(subjects[0], EnsembleUnderTest) else 1)  # Three JVMs share the cores.
     for mode, conns, depth, bound in loads:
         name = load_name(mode, conns, depth, is_tls=bool(subjects[0].tls_addresses))
         row = LoadRow(name, Goal(BoundKind.RATIO_AT_LEAST, bound))
         progress(row.name)
-        if plan.warms_up_java and mode not in warmed:
-            seconds = warm_up_s * (1 if warmed else FIRST_WARM_UP_FACTOR)
-            run_round(subjects[1], mode, WARM_UP_CONNECTIONS, 1, seconds)
+        if mode not in warmed:
+            warm_up(plan, subjects[-1], mode, is_first=not warmed)
             warmed.add(mode)
         for subject in subjects:
-            run_round(subject, mode, conns, depth, min(2.0, plan.seconds / 2))
+            run_round(subject, mode, conns, depth, min(2.0, plan.seconds))
         for index, subject in alternating(subjects, plan.rounds):
             (row.theirs if index else row.ours).append(run_round(subject, mode, conns, depth, plan.seconds))
         rows.append(row)

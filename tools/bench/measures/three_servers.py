@@ -20,6 +20,7 @@ from tools.bench.measures.plan import (
     measure_loads,
     progress,
     values_of,
+    warm_up,
 )
 from tools.harness import load, report
 from tools.harness.load_requests import Nodes, set_request
@@ -85,9 +86,11 @@ def measure_failover(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
     for index, program in enumerate(plan.programs()):
         progress(f"{program.name}: lose the leader {2 * plan.losses} times")
         with EnsembleUnderTest(program, work / f"failover-{program.name}") as ensemble:
-            for _ in range(plan.losses):
-                values_of(killed, index).append(time_to_write_after_kill(ensemble))
-                values_of(stopped, index).append(gap_of_a_clean_shutdown(ensemble))
+            losses = [(killed, time_to_write_after_kill), (stopped, gap_of_a_clean_shutdown)] * plan.losses
+            for number, (row, lose_leader) in enumerate(losses):
+                ensemble.wait_until_serving()
+                warm_up(plan, ensemble, "set", is_first=not number)  # Each loss starts a new JVM.
+                values_of(row, index).append(lose_leader(ensemble))
     in_seconds.ours, in_seconds.theirs = killed.ours, killed.theirs
     return [killed, in_seconds, stopped]
 
@@ -158,6 +161,8 @@ def measure_catch_up(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
     for number, (index, program) in enumerate(turns):
         progress(f"{program.name}: leave a follower {plan.behind_txns:,} txns behind, twice")
         with EnsembleUnderTest(program, work / f"catchup-{number}-{program.name}") as ensemble:
+            ensemble.wait_until_serving()
+            warm_up(plan, ensemble, "set")
             leader, follower = leave_behind(ensemble, plan.behind_txns)
             values_of(row, index).append(catch_up(ensemble, leader, follower))
             leader, follower = leave_behind(ensemble, plan.behind_txns // 4)

@@ -6,12 +6,14 @@ zkstore and Apache read the same zoo.cfg, keep their data under the same directo
 from __future__ import annotations
 
 import compileall
+import filecmp
 import os
 import shutil
 import signal
 import socket
 import subprocess
 import sys
+import sysconfig
 import tempfile
 import time
 from collections.abc import Iterator
@@ -22,11 +24,14 @@ from pathlib import Path
 from tools.harness import load, old_releases
 from tools.harness.load_requests import GET_DATA, read_request
 from tools.harness.servers.process import START_S_MAX, ServerProcess
+from zkstore import native
 from zkstore.testing.ports import free_ports
 
 APACHE_ENVIRONMENT = Path("/usr/share/zookeeper/bin/zkEnv.sh")
 APACHE_MAIN = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
 CHECKOUT = Path(__file__).resolve().parents[3]
+
+COMPILED = native.STATE_DESCRIPTIONS[native.ExtensionState.USED]
 
 SUPER_CREDENTIAL = b"super:secret"
 """The super user's login, on servers where a test has to read or delete znodes regardless of their ACLs."""
@@ -59,15 +64,15 @@ class ServerUnderTestError(Exception):
 class ServerUnderTest:
     """A server program: its name in reports, its command (to which a zoo.cfg is appended), and its extra settings.
 
-    `environment` holds extra variables, and `code` is the directory from which it imports zkstore. With a `key_store`,
-    the server has a TLS port too.
+    `environment` holds extra variables, and `code` is the directory from which it imports zkstore, unless the command
+    has its own. With a `key_store`, the server has a TLS port too.
     """
 
     name: str
     command: list[str]
     settings: dict[str, str] = field(default_factory=dict)
     environment: dict[str, str] = field(default_factory=dict)
-    code: Path = CHECKOUT
+    code: Path | None = CHECKOUT
     key_store: Path | None = None
 
 
@@ -94,7 +99,30 @@ class Memory:
 def zkstore(command: list[str] | None = None, *, is_pure: bool = False) -> ServerUnderTest:
     """Return this checkout's server, or the one that `command` starts. `is_pure` disables the C extension."""
     environment = {"ZKSTORE_COMPILED": "false"} if is_pure else {}
-    return ServerUnderTest("zkstore", command or [sys.executable, "-m", "zkstore", "serve"], environment=environment)
+    if command:
+        return ServerUnderTest("zkstore", command, environment=environment, code=None)
+    # `pip install .` builds the extension only into the installed copy.
+    installed = Path(sysconfig.get_path("platlib"))
+    code = installed if not native.is_used() and has_same_sources(installed, CHECKOUT) else CHECKOUT
+    return ServerUnderTest("zkstore", [sys.executable, "-m", "zkstore", "serve"], environment=environment, code=code)
+
+
+def has_same_sources(installed: Path, checkout: Path) -> bool:
+    """Return whether the package in `installed` was made from the checkout as it is now."""
+    names = [str(path.relative_to(checkout)) for end in ("py", "h") for path in checkout.glob(f"zkstore/**/*.{end}")]
+    return filecmp.cmpfiles(installed, checkout, names, shallow=False)[0] == names
+
+
+def ask_for_build(program: ServerUnderTest, home: Path) -> str:
+    """Start a zkstore, and return which build it says that it runs, worded to follow "it runs"."""
+    with RunningServer(program, home, settings={"admin.enableServer": "false"}) as server:
+        server.wait_until_serving()
+        mntr = four_letter_word(server.address, b"mntr").decode()
+    for state in native.ExtensionState:
+        if f"zk_{state}_zkstore_extension" in mntr:
+            is_used = state is native.ExtensionState.USED
+            return COMPILED if is_used else f"in Python alone (its C extension is {state.replace('_', ' ')})"
+    return "a build that reports no C extension"
 
 
 def release(commit: str, kept: Path) -> ServerUnderTest:
@@ -224,7 +252,7 @@ class RunningServer:
             self.tls_addresses.append(("127.0.0.1", tls_port))
             settings |= tls_settings(program.key_store, tls_port)
         config.write_text(zoo_cfg(data_dir, self.address[1], snap_count, settings))
-        python_path = filter(None, [str(program.code), os.environ.get("PYTHONPATH")])
+        python_path = filter(None, [str(program.code or ""), os.environ.get("PYTHONPATH")])
         environment = {**os.environ, **program.environment, "PYTHONPATH": os.pathsep.join(python_path)}
         environment.pop("PYTHONDONTWRITEBYTECODE", None)  # An installed package has its bytecode cached.
         command = [*program.command, str(config)]
