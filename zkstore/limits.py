@@ -14,10 +14,19 @@ Apache's server has no such limit. Its Java client accepts replies up to its own
 accept any size. The Go client's tests list 10,000 children with names of 2,000 bytes.
 """
 
-MULTI_READ_NS_MAX: Final = 200_000_000
-"""The counted work after which a multiRead in Keeper's form fails with SystemError: about that of the largest reply.
+MULTI_READ_BYTES_MAX: Final = 256 << 20
+"""The largest multiRead in Keeper's form, unless `jute.maxbuffer` is higher: two million of ClickHouse's paths."""
 
-It is one step, and a filter can make it look at any number of znodes for a short reply.
+LONG_REPLY_BYTES_MAX: Final = (1 << 31) - 32
+"""The largest response to one of Keeper's reads. With its header, it is all that a frame's length can express."""
+
+LONG_REPLY_BUFFER_BYTES: Final = 512 << 10
+"""How much of such a response is in memory at a time. A longer one is encoded as the client reads it."""
+
+MULTI_READ_NS_MAX: Final = 200_000_000
+"""The counted work after which one of Keeper's reads fails with SystemError, if it has to be served in one step.
+
+That is so only if it was short when it was queued between a client's requests, and the tree has grown since.
 """
 
 UNSENT_BYTES_MAX: Final = 2 * REPLY_BYTES_MAX

@@ -116,10 +116,17 @@ def test_the_watch_fires_for_a_new_child(client: BlockingClient) -> None:
 def test_children_that_are_too_large_for_one_reply_are_read_separately(
     client: BlockingClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "REPLY_BYTES_MAX", 100_000)
+    monkeypatch.setattr(limits, "LONG_REPLY_BYTES_MAX", 100_000)
     for name in "ac":
         client.set(f"/top/{name}", bytes(60_000))
     assert [data for data, _ in client.children_with_data("/top").values()] == [bytes(60_000)] * 2
+
+
+def test_a_reply_that_is_sent_in_pieces_arrives_whole(client: BlockingClient) -> None:
+    values = {f"{number}": bytes([number]) * 60_000 for number in range(60)}
+    for name, value in values.items():
+        client.create(f"/large/{name}", value, makepath=True)
+    assert {name: data for name, (data, _) in client.children_with_data("/large").items()} == values
 
 
 @with_and_without

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
@@ -70,9 +71,12 @@ def engine(directory: Path, hosts: str, more: str = "", **zookeeper: object) -> 
     }
     config.write_text(_xml({"clickhouse": _xml(settings) + more}))
     command = [sys.executable, "-P", Path(__file__).with_name("chdb_client.py"), directory / "data", config]
+    environment = {**os.environ, "AWS_EC2_METADATA_DISABLED": "true"}  # It must not look for a cloud.
     with (
         log_file.open("w") as log,
-        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True) as process,
+        subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True, env=environment
+        ) as process,
     ):
         try:
             yield Engine(process, log_file)

@@ -7,8 +7,9 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -20,12 +21,14 @@ from tests.interop.test_ensemble import Ensemble
 from tests.waiting import DEADLINE_MS, wait_until
 from zkstore import manual
 from zkstore.client import OPEN_ACL, connect_blocking, digest_acl
+from zkstore.model.stat import Stat, wrap32
 from zkstore.protocol.keeper import Feature
 
 pytestmark = pytest.mark.thorough
 
 MAP = "CREATE TABLE map (k UInt64, v String) ENGINE = KeeperMap('/map') PRIMARY KEY k"
 REPLICATED = "CREATE TABLE replicated (k UInt64) ENGINE = ReplicatedMergeTree('/tables/replicated', 'one') ORDER BY k"
+(COPY_KEEPER,) = re.findall(r"```python\n(# copy_keeper\.py\n.*?)```", manual.page("clickhouse"), re.DOTALL)
 XID_SIZES = pytest.mark.parametrize("use_xid_64", ["false", "true"])
 
 
@@ -73,13 +76,12 @@ def update_and_drop(clickhouse: Engine, hosts: str) -> None:
 
 def copy_tree(hosts: str, directory: Path) -> Path:
     """Run the manual's program for a move from Keeper, and return the file that it has written."""
-    (program,) = re.findall(r"```python\n(# copy_keeper\.py\n.*?)```", manual.page("clickhouse"), re.DOTALL)
     with (directory / "tree.jsonl").open("w") as out:
-        subprocess.run([sys.executable, "-c", program, hosts], stdout=out, env=ENVIRONMENT, check=True)
+        subprocess.run([sys.executable, "-c", COPY_KEEPER, hosts], stdout=out, env=ENVIRONMENT, check=True)
     return directory / "tree.jsonl"
 
 
-def test_the_manuals_copy_keeps_data_and_acls_and_never_lowers_a_counter(
+def test_the_manuals_copy_keeps_data_and_acls_and_counters(
     server: ServerProcess, start_server: StartServer, tmp_path: Path
 ) -> None:
     acl = (*digest_acl("ch", "secret"), *OPEN_ACL)
@@ -87,14 +89,42 @@ def test_the_manuals_copy_keeps_data_and_acls_and_never_lowers_a_counter(
         old.create("/table/metadata", b"\xff", acl=acl, makepath=True)
         old.create("/table/is_active", ephemeral=True)
         for _ in range(5):
-            old.delete(last := old.create("/table/block-", sequential=True))
+            old.delete(old.create("/table/block-", sequential=True))
         stat = old.set("/table/metadata", b"\xfe")
         tree = copy_tree(server.hosts, tmp_path)
     assert run_zkstore("import", str(tree), str(tmp_path / "new")).returncode == 0
     with connect_blocking(start_server(*USUAL_FLAGS, data_dir=tmp_path / "new").hosts) as new:
         assert new.children_with_data("/table") == {"metadata": (b"\xfe", stat)}
         assert new.get_acl("/table/metadata")[0] == acl
-        assert new.create("/table/block-", sequential=True) > last
+        assert new.create("/table/block-", sequential=True) == "/table/block-0000000007"
+
+
+def copy_imitation(monkeypatch: pytest.MonkeyPatch, *counters: int) -> None:
+    """Run the program on znodes that are named after their counters. As in Keeper, they show no ACL."""
+    keeper = SimpleNamespace(
+        children=lambda _: list(map(str, counters)),
+        get=lambda path: (b"", Stat(1, 1, 0, 0, 0, wrap32(2 * int(path[1:])), 0, 0, 0, 0, 2)),
+        get_acl=lambda _: ((), None),
+        create=lambda path, **_: path + path.split("/")[1].zfill(10),
+        delete=lambda _: None,
+    )
+    monkeypatch.setattr("zkstore.client.connect_blocking", lambda _: nullcontext(keeper))
+    monkeypatch.setattr(sys, "argv", ["copy_keeper.py", "keeper"])
+    exec(COPY_KEEPER, {})
+
+
+def test_the_manuals_copy_takes_keepers_open_znodes_and_every_counter_that_fits(
+    start_server: StartServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    counters = 7, 700_000_000, 1_500_000_000, 2**31 - 2
+    copy_imitation(monkeypatch, *counters)
+    (tmp_path / "tree.jsonl").write_text(capsys.readouterr().out)
+    assert run_zkstore("import", str(tmp_path / "tree.jsonl"), str(tmp_path / "new")).returncode == 0
+    with connect_blocking(start_server(*USUAL_FLAGS, data_dir=tmp_path / "new").hosts) as new:
+        assert tuple(int(new.create(f"/{each}/n", sequential=True)[-10:]) for each in counters) == counters
+        assert new.get_acl("/7")[0] == OPEN_ACL
+    with pytest.raises(SystemExit, match="The counter of /2147483648"):
+        copy_imitation(monkeypatch, 2**31)
 
 
 @pytest.mark.long
@@ -105,10 +135,22 @@ def test_clickhouse_enables_every_flag_and_keeps_its_session(
     with engine(tmp_path / "clickhouse", server.hosts, use_xid_64=use_xid_64) as clickhouse:
         fill(clickhouse)
         assert clickhouse.query("SELECT generateSerialID('ids') FROM numbers(2)") == "0\n1"
-        with pytest.raises(QueryError, match="exceeds limit"):
+        with pytest.raises(QueryError, match="Bad arguments"):
             clickhouse.query("INSERT INTO map SELECT 1000 + number, repeat('x', 600000) FROM numbers(2)")
         update_and_drop(clickhouse, server.hosts)
         assert flags_logged(clickhouse, "enabled") == {feature.name for feature in Feature}
+        assert sessions_opened(clickhouse) == 1
+
+
+@pytest.mark.long
+@XID_SIZES
+def test_clickhouse_reads_a_large_table_in_one_request(server: ServerProcess, tmp_path: Path, use_xid_64: str) -> None:
+    with engine(tmp_path / "clickhouse", server.hosts, use_xid_64=use_xid_64) as clickhouse:
+        clickhouse.query(MAP)
+        for first in range(0, 40_000, 500):
+            clickhouse.query(f"INSERT INTO map SELECT number, repeat('x', 1000) FROM numbers({first}, 500)")
+        assert clickhouse.query("SELECT sum(length(v)) FROM map SETTINGS max_threads = 1") == "40000000"
+        clickhouse.query("DROP TABLE map SYNC")
         assert sessions_opened(clickhouse) == 1
 
 

@@ -133,6 +133,15 @@ def test_each_part_of_a_multi_counts_for_its_own_subtree(world: LimitedWorld) ->
     assert [world.run(by_ms, client)[0] for by_ms in (1_890, 20, 980, 20)] == [[1], [2], [], [3]]
 
 
+def test_the_parts_of_a_very_long_multi_read_are_estimated(world: LimitedWorld) -> None:
+    client = world.client()
+    client.get_data(b"/keeper/feature_flags")
+    world.impose("/a", 1_000)
+    client.send.multi_read(*[Ops.get_data(b"/a/" + b"x" * 1_000)] * 2_000)
+    client.send.exists(b"/a")
+    assert [world.run(by_ms, client)[0] for by_ms in (1_800, 200)] == [[2], [3]]
+
+
 def test_a_client_that_waits_for_its_own_limit_holds_up_nobody_in_a_shared_one(world: LimitedWorld) -> None:
     slow, other = world.client("10.0.0.7"), world.client()
     world.impose("10.0.0.7", 1)

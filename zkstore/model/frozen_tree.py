@@ -25,7 +25,8 @@ class FrozenTree:
     """The znodes at and below `top`, as of entering the context. Within it, a job yields only by `pause`.
 
     Attributes:
-        size_bytes: The memory of the records that are kept for changed znodes.
+        saved: The records of the znodes that have changed. None stands for a znode that did not exist.
+        size_bytes: Their memory.
     """
 
     def __init__(self, tree: Tree, top: bytes) -> None:
@@ -33,7 +34,7 @@ class FrozenTree:
         self._top = top
         self._prefix = top if top == ROOT else top + ROOT
         self._unseen: list[Mapping[bytes, bytes | None]] = []
-        self._saved: dict[bytes, bytes | None] = {}  # None stands for a znode that did not exist.
+        self.saved: dict[bytes, bytes | None] = {}
         self._changed_below: dict[bytes, list[bytes]] = {}
         self._work_ns = self.size_bytes = 0
         self._has_paused = False
@@ -57,8 +58,8 @@ class FrozenTree:
         unseen, self._unseen = self._unseen, []
         self._work_ns = _CHANGE_NS * sum(map(len, unseen))
         for previous in unseen:
-            for path in filterfalse(self._saved.__contains__, filter(self.covers, previous)):
-                record = self._saved[path] = previous[path]
+            for path in filterfalse(self.saved.__contains__, filter(self.covers, previous)):
+                record = self.saved[path] = previous[path]
                 self.size_bytes += _SAVED_BYTES + len(path) + len(record or b"")
                 if path != self._top:
                     self._changed_below.setdefault(parent_of(path), []).append(path)
@@ -67,36 +68,40 @@ class FrozenTree:
         """Return whether a path is at or below the top."""
         return path.startswith(self._prefix) or path == self._top
 
+    def record(self, path: bytes) -> bytes | None:
+        """Return a znode's record, or None if it did not exist."""
+        return self.saved.get(path, self._tree.records.get(path))
+
     def records(self, paths: list[bytes]) -> list[bytes]:
         """Return the records of znodes that existed."""
-        records, saved = self._tree.records, self._saved
+        records, saved = self._tree.records, self.saved
         return [saved.get(path) or records[path] for path in paths] if saved else list(map(records.__getitem__, paths))
 
     def acl(self, path: bytes) -> tuple[Acl, ...]:
         """Return the ACL of a znode that existed."""
-        saved = self._saved.get(path)
+        saved = self.saved.get(path)
         return self._tree.acl(path) if saved is None else acl_of(saved)
 
     def child_count(self, path: bytes) -> int:
         """Return the number of children of a znode that existed."""
-        saved = self._saved.get(path)
+        saved = self.saved.get(path)
         return len(self._tree.children.get(path, ())) if saved is None else stat_of(saved).num_children
 
     def children(self, parent: bytes) -> list[bytes]:
         """Return the children of a znode that existed, in order of creation. Those deleted since may come last."""
         now, changed = self._tree.children.get(parent, ()), self._changed_below.get(parent, ())
-        new = {path for path in changed if self._saved[path] is None}
+        new = {path for path in changed if self.saved[path] is None}
         deleted = [path for path in changed if path not in new and path not in now]
         return [*(filterfalse(new.__contains__, now) if new else now), *deleted]
 
     def readable(self, paths: list[bytes], may_read: MayRead) -> list[bytes]:
         """Return those of these znodes that a client may read."""
-        unusual = [*filter(self._tree.special.__contains__, paths), *filter(self._saved.__contains__, paths)]
+        unusual = [*filter(self._tree.special.__contains__, paths), *filter(self.saved.__contains__, paths)]
         closed = {path for path in unusual if not may_read(self.acl(path))}
         return list(filterfalse(closed.__contains__, paths)) if closed else paths
 
     def parents(self, paths: list[bytes]) -> list[bytes]:
         """Return those of these znodes that had children."""
-        if self._saved:
+        if self.saved:
             return list(filter(self.child_count, paths))
         return list(filter(self._tree.children.__contains__, paths))

@@ -167,11 +167,6 @@ class ChildrenCache:
         return listing.parts
 
     @compiled
-    def may_be_far_behind(self) -> bool:
-        """Return whether the tree is large enough for `is_far_behind` to be true of any znode."""
-        return len(self._tree.records) > _CHANGES_AT_ONCE
-
-    @compiled
     def is_far_behind(self, parent: bytes) -> bool:
         """Return whether `get` would take long, so that the caller should run `prepare` first."""
         count = len(self._tree.children.get(parent, ()))

@@ -92,7 +92,8 @@ class ClientConnection:
         identities_bytes: their size. A learner forwards them with every write.
         withheld: for each one-shot watch, an event that the client may not see, and the ACL (`clients.events`).
         withheld_bytes: their estimated memory.
-        postponed_events: new events that wait for the missed ones of a setWatches (`clients.restored_watches`).
+        postponed_events: new events that wait for the missed ones of a setWatches, or for a long reply.
+        postponed_frames: other output that waits while a long reply is partly sent (`clients.long_replies`).
         sasl: the SASL exchange, once one has started.
         inbox: bytes that were received but not yet consumed.
         long_request: a large request that is still arriving. `inbox` holds its start.
@@ -100,6 +101,7 @@ class ClientConnection:
         deferred_bytes: the estimated size of the queued reads and syncs, including their replies.
         throttled, throttled_bytes: the requests held back by `clients.request_throttle`, and their size.
         has_keeper_flags: whether the client has read Keeper's feature flags, and so gets its form of multiRead.
+        has_size_limit: whether it has read `/keeper/max_request_size`, and so expects a reply up to that size.
         is_local: whether the session is known only to this server.
         is_preauthenticated: whether the code that opened the connection has already authorized the client.
         received, sent: frame counts. These, `established_ms`, `last_*` and `latency_*` serve the four-letter words.
@@ -120,6 +122,7 @@ class ClientConnection:
         "finish_ns",
         "fixed_bytes",
         "has_keeper_flags",
+        "has_size_limit",
         "identities",
         "identities_bytes",
         "inbox",
@@ -141,6 +144,7 @@ class ClientConnection:
         "paused",
         "peer",
         "postponed_events",
+        "postponed_frames",
         "queued_at_ms",
         "queued_ms",
         "received",
@@ -192,6 +196,7 @@ class ClientConnection:
         self.out_bytes: i64 = 0
         self.unsent_bytes_max: i64 = 0
         self.has_keeper_flags: bool = False
+        self.has_size_limit: bool = False
         self.paused: bool = False
         self.is_queued: bool = False
         self.is_delayed: bool = False
@@ -219,6 +224,7 @@ class ClientConnection:
         self.withheld: dict[tuple[WatchKind, bytes], tuple[EventType, tuple[Acl, ...]]] = {}
         self.withheld_bytes = 0
         self.postponed_events: list[bytes] | None = None
+        self.postponed_frames: list[bytes] | None = None
         self.established_ms = established_ms
         self.reset_statistics()
 
@@ -296,10 +302,32 @@ class ClientConnection:
             self.reply(xid, zxid, code, b"".join(parts))
             return
         self.send_frame(self._reply_start(xid, zxid, code, size))
-        if self.state is not _ENDED:
+        if self.postponed_frames is not None:
+            self.postponed_frames += parts
+        elif self.state is not _ENDED:
             self.out += parts
             self.out_bytes += size
             self.account_memory()
+
+    @compiled
+    def begin_long_reply(self, xid: i64, zxid: i64, body_bytes: i64) -> None:
+        """Queue the start of a reply whose body follows in pieces. All other output waits for its end."""
+        self.send_frame(self._reply_start(xid, zxid, 0, body_bytes))
+        self.postponed_frames = []
+
+    @compiled
+    def continue_long_reply(self, piece: bytes) -> None:
+        """Queue the next piece of the body."""
+        if piece and self.state is not _ENDED:
+            self._ready[self] = None
+            self.out.append(piece)
+            self.out_bytes += len(piece)
+
+    def end_long_reply(self) -> None:
+        """Queue the output that has waited."""
+        frames, self.postponed_frames = self.postponed_frames, None
+        self.continue_long_reply(b"".join(frames or ()))
+        self._ready[self] = None  # The network layer then resumes reading.
 
     @compiled
     def _reply_start(self, xid: i64, zxid: i64, code: i64, body_bytes: i64) -> bytes:
@@ -335,11 +363,14 @@ class ClientConnection:
         """Queue one frame including its length prefix, or the output of a four-letter word."""
         if self.state is _ENDED:
             return  # If it was aborted, part of a frame may have been sent, and another frame would corrupt the stream.
+        self.sent += 1
+        if self.postponed_frames is not None:
+            self.postponed_frames.append(frame)
+            return
         if not self.out:
             self._ready[self] = None
         self.out.append(frame)
         self.out_bytes += len(frame)
-        self.sent += 1
         if self.out_bytes > self.unsent_bytes_max:
             self._memory.update(self)
 

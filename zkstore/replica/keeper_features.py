@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Set
 from typing import Final, final
 
+from zkstore import limits
 from zkstore.errors import RequestError, TruncatedRecordError
 from zkstore.model import record as records
 from zkstore.model.stat import Stat
@@ -42,10 +43,20 @@ class KeeperFeatures:
 
     Attributes:
         refused: the opcodes that get Unimplemented, alone or in a multi.
+        request_bytes_max: the size that `/keeper/max_request_size` announces (`clients.request_sizes`).
         old_servers: returns the members that do not know Keeper's requests, or may not. The member sets it.
     """
 
-    __slots__ = ("_enabled", "_has_able_leader", "_notice", "_noticed", "_settings", "old_servers", "refused")
+    __slots__ = (
+        "_enabled",
+        "_has_able_leader",
+        "_notice",
+        "_noticed",
+        "_settings",
+        "old_servers",
+        "refused",
+        "request_bytes_max",
+    )
 
     def __init__(self, settings: ReplicaSettings, notice: Callable[[str], None]) -> None:
         self._settings = settings
@@ -54,6 +65,8 @@ class KeeperFeatures:
         self._enabled = frozenset(Feature) - settings.keeper_features_off
         if not settings.extended_types:
             self._enabled -= {Feature.CREATE_TTL}
+        multi_read_bytes_max = limits.MULTI_READ_BYTES_MAX if Feature.MULTI_READ in self._enabled else 0
+        self.request_bytes_max = max(settings.frame_bytes_max, multi_read_bytes_max)
         self._has_able_leader = True
         self.refused: frozenset[int] = frozenset()
         self.old_servers: Callable[[], Set[int]] = frozenset
@@ -90,6 +103,8 @@ class KeeperFeatures:
             return None
         if path in (keeper.FEATURE_FLAGS, keeper.API_VERSION) and Feature.MULTI_READ in features:
             connection.has_keeper_flags = True
+        if path == keeper.MAX_REQUEST_SIZE and data:
+            connection.has_size_limit = True
         stat = _UNSTORED if stored is None else records.stat_of(stored)
         return records.make(data, stat._replace(data_length=len(data)))
 
@@ -112,7 +127,7 @@ class KeeperFeatures:
         if path == keeper.API_VERSION:  # Each version includes the one before it. Keeper stays at 2.
             return b"0" if Feature.FILTERED_LIST not in features else b"2" if Feature.MULTI_READ in features else b"1"
         if path == keeper.MAX_REQUEST_SIZE:
-            return b"%d" % self._settings.frame_bytes_max if Feature.MAX_REQUEST_SIZE in features else b""
+            return b"%d" % self.request_bytes_max if Feature.MAX_REQUEST_SIZE in features else b""
         return self._settings.availability_zone.encode()
 
     def _notice_once(self, topic: str, text: str) -> None:

@@ -11,8 +11,10 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Final, final
 
+from zkstore import limits
 from zkstore.errors import RequestError, TruncatedRecordError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
@@ -23,6 +25,7 @@ from zkstore.native.primitives import int32_at
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import decode_ops
 from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import decode_operation
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.stats import Stats
 
@@ -32,6 +35,7 @@ _RECENT_MS: Final = 3_000
 
 _MULTIS: Final = frozenset({Opcode.MULTI, Opcode.MULTI_READ})
 _MULTI_READ: Final = int(Opcode.MULTI_READ)
+_SAMPLE_BYTES: Final[i64] = 64 << 10
 _NEVER_DELAYED: Final = frozenset({Opcode.PING, Opcode.CLOSE_SESSION, Opcode.AUTH, Opcode.SASL})
 _WITHOUT_PATH: Final = frozenset({Opcode.SET_WATCHES, Opcode.SET_WATCHES2, Opcode.RECONFIG, Opcode.WHO_AM_I})
 
@@ -194,17 +198,20 @@ class Limiter:
     @compiled
     def _tokens(self, own: list[Bucket], opcode: int, body: Reader) -> dict[Bucket, int]:
         """Return how many tokens a request takes from each bucket."""
-        paths = _paths_of(opcode, body)
+        size: i64 = body.end - body.offset
+        is_sampled: bool = opcode == _MULTI_READ and size > limits.FRAME_BYTES_MAX
+        paths = _first_paths(body) if is_sampled else _paths_of(opcode, body)
+        weight: i64 = size // _SAMPLE_BYTES if is_sampled else 1
         tokens: dict[Bucket, int] = {}
         for bucket in own:
-            tokens[bucket] = len(paths)
+            tokens[bucket] = weight * len(paths)
         path: bytes
         for path in paths:
             end: i64 = 0 if path else -1
             while 0 <= end <= self._subtree_bytes_max:
                 found = self._by_subtree.get(path[:end])
                 if found is not None:
-                    tokens[found] = tokens.get(found, 0) + 1
+                    tokens[found] = tokens.get(found, 0) + weight
                 if end == len(path):
                     break
                 end = path.find(b"/", end + 1)
@@ -270,6 +277,16 @@ class Limiter:
         for bucket in self._owed.pop(connection, ()):
             bucket.waiting.pop(connection, None)
         connection.is_delayed = False
+
+
+def _first_paths(body: Reader) -> list[bytes]:
+    """Return the first paths of a very long multiRead. They stand for all, whose decoding would hold up the server."""
+    reader, paths = Reader(body.data, body.offset, body.offset + _SAMPLE_BYTES), []
+    with suppress(RequestError, TruncatedRecordError):
+        while True:
+            opcode, _, _ = reader.int32(), reader.boolean(), reader.int32()
+            paths.append(decode_operation(opcode, reader).path or b"")
+    return paths or [b""]
 
 
 @compiled

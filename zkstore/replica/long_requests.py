@@ -1,21 +1,25 @@
 """Buffers large requests that arrive in many reads. `jute.maxbuffer` can allow up to a gigabyte.
 
-The pieces are joined once, when the last one arrives, because joining on every read takes quadratic time. Up to the
-default of `jute.maxbuffer`, they count as their connection's memory. The total size of longer requests is limited here,
-or a few dozen clients could fill memory with them. A single one is always accepted if there is memory for it.
+The pieces go into one growing buffer, because joining on every read takes quadratic time. Up to the default of
+`jute.maxbuffer`, they count as their connection's memory, and so does a multiRead in Keeper's form. The total size of
+other requests is limited here, or a few dozen clients could fill memory with them. A single one is always accepted if
+there is memory for it.
 """
 
 from __future__ import annotations
 
+import io
 from typing import Final
 
 from zkstore import limits
 from zkstore.errors import ProtocolError
 
 COPIES: Final = 6
-"""The most copies of a request that can be in memory: its pieces, frame, data, segment, LMDB page and record."""
+"""The most copies of a request that can be in memory: its frame, body, data, segment, LMDB page and record."""
 
-_PIECE_BYTES_MIN: Final = 1 << 10  # Smaller pieces would take much more memory than their length.
+TOO_LARGE: Final = -0x7A6B0001
+NO_MEMORY: Final = -0x7A6B0002
+"""The pseudo-opcodes of an empty request that stands in for a refused one, so that the error is sent in order."""
 
 
 class LongRequests:
@@ -32,10 +36,10 @@ class LongRequests:
         self.reserved_bytes = 0
         self.room_bytes: int | None = None
 
-    def begin(self, length: int, lacking: int) -> LongRequest:
-        """Start a request of `length` bytes, of which `lacking` are to come. Raise ProtocolError if it does not fit."""
+    def begin(self, length: int, head: bytes) -> LongRequest:
+        """Start a request of `length` bytes, whose frame begins with `head`. Raise ProtocolError if it does not fit."""
         if length <= limits.FRAME_BYTES_MAX:
-            return LongRequest(self, 0, lacking)
+            return LongRequest(self, 0, length, head)
         if self.room_bytes is not None and COPIES * length + self.reserved_bytes > self.room_bytes:
             raise ProtocolError(
                 f"a request of {length} bytes needs {COPIES * length >> 20} MiB of memory, and {self.room_bytes >> 20}"
@@ -45,36 +49,54 @@ class LongRequests:
             raise ProtocolError(
                 f"there is no memory for a request of {length} bytes while others of {self.reserved_bytes} bytes arrive"
             )
-        return LongRequest(self, length, lacking)
+        return LongRequest(self, length, length, head)
 
 
 class LongRequest:
     """The pieces of one large request, kept until it is complete or its client disconnects.
 
     Attributes:
-        unreserved_bytes: the size of the pieces, unless a reservation covers them.
+        unreserved_bytes: the memory that counts as its connection's, because no reservation covers it.
     """
 
-    __slots__ = ("_arrivals", "_missing", "_pieces", "_reserved_bytes", "unreserved_bytes")
+    __slots__ = (
+        "_arrivals",
+        "_buffer",
+        "_head_bytes",
+        "_is_skipped",
+        "_missing",
+        "_reserved_bytes",
+        "unreserved_bytes",
+    )
 
-    def __init__(self, arrivals: LongRequests, reserved_bytes: int, lacking: int) -> None:
+    def __init__(self, arrivals: LongRequests, reserved_bytes: int, length: int, head: bytes) -> None:
         self.unreserved_bytes = 0
         self._arrivals = arrivals
         self._reserved_bytes = reserved_bytes
-        self._missing = lacking
-        self._pieces = [b""]
+        self._head_bytes = len(head)
+        self._missing = 4 + length - len(head)
+        self._is_skipped = False
+        self._buffer = io.BytesIO()
+        self._buffer.write(head)
         arrivals.reserved_bytes += reserved_bytes
 
-    def feed(self, data: bytes) -> list[bytes]:
-        """Add a piece. Return all pieces if the request is now complete, and an empty list otherwise."""
-        if len(self._pieces[-1]) < _PIECE_BYTES_MIN:
-            self._pieces[-1] += data
-        else:
-            self._pieces.append(data)
+    def replace_by(self, frame: bytes) -> None:
+        """Discard the request as it arrives, and let `frame` take its place."""
+        self._is_skipped = True
+        self._buffer = io.BytesIO()
+        self._buffer.write(frame)
+
+    def feed(self, data: bytes) -> bool:
+        """Add a piece, and return whether the request is now complete."""
+        self._buffer.write(data[max(0, self._missing) :] if self._is_skipped else data)
         self._missing -= len(data)
         if not self._reserved_bytes:
-            self.unreserved_bytes += len(data)
-        return [] if self._missing > 0 else self._pieces
+            self.unreserved_bytes = max(self.unreserved_bytes, self._buffer.tell() - self._head_bytes)
+        return self._missing <= 0
+
+    def complete(self, inbox: bytes) -> bytes:
+        """Return all input, given what was buffered up to the end of the request's head. This rarely copies."""
+        return inbox[: -self._head_bytes] + self._buffer.getvalue()
 
     def drop(self) -> None:
         """Release the request's reservation, because it is complete or its connection has ended."""

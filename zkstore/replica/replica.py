@@ -161,6 +161,8 @@ class Replica(ReplicaState):
         self.mirrors.tick()
         self.children_cache.tick(self.now_ms)
         self._keep_queued_alive()
+        for connection in list(self.long_replies):  # The job must count what piles up for it, or see that it is over.
+            self.long_replies.pop(connection)()
         if self.local_sessions and self.role.is_serving:
             sessions.expire_local(self)
         self.resume_clients()
@@ -183,7 +185,10 @@ class Replica(ReplicaState):
 
         This does not raise. A protocol error ends the connection, and sets its `end_reason`.
         """
-        requests.receive(self, connection, data, self._serve)
+        if not data and connection in self.long_replies:
+            self.long_replies.pop(connection)()
+        else:
+            requests.receive(self, connection, data, self._serve)
         if self.mirrors.stalled:
             self.mirrors.resume(connection)
 

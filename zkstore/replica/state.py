@@ -86,6 +86,7 @@ class ReplicaState:
         learned_zxid, learned_crc: the end of the last segment that was received or proposed.
         applied_crc: the CRC of the last segment that was applied.
         long_requests: the large requests that are still arriving.
+        long_replies: the connections whose long reply waits for the client to read, and what resumes its job.
         pending_count: the number of txns that await their commit.
         epoch_zxid: the start of the current leader's epoch. All txns committed in earlier epochs are in the tree.
         pending_connections, hold_until_ms: the clients that wait for a session, and how long they may wait for a leader
@@ -141,6 +142,7 @@ class ReplicaState:
         "limiter",
         "load",
         "local_sessions",
+        "long_replies",
         "long_requests",
         "make_password",
         "memory",
@@ -204,6 +206,7 @@ class ReplicaState:
         self.stats = Stats()
         self.limiter = Limiter(self.stats)
         self.long_requests = LongRequests()
+        self.long_replies: dict[ClientConnection, Callable[[], None]] = {}
         self.load: Load = Load(self)
         self.read_history: Callable[[HistoryRead], None] | None = None
         self.words: dict[bytes, FourLetterWordHandler] = {}

@@ -12,7 +12,7 @@ from tests.replica.world import World
 from zkstore.model.acl import ALL, OPEN_ACL, READ, Acl
 from zkstore.model.deferred_counts import LONG_BYTES
 from zkstore.protocol.opcodes import Opcode
-from zkstore.replica.clients import descendants
+from zkstore.replica.clients import descendants, long_replies
 
 UNREADABLE = (Acl(ALL & ~READ, "world", "anyone"),)
 COUNT = Request(Opcode.GET_ALL_CHILDREN_NUMBER, text(b"/t"))
@@ -23,6 +23,7 @@ LIST = list_recursive(b"/t")
 def world(monkeypatch: pytest.MonkeyPatch) -> World:
     """A server whose turn is one slice, in which a job looks at one parent."""
     monkeypatch.setattr(descendants, "SLICE_NS", 1)
+    monkeypatch.setattr(long_replies, "SLICE_NS", 1)
     return World(turn_ns=1)
 
 

@@ -57,12 +57,12 @@ def in_a_multi(request: Request) -> Request:
 
 
 def test_the_znodes_are_answered_but_not_stored() -> None:
-    world = World(availability_zone="north-1", frame_bytes_max=5_000_000)
+    world = World(availability_zone="north-1", frame_bytes_max=500_000_000)
     client = world.client()
     expected = {
         b"feature_flags": FLAGS,
         b"api_version": b"2",
-        b"max_request_size": b"5000000",
+        b"max_request_size": b"500000000",
         b"availability_zone": b"north-1",
     }
     for name, data in expected.items():

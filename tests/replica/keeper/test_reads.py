@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import struct
 
 import pytest
@@ -42,6 +43,7 @@ from tests.replica.keeper.frames import (
     text,
     vector,
 )
+from tests.replica.keeper.test_sizes import exchange
 from tests.replica.world import World
 from zkstore import limits
 from zkstore.protocol.jute import Reader
@@ -194,9 +196,10 @@ def test_a_long_list_takes_several_turns_and_shows_the_moment_of_its_request() -
     reader, writer = world.client(), world.client()
     reader.request(*list_with(b"/p"))
     assert call(writer, multi(set_data(b"/p/12999", b"late"), remove(b"/p/12998"))).codes == [0, 0]
-    reply, turns = take_turns(world, reader)
+    turns = itertools.count()
+    (reply,) = exchange(reader, meanwhile=turns.__next__)
     response = ListWithDataResponse.decode(Reader(reply.body))
-    assert turns > 3
+    assert next(turns) > 3
     assert (len(response.children), response.stat.num_children, set(response.values)) == (13_000, 13_000, {b""})
 
 
@@ -213,36 +216,44 @@ def test_a_list_that_begins_within_a_segment_shows_the_earlier_writes_but_not_th
     assert list(response.values) == [b"early"] * 5_000
 
 
-def test_a_multi_read_with_many_new_names_takes_several_turns_and_sets_its_watches_last() -> None:
+def test_a_multi_read_with_many_new_names_takes_several_turns_and_its_events_follow_it() -> None:
     filled = with_many_children(World(), 13_000).world
     world = World(filled.tree, turn_ns=200_000)
     reader, writer = world.client(), world.client()
     read_flags(reader)
     reader.request(*multi_read(read(4, b"/p/0", watch=True), filtered_list(b"/p", ALL, watch=True)))
-    assert call(writer, multi(set_data(b"/p/0", b"late"), remove(b"/p/1"))).codes == [0, 0]
-    assert world.replica.watches.watch_count == 0
+    assert call(writer, multi(set_data(b"/p/0", b"late"), remove(b"/p/12999"))).codes == [0, 0]
+    assert reader.take() == []
     reply, turns = take_turns(world, reader)
-    assert turns > 3
-    assert text(b"late") in reply.body
-    assert names(*(b"%d" % number for number in range(13_000) if number != 1)) in reply.body
-    assert world.replica.watches.watch_count == 2
+    assert turns > 1
+    assert text(b"late") not in reply.body
+    assert names(*(b"%d" % number for number in range(13_000))) in reply.body
+    assert reader.events() == [(CHANGED, b"/p/0"), (CHILD, b"/p")]
 
 
-def test_replies_are_no_longer_than_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+def code_between_writes(client: Client, request: Request) -> int:
+    """Return the code of a read that has to be served in one step, because a later write is already in flight."""
+    for each in (set_data(b"/", b""), request, set_data(b"/", b"")):
+        client.request(*each)
+    client.world.run_disk()
+    return client.replies()[1].code
+
+
+def test_only_a_reply_that_is_built_in_one_step_has_the_usual_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "REPLY_BYTES_MAX", 4_000)
     client = World(frame_bytes_max=4_000).client()
     read_flags(client)
     for path in (b"/p", *(b"/p/%d" % number + b"x" * 1_500 for number in range(3))):
         client.create(path, bytes(1_500))
-    too_long = list_with(b"/p"), filtered_list(b"/p", PERSISTENT), list_recursive(b"/p")
-    for request in (*too_long, *map(multi_read, too_long), multi_read(*[read(4, b"/p")] * 3)):
-        assert ask(client, request) == MARSHALLING
-    assert call(client, list_with(b"/p", EPHEMERAL)).code == call(client, list_recursive(b"/p", 2)).code == 0
+    long = list_with(b"/p"), filtered_list(b"/p", PERSISTENT), list_recursive(b"/p")
+    for request in (*long, *map(multi_read, long), multi_read(*[read(4, b"/p")] * 200)):
+        assert (call(client, request).code, code_between_writes(client, request)) == (0, MARSHALLING)
+    assert code_between_writes(client, list_recursive(b"/p", 2)) == 0
 
 
-def test_a_multi_read_cannot_search_without_end(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_a_multi_read_that_is_served_in_one_step_has_a_limit_of_work(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MULTI_READ_NS_MAX", 1_000_000)
     client = with_many_children(World(), 1_000)
     read_flags(client)
-    assert call(client, multi_read(filtered_list(b"/p", EPHEMERAL))).code == 0
-    assert ask(client, multi_read(*[filtered_list(b"/p", EPHEMERAL)] * 1_000)) == SYSTEM_ERROR
+    request = multi_read(*[filtered_list(b"/p", EPHEMERAL)] * 20)
+    assert (call(client, request).code, code_between_writes(client, request)) == (0, SYSTEM_ERROR)

@@ -175,10 +175,18 @@ def _sized_ns(opcode: int, size: i64) -> i64:
 
 
 @compiled
+def is_long_multi_read(connection: ClientConnection, opcode: int, body: Reader) -> bool:
+    """Return whether a request is a multiRead in Keeper's form whose length alone makes it take several slices."""
+    return (
+        connection.has_keeper_flags and opcode == _MULTI_READ and _sized_ns(opcode, body.end - body.offset) > SLICE_NS
+    )
+
+
+@compiled
 def request_ns(replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader) -> i64:
     """Return the cost of any request that has not been executed yet."""
     size: i64 = body.end - body.offset
-    if opcode == _REMOVE_RECURSIVE:
+    if opcode == _REMOVE_RECURSIVE or is_long_multi_read(connection, opcode, body):
         return SLICE_NS
     if opcode in WRITES:
         byte_ns: i64 = _BYTE_NS.get(opcode, _WRITTEN_BYTE_NS)

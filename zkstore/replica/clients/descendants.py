@@ -5,21 +5,20 @@ A large subtree is read in slices. The result is still exact for the moment of t
 
 from __future__ import annotations
 
-import io
 from collections import deque
-from collections.abc import Callable, Generator
+from collections.abc import Generator, Iterator
 from functools import cache, partial
 from typing import Final
 
 from zkstore.common.slicing import batches
 from zkstore.errors import SystemFailureError
 from zkstore.model import acl as acls
+from zkstore.model.acl import Identity
 from zkstore.model.frozen_tree import FrozenTree, MayRead
 from zkstore.model.integers import pack_int32
 from zkstore.model.large_table import common_paths
 from zkstore.model.paths import ROOT, parent_of
 from zkstore.model.tree import Tree
-from zkstore.replica import children_cache
 from zkstore.replica.clients.blocking_reads import start_now
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
@@ -27,15 +26,16 @@ from zkstore.replica.turns import SLICE_NS
 
 _VISIT_NS: Final = 1_000  # to visit one parent
 _LIST_NS: Final = 5_000  # to list one parent, not counting its children
-_CHILD_NS: Final = 300  # to check and encode one child
+_CHILD_NS: Final = 300  # to check one child
 _LOOKUP_NS: Final = 40  # to find out whether a child is a parent, or to copy a reference to it
 _COPIED_BYTES: Final = 24  # up to three references for each copied path
 
 _Job = Generator[int, None, bytes]
 
 
-def _reader_of(replica: ReplicaState, connection: ClientConnection) -> MayRead:
-    return cache(partial(replica.allows, permission=acls.READ, identities=connection.identities))
+def reader_of(replica: ReplicaState, identities: tuple[Identity, ...]) -> MayRead:
+    """Return a function that says whether an ACL lets these identities read."""
+    return cache(partial(replica.allows, permission=acls.READ, identities=identities))
 
 
 # --- counting -------------------------------------------------------------------------------------
@@ -43,7 +43,7 @@ def _reader_of(replica: ReplicaState, connection: ClientConnection) -> MayRead:
 
 def count(replica: ReplicaState, connection: ClientConnection, path: bytes) -> bytes | _Job:
     """Return the response to getAllChildrenNumber for a znode that the client may read, or a job that returns it."""
-    tree, may_read = replica.tree, _reader_of(replica, connection)
+    tree, may_read = replica.tree, reader_of(replica, connection.identities)
     if path == ROOT and _is_plainly_open(tree, may_read):
         return pack_int32(len(tree.records) - 1)
     copy_ns = _LOOKUP_NS * len(tree.children)
@@ -114,49 +114,17 @@ def _is_below(path: bytes, tops: set[bytes]) -> bool:
 # --- listing --------------------------------------------------------------------------------------
 
 
-def paths(
-    replica: ReplicaState, connection: ClientConnection, top: bytes, count_max: int, check_size: Callable[[int], None]
-) -> bytes | _Job:
-    """Return the response to getChildrenRecursive for a znode that the client may read, or a job that returns it.
-
-    The paths come breadth first. `check_size` gets the response's size as it grows.
-    """
-    frozen, may_read = FrozenTree(replica.tree, top), _reader_of(replica, connection)
-    vector = io.BytesIO()
-    children: list[bytes] = []
-
-    def check_more(more_bytes: int) -> None:
-        check_size(vector.tell() + more_bytes)
-
-    def held_bytes() -> int:
-        return vector.tell() + _COPIED_BYTES * len(children) + frozen.size_bytes
-
-    def job() -> _Job:
-        nonlocal children
-        vector.write(pack_int32(0))
-        parents = deque([top])
-        found = work_ns = 0
-        with frozen:
-            while parents and found < count_max:
-                children, below = frozen.children(parents.popleft()), []
-                work_ns += _LIST_NS + _LOOKUP_NS * len(children)
-                for batch in batches(children):
-                    if work_ns >= SLICE_NS:
-                        check_more(0)
-                        yield from frozen.pause(work_ns)
-                        work_ns = 0
-                    wanted = frozen.readable(batch, may_read)[: count_max - found]
-                    vector.write(children_cache.encode(dict.fromkeys(wanted), 0, check_more)[4:])
-                    below += frozen.parents(wanted)
-                    found += len(wanted)
-                    work_ns += _CHILD_NS * len(batch)
-                    if found == count_max:
-                        break
-                parents += sorted(below)
-        replica.turns.work_ns += work_ns
-        check_more(0)
-        vector.seek(0)
-        vector.write(pack_int32(found))
-        return vector.getvalue()
-
-    return start_now(replica, connection, job(), held_bytes)
+def collect(frozen: FrozenTree, top: bytes, count_max: int, may_read: MayRead, found: list[bytes]) -> Iterator[int]:
+    """Add up to `count_max` paths below a readable znode to `found`, breadth first. Yield the work of each step."""
+    parents = deque([top])
+    while parents and len(found) < count_max:
+        children, below = frozen.children(parents.popleft()), []
+        yield _LIST_NS + _LOOKUP_NS * len(children)
+        for batch in batches(children):
+            wanted = frozen.readable(batch, may_read)[: count_max - len(found)]
+            below += frozen.parents(wanted)
+            found += wanted
+            yield _CHILD_NS * len(batch)
+            if len(found) == count_max:
+                break
+        parents += sorted(below)

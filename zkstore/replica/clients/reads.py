@@ -49,7 +49,7 @@ from zkstore.protocol.records import (
 from zkstore.protocol.responses import ClientInfo, WhoAmIResponse
 from zkstore.replica import children_cache
 from zkstore.replica.clients import descendants, events, restored_watches
-from zkstore.replica.clients.costs import ENTRY_NS, EPHEMERAL_NS, READ_NS, is_plain_listing
+from zkstore.replica.clients.costs import ENTRY_NS, EPHEMERAL_NS, READ_NS
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.keeper_features import KEEPER_ZNODES
 from zkstore.replica.state import ReplicaState
@@ -252,7 +252,7 @@ def uncached_parents(replica: ReplicaState, ops: list[Op]) -> list[bytes]:
     """Return the znodes that these operations list, and that have too many new names to encode at once."""
     parents = []
     for op in ops:
-        if op.opcode != _GET_DATA and is_plain_listing(op.opcode, op.request):
+        if op.opcode != _GET_DATA:
             path = op.request.path or paths.ROOT
             if replica.children_cache.is_far_behind(path):
                 parents.append(path)

@@ -8,13 +8,16 @@ instead, and is served in its turn.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from typing import Final
 
 from zkstore.errors import (
     AnswerTooLargeError,
+    BadArgumentsError,
     MarshallingError,
     NoNodeError,
     RequestError,
+    SystemFailureError,
     ThrottledOpError,
     TruncatedRecordError,
     UnimplementedError,
@@ -24,9 +27,12 @@ from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients import blocking_reads, costs, events
 from zkstore.replica.clients.blocking_reads import BlockingRead
-from zkstore.replica.clients.keeper_reads import KEEPER_HANDLERS
-from zkstore.replica.clients.reads import READS, Response, SlicedRead
+from zkstore.replica.clients.frozen_reads import FrozenRead
+from zkstore.replica.clients.keeper_reads import KEEPER_HANDLERS, KeeperResponse
+from zkstore.replica.clients.long_replies import LongReply
+from zkstore.replica.clients.reads import READS, SlicedRead
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.long_requests import NO_MEMORY, TOO_LARGE
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.turns import SLICE_NS
@@ -39,6 +45,11 @@ _NO_NODE: Final[i64] = NoNodeError.code
 
 THROTTLED: Final = 1 << 32
 """A pseudo-opcode for a request that was throttled instead of executed. It does not fit the wire's 32 bits."""
+_REFUSALS: Final = {
+    THROTTLED: ThrottledOpError.code,
+    TOO_LARGE: BadArgumentsError.code,
+    NO_MEMORY: SystemFailureError.code,
+}
 
 
 @compiled
@@ -57,7 +68,9 @@ def serve_read(replica: ReplicaState, connection: ClientConnection, xid: i64, op
 
 
 @compiled
-def send_response(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode: int, reply: Response) -> None:
+def send_response(
+    replica: ReplicaState, connection: ClientConnection, xid: i64, opcode: int, reply: KeeperResponse
+) -> None:
     """Send what a read's handler has returned, or start its job."""
     if reply is None:
         connection.reply(xid, replica.tree.zxid, _NO_NODE, b"")
@@ -65,6 +78,8 @@ def send_response(replica: ReplicaState, connection: ClientConnection, xid: i64,
         connection.reply(xid, replica.tree.zxid, 0, reply)
     elif isinstance(reply, tuple):
         connection.reply_in_parts(xid, replica.tree.zxid, 0, reply)
+    elif isinstance(reply, FrozenRead):
+        LongReply(replica, connection, xid, reply, partial(_reply_with_error, replica, connection, xid, opcode)).start()
     else:
         _continue_in_slices(replica, connection, xid, opcode, reply)
 
@@ -73,8 +88,8 @@ def _reply_without_handler(replica: ReplicaState, connection: ClientConnection, 
     if opcode == _CLOSE_SESSION:  # Only a local session is closed without a txn.
         connection.reply(xid, replica.tree.zxid, 0, b"")
         connection.end(None)
-    elif opcode == THROTTLED:
-        connection.reply(xid, replica.tree.zxid, ThrottledOpError.code, b"")
+    elif opcode in _REFUSALS:
+        connection.reply(xid, replica.tree.zxid, _REFUSALS[opcode], b"")
     else:
         connection.reply(xid, -1, UnimplementedError.code, b"")
 
@@ -136,12 +151,16 @@ def reply_to_syncs(replica: ReplicaState, connection: ClientConnection) -> None:
 
 
 @compiled
-def defer(replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, body: bytes) -> None:
+def defer(replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, request: Reader) -> None:
     """Queue a read behind this connection's outstanding writes, and estimate the size of its reply."""
+    if costs.is_long_multi_read(connection, opcode, request):  # It may be too long even to copy.
+        _defer_long_read(replica, connection, xid, opcode, Reader(request.data, request.offset, request.end), SLICE_NS)
+        return
+    body = request.rest()
     size = costs.reply_bytes(replica, connection, opcode, body)
     cost_ns = costs.read_ns(replica, connection, opcode, body, size)
     if cost_ns >= SLICE_NS and replica.settings.turn_ns is not None:
-        _defer_long_read(replica, connection, xid, opcode, body, cost_ns)
+        _defer_long_read(replica, connection, xid, opcode, Reader(body), cost_ns)
         return
     cost_ns += size // 2  # The reply is also sent with the commit, outside the connection's turn.
     size += len(body)
@@ -151,16 +170,16 @@ def defer(replica: ReplicaState, connection: ClientConnection, xid: int, opcode:
 
 
 def _defer_long_read(
-    replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, body: bytes, cost_ns: int
+    replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, body: Reader, cost_ns: int
 ) -> None:
     def serve(read: BlockingRead) -> Iterator[int]:
         if read.is_wanted:
             read.unblock()
-            serve_read(replica, connection, xid, opcode, Reader(body))
+            serve_read(replica, connection, xid, opcode, body)
             yield costs.READ_NS + connection.out_bytes // 4
 
     blocking_reads.enqueue(
-        replica, connection, xid, body, lambda read: replica.turns.start(serve(read), connection, cost_ns)
+        replica, connection, xid, body.data, lambda read: replica.turns.start(serve(read), connection, cost_ns)
     )
 
 

@@ -20,6 +20,7 @@ from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients import blocking_reads, requests
 from zkstore.replica.clients.handshake import LOGIN_OPCODES
 from zkstore.replica.clients.replies import THROTTLED, serve_read
+from zkstore.replica.clients.request_sizes import length_max
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.settings import RequestLimits
 from zkstore.replica.state import ReplicaState
@@ -79,7 +80,7 @@ class RequestThrottle:
         while len(data) - at >= connection.xid_bytes + 8:
             length, opcode = unpack_int32(data, at)[0], connection.opcode_at(data, at)
             stop = at + 4 + length
-            if stop > len(data) or not connection.xid_bytes + 4 <= length <= replica.frame_bytes_max:
+            if stop > len(data) or not connection.xid_bytes + 4 <= length <= length_max(replica, connection, opcode):
                 break
             if requests.has_to_wait(replica, connection, opcode, Reader(data, at + 8 + connection.xid_bytes, stop)):
                 connection.inbox = data[at:]

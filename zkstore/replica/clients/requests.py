@@ -22,13 +22,14 @@ from zkstore.protocol.history import HISTORY
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.mirror import MIRROR, MirrorRequest
 from zkstore.protocol.opcodes import WRITES, XID_PING, Opcode
-from zkstore.replica.clients import blocking_reads, costs, delayed_pings, eager_acl_check, handshake
+from zkstore.replica.clients import blocking_reads, costs, delayed_pings, eager_acl_check, handshake, request_sizes
 from zkstore.replica.clients.authentication import authenticate, negotiate_sasl
 from zkstore.replica.clients.blocking_reads import BlockingRead
 from zkstore.replica.clients.costs import HANDSHAKE_NS, READ_NS
-from zkstore.replica.clients.handshake import LOGIN_OPCODES, frame_length_error
+from zkstore.replica.clients.handshake import LOGIN_OPCODES
 from zkstore.replica.clients.replies import THROTTLED, defer, serve_read
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.long_requests import TOO_LARGE
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.turns import LIGHT_NS, SLICE_NS
@@ -70,6 +71,8 @@ def is_blocked(replica: ReplicaState, connection: ClientConnection) -> bool:
     """Return whether to apply backpressure, by leaving the client's bytes in the socket until replies are sent."""
     waiting = connection.waiting
     connection.account_memory()  # Requests are queued without accounting for each.
+    if replica.long_replies and connection in replica.long_replies:
+        return bool(connection.out)  # `Replica.receive` then resumes the reply.
     return (
         connection.out_bytes > SOFT_UNSENT_BYTES
         or (connection.is_queued and len(connection.inbox) > _LARGE_BYTES)  # Most get their turn before more comes.
@@ -140,20 +143,21 @@ def _assemble(replica: ReplicaState, connection: ClientConnection, data: bytes) 
     """Add a piece to a long request. Return all buffered input once that is complete and has its turn, or else b""."""
     assert connection.long_request is not None, "no long request is arriving"
     replica.role.touch(connection.session_id)
-    pieces, turns = connection.long_request.feed(data), replica.turns
+    request, turns = connection.long_request, replica.turns
+    is_complete = request.feed(data)
     # When the connection has its turn, count the piece that it may send next. Otherwise all would resume at once.
     turns.work_ns += costs.PIECE_NS
-    next_ns = sum(map(len, pieces)) // 2 or costs.PIECE_NS
+    next_ns = SLICE_NS // 2 if is_complete else costs.PIECE_NS
     if data and turns.is_reading and turns.work_ns >= turns.end_ns and not connection.is_queued:
         _enqueue(replica, connection, next_ns, adds_backlog=False)
-    if not pieces or connection.is_queued:
+    if not is_complete or connection.is_queued:
         if not data:
             connection.paused = connection.is_queued  # Otherwise every event for it would resume it, and touch it.
         connection.account_memory()
         return b""
     turns.charge(connection, next_ns)
     connection.drop_long_request()
-    return b"".join((connection.inbox, *pieces))
+    return request.complete(connection.inbox)
 
 
 @compiled
@@ -189,12 +193,11 @@ def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: byt
     while len(data) - offset >= 4 and connection.state is _SERVING and not connection.paused:
         (length,) = INT32.unpack_from(data, offset)
         if not connection.xid_bytes + 4 <= length <= replica.frame_bytes_max:
-            replica.stats.large_requests += length > replica.frame_bytes_max
-            raise ProtocolError(frame_length_error(length, replica.frame_bytes_max))
+            request_sizes.check_length(replica, connection, data, offset)
         stop = offset + 4 + length
         if stop > len(data):
             if length > _JOINED_BYTES_MAX:
-                connection.long_request = replica.long_requests.begin(length, stop - len(data))
+                request_sizes.begin_long_request(replica, connection, data[offset:])
             break
         if connection.xid_bytes == 4:
             xid, opcode = _HEADER.unpack_from(data, offset)
@@ -214,7 +217,10 @@ def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: byt
         if xid >= 0:
             connection.last_xid = xid
         began_ns, out_bytes = turns.work_ns, connection.out_bytes
-        _execute(replica, connection, xid, opcode, body)
+        if length > replica.frame_bytes_max and request_sizes.refuses(replica, connection, opcode, length):
+            _read(replica, connection, xid, TOO_LARGE, Reader(b""))
+        else:
+            _execute(replica, connection, xid, opcode, body)
         sent = connection.out_bytes - out_bytes if connection.out_bytes > out_bytes else 0
         turns.work_ns += READ_NS + sent // 4
         if turns.work_ns >= turns.check_at_ns:
@@ -334,7 +340,7 @@ def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode
 @compiled
 def _read(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode: i64, body: Reader) -> None:
     if connection.waiting:
-        defer(replica, connection, xid, opcode, body.rest())
+        defer(replica, connection, xid, opcode, body)
     else:
         serve_read(replica, connection, xid, opcode, body)
 

@@ -83,7 +83,7 @@ def _restore(replica: ReplicaState, connection: ClientConnection, request: SetWa
         replica.watches.add_persistent(path, connection, recursive=False)
     for path in request.persistent_recursive:
         replica.watches.add_persistent(path, connection, recursive=True)
-    missed = _watch_unless_missed(replica, connection, request)
+    missed = watch_unless_missed(replica, connection, request)
     # Send events last: too many of them close the connection, which must not register watches afterwards.
     for event_type, path in missed:
         events.send_missed(replica, connection, event_type, path)
@@ -101,7 +101,7 @@ def _reserve(connection: ClientConnection, size: int) -> None:
 
 
 @compiled
-def _watch_unless_missed(
+def watch_unless_missed(
     replica: ReplicaState, connection: ClientConnection, request: SetWatches2
 ) -> list[tuple[EventType, bytes]]:
     """Set the one-shot watches that would not have fired meanwhile, and return the events of the others."""

@@ -1,0 +1,213 @@
+"""Keeper's reads may be as large as the plain reads that they stand for, and still take little memory."""
+
+from __future__ import annotations
+
+import random
+import sys
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from tests.replica.client import Client, Reply, WatchEvent
+from tests.replica.clients.test_descendants import with_subtree, write
+from tests.replica.keeper.frames import (
+    CHANGED,
+    CREATED,
+    END,
+    MARSHALLING,
+    NO_NODE,
+    PERSISTENT,
+    SYSTEM_ERROR,
+    Request,
+    call,
+    filtered_list,
+    list_recursive,
+    list_with,
+    multi_read,
+    read,
+    read_flags,
+    result,
+    set_data,
+)
+from tests.replica.world import World
+from zkstore import limits
+from zkstore.errors import BadArgumentsError
+from zkstore.protocol import jute
+from zkstore.protocol.opcodes import XID_PING
+from zkstore.replica.clients import blocking_reads, long_replies
+from zkstore.replica.settings import RequestLimits
+
+MIB = 1 << 20
+VALUE = bytes(MIB // 2)
+MISSING = read(3, b"/" + b"x" * 500)
+TEN_VALUES = [read(4, b"/value")] * 10
+THROTTLES = pytest.mark.parametrize("requests", [None, RequestLimits(in_flight_max=1)], ids=["plain", "throttled"])
+
+
+def clickhouse(**settings: Any) -> Client:
+    filled = World()
+    filled.client().create(b"/value", VALUE)
+    client = World(filled.tree, turn_ns=limits.TURN_NS, **settings).client()
+    read_flags(client)
+    return client
+
+
+def turn(world: World) -> None:
+    world.replica.turns.begin()
+    world.replica.take_turn()
+    world.run_disk()
+
+
+def exchange(client: Client, *requests: Request, meanwhile: Callable[[], object] = tuple) -> list[Any]:
+    """Send the requests and read all output, as the client port would. Return the replies and the events."""
+    connection, output = client.connection, []
+    data = b"".join(jute.buffer(jute.int32(1) + jute.int32(opcode) + body) for opcode, body in requests)
+    pieces = [data[:6]] + [data[at : at + limits.RECEIVE_BYTES] for at in range(6, len(data), limits.RECEIVE_BYTES)]
+    while not client.is_ended and (pieces or connection.paused or connection.waiting or connection.throttled):
+        if not client.is_blocked:
+            client.receive(b"" if connection.paused or not pieces else pieces.pop(0))
+        meanwhile()
+        turn(client.world)
+        assert connection.out_bytes < 2 * MIB
+        output.append(client.output())
+    connection.out, connection.out_bytes = output, sum(map(len, output))
+    assert (client.world.tree.on_seal, connection.deferred_bytes) == ([], 0)
+    return client.take()
+
+
+def stall(client: Client, request: Request) -> None:
+    """Let the server send what it will to a client that does not read."""
+    client.request(*request)
+    while client.world.replica.turns.is_busy:
+        turn(client.world)
+    assert 0 < client.connection.out_bytes < 2 * MIB
+
+
+@THROTTLES
+@pytest.mark.parametrize(("frame_bytes_max", "count"), [(1_000, 5), (limits.FRAME_BYTES_MAX, 4_000)])
+def test_a_multi_read_may_exceed_jute_maxbuffer(requests: RequestLimits, frame_bytes_max: int, count: int) -> None:
+    client, change = clickhouse(requests=requests, frame_bytes_max=frame_bytes_max), set_data(b"/", b"")
+    client.world.replica.long_requests.room_bytes = 0  # The tree is full.
+    first, reply, last = exchange(client, change, multi_read(*[MISSING] * count), change)
+    assert (first.stat.version, last.stat.version) == (1, 2)
+    assert reply.body == result(3, code=NO_NODE) * count + END
+
+
+@THROTTLES
+@pytest.mark.parametrize("size", [1_000, MIB])
+def test_a_client_that_was_told_a_larger_size_keeps_its_connection_after_a_large_write(
+    requests: RequestLimits, size: int
+) -> None:
+    client, change = clickhouse(requests=requests, frame_bytes_max=size), set_data(b"/", b"")
+    assert client.get_data(b"/keeper/max_request_size").data == b"%d" % limits.MULTI_READ_BYTES_MAX
+    replies = exchange(client, change, set_data(b"/", bytes(size)), change)
+    assert [reply.code for reply in replies] == [0, BadArgumentsError.code, 0]
+    assert (replies[2].stat.version, client.world.replica.stats.large_requests) == (2, 1)
+    assert "jute.maxbuffer" in client.world.replica.notices[-1]
+
+
+def test_other_large_requests_close_the_connection_as_in_zookeeper() -> None:
+    writer, boundless = clickhouse(), clickhouse()
+    without_flags = writer.world.client()
+    assert exchange(writer, set_data(b"/", bytes(MIB))) == exchange(without_flags, multi_read(*[MISSING] * 4_000)) == []
+    boundless.receive(jute.int32(limits.MULTI_READ_BYTES_MAX + 1))
+    assert writer.is_ended and without_flags.is_ended and boundless.is_ended
+
+
+def test_a_multi_read_that_does_not_fit_into_memory_fails_alone() -> None:
+    client = clickhouse()
+    client.world.replica.memory.set_limit(16 * MIB, -MIB)
+    replies = exchange(client, multi_read(*[MISSING] * 4_000), MISSING)
+    assert [reply.code for reply in replies] == [SYSTEM_ERROR, NO_NODE]
+
+
+def test_a_reply_may_be_far_larger_than_the_memory_for_connections() -> None:
+    client = clickhouse()
+    client.world.replica.memory.set_limit(64 * MIB, -4 * MIB)
+    (reply,) = exchange(client, multi_read(*TEN_VALUES * 7))
+    assert len(reply.body) > limits.REPLY_BYTES_MAX
+    assert [each.response.data == VALUE for each in reply.results] == [True] * 70
+
+
+def test_a_reply_that_no_frame_can_hold_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "LONG_REPLY_BYTES_MAX", 4 * MIB)
+    assert [each.code for each in exchange(clickhouse(), multi_read(*TEN_VALUES), MISSING)] == [MARSHALLING, NO_NODE]
+
+
+def test_other_output_follows_a_reply_that_is_partly_sent() -> None:
+    client = clickhouse()
+    writer = client.world.client()
+    zxid = client.world.tree.zxid
+    stall(client, multi_read(*TEN_VALUES, read(4, b"/value", watch=True), read(3, b"/new", watch=True)))
+    writer.set_data(b"/value", b"late")
+    writer.create(b"/new")
+    blocking_reads.keep_alive(client.world.replica, client.connection)
+    reply, ping, *events = exchange(client)
+    assert (reply.zxid, reply.codes, ping.xid) == (zxid, [0] * 11 + [NO_NODE], XID_PING)
+    assert events == [WatchEvent(CHANGED, b"/value", zxid + 1), WatchEvent(CREATED, b"/new", zxid + 2)]
+    assert client.world.replica.watches.watch_count == 0
+
+
+def test_a_client_that_never_reads_its_reply_expires_and_leaves_nothing() -> None:
+    world = (client := clickhouse()).world
+    stall(client, multi_read(*TEN_VALUES))
+    for _ in range(40):
+        world.pass_time(1_000)
+        turn(world)
+    assert client.is_ended
+    assert (world.tree.on_seal, world.replica.long_replies) == ([], {})
+
+
+@pytest.mark.parametrize("is_read", [True, False])
+def test_a_request_is_freed_without_a_garbage_collection(is_read: bool) -> None:
+    client, (opcode, body) = clickhouse(), multi_read(*TEN_VALUES, *[MISSING] * 100)
+    frame = jute.buffer(jute.int32(1) + jute.int32(opcode) + body)
+    references = sys.getrefcount(frame)
+    client.receive(frame)
+    turn(client.world)
+    assert sys.getrefcount(frame) > references
+    if is_read:
+        exchange(client)
+    else:
+        client.disconnect()
+    client.world.pass_time(100)
+    turn(client.world)
+    assert sys.getrefcount(frame) == references
+
+
+def test_the_old_values_that_a_waiting_reply_keeps_count_as_its_memory() -> None:
+    world = (client := clickhouse()).world
+    writer = world.client()
+    stall(client, multi_read(*TEN_VALUES))
+    before = client.connection.queued_bytes()
+    writer.delete(b"/value")
+    world.pass_time(100)
+    turn(world)
+    assert client.connection.queued_bytes() > before + len(VALUE)
+
+
+def content(reply: Reply) -> list[object]:
+    """Return a multiRead's results, whatever the order of the children."""
+    return [
+        (code, [sorted(field) if type(field) in (tuple, list) else field for field in response or ()])
+        for _, code, response in reply.results
+    ]
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_changes_during_either_pass_do_not_show(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    world = World(turn_ns=1)
+    writer = with_subtree(world, chance := random.Random(seed))
+    parts = [list_recursive(b"/t", 2)]
+    for path in (b"/t", b"/t/a", b"/t/b/c", b"/tt/a", b"/keeper/api_version", b"/\0"):
+        parts += [read(opcode, path) for opcode in (3, 4, 8, 12)]
+        parts += [list_with(path), filtered_list(path, PERSISTENT), list_recursive(path)]
+    reader, quiet = world.client(), World(world.check_chain()).client()
+    read_flags(reader)
+    alone = [result(part.opcode, (each := call(quiet, part)).body, each.code) for part in parts]
+    monkeypatch.setattr(long_replies, "SLICE_NS", 1)
+    monkeypatch.setattr(limits, "LONG_REPLY_BUFFER_BYTES", 100)
+    reader.request(*multi_read(*parts))
+    (reply,) = exchange(reader, meanwhile=lambda: write(writer, chance))
+    assert content(reply) == content(reply._replace(body=b"".join(alone) + END))

@@ -1,0 +1,177 @@
+"""Sends the reply to a `FrozenRead`: in slices, and with little memory whatever its length.
+
+A frame begins with its length. So a long response is encoded twice: first to measure it, and then as fast as the client
+reads it. While the client is behind, the job waits in `ReplicaState.long_replies`.
+
+The reply shows the tree at the time of the request. So later events are postponed until it is sent, and none can
+overtake the reply that tells the client of its watch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterator
+from typing import Final
+
+from zkstore import limits
+from zkstore.errors import AnswerTooLargeError, RequestError, SystemFailureError, TruncatedRecordError
+from zkstore.model.paths import ROOT
+from zkstore.replica.clients import blocking_reads
+from zkstore.replica.clients.blocking_reads import BlockingRead
+from zkstore.replica.clients.frozen_reads import PIECE_BYTES, FrozenRead
+from zkstore.replica.clients.reads import reserve_reply
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.state import ReplicaState
+from zkstore.replica.turns import SLICE_NS
+from zkstore.replica.waiting import ConnectionState
+
+_Slices = Generator[int, None, None]
+_FRAME_BYTES: Final = 48  # Python's overhead for each postponed frame.
+
+
+class LongReply:
+    """The job that replies to one read. `fail` sends an error instead."""
+
+    def __init__(
+        self,
+        replica: ReplicaState,
+        connection: ClientConnection,
+        xid: int,
+        read: FrozenRead,
+        fail: Callable[[Exception], None],
+    ) -> None:
+        self._replica = replica
+        self._connection = connection
+        self._xid = xid
+        self._read = read
+        self._fail = fail
+        # A read that seemed short when it was queued has later requests behind it, and cannot block them.
+        self._is_one_step = bool(connection.waiting)
+        self._blocking: BlockingRead | None = None
+        self._buffer = bytearray()
+        self._events: list[bytes] = []
+        self._size = self._work_ns = self._counted_bytes = self._counted_events = self._events_bytes = 0
+        self._began_ns = replica.turns.work_ns
+
+    def start(self) -> None:
+        """Run the first slice, and block the connection if there are more."""
+        slices = self._reply()
+
+        def begin(blocking: BlockingRead) -> None:
+            self._blocking = blocking
+            self._resume(slices)
+
+        if (first_ns := next(slices, None)) is not None:
+            self._replica.turns.work_ns += first_ns
+            if self._connection.state is ConnectionState.ENDED:
+                slices.close()
+            else:
+                blocking_reads.enqueue(self._replica, self._connection, self._xid, b"", begin)
+
+    def _resume(self, slices: _Slices) -> None:
+        self._replica.turns.start(self._run(slices), self._connection)
+
+    def _run(self, slices: _Slices) -> Iterator[int]:
+        while self._connection.state is not ConnectionState.ENDED and (work_ns := next(slices, None)) is not None:
+            yield work_ns
+            if self._is_client_behind():
+                self._replica.long_replies[self._connection] = lambda: self._resume(slices)
+                return
+        slices.close()
+
+    def _is_client_behind(self) -> bool:
+        return self._connection.out_bytes > limits.LONG_REPLY_BUFFER_BYTES
+
+    def _reply(self) -> _Slices:
+        connection, read = self._connection, self._read
+        connection.postponed_events = self._events
+        try:
+            with read.frozen:
+                yield from self._measure()
+                if len(self._buffer) == self._size:
+                    connection.reply(self._xid, read.zxid, 0, bytes(self._buffer))
+                else:
+                    yield from self._stream()
+        except (RequestError, TruncatedRecordError) as error:
+            if read.is_first_pass:
+                self._fail(error)
+            else:
+                connection.abort(f"a long reply cannot be completed: {error}")
+        finally:
+            connection.postponed_events = None
+            blocking, self._blocking = self._blocking, None  # This cycle would keep the request in memory.
+        self._replica.turns.work_ns += self._work_ns
+        self._count(0)
+        if blocking is not None and blocking.is_wanted:
+            blocking.unblock()
+        if self._events:
+            connection.sent += len(self._events) - 1
+            connection.send_event(b"".join(self._events))
+
+    def _measure(self) -> _Slices:
+        """Find the response's size, and keep it in the buffer if it is short."""
+        for step in self._read.pieces():
+            piece = self._take(step)
+            self._size += len(piece)
+            if self._is_one_step:
+                reserve_reply(self._replica, self._connection, ROOT, self._size)
+                if self._spent_ns() > limits.MULTI_READ_NS_MAX:
+                    raise SystemFailureError
+                self._buffer += piece
+                continue
+            if self._size > limits.LONG_REPLY_BYTES_MAX:
+                raise AnswerTooLargeError(ROOT, self._size, limits.LONG_REPLY_BYTES_MAX)
+            if self._size <= limits.LONG_REPLY_BUFFER_BYTES:
+                self._buffer += piece
+            else:
+                self._buffer.clear()
+            if self._spent_ns() >= SLICE_NS:
+                yield from self._pause()
+
+    def _stream(self) -> _Slices:
+        connection, left = self._connection, self._size
+        self._read.is_first_pass = False
+        connection.begin_long_reply(self._xid, self._read.zxid, self._size)
+        for step in self._read.pieces():
+            piece = self._take(step)
+            left -= len(piece)
+            self._buffer += piece
+            if len(self._buffer) >= PIECE_BYTES:
+                self._send_buffer()
+            while self._spent_ns() >= SLICE_NS or self._is_client_behind():
+                yield from self._pause()
+        assert not left, "a frozen read must have the same length in both passes"
+        self._send_buffer()
+        connection.end_long_reply()
+
+    def _send_buffer(self) -> None:
+        self._replica.touch(self._connection.session_id)  # The client reads, and its pings are not being read.
+        self._connection.continue_long_reply(bytes(self._buffer))
+        self._buffer.clear()
+
+    def _take(self, step: bytes | int) -> bytes:
+        """Count the work of a step, and return its bytes."""
+        self._work_ns += step if isinstance(step, int) else len(step) // 4
+        return b"" if isinstance(step, int) else step
+
+    def _spent_ns(self) -> int:
+        return self._work_ns + self._replica.turns.work_ns - self._began_ns
+
+    def _pause(self) -> _Slices:
+        """End a slice. What the job holds counts as the connection's memory."""
+        connection = self._connection
+        if connection.postponed_frames and self._buffer and not connection.out:
+            self._send_buffer()  # No ping's reply can pass, so the client needs this sign of life.
+        self._events_bytes += sum([_FRAME_BYTES + len(each) for each in self._events[self._counted_events :]])
+        self._counted_events = len(self._events)
+        postponed_bytes = self._events_bytes + sum(map(len, connection.postponed_frames or ()))
+        if postponed_bytes > self._replica.memory.unsent_bytes_max:
+            connection.abort(f"{postponed_bytes} bytes of events wait behind a long reply")
+        self._count(self._read.held_bytes + len(self._buffer) + postponed_bytes)
+        yield from self._read.frozen.pause(self._work_ns)
+        self._work_ns, self._began_ns = 0, self._replica.turns.work_ns
+
+    def _count(self, size: int) -> None:
+        if self._connection.state is not ConnectionState.ENDED:
+            self._connection.deferred_bytes += size - self._counted_bytes
+            self._counted_bytes = size
+            self._connection.account_memory()

@@ -1,0 +1,71 @@
+"""Decides what becomes of a long request. As in ZooKeeper, one above `jute.maxbuffer` closes its connection.
+
+There are two exceptions for ClickHouse, which loses its session with its connection:
+
+    a multiRead in Keeper's form    It stands for any number of plain reads, and reaches neither a peer nor the log.
+                                    So it may be as long as `/keeper/max_request_size` says.
+    any other request               If the client has read that size, the request is skipped, and gets BadArguments.
+"""
+
+from __future__ import annotations
+
+from zkstore import limits
+from zkstore.errors import ProtocolError
+from zkstore.model.integers import pack_int32, unpack_int32
+from zkstore.protocol import jute
+from zkstore.protocol.opcodes import Opcode
+from zkstore.replica.clients.handshake import frame_length_error
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.long_requests import NO_MEMORY, TOO_LARGE, LongRequest
+from zkstore.replica.state import ReplicaState
+from zkstore.replica.waiting import ConnectionState
+
+
+def length_max(replica: ReplicaState, connection: ClientConnection, opcode: int) -> int:
+    """Return the length of the longest such request that gets a reply."""
+    if connection.has_size_limit or _is_keepers_multi_read(connection, opcode):
+        return replica.keeper.request_bytes_max
+    return replica.frame_bytes_max
+
+
+def check_length(replica: ReplicaState, connection: ClientConnection, data: bytes, offset: int) -> None:
+    """Raise ProtocolError if the frame at `offset`, which may be incomplete, closes its connection."""
+    (length,) = unpack_int32(data, offset)
+    has_opcode = len(data) - offset >= 8 + connection.xid_bytes
+    most = length_max(replica, connection, connection.opcode_at(data, offset) if has_opcode else Opcode.MULTI_READ)
+    if not connection.xid_bytes + 4 <= length <= most:
+        replica.stats.large_requests += length > most
+        raise ProtocolError(frame_length_error(length, replica.frame_bytes_max))
+
+
+def refuses(replica: ReplicaState, connection: ClientConnection, opcode: int, length: int) -> bool:
+    """Decide whether a request that has passed `check_length` gets BadArguments, and log that."""
+    if length <= replica.frame_bytes_max or _is_keepers_multi_read(connection, opcode):
+        return False
+    replica.stats.large_requests += 1
+    host, port = connection.peer
+    replica.notice(f"{host}:{port} gets BadArguments: {frame_length_error(length, replica.frame_bytes_max)}")
+    return True
+
+
+def begin_long_request(replica: ReplicaState, connection: ClientConnection, head: bytes) -> None:
+    """Prepare for the rest of a long frame, once its opcode is known. Raises ProtocolError."""
+    if len(head) < 8 + connection.xid_bytes:
+        return
+    (length,), opcode = unpack_int32(head, 0), connection.opcode_at(head, 0)
+    is_refused = refuses(replica, connection, opcode, length)
+    if not is_refused and (length <= limits.FRAME_BYTES_MAX or not _is_keepers_multi_read(connection, opcode)):
+        connection.long_request = replica.long_requests.begin(length, head)
+        return
+    request = LongRequest(replica.long_requests, 0, length, head)
+    if not is_refused and connection.try_reserve(length, is_lasting=False):
+        request.unreserved_bytes = length
+    else:
+        xid = head[4 : 4 + connection.xid_bytes]
+        request.replace_by(jute.buffer(xid + pack_int32(TOO_LARGE if is_refused else NO_MEMORY)))
+    if connection.state is not ConnectionState.ENDED:
+        connection.long_request = request
+
+
+def _is_keepers_multi_read(connection: ClientConnection, opcode: int) -> bool:
+    return connection.has_keeper_flags and opcode == Opcode.MULTI_READ
