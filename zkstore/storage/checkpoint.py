@@ -325,7 +325,11 @@ class Checkpoint:
         """Return the size of all leaf and branch pages. A batch copies each of them at most once."""
         env = self._env
         assert env is not None, "no checkpoint is in progress"
-        stats = [self._batch.stat(database) for database in env.databases.values()]
+        try:
+            stats = [self._batch.stat(database) for database in env.databases.values()]
+        except lmdb.Error as error:
+            self.abandon()
+            raise from_lmdb_error(error, self.path) from error
         return sum((stat["leaf_pages"] + stat["branch_pages"]) * stat["psize"] for stat in stats)
 
     def _sync(self, urgency: Urgency) -> None:

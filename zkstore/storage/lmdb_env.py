@@ -42,11 +42,15 @@ MAP_BYTES: Final = 256 << 20
 _NEARLY_FULL_BYTES: Final = 1 << 20
 
 _DAMAGE: Final = (
+    lmdb.BadDbiError,  # a database that was opened is gone from the list of databases
+    lmdb.BadTxnError,  # a database's root page could not be read
     lmdb.CorruptedError,
     lmdb.CursorFullError,  # a B+tree that is deeper than any real one
     lmdb.IncompatibleError,  # a database whose flags differ from those it was created with
     lmdb.InvalidError,
+    lmdb.MapResizedError,  # a meta page counts more pages than this process, the only writer, has mapped
     lmdb.NotFoundError,  # a database is missing
+    lmdb.PageFullError,  # a page's header does not fit its nodes
     lmdb.PageNotFoundError,
     lmdb.VersionMismatchError,
 )
@@ -160,6 +164,10 @@ class Environment:
                     return result
                 except lmdb.MapFullError:
                     self.grow()
+                except SystemError as error:  # py-lmdb's `Cursor.delete` wraps the error of reading the next row.
+                    if not isinstance(error.__cause__, lmdb.Error):
+                        raise
+                    raise from_lmdb_error(error.__cause__, self.path) from error
                 except lmdb.Error as error:
                     raise from_lmdb_error(error, self.path) from error
 

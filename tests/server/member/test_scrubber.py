@@ -26,6 +26,7 @@ from zkstore.server.member.scrubber import Scrubber
 from zkstore.storage import repair, row_chunks, scrub, snapshots
 from zkstore.storage.checkpoint import Znodes
 from zkstore.storage.damage import CHECKPOINT, LOG, SMALL_FILES, Part, Place
+from zkstore.storage.lmdb_file.page_file import ROOT_BYTES, PageFile
 from zkstore.storage.store import Store
 
 pytestmark = pytest.mark.trio
@@ -190,6 +191,20 @@ async def test_a_standalone_server_refuses_an_append_that_meets_damage_and_goes_
     assert await server.scrubber.repair()
     server.check_restart()
     assert writer.execute([Append(segment)])[0].error is None
+
+
+@pytest.mark.parametrize(("folder", "table", "part"), [("log", b"meta", "log"), ("tree", b"znodes", "checkpoint")])
+async def test_an_error_of_lmdb_in_a_checkpoint_or_a_purge_leads_to_a_repair(
+    server: OpenStore, folder: str, table: bytes, part: str
+) -> None:
+    with PageFile(server.root / folder / "data.mdb") as file:
+        page = file.page(file.newest().main.page)
+        end = page.number * file.page_bytes + page.content.rindex(table) + len(table) + ROOT_BYTES
+    flip(file.path, end - 4)  # in the number of the table's root page
+    server.store.history_bytes_max = 0
+    assert await server.checkpoints.write()
+    assert found(server) == {part: 1}
+    server.check_restart()
 
 
 async def test_a_crash_at_any_point_of_a_repair_loses_nothing(
