@@ -105,6 +105,22 @@ class BitRot(NamedTuple):
     bit: int
 
 
+SEGMENT: Final = "segment"
+FILES: Final = (SEGMENT, "log", "checkpoint", "snapshot", "journal", "format", "myid")
+"""What can rot. "log" is the log's metadata."""
+
+
+class FileRot(NamedTuple):
+    """One bit flips in one of the `FILES` of a running server, which scrubs later. For a segment, see `BitRot`."""
+
+    at_ms: int
+    server: int
+    file: str
+    place_permille: int
+    bit: int
+    scrub_after_ms: int
+
+
 class WipeDisk(NamedTuple):
     """The process dies, and restarts with an empty disk.
 
@@ -292,6 +308,7 @@ Fault: TypeAlias = (
     | DiskFull
     | DiskFails
     | BitRot
+    | FileRot
     | WipeDisk
     | Partition
     | OneWay

@@ -92,6 +92,7 @@ def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Cas
             if random.random() < 0.5:
                 case, replaced = mixed_versions.with_rolling_restarts(case, random)
             planned += replaced
+    planned += _rotting_files(_Dice(case, Random(f"rot of case {seed}")))
     random = Random(f"machines of case {seed}")
     if random.random() < 0.08 and not case.has_operator:
         planned.append(fx.Move(random.randrange(1_500, calm_ms), random.choice((0, 50, 300, 2_000))))
@@ -224,6 +225,17 @@ def _random_faults(case: Case, random: Random) -> list[Fault]:
 def _extra_faults(case: Case, random: Random) -> list[Fault]:
     """Return a few random faults to add to a schedule."""
     return _any(_Dice(case, random), random.choice((0, 0, 1, 3)))
+
+
+def _rotting_files(dice: _Dice) -> list[Fault]:
+    """Return flipped bits for a quarter of the cases. Most hit the large files, and many the newest segment."""
+    random = dice.random
+    planned: list[Fault] = []
+    for _ in range(random.choice((1, 3, 10)) if random.random() < 0.25 else 0):
+        file = random.choice((*fx.FILES, fx.SEGMENT, fx.SEGMENT, "checkpoint"))
+        place = random.choice((999, random.randrange(1000)))
+        planned.append(fx.FileRot(dice.at_ms(), dice.server(), file, place, random.randrange(10_000), dice.for_ms()))
+    return planned
 
 
 def with_disk_faults(case: Case) -> Case:

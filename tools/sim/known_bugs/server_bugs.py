@@ -8,6 +8,7 @@ from typing import Any
 from tools.sim.known_bugs import biased_plans
 from tools.sim.known_bugs.fork_bugs import FORK_MUTANTS
 from tools.sim.known_bugs.mutant import Patches, mutant
+from tools.sim.known_bugs.storage_bugs import unchecked_snapshot
 from tools.sim.world.disk import CheckpointImage, SimulatedDisk
 from tools.sim.world.peer_host import BareState, PeerHost, folded
 from zkstore.consensus import local_config
@@ -448,6 +449,7 @@ SERVER_MUTANTS = (
     snapshot_in_memory,
     snapshot_beyond_the_commit,
     fuzzy_snapshot,
+    unchecked_snapshot,
     index_ahead_of_the_state,
     empty_disk_votes,
     *FORK_MUTANTS,

@@ -10,6 +10,7 @@ It gives exactly the guarantees of the real storage (`storage.log`, `storage.che
 - A full disk rejects a write and is unchanged. A failing disk may have carried out a write that it reports as failed,
   so its server must restart before it trusts the disk again.
 - Bits can rot. Segments are kept as bytes and decoded by the production code, which must detect the corruption.
+  For the other files, and for repairs, see `files`.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from random import Random
 from typing import Any, Final, NamedTuple, Protocol
 
 from tools.sim.world.clock import Scheduler
+from tools.sim.world.files import SimulatedFiles
 from zkstore.consensus import lineage
 from zkstore.consensus.effects import (
     Adopt,
@@ -180,6 +182,22 @@ class SimulatedLog:
         self.rotten[segment.last_zxid] = bytes(data)
         return True
 
+    def intact_start(self) -> LogPosition:
+        """Return the position after the last segment that cannot be decoded, or else the log's start."""
+        for segment in reversed(self._segments):
+            try:
+                self._checked(segment)
+            except DamageError:
+                return segment.last_zxid, segment.crc
+        return self.start
+
+    def rebuild(self, start: LogPosition) -> None:
+        """Keep only the segments after `start`. Unlike a purge, this may leave none."""
+        if start == self.end:
+            self.restart(start)
+        else:
+            self.drop_before(start[0], 0)
+
     def _checked(self, segment: Segment) -> Segment:
         bad = self.rotten.get(segment.last_zxid)
         return segment if bad is None else segments_.decode(bad)
@@ -218,6 +236,7 @@ class SimulatedDisk:
         self.enrolment = FRESH
         self.epoch_starts: EpochStarts = ()
         self.log = SimulatedLog()
+        self.files = SimulatedFiles(self.log)
         self.log.is_stalled = lambda: scheduler.now_us < self.condition.stalled_until_us
         self.checkpoint: CheckpointImage | None = None
         self.ensemble_version = FIRST
@@ -273,7 +292,7 @@ class SimulatedDisk:
             return False
         if image.zxid:
             self.checkpoint = image
-            self.log.drop_before(image.zxid, kept)
+            self.files.after_checkpoint(image.zxid, kept)
         self.go_over(ensemble_version, overflowed_zxid, is_ending=True)
         return True
 
@@ -289,7 +308,7 @@ class SimulatedDisk:
                 self.checkpoint is None or self.checkpoint.zxid <= image.zxid
             ):
                 self.checkpoint = image
-                self.log.drop_before(image.zxid, kept)
+                self.files.after_checkpoint(image.zxid, kept)
 
         if not self.condition.is_full and not self.condition.is_failing:
             self._scheduler.call_in(lasts_us * self.condition.factor, finish)
@@ -314,6 +333,7 @@ class SimulatedDisk:
         self.ensemble_id, self.enrolment, self.epoch_starts = None, FRESH, ()
         self.ensemble_version, self.overflowed_zxid = FIRST, 0
         self.log.restart(BEGINNING)
+        self.files.rotten.clear()
         self.checkpoint = None
 
     # --- internals ------------------------------------------------------------------------------------
@@ -423,5 +443,6 @@ class SimulatedDisk:
             self.checkpoint = image
             self.log.restart((image.zxid, image.crc))
             self.epoch_starts = self.epoch_starts if effect.continues else ()
+            self.files.on_install()
         self._owner.disk_changed(effect, removed)
         return True

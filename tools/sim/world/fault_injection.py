@@ -9,6 +9,7 @@ from random import Random
 from tools.harness.clients.reconfig import regrouped, spec
 from tools.harness.plans import faults as fx
 from tools.harness.plans.faults import CrashAt, Fault
+from tools.sim.world import file_rot
 from tools.sim.world.host import SimulatedHost
 from tools.sim.world.network import SimulatedLink
 from tools.sim.world.node import Node, NodeWorld
@@ -79,6 +80,8 @@ def inject(world: NodeWorld, fault: Fault) -> bool:
         return _inject_process_fault(world, node, fault)
     if isinstance(fault, fx.DiskSlow | fx.DiskStall | fx.DiskFull | fx.DiskFails | fx.BitRot | fx.TakeCheckpoint):
         return _inject_disk_fault(world, node, fault)
+    if isinstance(fault, fx.FileRot):
+        return file_rot.inject(world, node, fault)
     if isinstance(fault, fx.Mute | fx.Flap | fx.Reset | fx.SlowLinks | fx.Ghost):
         return _inject_link_fault(world, node, fault)
     if isinstance(fault, fx.Resign):

@@ -27,6 +27,7 @@ from tools.harness.plans.faults import (
 )
 from tools.sim.world.clock import Clock, Scheduler
 from tools.sim.world.disk import CheckpointImage, SimulatedDisk
+from tools.sim.world.files import SNAPSHOT
 from tools.sim.world.host import HostImages, SimulatedHost
 from tools.sim.world.network import Network, SimulatedLink
 from tools.sim.world.trace import Trace, show
@@ -161,11 +162,12 @@ class Node:
         self._next_link = 1
         self._trace(LIFE, f"starts, life {self.life}")
         try:
+            self.disk.files.recover()
             host = self.world.make_host(self)
         except DamageError as error:
             self.is_damaged = True
             self._trace(LIFE, f"refuses to start: {error}")
-            if not self.disk.log.rotten:
+            if not self.disk.files.may_refuse_start:
                 self.observer.violate("code", self.server_id, 0, f"refuses an intact disk: {error}")
             return
         except CODE_ERRORS as error:
@@ -444,7 +446,7 @@ class Node:
         if life != self.life or self.host is None:
             return
         image = self.disk.checkpoint or world.images.blank(world.config)
-        if image.zxid < effect.after_zxid or self.is_paused:
+        if image.zxid < effect.after_zxid or self.is_paused or not self.disk.files.check(SNAPSHOT):
             if world.network.queued_bytes(self.server_id, life, link) is not None:
                 self.take_checkpoint(kept=len(self.disk.log))
                 world.scheduler.call_in(2 * _CHECKPOINT_US, self._send_snapshot, life, effect)

@@ -187,6 +187,7 @@ class World:
             condition.factor, condition.stalled_until_us, condition.is_full, condition.is_failing = 1, 0, False, False
             node.traps.clear()
             node.disk.log.rotten.clear()
+            node.disk.files.rotten.clear()
             node.resume()
             if node.host is not None and not node.disk.trusted:
                 node.crash(0)
