@@ -33,6 +33,7 @@ from tools.sim.world.world import SERVE_US_MAX, World
 from zkstore import limits
 from zkstore.consensus.effects import Follow, Lead, Look
 from zkstore.consensus.settings import PeerSettings
+from zkstore.limits import EPOCH_COUNTER_MAX
 from zkstore.model import apply
 from zkstore.model import record as records
 from zkstore.model.acl import digest_id
@@ -255,6 +256,8 @@ class ServingWorld(World):
         self._run_for(_WORK_ON_US)
         self.workload.rest()
         self._run_for(2 * max(TIMEOUTS_MS) * 1000 + 4 * self.case.tick_ms * 1000)
+        if self.case.epoch_counter_max < EPOCH_COUNTER_MAX and not self.workload.are_all_connected():
+            self._run_for(_WORK_ON_US)  # The last expiries may have used up an epoch just now, and caused an election.
         self.workload.final_read()
         self._run_for(_FINAL_READS_US)
         for member in sorted(self.observer.config.by_id):
