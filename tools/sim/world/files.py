@@ -7,16 +7,25 @@ of the newest checkpoint.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
+from zkstore.consensus.log_reader import LogPosition
 from zkstore.errors import DamageError
 from zkstore.storage import damage
 from zkstore.storage.damage import CHECKPOINT, LOG, SMALL_FILES, KnownDamage, Part, Place, Step
 
-if TYPE_CHECKING:
-    from tools.sim.world.disk import SimulatedLog
-
 SNAPSHOT: Final = Place(Part.SNAPSHOT)
+
+
+class RottingLog(Protocol):
+    """What is needed of `disk.SimulatedLog`."""
+
+    start: LogPosition
+    rotten: dict[int, bytes]
+
+    def intact_start(self) -> LogPosition: ...
+    def rebuild(self, start: LogPosition) -> None: ...
+    def drop_before(self, zxid: int, kept: int) -> None: ...
 
 
 class SimulatedFiles:
@@ -27,7 +36,7 @@ class SimulatedFiles:
         damage: what the running server knows of that.
     """
 
-    def __init__(self, log: SimulatedLog) -> None:
+    def __init__(self, log: RottingLog) -> None:
         self.rotten: set[Place] = set()
         self.damage = KnownDamage()
         self._log = log
